@@ -1,5 +1,6 @@
-// Routes: the table of what we answer ourselves. What is not here goes to the engine, except under
-// the words that are the cluster's alone: the engine's own swarm must never answer for ours.
+// The table of API routes that the agent serves itself. Other requests are forwarded to the
+// container engine, except for paths that belong to the cluster, because the engine's own swarm
+// must never respond in place of this cluster.
 
 import type { ApiContext } from './cluster-context.ts'
 import { streamEvents } from './events.ts'
@@ -54,14 +55,14 @@ import { inspectTask, listTasks } from './tasks.ts'
 
 type Shared = { readonly api: ApiContext }
 
-/** A cluster without host names never loads them. */
+/** These modules are loaded on demand, so that a cluster without host names never loads them. */
 const hosts = () => import('./skep/hosts.ts')
 const acme = () => import('./skep/acme.ts')
 const hostLabels = () => import('./skep/host-labels.ts')
-/** Nor does an agent whose figures nobody asks for. */
+/** The usage routes are also loaded only on the first request. */
 const usage = () => import('./skep/usage.ts')
 
-/** In the order in which they are tried. */
+/** The routes, in the order in which they are matched. */
 export const routes: readonly Route<Shared>[] = [
   { method: 'GET', path: '/_ping', handle: ping },
   { method: 'HEAD', path: '/_ping', handle: ping },
@@ -181,10 +182,10 @@ export const routes: readonly Route<Shared>[] = [
 
 const clusterWords = new Set(['swarm', 'nodes', 'services', 'tasks', 'secrets', 'configs'])
 
-/** Looks a request up. `path` is without version and query. */
+/** Finds the route for a request. `path` excludes the version prefix and the query. */
 export const findClusterRoute: Router<Shared> = createRouter(routes)
 
-/** True for what the container engine answers. */
+/** Reports whether a request must be forwarded to the container engine. */
 export function isForEngine(method: string, path: string): boolean {
   return !clusterWords.has(path.split('/')[1] ?? '') && findClusterRoute(method, path) === undefined
 }

@@ -1,12 +1,12 @@
-// Metrics: the figures of GET /skep/metrics. To add some, write a function that makes a list of metrics, and
-// name it in `nodeMetrics`.
+// Produces the node metrics of GET /skep/metrics. To add metrics, write a function that returns
+// them and call it in `nodeMetrics`.
 
 import type { BackendReport, PortReport } from '../../core/object/port-report.ts'
 import type { HostStats } from '../../net/balance/ingress.ts'
 import { type Column, type Metric, single, tabulate } from '../base/metrics.ts'
 import { version } from '../base/version.ts'
 
-/** All metrics of a node; without a cluster it has no ports. */
+/** Returns all metrics of a node. A node outside a cluster has no port metrics. */
 export function nodeMetrics(node: {
   readonly ports: readonly PortReport[]
   readonly hosts: readonly HostStats[]
@@ -14,7 +14,7 @@ export function nodeMetrics(node: {
   return [...processMetrics(), ...portMetrics(node.ports), ...hostMetrics(node.hosts)]
 }
 
-/** Names as Prometheus' own clients have them. */
+/** Returns the process metrics, with the names that Prometheus's client libraries use. */
 function processMetrics(): readonly Metric[] {
   const { user, system } = process.cpuUsage()
   return [
@@ -137,7 +137,7 @@ const taskColumns: readonly Column<BackendReport>[] = [
   },
 ]
 
-/** Published ports: each port, and each task behind it. */
+/** Returns the metrics of each published port and of each task behind it. */
 export function portMetrics(ports: readonly PortReport[]): readonly Metric[] {
   const named = ports.map((port) => ({ labels: portLabels(port), row: port }))
   const tasks = ports.flatMap((port) =>
@@ -174,7 +174,7 @@ const hostColumns: readonly Column<HostStats>[] = [
   ),
 ]
 
-/** Services with host names. */
+/** Returns the metrics of the services that have host names. */
 function hostMetrics(hosts: readonly HostStats[]): readonly Metric[] {
   return tabulate(
     hostColumns,

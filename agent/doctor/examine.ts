@@ -1,27 +1,33 @@
-// What a machine lacks, or has in the way of an agent: a table of rules over what machine-facts.ts has read.
-// Each finding names the one command that helps. Rules stand in the order of what they cost their owner.
+// The rules of `agent doctor`, which check the facts that machine-facts.ts has read. Each finding
+// includes one suggested fix. The rules are ordered by the severity of the problem.
 
 import type { Finding } from '../../core/object/node.ts'
 
-/** What is looked at. Absent: it cannot be told here, which is no finding. */
+/**
+ * The facts that the rules check. A fact that cannot be determined is absent and produces no
+ * finding.
+ */
 export interface MachineFacts {
   readonly isRoot: boolean
-  /** As uname has it: "6.12.48+deb13-amd64". */
+  /** The kernel release as uname reports it, such as "6.12.48+deb13-amd64". */
   readonly kernel: string
   readonly hostname: string
-  /** Of the kernel that runs; false after an upgrade that waits for a reboot. */
+  /**
+   * Whether the running kernel's modules are installed. This is false between a kernel upgrade and
+   * the reboot.
+   */
   readonly hasModules: boolean
-  /** Modules that are neither loaded, nor built in, nor there to be loaded. */
+  /** The required modules that are not loaded, built in or loadable. */
   readonly missingModules: readonly string[]
-  /** Controllers of cgroups that the kernel has not turned on. */
+  /** The required cgroup controllers that are not enabled. */
   readonly missingControllers: readonly string[]
   readonly isRaspberryPi: boolean
-  /** What starts services here: units, or scripts in /etc/init.d. */
+  /** The init system. 'scripts' means scripts in /etc/init.d. */
   readonly init: 'systemd' | 'scripts' | 'none'
   readonly isClockSynchronized?: boolean
   readonly hasDefaultRoute: boolean
   readonly hasNameserver: boolean
-  /** Of the file system that the state lies on, or will. */
+  /** The file system that holds, or will hold, the state directory. */
   readonly disk: {
     readonly path: string
     readonly freeBytes: number
@@ -29,20 +35,23 @@ export interface MachineFacts {
     readonly isInMemory: boolean
     readonly isReadOnly: boolean
   }
-  /** Who listens on the port between nodes, if it is no agent. */
+  /** The process that listens on the cluster port, if it is not an agent. */
   readonly portHolder?: { readonly port: number; readonly name: string; readonly pid: number }
-  /** Sentences about other firewalls (agent/firewall/other-firewalls.ts). */
+  /** Warnings about ports that other firewalls block (see agent/firewall/other-firewalls.ts). */
   readonly closedPorts: readonly string[]
   readonly docker: 'absent' | 'answers' | 'silent'
   readonly agent: 'absent' | 'answers' | 'silent'
-  /** What a running agent warns of, as `agent info` shows it. */
+  /** The warnings of a running agent, as `agent info` shows them. */
   readonly agentWarnings: readonly string[]
 }
 
 type Rule = (facts: MachineFacts) => Finding | undefined
 
 const MB = 1024 * 1024
-/** Below the first a cluster's log soon cannot be written, below the second no usual image fits. */
+/**
+ * Below the first limit, writes to the Raft log will soon fail. Below the second limit, a typical
+ * image does not fit.
+ */
 const freeBytesLeast = 100 * MB
 const freeBytesSmall = 1024 * MB
 const freeFilesLeast = 10_000
@@ -149,10 +158,10 @@ function restart(init: MachineFacts['init'], name: string): string {
   return init === 'systemd' ? `systemctl restart ${name}` : `service ${name} restart`
 }
 
-/** All that is wrong, the worst first. */
+/** Returns all findings, most severe first. */
 export function examine(facts: MachineFacts): readonly Finding[] {
   const found = rules.map((rule) => rule(facts)).filter((finding) => finding !== undefined)
-  // A manager names its closed port, too.
+  // Duplicates are removed, because a manager also warns about its blocked port.
   const told = [...new Set([...facts.closedPorts, ...facts.agentWarnings.map(plain)])].map(
     splitSentence,
   )
@@ -167,7 +176,10 @@ function plain(warning: string): string {
   return warning.replace(/^WARNING: /, '')
 }
 
-/** Others say both in one sentence: "what is wrong: what helps", perhaps behind a subject of one word. */
+/**
+ * Splits a warning of the form "problem: remedy". A one-word prefix before a colon is part of the
+ * problem.
+ */
 function splitSentence(sentence: string): Finding {
   const [, text = sentence, remedy = ''] = /^(.*? .*?): (.+)$/.exec(sentence) ?? []
   return limit(text, remedy)

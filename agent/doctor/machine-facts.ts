@@ -1,5 +1,5 @@
-// Machine facts: what the doctor's rules look at, read from the kernel and the files of this machine. Nothing
-// is changed and nobody outside is asked.
+// Reads the facts that the doctor's rules check from the kernel and from local files. It changes
+// nothing and contacts no other machine.
 
 import { existsSync, statfsSync } from 'node:fs'
 import { hostname, release } from 'node:os'
@@ -15,9 +15,9 @@ import type { MachineFacts } from './examine.ts'
 
 const modules = ['overlay', 'bridge', 'veth', 'tun', 'nf_tables'] as const
 const controllers = ['memory', 'cpu', 'pids'] as const
-/** f_type of tmpfs and ramfs. */
+/** The f_type values of tmpfs and ramfs. */
 const memoryFileSystems = [0x01021994, 0x858458f6]
-/** ST_RDONLY stands in no field that Node gives: a write would say it. */
+/** Node does not expose ST_RDONLY, so the mount options are checked instead. */
 const readOnlyOption = /(^|,)ro(,|$)/
 
 export interface Whereabouts {
@@ -26,7 +26,7 @@ export interface Whereabouts {
   readonly dockerSocket: string
   readonly port: number
   readonly init: MachineFacts['init']
-  /** Of an agent that answers. */
+  /** The warnings of the agent, if it responds. */
   readonly agentWarnings: readonly string[]
 }
 
@@ -47,7 +47,10 @@ export async function readMachineFacts(at: Whereabouts): Promise<MachineFacts> {
   }
 }
 
-/** Those that hold whoever asks and whatever runs; a running agent reads them now and then. */
+/**
+ * Reads the facts that do not depend on the caller or on running processes. A running agent reads
+ * them periodically.
+ */
 export function readLastingFacts(
   stateDirectory: string,
 ): Omit<MachineFacts, 'isRoot' | 'init' | 'closedPorts' | 'docker' | 'agent' | 'agentWarnings'> {
@@ -72,7 +75,7 @@ function presence(isThere: boolean, answers: boolean): 'absent' | 'answers' | 's
   return isThere ? 'silent' : 'absent'
 }
 
-/** Loaded, part of the kernel, or there to be loaded when it is needed. */
+/** Reports whether a kernel module is loaded, built in or loadable on demand. */
 function hasModule(name: string, directory: string): boolean {
   if (existsSync(`/sys/module/${name}`)) return true
   const isNamed = new RegExp(`/${name.replaceAll('_', '[_-]')}\\.ko`, 'm')
@@ -83,7 +86,8 @@ function hasModule(name: string, directory: string): boolean {
   ) {
     return true
   }
-  // A kernel without modules names nothing at all; what it has shows in other places.
+  // A kernel without module support has no module lists, so its features must be detected in other
+  // ways.
   return name === 'overlay'
     ? readTextIfAny('/proc/filesystems').includes('overlay')
     : name === 'tun'
@@ -91,7 +95,10 @@ function hasModule(name: string, directory: string): boolean {
       : !existsSync('/proc/modules')
 }
 
-/** Of cgroup v2, or of v1, where each has a line that ends in 1 when it is on. */
+/**
+ * Returns the disabled controllers. With cgroup v1, the line of an enabled controller in
+ * /proc/cgroups ends in 1.
+ */
 function missingControllers(): readonly string[] {
   const unified = readTextIfAny('/sys/fs/cgroup/cgroup.controllers')
   const isOn = (name: string): boolean =>
@@ -106,7 +113,7 @@ function hasDefaultRoute(): boolean {
   return readTextIfAny('/proc/net/route').split('\n').some(isDefault) || hasV6
 }
 
-/** Of the first folder that is there already. */
+/** Describes the file system of the state directory, or of its nearest existing parent. */
 function diskOf(stateDirectory: string): MachineFacts['disk'] {
   let path = stateDirectory
   while (!existsSync(path)) path = dirname(path)
@@ -114,14 +121,14 @@ function diskOf(stateDirectory: string): MachineFacts['disk'] {
   return {
     path,
     freeBytes: bavail * bsize,
-    // Some file systems have no such limit, and say 0 of 0.
+    // File systems without an inode limit report a total of 0.
     ...(files === 0 ? {} : { freeFiles: ffree }),
     isInMemory: memoryFileSystems.includes(type),
     isReadOnly: readOnlyOption.test(optionsOf(path)),
   }
 }
 
-/** Mount options of the file system below a folder. */
+/** Returns the mount options of the file system that contains a directory. */
 function optionsOf(path: string): string {
   const mounts = readTextIfAny('/proc/self/mounts')
     .split('\n')
@@ -131,7 +138,10 @@ function optionsOf(path: string): string {
   return longest.at(-1)?.[3] ?? ''
 }
 
-/** Without rights nobody may read the rules. */
+/**
+ * Returns warnings if a firewall blocks the port. It returns none if the caller is not permitted to
+ * read the rules.
+ */
 function closed(port: number): readonly string[] {
   try {
     return closedPorts([port])

@@ -1,6 +1,6 @@
-// Machine watch: the doctor's rules and the fullness of the disk, for a node's description. It has no timer, and is
-// asked whenever the description is checked. Each different answer costs the cluster a log entry, so the answer stays
-// the same object while nothing changes that anybody would act on.
+// Provides the doctor's findings and the disk usage for a node's description. It has no timer, and
+// is called whenever the description is checked. Every change costs a Raft log entry, so the same
+// object is returned until something significant changes.
 
 import { existsSync, statfsSync } from 'node:fs'
 import { defined } from '../../core/base/defined.ts'
@@ -19,25 +19,36 @@ import { readLastingFacts } from './machine-facts.ts'
 
 export interface MachineWatchOptions {
   readonly stateDirectory: string
-  /** Where an engine keeps its images. */
+  /** The directories in which the container engine stores its images. */
   readonly otherDirectories: readonly string[]
   readonly init: MachineFacts['init']
   readonly clock: Pick<Clock, 'steadyMs'>
 }
 
 export interface MachineWatch {
-  /** Never throws: what cannot be read is as it was. */
+  /**
+   * Returns the current state. If the machine cannot be inspected, it returns the previous state
+   * instead of throwing.
+   */
   readonly look: () => MachineState
-  /** For somebody who asks now: all is read anew, and these warnings of the agent count too. */
+  /**
+   * Repeats all checks for an interactive request, and includes the given warnings of the agent.
+   */
   readonly examine: (agentWarnings: readonly string[]) => MachineState
 }
 
 const fullPercent = 90
 const roomyPercent = 85
-/** A full disk is told again when it has moved by so many points, and not sooner than this. */
+/**
+ * A full disk is reported again only after its usage has changed by `stepPercent` points and
+ * `retellMs` has passed.
+ */
 const stepPercent = 2
 const retellMs = 5 * minuteMs
-/** The rules read some files, and their answers change with a reboot or a repair. */
+/**
+ * The interval between checks. It is long because the results change only after a reboot or a
+ * repair.
+ */
 const examineMs = 10 * minuteMs
 
 export function createMachineWatch(options: MachineWatchOptions): MachineWatch {
@@ -47,7 +58,7 @@ export function createMachineWatch(options: MachineWatchOptions): MachineWatch {
   let examinedAtMs = -Infinity
   const findingsOf = (agentWarnings: readonly string[], isFull: boolean): readonly Finding[] => {
     const lasting = readLastingFacts(stateDirectory)
-    // A full disk is one thing that is wrong, not two.
+    // The free-space rule is disabled for a full disk, so that the problem is not reported twice.
     const disk = isFull ? { ...lasting.disk, freeBytes: Infinity } : lasting.disk
     const running = { isRoot: true, agent: 'answers', docker: 'absent', closedPorts: [] } as const
     return examine({ ...lasting, ...running, disk, init, agentWarnings }).slice(
@@ -85,7 +96,7 @@ export function createMachineWatch(options: MachineWatchOptions): MachineWatch {
   }
 }
 
-/** What is to be told of a disk, after what was told so long ago. */
+/** Returns the disk state to report, given the previous report and its age. */
 export function nextFullDisk(
   told: FullDisk | undefined,
   use: FullDisk,
@@ -99,7 +110,10 @@ export function nextFullDisk(
   return hasMoved && toldAgoMs >= retellMs ? use : told
 }
 
-/** As df counts: blocks that only root may use are neither used nor free. */
+/**
+ * Returns the usage of the fullest disk. As in df, blocks that are reserved for root count as
+ * neither used nor free.
+ */
 function fullestOf(directories: readonly string[]): FullDisk {
   let fullest = { percent: 0, freeBytes: 0 }
   for (const directory of directories.filter((each) => existsSync(each))) {
@@ -123,7 +137,10 @@ function stateOf(fullDisk: FullDisk | undefined, findings: readonly Finding[]): 
   }
 }
 
-/** The kernel may refuse anything: there are no descriptors, or the disk is dying. */
+/**
+ * Returns the previous state if a system call fails, for example because of a descriptor shortage
+ * or a failing disk.
+ */
 function orAsBefore(before: MachineState, read: () => MachineState): MachineState {
   try {
     return read()

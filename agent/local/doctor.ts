@@ -1,5 +1,5 @@
-// `agent doctor`: what this machine lacks, or has in the way, each with the command that helps; and one file
-// for whoever has to help from afar. It works with and without an agent that runs.
+// Implements `agent doctor`, which checks this machine for problems, suggests fixes and can save a
+// report for remote support. It works whether or not an agent is running.
 
 import { gzipSync } from 'node:zlib'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
@@ -14,7 +14,10 @@ import { readMachineFacts, type Whereabouts } from '../doctor/machine-facts.ts'
 
 export type DoctorPlaces = Omit<Whereabouts, 'agentWarnings'>
 
-/** Exit code 1 if anything is wrong. */
+/**
+ * Prints the findings, and returns exit code 1 if there is a problem. Warnings do not affect the
+ * exit code.
+ */
 export async function runDoctor(call: CommandContext, places: DoctorPlaces): Promise<number> {
   const agentWarnings = await warningsOf(call.api)
   const facts = await readMachineFacts({ ...places, agentWarnings })
@@ -34,22 +37,28 @@ export async function runDoctor(call: CommandContext, places: DoctorPlaces): Pro
   return findings.length === 0 ? 0 : 1
 }
 
-/** For `agent status`, where no agent answers. */
+/** Returns the findings for `agent status` when no agent responds. */
 export async function findingsWithoutAgent(places: DoctorPlaces): Promise<readonly Finding[]> {
   return examine(await readMachineFacts({ ...places, agentWarnings: [] }))
 }
 
-/** For those who start an agent here: the worst, if it will keep something from working. */
+/**
+ * Returns a warning about the most severe problem, if any, for commands that start an agent on this
+ * machine.
+ */
 export async function worstFault(places: DoctorPlaces): Promise<string | undefined> {
   const facts = await readMachineFacts({ ...places, agentWarnings: [] })
-  const [worst] = examine({ ...facts, agent: 'absent' }) // One that was killed has left its socket.
+  const [worst] = examine({ ...facts, agent: 'absent' }) // A killed agent leaves its socket behind.
   if (worst?.level !== 'fault') return undefined
   return `${worst.text}; what helps: ${worst.remedy} ("agent doctor" looks at everything)`
 }
 
 const profileSeconds = 10
 
-/** One that does not answer is a finding by itself. */
+/**
+ * Returns the agent's warnings. Errors are ignored, because an unresponsive agent is a separate
+ * finding.
+ */
 async function warningsOf(api: ApiClient): Promise<readonly string[]> {
   try {
     const { Warnings } = await api.get<{ readonly Warnings?: readonly string[] | null }>('/info')
@@ -60,7 +69,7 @@ async function warningsOf(api: ApiClient): Promise<readonly string[]> {
   }
 }
 
-/** What is wrong, and below it what helps. */
+/** Formats each finding as a problem or a warning, followed by its suggested fix. */
 export function formatFindings(findings: readonly Finding[]): string {
   if (findings.length === 0) return 'Nothing is in the way here.\n'
   const rows = findings.map(({ level, text, remedy }) => {
@@ -70,7 +79,10 @@ export function formatFindings(findings: readonly Finding[]): string {
   return rows.join('')
 }
 
-/** What is asked of the agent for the report. Its answers hold no secrets, no environment of tasks. */
+/**
+ * The API requests for the report. Their responses contain neither secrets nor the environment
+ * variables of tasks.
+ */
 const questions: Readonly<Record<string, string>> = {
   'version.json': '/version',
   'info.json': '/info',
@@ -80,7 +92,10 @@ const questions: Readonly<Record<string, string>> = {
   'profile.json': '/skep/profile',
 }
 
-/** A gzipped tar. What cannot be had is in it as the reason. */
+/**
+ * Builds the report as a gzipped tar archive. If a request fails, its file contains the error
+ * message.
+ */
 async function packReport(
   api: ApiClient,
   { text, facts }: { readonly text: string; readonly facts: object },
@@ -120,7 +135,10 @@ interface TaskJson {
   readonly DesiredState?: string
 }
 
-/** Of a task's specification nothing: its environment and arguments may be secret. */
+/**
+ * Returns the task states without their specs, because environment variables and arguments may be
+ * secret.
+ */
 async function taskStates(api: ApiClient): Promise<string> {
   try {
     const tasks = await api.get<readonly TaskJson[]>('/tasks')
@@ -133,7 +151,7 @@ async function taskStates(api: ApiClient): Promise<string> {
   }
 }
 
-/** Engines tell the proxy that they use, with its login. */
+/** Masks credentials in URLs, because engines report their proxy URL including its password. */
 function withoutPasswords(text: string): string {
   return text.replace(/(\b[a-z][a-z0-9+.-]*:\/\/)[^\s/@"]+@/gi, '$1***@')
 }

@@ -1,5 +1,6 @@
-// Cluster figures: those of all nodes, as one answer. A manager asks the others, all at once, and names those that are
-// down, slow or too old; any other node tells of itself alone. Nothing is asked while nobody looks.
+// Collects the resource usage of all nodes into one response. A manager queries the other nodes
+// concurrently and lists those that are down, slow or too old. Any other node reports only itself.
+// Nodes are queried only while a client is waiting.
 
 import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
@@ -37,7 +38,7 @@ import { requestUsage } from './usage-streams.ts'
 export interface ClusterUsageOptions extends Pick<RecorderOptions, 'running' | 'clock'> {
   readonly ownId: NodeId
   readonly hostname: () => string
-  /** While this node is a manager, and open. */
+  /** Returns the cluster state if this node is an unlocked manager. */
   readonly view: () => View | undefined
   readonly streams: Pick<NodeStreams, 'open'>
 }
@@ -46,21 +47,21 @@ interface KnownNode extends NamedNode {
   readonly isDown: boolean
 }
 
-/** One question, and how this node and others answer it. */
+/** A request, with the functions that obtain its response from this node and from other nodes. */
 interface Inquiry<Report> {
   readonly question: UsageRequest
   readonly own: (signal: AbortSignal) => AsyncIterable<Report>
-  /** Makes what checks the messages of one stream. */
+  /** Creates a function that validates the messages of one stream. */
   readonly reader: () => (message: unknown) => Report
 }
 
 interface Round {
   readonly usage: UsageSnapshot
-  /** No node is still waited for. */
+  /** True when every node has responded or timed out. */
   readonly isSettled: boolean
 }
 
-/** Those who follow see the nodes that have answered by then. */
+/** After this time, streaming clients receive a first snapshot of the nodes that have responded. */
 const firstRoundMsMax = 2_000
 const down = { reason: 'the node is down' }
 
@@ -75,21 +76,28 @@ export class ClusterUsage {
     this.#recorder = recorder
   }
 
-  /** With all tasks, after one to five seconds. Throws unavailable when the signal aborts. */
+  /**
+   * Returns a snapshot that includes all tasks, after one to five seconds. Throws unavailable if
+   * the signal aborts.
+   */
   async now(signal: AbortSignal): Promise<UsageSnapshot> {
     for await (const round of this.#rounds(signal)) if (round.isSettled) return round.usage
     throw new CodedError('unavailable', 'the figures were given up before they had come')
   }
 
-  /** The same again and again, until the signal aborts or this node leaves. */
+  /** Yields snapshots until the signal aborts or this node leaves the cluster. */
   async *follow(signal: AbortSignal): AsyncGenerator<UsageSnapshot, void, void> {
     for await (const round of this.#rounds(signal)) yield round.usage
   }
 
-  /** Throws not-found, bad-request (ambiguous). */
+  /**
+   * Returns the history of a service. Throws not-found, or bad-request if the reference is
+   * ambiguous.
+   */
   async serviceHistory(reference: string, signal: AbortSignal): Promise<History> {
     const view = this.#view()
-    // Alone, nobody knows which services there are: a name without a history has empty curves.
+    // Without the cluster state the name cannot be verified, so an unknown service gets an empty
+    // history.
     const service =
       view === undefined
         ? (this.#ownTask(reference)?.serviceName ?? reference)
@@ -97,7 +105,9 @@ export class ClusterUsage {
     return this.#history({ nodes: this.#nodes(), service, signal })
   }
 
-  /** Throws not-found, bad-request (ambiguous). */
+  /**
+   * Returns the history of a node. Throws not-found, or bad-request if the reference is ambiguous.
+   */
   async nodeHistory(reference: string, signal: AbortSignal): Promise<History> {
     const view = this.#view()
     const meant = reference === 'self' ? this.#options.ownId : reference
@@ -119,7 +129,10 @@ export class ClusterUsage {
     return trendsOf(answers, { services: this.#services(), atMs: this.#options.clock.nowMs() })
   }
 
-  /** For a scrape. Within five seconds; nodes that do not answer are in `missed`. */
+  /**
+   * Returns the counters for a scrape within five seconds. Nodes that do not respond are listed in
+   * `missed`.
+   */
   async counters(signal: AbortSignal): Promise<ClusterCounters> {
     const answers = await this.#askOnce(this.#nodes(), signal, {
       question: { type: 'totals' },
@@ -129,7 +142,10 @@ export class ClusterUsage {
     return countersOf(answers, this.#services())
   }
 
-  /** The id of a service as figures have it, by its name, id or the start of that. Throws not-found, bad-request (ambiguous). */
+  /**
+   * Resolves a service name, ID or ID prefix to a short ID. Throws not-found, or bad-request if the
+   * reference is ambiguous.
+   */
   serviceId(reference: string): string {
     const view = this.#view()
     if (view !== undefined) return shortId(findService(view, reference).id)
@@ -168,7 +184,10 @@ export class ClusterUsage {
     }
   }
 
-  /** One watch for each node that is not down. Resolves when all have answered once, or are given up. */
+  /**
+   * Keeps one watch for each node that is not down. Resolves when every node has responded once or
+   * timed out.
+   */
   async #watchNodes(
     watches: Map<NodeId, NodeWatch<UsageReport>>,
     isMetered: boolean,
@@ -248,7 +267,9 @@ export class ClusterUsage {
     })
   }
 
-  /** A manager that has not read its log yet knows no more than a worker. */
+  /**
+   * Returns the cluster state. A manager that has not loaded its log yet is treated like a worker.
+   */
   #view(): View | undefined {
     const view = this.#options.view()
     return view?.get('node', this.#options.ownId) === undefined ? undefined : view
@@ -258,7 +279,7 @@ export class ClusterUsage {
     const { ownId, hostname } = this.#options
     const all = this.#view()?.all('node')
     if (all === undefined) return [{ id: ownId, name: hostname(), isDown: false }]
-    // Nobody misses one that has said good-bye.
+    // A node that has left the cluster is not reported as missing.
     return all.filter((node) => !hasLeft(node)).map((node) => this.#known(node))
   }
 
@@ -267,7 +288,7 @@ export class ClusterUsage {
     return { id, name: description?.hostname ?? id, isDown }
   }
 
-  /** Name -> id. */
+  /** Maps service names to IDs. */
   #services(): ReadonlyMap<string, string> {
     const all = this.#view()?.all('service')
     if (all !== undefined) return new Map(all.map(({ id, spec }) => [spec.name, id]))

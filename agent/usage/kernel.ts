@@ -1,8 +1,8 @@
-// Kernel: the counters of this machine and of its containers, from /proc, /sys and cgroups. No engine is asked. Nothing
-// here throws: what cannot be read is absent.
+// Reads the usage counters of this machine and its containers from /proc, /sys and cgroups, without
+// calling the container engine. Nothing here throws, and a value that cannot be read is absent.
 //
-// Bytes pass several devices on their way (a partition, dm-crypt, the disk; a veth, a bridge, a VPN, the card). They
-// are counted once, where they leave the machine.
+// Data passes through several devices, such as a partition, dm-crypt and the disk, or a veth, a
+// bridge and the network card. Each byte is counted only once, at the physical device.
 
 import { existsSync, readlinkSync, statfsSync } from 'node:fs'
 import { defined } from '../../core/base/defined.ts'
@@ -23,20 +23,29 @@ import {
 } from '../containers/cgroup-usage.ts'
 import { type InterfaceUse, readTraffic } from '../containers/runtime/processes.ts'
 
-/** Where the kernel counts for one container. */
+/** The sources of the kernel's counters for one container. */
 export interface ContainerSources {
   readonly cpu?: CgroupDirectory
   readonly memory?: CgroupDirectory
   readonly block?: CgroupDirectory
-  /** A process in its network; absent where that is the host's. */
+  /**
+   * A process in the container's network namespace. It is absent if the container uses the host
+   * network.
+   */
   readonly networkPid?: number
 }
 
-/** Of /proc/diskstats, whatever the disk's own are. */
+/** The unit of /proc/diskstats, regardless of the disk's actual sector size. */
 const sectorBytes = 512
-/** What a machine that is itself a container has for cards: of LXC, OpenVZ and systemd-nspawn. */
+/**
+ * The interface names that count as network cards if the machine is itself an LXC, OpenVZ or
+ * systemd-nspawn container.
+ */
 const cardName = /^(eth|venet|host)\d+$/
-/** Devices and interfaces come and go: so many answers are kept. */
+/**
+ * The size limit of the caches, which is needed because devices and interfaces are created and
+ * removed continually.
+ */
 const keptMax = 4_096
 
 export class Kernel {
@@ -51,12 +60,15 @@ export class Kernel {
   )
   #mounts: CgroupMounts | undefined
 
-  /** `root` has proc and sys in it. */
+  /** `root` is the directory that contains proc and sys. */
   constructor(root = '') {
     this.#root = root
   }
 
-  /** The disk is the fullest of those that these folders are on. */
+  /**
+   * Reads the capacity and usage of the machine. Disk usage is that of the fullest disk among the
+   * given directories.
+   */
   readNode(diskDirectories: readonly string[]): {
     readonly capacity: Capacity
     readonly amounts: Amounts
@@ -88,7 +100,10 @@ export class Kernel {
     }
   }
 
-  /** Undefined where the process is in no cgroup of that container: it has ended, or its number is another's. */
+  /**
+   * Finds the cgroups of a container. Returns undefined if the process is not in them, because it
+   * has exited or its PID was reused.
+   */
   findSources({ id, pid }: Pick<ContainerStatus, 'id' | 'pid'>): ContainerSources | undefined {
     const proc = `${this.#root}/proc`
     const paths = containerCgroups(readTextIfAny(`${proc}/${pid}/cgroup`), id)
@@ -119,7 +134,7 @@ export class Kernel {
   readContainer({ cpu, memory, block, networkPid }: ContainerSources): Amounts {
     const cpuNs = cpu && readCpuNs(cpu)
     const used = memory && readMemory(memory)
-    // It has ended: files that are gone would look like counters at 0.
+    // The container has exited. Its missing files must not be mistaken for counters that are zero.
     if (cpuNs === undefined && used === undefined) return {}
     const traffic = networkPid === undefined ? [] : readTraffic(networkPid, this.#root)
     const disks = block === undefined ? [] : readBlockUse(block)
@@ -142,8 +157,9 @@ export class Kernel {
 }
 
 /**
- * Of /proc/PID/cgroup: controller ('' for version 2) -> the cgroup with the container's id in its name. Its first
- * process may be in one below that; for a controller in which the container has none, it is in that of somebody else.
+ * Parses /proc/PID/cgroup, and maps each controller ('' for cgroup v2) to the cgroup whose name
+ * contains the container ID. The process may be in a child of that cgroup. Controllers for which
+ * the container has no cgroup of its own are omitted.
  */
 function containerCgroups(text: string, id: string): ReadonlyMap<string, string> {
   const paths = new Map<string, string>()
@@ -156,13 +172,19 @@ function containerCgroups(text: string, id: string): ReadonlyMap<string, string>
   return paths
 }
 
-/** Newer kernels count in version 1 only for disks that somebody has throttled: not even its root has a line then. */
+/**
+ * Reports whether the kernel counts block I/O. With cgroup v1, newer kernels count only throttled
+ * disks, so even the root cgroup may have no data.
+ */
 function isCounting(block: CgroupDirectory, { trees }: CgroupMounts): boolean {
   if (block.version === 2) return existsSync(blockFileOf(block))
   return readBlockUse({ version: 1, path: trees.get('blkio') ?? '' }).length > 0
 }
 
-/** iostats.rst: major, minor, name; then reads, merged, sectors, time, and the same of writes. */
+/**
+ * Parses the format in iostats.rst: major, minor and name, then count, merges, sectors and time for
+ * reads, and the same for writes.
+ */
 function parseDiskStats(text: string): readonly BlockUse[] {
   const lines = text.matchAll(/^ *(\d+) +(\d+) \S+ \d+ \d+ (\d+) \d+ \d+ \d+ (\d+)/gm)
   return [...lines].map(([, major, minor, read, written]) => ({

@@ -1,5 +1,5 @@
-// Lazy figures: all that a node has of figures until its first container runs or somebody asks. Only then is the rest
-// of this folder loaded.
+// The entry point to usage measurement. It loads the rest of this directory only when the first
+// container runs or a client requests usage data.
 
 import type { TaskId } from '../../core/base/id.ts'
 import type { StreamHandler } from '../../net/cluster/connection.ts'
@@ -26,7 +26,10 @@ export class LazyUsage {
     this.#options = options
   }
 
-  /** Containers may run: that of this task has just been started, or the engine has said which there are. */
+  /**
+   * Starts recording. It is called with a task ID when a container starts, and without one when the
+   * engine has listed the existing containers.
+   */
   started(id?: TaskId): void {
     const { running, onFatal } = this.#options
     if (id === undefined && running().length === 0) return
@@ -35,12 +38,12 @@ export class LazyUsage {
       .catch(onFatal)
   }
 
-  /** The container of this task is about to be stopped. */
+  /** Takes a last reading before the container of a task is stopped. */
   stopping(id: TaskId): void {
     this.#recorder?.stopping(id)
   }
 
-  /** For those who ask. */
+  /** Returns the object that serves usage requests. */
   async cluster(): Promise<ClusterUsage> {
     const recorder = await this.#loadRecorder()
     const { ClusterUsage } = await import('./cluster-usage.ts')

@@ -1,5 +1,6 @@
-// Node watch: the newest of what one node says again and again, or why there is nothing. A node that is silent for too
-// long is given up; `resume` tries again, and the reason stays until it has answered.
+// Keeps the latest report from one node, or the reason why there is none. The watch gives up on a
+// node that is silent for too long. `resume` retries, and the reason is kept until the node
+// responds.
 
 import type { Clock } from '../base/clock.ts'
 import { missedReason } from './usage-streams.ts'
@@ -8,18 +9,21 @@ export type NodeAnswer<Report> = { readonly report: Report } | { readonly reason
 
 export interface NodeWatchOptions<Report> {
   readonly reports: (signal: AbortSignal) => AsyncIterable<Report>
-  /** How often they come; absent: one is all that is wanted. */
+  /** The expected interval between reports. If it is absent, only one report is read. */
   readonly everyMs?: number
   readonly clock: Pick<Clock, 'after' | 'steadyMs'>
 }
 
 export const noAnswerYet = { reason: 'no answer yet' }
 
-/** Nobody waits longer for a node's first word. */
+/** The timeout for a node's first report. */
 const firstMsMax = 5_000
-/** So much later than it is due, a report is missed. */
+/** A report times out when it is this much overdue. */
 const lateMsMax = 3_000
-/** Reports that a node may send faster than it should: those that a bad line has held up come together. */
+/**
+ * The number of extra reports that are tolerated, because reports that a bad connection has delayed
+ * arrive together.
+ */
 const burstMax = 8
 
 export class NodeWatch<Report> {
@@ -33,12 +37,12 @@ export class NodeWatch<Report> {
     this.resume()
   }
 
-  /** Resolves with the first report, or when it is known that none comes. */
+  /** Resolves when the first report arrives or the attempt fails. */
   get settled(): Promise<void> {
     return this.#settled.promise
   }
 
-  /** Asks again, if the last attempt is over. */
+  /** Starts a new attempt, unless one is in progress. */
   resume(): void {
     if (this.#attempt !== undefined) return
     this.#attempt = new AbortController()

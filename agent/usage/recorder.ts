@@ -1,5 +1,6 @@
-// Recorder: reads the figures of this node and its tasks. Once a minute for the history, while containers run; every
-// few seconds while somebody watches; and a last time before a task is stopped, since its counters go with it.
+// Measures the resource usage of this node and its tasks. It takes a reading every minute for the
+// history while containers run, every few seconds while a client is watching, and just before a
+// task is stopped, because the task's counters disappear with it.
 
 import { defined } from '../../core/base/defined.ts'
 import type { TaskId } from '../../core/base/id.ts'
@@ -27,22 +28,22 @@ import { SharedFeed } from './shared-feed.ts'
 
 export interface RecorderOptions {
   readonly running: () => readonly RunningTask[]
-  /** Published ports as this node serves them. */
+  /** Returns the statistics of the published ports on this node. */
   readonly ports: () => readonly PortReport[]
-  /** Where state, images and volumes are. */
+  /** The directories that store state, images and volumes. */
   readonly diskDirectories: readonly string[]
   readonly clock: Clock
   readonly onFatal: (error: unknown) => void
 }
 
-/** Between two reports to those who watch. */
+/** Returns the interval between live reports. */
 export function reportEveryMs(isMetered: boolean): number {
   return isMetered ? 10_000 : 2_000
 }
 
-/** Between the two readings of a first report. */
+/** The interval between the two readings of the first report. */
 const firstReportMs = 1_000
-/** A container takes some 0.2 ms. */
+/** The number of containers that are read per event loop iteration. Each takes about 0.2 ms. */
 const containersPerTurn = 16
 
 export class Recorder {
@@ -68,7 +69,10 @@ export class Recorder {
     this.#turn = createTurnstile(options.clock, containersPerTurn)
   }
 
-  /** Containers run: that of this task has just been started, or they have been found. */
+  /**
+   * Starts recording. `id` identifies a task that has just started, and is absent if existing
+   * containers were discovered.
+   */
   started(id?: TaskId): void {
     if (id !== undefined) this.#fresh.add(id)
     if (this.#isRecording) return
@@ -78,13 +82,15 @@ export class Recorder {
     })
   }
 
-  /** The container of this task is about to be stopped. */
+  /** Takes a last reading before the container of a task is stopped. */
   stopping(id: TaskId): void {
     const found = this.#options.running().find(({ task }) => task.id === id)
     if (found !== undefined) this.#readTask(found, connectionsByTask(this.#options.ports()))
   }
 
-  /** The first comes within about a second. Ends when the signal aborts. */
+  /**
+   * Yields live reports until the signal aborts. The first report arrives within about a second.
+   */
   usage(isMetered: boolean, signal: AbortSignal): AsyncIterable<UsageReport> {
     return this.#feeds[isMetered ? 'metered' : 'lan'].watch(signal)
   }
@@ -93,7 +99,7 @@ export class Recorder {
     return this.#ledger.totals(await this.#read())
   }
 
-  /** Of a service, or without one of the node. */
+  /** Returns the history of a service, or of the node if no service is given. */
   excerpt(service?: string): Excerpt | undefined {
     return this.#ring.excerpt(this.#options.clock.bootMs(), service)
   }
@@ -109,11 +115,14 @@ export class Recorder {
     this.#closing.abort()
   }
 
-  /** Until a minute ends without a container. By the clock that goes on while the machine sleeps: ages stay true. */
+  /**
+   * Records history until a minute ends with no running container. It uses the boot clock, which
+   * advances during suspend, so that ages stay correct.
+   */
   async #record(): Promise<void> {
     const { clock, running } = this.#options
     let atMs = clock.bootMs()
-    // What the machine has used up to now belongs to no minute.
+    // The usage before this moment is discarded, because it belongs to no recorded minute.
     this.#readNode()
     this.#ledger.collect()
     await this.#read()
@@ -139,7 +148,7 @@ export class Recorder {
     })
   }
 
-  /** Who asks while one is under way gets that. */
+  /** Takes a reading. Concurrent callers share the same reading. */
   #read(): Promise<Reading> {
     this.#reading ??= this.#readAll().finally(() => {
       this.#reading = undefined
@@ -197,7 +206,10 @@ export class Recorder {
   }
 }
 
-/** Counted where the task runs, by whichever node its clients have come: so each is counted once. */
+/**
+ * Counts connections on the node that runs the task, regardless of where the client connected, so
+ * that each is counted once.
+ */
 function connectionsByTask(ports: readonly PortReport[]): ReadonlyMap<TaskId, number> {
   const counts = new Map<TaskId, number>()
   for (const { taskId, isHere, connectionsTotal } of ports.flatMap(({ backends }) => backends)) {

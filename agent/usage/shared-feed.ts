@@ -1,7 +1,11 @@
-// Shared feed: values that are made only while somebody watches, and once for all who do. Who comes later gets the
-// newest at once; who is slow misses some, and nothing is queued for him.
+// Shares one stream of values among all watchers, and produces values only while there is a
+// watcher. A new watcher immediately receives the latest value. A slow watcher skips values, so
+// nothing is queued.
 
-/** Makes values until the signal aborts. What it throws before that, all watchers get. */
+/**
+ * Publishes values until the signal aborts. An error that it throws before then is passed to all
+ * watchers.
+ */
 export type Producer<T> = (publish: (value: T) => void, signal: AbortSignal) => Promise<void>
 
 interface Run<T> {
@@ -19,7 +23,7 @@ export class SharedFeed<T> {
     this.#produce = produce
   }
 
-  /** Ends when the signal aborts. */
+  /** Yields values until the signal aborts. */
   async *watch(signal: AbortSignal): AsyncGenerator<T, void, void> {
     if (signal.aborted) return
     this.#run ??= this.#start()

@@ -1,3 +1,4 @@
-// The kind of the streams on which nodes tell their figures. Every node knows it, also one that has loaded no more of them.
+// The stream kind for usage reports. It has its own file so that a node can register it without
+// loading the rest of this directory.
 
 export const usageKind = 'figures'

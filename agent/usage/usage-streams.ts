@@ -1,5 +1,6 @@
-// Figure streams: how a manager asks another node for its figures, and how that answers. One stream for each question;
-// that for usage stays open, and has a frame every few seconds.
+// Implements both ends of the stream on which a manager requests usage data from another node. Each
+// request has its own stream. The stream for live usage stays open and carries a frame every few
+// seconds.
 
 import { unreachable } from '../../core/base/assert.ts'
 import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
@@ -22,7 +23,10 @@ import { usageKind } from './stream-kind.ts'
 
 const reasonCharactersMax = 300
 
-/** Answers a manager. Throws bad-request for its question, and what has broken the stream. */
+/**
+ * Responds to a manager's request. Throws bad-request if the request is invalid, and rethrows
+ * stream errors.
+ */
 export async function serveUsage(recorder: Recorder, stream: MuxStream): Promise<void> {
   const question = readUsageRequest(stream.header)
   const send = (message: unknown): Promise<void> => stream.write(encodeFrame(encode(message)))
@@ -50,8 +54,8 @@ export async function serveUsage(recorder: Recorder, stream: MuxStream): Promise
 }
 
 /**
- * The messages of a node's answer, not yet checked. It never just ends: it throws unavailable, also when the signal
- * aborts, or whatever the node has refused with.
+ * Yields the unvalidated messages of a node's response. It never ends normally, but throws either
+ * the node's error or unavailable, including when the signal aborts.
  */
 export async function* requestUsage(
   streams: Pick<NodeStreams, 'open'>,
@@ -78,7 +82,10 @@ export async function* requestUsage(
   }
 }
 
-/** Why a node's figures are missing, for people: a part of it may be the node's own words. */
+/**
+ * Explains to the user why a node's usage is missing. The text is sanitized, because part of it may
+ * come from that node.
+ */
 export function missedReason(error: unknown): string {
   if (hasCode(error, 'unimplemented')) return 'its agent is too old to tell figures: upgrade it'
   const prefix = hasCode(error, 'bad-request', 'too-large') ? 'its answer cannot be read: ' : ''

@@ -1,5 +1,6 @@
-// Ledger: how `Told` moves on, when conditions come and go and when targets answer. The states are drawn in
-// core/object/alert.ts. Alerts that change together get the same turn, and a turn is one message for each target.
+// Updates the alert state (`Told`) when conditions begin or end and when targets respond. The state
+// diagram is in core/object/alert.ts. Alerts that change together share a turn, and each turn
+// becomes one message to each target.
 
 import { defined } from '../base/defined.ts'
 import type { SecretId } from '../base/id.ts'
@@ -11,31 +12,37 @@ import { flappingCount, flappingMs, gatherMs, quietMs, ruleOf } from './rules.ts
 
 export const nothingTold: Told = { alerts: [], targets: [] }
 
-/** What is wrong at one moment. */
+/** The problems of the cluster at one moment. */
 export interface Observation {
   readonly nowMs: number
-  /** Those that may be told, the cause first. */
+  /** The conditions that can trigger an alert, with causes first. */
   readonly conditions: readonly Observed[]
-  /** Also true for what only follows from another condition, and for what may be there unseen. */
+  /**
+   * Reports whether an alert's condition still exists. This includes consequences of other
+   * conditions and conditions that cannot be observed now.
+   */
   readonly isThere: (alert: Alert) => boolean
 }
 
 export interface Observed {
   readonly condition: Condition
   readonly delayMs: number
-  /** Since when this manager has seen it as a condition of its own. */
+  /** The time at which this manager first saw the condition as a root cause. */
   readonly seenAtMs: number
 }
 
-/** A change of state that is to come. */
+/** A scheduled change of an alert's state. */
 interface Due {
   readonly atMs: number
-  /** Not before: what comes meanwhile goes with it. */
+  /** The earliest time to send the change, so that other changes can be batched with it. */
   readonly heldUntilMs: number
   readonly make: (turnMs: number) => Alert
 }
 
-/** These are the targets now; a new one is owed what lasts. `listeners` are those that take messages. */
+/**
+ * Sets the current targets. A new target must still receive all active alerts. `listeners` are the
+ * targets that receive messages instead of heartbeats.
+ */
 export function withTargets(
   told: Told,
   {
@@ -52,7 +59,7 @@ export function withTargets(
     owed: [...kept(alert.owed), ...(alert.state === 'over' ? [] : fresh)],
     missed: kept(alert.missed),
   }))
-  // One that is not tried any more could never be rid of its fault.
+  // A target with nothing left to receive is not retried, so its error must be cleared here.
   const isIdle = (id: SecretId) =>
     listeners.includes(id) && !alerts.some(({ owed }) => owed.includes(id))
   const targets = ids.map((id) => statusOf(id) ?? { id })
@@ -63,7 +70,10 @@ function withoutFault({ id, last }: TargetStatus): TargetStatus {
   return last === undefined ? { id } : { id, last }
 }
 
-/** What is to be told by now, and when that may be more without a change of conditions (Infinity: never). */
+/**
+ * Applies the state changes that are due. `wakeAtMs` is the time of the next change if conditions
+ * stay the same, or Infinity.
+ */
 export function advance(
   told: Told,
   observation: Observation,
@@ -97,7 +107,10 @@ export function advance(
   }
 }
 
-/** What is over is remembered for as long as it may come and go, and until all have heard. */
+/**
+ * Returns when an alert can be deleted. A resolved alert is kept to detect flapping, and until all
+ * targets have received it.
+ */
 function forgottenAtMs({ state, owed, turnMs }: Alert): number {
   return state === 'over' && owed.length === 0 ? turnMs + flappingMs : Infinity
 }
@@ -129,14 +142,15 @@ function beginningOf(
     missed: [],
   })
   if (before === undefined || before.state === 'over') {
-    // A task that has waited for a node for hours is a condition of its own for a moment when that is back.
+    // A task that has waited hours for a node briefly becomes a root cause when the node returns.
     return { atMs: Math.max(condition.sinceMs + delayMs, seenAtMs), heldUntilMs, make: begin }
   }
   if (before.state === 'flapping') {
     const atMs = (before.againAtMs ?? before.turnMs) + flappingMs
     return { atMs, heldUntilMs, make: (turnMs) => begin(turnMs, [turnMs]) }
   }
-  // Without a delay each restart of a failing task would count.
+  // Recurrences count only for conditions with a delay, because otherwise each restart of a failing
+  // task would count.
   const { againAtMs, ...rest } = before
   if (againAtMs === undefined || delayMs === 0) return undefined
   const count = (turnMs: number): Alert => {
@@ -163,7 +177,8 @@ function factsOf(condition: Condition) {
 
 function endOf(alert: Alert, listeners: readonly SecretId[]): Due | undefined {
   const { state, goneAtMs, kind } = alert
-  // Of a kind that only a newer leader knows, this one cannot see whether it is over.
+  // This leader cannot determine whether an alert is resolved if only a newer version knows its
+  // kind.
   if (state === 'over' || goneAtMs === undefined || ruleOf(kind) === undefined) return undefined
   const atMs = goneAtMs + (state === 'flapping' ? flappingMs : quietMs)
   const make = (turnMs: number): Alert => {
@@ -172,7 +187,10 @@ function endOf(alert: Alert, listeners: readonly SecretId[]): Due | undefined {
   return { atMs, heldUntilMs: atMs, make }
 }
 
-/** When the first of them is told: it waits for those that are due within `gatherMs` of it. */
+/**
+ * Returns when the earliest change is sent. It is delayed for other changes that are due within
+ * `gatherMs`.
+ */
 function gatheredAtMs(dues: readonly Due[]): number {
   const first = dues.toSorted((a, b) => a.atMs - b.atMs)[0]
   if (first === undefined) return Infinity
@@ -180,7 +198,10 @@ function gatheredAtMs(dues: readonly Due[]): number {
   return Math.max(first.heldUntilMs, ...near.map(({ atMs }) => atMs))
 }
 
-/** Behind all others, so that a message has the order of the conditions. Where room lacks, the oldest gives way. */
+/**
+ * Stores an alert at the end, so that messages keep the order of the conditions. At the limit, the
+ * oldest alert is dropped.
+ */
 function keep(alerts: Map<string, Alert>, alert: Alert): void {
   alerts.delete(alert.id)
   alerts.set(alert.id, alert)
@@ -193,14 +214,17 @@ function keep(alerts: Map<string, Alert>, alert: Alert): void {
   if (oldest !== undefined) alerts.delete(oldest.id)
 }
 
-/** The alerts of the oldest message that a target is owed; none if it has had all. */
+/** Returns the alerts of the oldest message that a target has not received yet. */
 export function owedTo({ alerts }: Told, target: SecretId): readonly Alert[] {
   const owed = alerts.filter((alert) => alert.owed.includes(target))
   const turnMs = Math.min(...owed.map((alert) => alert.turnMs))
   return owed.filter((alert) => alert.turnMs === turnMs)
 }
 
-/** A target has taken the message of that turn; without one, a sign of life. */
+/**
+ * Records that a target accepted the message of the given turn, or a heartbeat if `turnMs` is
+ * absent.
+ */
 export function withSuccess(
   told: Told,
   target: SecretId,

@@ -1,9 +1,10 @@
-// Message: the words of an alert. What has begun is said as `agent status` says it; the rest is said here.
+// Builds the text of alerts. A firing alert uses the sentences of `agent status`, and the other
+// texts are defined here.
 //
-//   edge-3 is down since 02:58. shop_report.1 waits for it: no node meets node.labels.printer==yes
-//   edge-3 is back after 31 min
-//   edge-3 comes and goes
-//   edge-3 was down from 02:10 to 02:31 (not told before: no name server answers)
+//   edge-3 has been down since 02:58. shop_report.1 is pending until edge-3 returns.
+//   edge-3 is up again after 31 min.
+//   edge-3 is flapping (failing and recovering repeatedly).
+//   edge-3 was down from 02:10 to 02:31. (This alert was delayed: REASON.)
 
 import { present } from '../base/assert.ts'
 import type { SecretId } from '../base/id.ts'
@@ -17,35 +18,38 @@ import { formatAge, formatClock, formatHeadline } from '../status/wording.ts'
 import type { View } from '../store/view.ts'
 import { ruleOf } from './rules.ts'
 
-/** Who speaks, and when. */
+/** Identifies the sender of a message and its current time. */
 export interface Sender {
-  /** No other sender has it. */
+  /** An ID that is unique among senders. */
   readonly id: string
   readonly cluster: string
   readonly nowMs: number
   readonly utcOffsetMs: number
 }
 
-/** Of one condition, so that the first of a message always fits with the reason of its being late. */
+/**
+ * The size limit for one condition. It ensures that the first condition of a message fits together
+ * with the reason for a delay.
+ */
 const sentencesBytesMax = 900
 const commandBytesMax = 300
 const titleCharactersMax = 200
-/** A message that is later than this says why. */
+/** A message that is delayed by more than this includes the reason for the delay. */
 const lateMs = minuteMs
 
-/** A condition with what follows from it, and below that the command that helps. */
+/** Formats a condition with its consequences, followed by the suggested command on a new line. */
 export function textOf({ message, follows, command }: Condition): string {
   const sentences = [message, ...follows.map((each) => each.message)]
   const text = joinWithin(
     sentences.map((each) => shownText(each, sentencesBytesMax)),
     { separator: '. ', bytesMax: sentencesBytesMax },
   )
-  // Half a command would be worse than none.
+  // A command that is too long is omitted, because a truncated command could do harm.
   const isWhole = command !== undefined && encodeText(command).length <= commandBytesMax
   return isWhole ? `${text}\n${shownText(command, commandBytesMax)}` : text
 }
 
-/** The message of alerts that have one turn, for one target. */
+/** Builds the message to one target for alerts that share a turn. */
 export function messageOf(
   alerts: readonly Alert[],
   options: {
@@ -79,7 +83,7 @@ export function messageOf(
   }
 }
 
-/** All that is wrong now, or that nothing is: for who tries a target. */
+/** Builds a test alert that lists the current problems, or states that there are none. */
 export function statusMessage({ conditions, moreCount }: Conditions, sender: Sender): AlertMessage {
   const headline = formatHeadline(conditions.length + moreCount)
   const [first] = conditions
@@ -110,7 +114,10 @@ function wordsOf(alert: Alert, view: Pick<View, 'get'>): Words {
   return { title, text: `${title} after ${formatAge(goneAtMs - sinceMs)}` }
 }
 
-/** A condition also ends when people give up what it is about: then nothing is back. */
+/**
+ * Describes how a condition ended. If the user removed or drained the affected object, the text
+ * must not claim a recovery.
+ */
 function endWords({ kind, nodeId, serviceId }: Alert, view: Pick<View, 'get'>): string {
   if (serviceId !== undefined) {
     if (view.get('service', serviceId) === undefined) return 'was removed'
@@ -138,7 +145,10 @@ function titleAndText(said: readonly Words[]): Words {
   }
 }
 
-/** As many as fit, and a count of the others. The first is cut if it must be. */
+/**
+ * Joins as many texts as fit, and appends a count of the rest. The first text is truncated if
+ * necessary.
+ */
 function joinWithin(
   [first = '', ...rest]: readonly string[],
   options: { readonly separator: string; readonly bytesMax: number; readonly moreCount?: number },

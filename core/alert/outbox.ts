@@ -1,5 +1,6 @@
-// Outbox: one ledger with what a manager need not write down: what is on its way to which target, when one that has
-// failed is tried again, and since when it has seen a condition. Each target has its own pace.
+// Combines the stored alert state with the state that a manager keeps only in memory: the
+// deliveries in progress, the retry times, and when each condition was first seen. Each target has
+// its own retry schedule.
 
 import type { SecretId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
@@ -19,25 +20,28 @@ import { advance, type Observed, owedTo, withFault, withSuccess, withTargets } f
 import { messageOf, type Sender } from './message.ts'
 import { delayOf } from './rules.ts'
 
-/** One try to reach a target. */
+/** One attempt to send a request to a target. */
 export interface Delivery {
   readonly target: Secret
-  /** Absent: a sign of life. */
+  /** The message, which is absent for a heartbeat. */
   readonly message?: AlertMessage
   readonly turnMs?: number
 }
 
 interface Pace {
-  /** Infinity while one is on its way. */
+  /** The time of the next attempt, or Infinity while a delivery is in progress. */
   readonly nextAtMs: number
   readonly failureCount: number
 }
 
 const aliveMs = 5 * minuteMs
-/** Doubled with each failure. */
+/** The first retry delay, which doubles with each failure. */
 const retryMsMin = 2_000
 const retryMsMax = 2 * minuteMs
-/** Servers bar who goes on asking for what they refuse. */
+/**
+ * The maximum retry delay after a rejection. It is longer because servers block clients that keep
+ * repeating rejected requests.
+ */
 const refusedMsMax = 10 * minuteMs
 
 export class Outbox {
@@ -55,17 +59,17 @@ export class Outbox {
     return this.#told
   }
 
-  /** When `look` would find more to tell of the same conditions. */
+  /** The time at which `look` must be called again, even if the conditions do not change. */
   get lookAtMs(): number {
     return this.#lookAtMs
   }
 
-  /** When `take` has something. */
+  /** The time at which `take` will next return a delivery. */
   get sendAtMs(): number {
     return Math.min(...this.#targets.map((target) => this.#sendAtMs(target)))
   }
 
-  /** These are the targets and the conditions now. */
+  /** Updates the state with the current targets and conditions. */
   look(
     all: Conditions,
     options: { readonly view: View; readonly targets: readonly Secret[]; readonly nowMs: number },
@@ -78,7 +82,8 @@ export class Outbox {
       const delayMs = delayOf(view, found)
       if (delayMs === undefined) return []
       const before = this.#sighted.get(found.id)
-      // Its time may move on while it lasts, and it would never be due.
+      // The earliest start time is kept, because an alert would never become due if its start time
+      // kept advancing.
       const sinceMs = Math.min(found.sinceMs, before?.condition.sinceMs ?? nowMs)
       return { condition: { ...found, sinceMs }, delayMs, seenAtMs: before?.seenAtMs ?? nowMs }
     })
@@ -93,7 +98,10 @@ export class Outbox {
     this.#lookAtMs = wakeAtMs
   }
 
-  /** What is to be sent now. Each of these targets gets nothing more before `settle`. */
+  /**
+   * Returns the deliveries that are due. Their targets receive nothing more until `settle` is
+   * called.
+   */
   take(view: View, sender: Sender): readonly Delivery[] {
     const due = this.#targets.filter((target) => this.#sendAtMs(target) <= sender.nowMs)
     return due.map((target) => {
@@ -107,7 +115,7 @@ export class Outbox {
     })
   }
 
-  /** What has come of a delivery. */
+  /** Records the result of a delivery. */
   settle(
     { target, message, ...turn }: Delivery,
     fault: TargetFault | undefined,
@@ -134,7 +142,10 @@ export class Outbox {
   }
 }
 
-/** What cannot be seen has not ended for that. */
+/**
+ * Returns a function that reports whether an alert is still active. A condition that cannot be
+ * observed is assumed to continue.
+ */
 function presenceIn({ conditions, moreCount }: Conditions, view: View): (alert: Alert) => boolean {
   const there = new Set(conditions.flatMap((each) => [each, ...each.follows]).map(({ id }) => id))
   const hasCut = conditions.some(({ follows }) => follows.length >= limits.consequencesMax)
@@ -142,13 +153,13 @@ function presenceIn({ conditions, moreCount }: Conditions, view: View): (alert: 
     if (there.has(id)) return true
     if (goneAtMs !== undefined) return false
     const node = view.get('node', nodeId)
-    // A node that is down says nothing of its disk and its ports.
+    // A node that is down does not report the state of its disk and ports.
     const isMute = kind !== 'node' && node?.status.state === 'down' && !hasLeft(node)
     return isMute || moreCount > 0 || (hasCut && serviceId !== undefined)
   }
 }
 
-/** It wants signs of life, and no messages. */
+/** Reports whether a target receives heartbeats instead of messages. */
 export function isAlive({ spec }: Secret): boolean {
   return spec.labels[alertLabel] === 'alive'
 }

@@ -1,4 +1,5 @@
-// Request: what a target is sent over HTTP, by the value of its label, and what its answer means.
+// Builds the HTTP request for an alert target according to the value of its label, and interprets
+// the response.
 
 import { encodeBase64 } from '../base/base64.ts'
 import { encodeText, shownText } from '../base/text.ts'
@@ -15,7 +16,10 @@ export interface AlertRequest {
 const json = { 'Content-Type': 'application/json' }
 const plain = { 'Content-Type': 'text/plain; charset=utf-8' }
 
-/** Without a message it is a sign of life. Throws invalid-argument if a template fails on this message. */
+/**
+ * Returns the request for a message, or for a heartbeat if there is no message. Throws
+ * invalid-argument if a template fails.
+ */
 export function requestOf(format: string, message: AlertMessage | undefined): AlertRequest {
   if (format === 'alive' || message === undefined) return { method: 'GET', headers: {} }
   if (format === 'ntfy') return ntfyRequest(message)
@@ -24,7 +28,10 @@ export function requestOf(format: string, message: AlertMessage | undefined): Al
   return { method: 'POST', headers: isJson(body) ? json : plain, body }
 }
 
-/** https://docs.ntfy.sh/publish/. "Priority" without the X is HTTP's own (RFC 9218), which proxies change. */
+/**
+ * Builds a request for https://docs.ntfy.sh/publish/. It uses X-Priority because proxies modify
+ * HTTP's own Priority header (RFC 9218).
+ */
 function ntfyRequest({ cluster, title, text, isUrgent }: AlertMessage): AlertRequest {
   const headers = {
     ...plain,
@@ -34,10 +41,14 @@ function ntfyRequest({ cluster, title, text, isUrgent }: AlertMessage): AlertReq
   return { method: 'POST', headers, body: text }
 }
 
-/** RFC 2047, which ntfy decodes; so what only looks encoded is encoded too. */
+/**
+ * Encodes a header according to RFC 2047, which ntfy decodes. Plain text that looks encoded must
+ * therefore be encoded too.
+ */
 function encodeHeader(text: string): string {
   if (/^[ -~]*$/.test(text) && !text.includes('=?')) return text
-  // A word has whole characters (5.3), and is 75 long at most (2): eleven of four bytes fit.
+  // An encoded word contains whole characters (section 5.3) and is at most 75 bytes long (section
+  // 2), so eleven 4-byte characters fit.
   const words = text.match(/.{1,11}/gsu) ?? []
   return words.map((word) => `=?UTF-8?B?${encodeBase64(encodeText(word))}?=`).join(' ')
 }
@@ -57,7 +68,10 @@ function webhookBody(message: AlertMessage): string {
   })
 }
 
-/** Undefined: it has taken it. Its body is never read: that may repeat the URL. */
+/**
+ * Returns the error for an HTTP status, or undefined on success. The response body is never read,
+ * because it may repeat the secret URL.
+ */
 export function faultOfStatus(status: number): TargetFault | undefined {
   if (status >= 200 && status < 300) return undefined
   const more = status >= 300 && status < 400 ? ', and no redirect is followed' : ''

@@ -1,33 +1,36 @@
-// Rules of alerts: which conditions are told, after how long, and what their end is called.
+// Defines which conditions trigger an alert, after what delay, and how their resolution is worded.
 
 import { hourMs, minuteMs } from '../base/time.ts'
 import { shutDownMessage } from '../object/node.ts'
 import type { Condition, ConditionKind } from '../status/condition.ts'
 import type { View } from '../store/view.ts'
 
-/** What comes within so long is one message. */
+/** Changes within this interval are sent in one message. */
 export const gatherMs = 10_000
-/** A condition is over when it was not there for so long. */
+/** An alert is resolved when its condition has been absent for this long. */
 export const quietMs = 5 * minuteMs
-/** So many beginnings within `flappingMs` are flapping; it ends when nothing has changed for as long. */
+/**
+ * An alert that fires this often within `flappingMs` is flapping. Flapping ends after `flappingMs`
+ * without a change.
+ */
 export const flappingCount = 3
 export const flappingMs = hourMs
 
 export interface AlertRule {
-  /** So long it must have lasted. */
+  /** How long the condition must last before the alert fires. */
   readonly delayMs: number
-  /** Absent: the condition's. */
+  /** Overrides the subject of the condition. */
   readonly subject?: string
-  /** Behind the subject: "edge-3 is back", "edge-3 was down". */
+  /** The phrases that follow the subject, as in "edge-3 is up again" and "edge-3 was down". */
   readonly over: string
   readonly was: string
 }
 
-/** Undefined: only who looks sees it. */
+/** The rule for each kind. A kind without a rule is shown in the status but triggers no alert. */
 const rules: Readonly<Record<ConditionKind, AlertRule | undefined>> = {
   node: { delayMs: minuteMs, over: 'is back', was: 'was down' },
   leader: { delayMs: 2 * minuteMs, subject: 'the leader', over: 'is back', was: 'was missing' },
-  // The condition itself begins with the third failure in a row.
+  // No delay is needed, because the condition begins only with the third consecutive failure.
   'task-fails': { delayMs: 0, over: 'fails no more', was: 'was failing' },
   'task-waits': { delayMs: minuteMs, over: 'waits no more', was: 'was waiting' },
   update: { delayMs: 0, over: 'has no paused update any more', was: 'had its update paused' },
@@ -40,23 +43,31 @@ const rules: Readonly<Record<ConditionKind, AlertRule | undefined>> = {
     was: 'was short of a certificate',
   },
   host: { delayMs: 5 * minuteMs, over: 'is in order again', was: 'was in trouble' },
-  // Told with the node that is the cause. Without one, somebody has drained it: that is maintenance.
+  // A lost manager is reported with the node that is down. If there is no such node, the manager
+  // was drained for maintenance.
   managers: undefined,
   machine: undefined,
   'alert-target': undefined,
   agent: undefined,
 }
 
-/** Undefined also for a kind that a newer leader has told. */
+/**
+ * Returns the rule for a kind. Returns undefined if the kind triggers no alert or is known only to
+ * a newer version.
+ */
 export function ruleOf(kind: string): AlertRule | undefined {
   return Object.hasOwn(rules, kind) ? rules[kind as ConditionKind] : undefined
 }
 
-/** How long it must last before it is told; undefined: it is not. */
+/**
+ * Returns how long a condition must last before its alert fires, or undefined if it triggers no
+ * alert.
+ */
 export function delayOf(view: Pick<View, 'get'>, condition: Condition): number | undefined {
   const { kind, nodeId = '', follows } = condition
   const isShutDown = kind === 'node' && view.get('node', nodeId)?.status.message === shutDownMessage
-  // Who has shut it down knows. That a task cannot run without it is news.
+  // The operator already knows about a clean shutdown, so an alert is sent only if a task cannot
+  // run without the node.
   if (isShutDown && !follows.some((each) => each.kind === 'task-waits')) return undefined
   return ruleOf(kind)?.delayMs
 }

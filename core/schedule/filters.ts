@@ -1,5 +1,5 @@
-// Filters: the table of reasons why a node may not have a task. Each says in Swarm's words how many
-// nodes it struck out, and in ours what would help.
+// Defines the filters that exclude nodes from running a task. Each filter reports the number of
+// excluded nodes in Swarm's wording, and adds a more specific explanation.
 
 import { nodeName, type Platform } from '../object/node.ts'
 import type { Task } from '../object/task.ts'
@@ -15,9 +15,11 @@ import { mayHaveVolumes } from './volumes.ts'
 export interface Filter {
   readonly name: string
   readonly passes: (usage: NodeUsage, task: Task, view: View) => boolean
-  /** Swarm's sentence for `count` nodes that do not pass. */
+  /** Returns Swarm's message for `count` excluded nodes. */
   readonly explain: (count: number) => string
-  /** What would help, from the nodes that do not pass; '' if there is nothing to add. */
+  /**
+   * Returns a specific explanation based on the excluded nodes, or '' if there is nothing to add.
+   */
   readonly advise: (struckOut: readonly NodeUsage[], task: Task, view: View) => string
 }
 
@@ -147,7 +149,7 @@ export const filters: readonly Filter[] = [
   },
 ]
 
-/** Docker and the kernel have different words for one architecture. */
+/** Maps Docker's architecture names to the kernel's names. */
 const sameArchitecture: Readonly<Record<string, string>> = {
   amd64: 'x86_64',
   arm64: 'aarch64',

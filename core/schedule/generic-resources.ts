@@ -1,9 +1,10 @@
-// Generic resources: what nodes have besides CPUs and memory, counted (ssd=3) or by name (gpu=GPU-a).
-// A task asks for a number of a kind, or for one by its name, and is told which it got.
+// Accounts for generic resources, which are the resources of a node other than CPUs and memory.
+// They are either counted (ssd=3) or named (gpu=GPU-a). A task reserves a number of units or one
+// named unit, and is informed which units it received.
 
 import type { GenericResource } from '../object/node.ts'
 
-/** What is left of a node's resources when these were given away. */
+/** Returns the resources that remain after subtracting `given`. */
 export function leftOf(
   has: readonly GenericResource[],
   given: readonly GenericResource[],
@@ -18,7 +19,10 @@ export function leftOf(
   })
 }
 
-/** What a task gets of the free resources for those that it reserves; undefined: there is too little. */
+/**
+ * Selects free resources that satisfy a task's reservations. Returns undefined if there are not
+ * enough.
+ */
 export function claim(
   free: readonly GenericResource[],
   reserved: readonly GenericResource[],
@@ -44,7 +48,7 @@ export function claim(
   return claimed
 }
 
-/** "2 gpu and 1 ssd". */
+/** Formats resources as, for example, "2 gpu and 1 ssd". */
 export function formatAmounts(resources: readonly GenericResource[]): string {
   const amounts = new Map<string, number>()
   for (const { type, kind, value } of resources) {

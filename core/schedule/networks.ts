@@ -1,4 +1,4 @@
-// Networks of nodes: whether a node can have a task's overlay networks, and in which words it cannot.
+// Checks whether a node can attach a task to its overlay networks.
 
 import { routeInWay } from '../allocate/routes.ts'
 import { isNodeNetwork } from '../object/network.ts'
@@ -6,7 +6,7 @@ import { type Node, nodeName } from '../object/node.ts'
 import type { Task } from '../object/task.ts'
 import type { View } from '../store/view.ts'
 
-/** Why the node cannot have the task's networks; undefined: it can. */
+/** Returns the reason why the node cannot provide the task's networks, or undefined if it can. */
 export function networkFault(
   view: Pick<View, 'get'>,
   node: Node,

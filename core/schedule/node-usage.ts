@@ -1,4 +1,4 @@
-// Node usage: what a node has left for a task that is to be placed, and how crowded it is.
+// Computes the free resources and the task counts of a node, for scheduling.
 
 import type { ServiceId } from '../base/id.ts'
 import type { GenericResource, Node } from '../object/node.ts'
@@ -9,12 +9,15 @@ import { leftOf } from './generic-resources.ts'
 
 export interface NodeUsage {
   readonly node: Node
-  /** Tasks that live on the node or are on their way to it. */
+  /** The tasks that are assigned to the node and have not exited. */
   readonly tasks: readonly Task[]
-  /** How many of them a service has: as they were counted, and for services that `withTask` has added to since. */
+  /**
+   * The number of tasks of each service. `placed` overrides `counts` for services to which
+   * `withTask` has added tasks.
+   */
   readonly counts: ReadonlyMap<ServiceId, number>
   readonly placed: ReadonlyMap<ServiceId, number>
-  /** Host-mode ports that they take. */
+  /** The host-mode ports that these tasks use. */
   readonly takenPorts: readonly PortConfig[]
   readonly nanoCpusFree: number
   readonly memoryBytesFree: number
@@ -22,14 +25,14 @@ export interface NodeUsage {
 }
 
 /**
- * What was found out of a node last, for as long as its tasks are the same: with thousands of tasks
- * most of the work would be to count again those of nodes on which nothing has changed.
+ * Caches the usage of each node until its tasks change. With thousands of tasks, most of the
+ * scheduling time would otherwise be spent recounting unchanged nodes.
  */
 const known = new WeakMap<Node, { readonly turn: readonly unknown[]; readonly usage: NodeUsage }>()
 
 const noCounts: ReadonlyMap<ServiceId, number> = new Map()
 
-/** Usage of a node as the view has it. */
+/** Returns the usage of a node in the given view. */
 export function usageOf(view: View, node: Node): NodeUsage {
   const turn = view.turnOfNode(node.id)
   const last = known.get(node)
@@ -41,7 +44,7 @@ export function usageOf(view: View, node: Node): NodeUsage {
   return usage
 }
 
-/** The same node with one task more. */
+/** Returns the usage after adding a task. */
 export function withTask(usage: NodeUsage, task: Task): NodeUsage {
   const { nanoCpus = 0, memoryBytes = 0 } = task.spec.resources?.reservations ?? {}
   return {
@@ -57,8 +60,8 @@ export function withTask(usage: NodeUsage, task: Task): NodeUsage {
 }
 
 /**
- * The same node as a task sees it that will follow another in its slot: that one's ports and
- * resources count as free, since it ends before this one starts.
+ * Returns the usage from the perspective of a task that replaces another task in its slot. The
+ * predecessor's ports and resources count as free, because the predecessor stops first.
  */
 export function forTask(usage: NodeUsage, task: Task): NodeUsage {
   const isBefore = (other: Task): boolean =>
@@ -66,7 +69,7 @@ export function forTask(usage: NodeUsage, task: Task): NodeUsage {
   return task.desiredState === 'ready' ? without(usage, isBefore) : usage
 }
 
-/** The same node when these tasks have ended. */
+/** Returns the usage after the selected tasks have exited. */
 export function without(usage: NodeUsage, isGone: (task: Task) => boolean): NodeUsage {
   if (!usage.tasks.some(isGone)) return usage
   return withTasks(
@@ -75,7 +78,7 @@ export function without(usage: NodeUsage, isGone: (task: Task) => boolean): Node
   )
 }
 
-/** How many of its tasks are of this service. */
+/** Returns the number of tasks of a service on the node. */
 export function tasksOf(usage: NodeUsage, service: ServiceId): number {
   return usage.placed.get(service) ?? usage.counts.get(service) ?? 0
 }

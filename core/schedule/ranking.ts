@@ -1,8 +1,9 @@
-// Ranking: the nodes that may have a task, the best first, with what the choice goes by.
+// Ranks the nodes that are eligible for a task, using these criteria in order:
 //
-//   no trouble with the service of late, then fewest of its tasks, then fewest tasks at all
+//   no recent failures of the service, fewest tasks of the service, fewest tasks in total
 //
-// With placement preferences a spread chooses among them (spread.ts). Tasks that are alike share a ranking.
+// If the service has placement preferences, spread.ts chooses among the ranked nodes. Equivalent
+// tasks share one ranking.
 
 import { equal } from '../base/equal.ts'
 import type { NodeId } from '../base/id.ts'
@@ -15,33 +16,42 @@ import { forTask, type NodeUsage, tasksOf } from './node-usage.ts'
 import { createSpread, type Spread } from './spread.ts'
 import { explainVolumes } from './volume-waits.ts'
 
-/** The nodes that may have tasks like this one, the best first. */
+/** The nodes that are eligible for `task` and equivalent tasks, best first. */
 export interface Ranking {
   readonly view: View
   readonly task: Task
   readonly candidates: Candidate[]
-  /** Which of them is next, if the service has preferences; else the first. */
+  /**
+   * Chooses the next node if the service has placement preferences. Otherwise the first candidate
+   * is used.
+   */
   readonly spread: Spread | undefined
   readonly troubled: ReadonlySet<NodeId>
-  /** Why there is none, once there is none. */
+  /** The cached explanation of why no node is eligible. */
   why: string | undefined
 }
 
 interface Candidate {
   readonly usage: NodeUsage
-  /** Tasks of the service there. */
+  /** The number of the service's tasks on the node. */
   readonly own: number
-  /** Too many of them have failed there of late: any other node is better. */
+  /**
+   * True if too many of the service's tasks have recently failed on the node, which ranks it last.
+   */
   readonly isTroubled: boolean
 }
 
-/** Ranks the nodes for this task, and for all that are alike. `before`: the last ranking over this draft. */
+/**
+ * Ranks the nodes for a task and for all equivalent tasks. `before` is the previous ranking for the
+ * same draft.
+ */
 export function rankNodes(
   view: Draft,
   usages: ReadonlyMap<NodeId, NodeUsage>,
   { task, before }: { readonly task: Task; readonly before?: Ranking | undefined },
 ): Ranking {
-  // Tasks that wait are ranked one by one: each would read all the others.
+  // The failure counts are reused, because pending tasks may be ranked individually and each
+  // ranking would scan all tasks of the service.
   const isSameVersion =
     before?.task.serviceId === task.serviceId && before.task.specVersion === task.specVersion
   const troubled = isSameVersion ? before.troubled : troubledNodes(view, task)
@@ -58,16 +68,17 @@ export function rankNodes(
   return { view, task, candidates, spread, troubled, why: undefined }
 }
 
-/** True if a node that may have the one may have the other, and no worse. */
+/** Reports whether two tasks can share a ranking. */
 export function isAlike(a: Task, b: Task): boolean {
   return (
     a.serviceId === b.serviceId &&
-    // One that has its node already, or follows another in its slot, is a case by itself.
+    // A task that already has a node, or that replaces another task in its slot, needs its own
+    // ranking.
     a.nodeId === undefined &&
     b.nodeId === undefined &&
     mayRun(a) &&
     mayRun(b) &&
-    // The first may make a volume, and the others follow it.
+    // The first task may create a volume, which then determines the node of the other tasks.
     !hasVolumes(a.spec) &&
     (a.spec === b.spec || equal(a.spec, b.spec)) &&
     (a.ports === b.ports || equal(a.ports, b.ports))
@@ -79,7 +90,7 @@ function candidateOf(usage: NodeUsage, task: Task, troubled: ReadonlySet<NodeId>
   return { usage, own, isTroubled: troubled.has(usage.node.id) }
 }
 
-/** Failures of a service on one node, in so short a time, that say something about the node. */
+/** A node is ranked last for a service after this many failures within `failuresMs`. */
 const failuresMax = 3
 const failuresMs = 5 * 60_000
 
@@ -94,12 +105,12 @@ function troubledNodes(view: Draft, task: Task): ReadonlySet<NodeId> {
   return new Set(worst.map(([nodeId]) => nodeId))
 }
 
-/** True if the node may have the task. */
+/** Reports whether the node passes all filters for the task. */
 export function mayHave(view: View, usage: NodeUsage, task: Task): boolean {
   return filters.every((filter) => filter.passes(usage, task, view))
 }
 
-/** Takes the best node out of the ranking. */
+/** Removes the best node from the ranking and returns it. */
 export function takeBest(ranking: Ranking): NodeUsage | undefined {
   if (ranking.spread === undefined) return ranking.candidates.shift()?.usage
   const candidate = ranking.spread.choose(ranking.candidates)
@@ -107,11 +118,11 @@ export function takeBest(ranking: Ranking): NodeUsage | undefined {
   return candidate?.usage
 }
 
-/** Puts a node that has taken a task back to where it belongs now, if it has room for another. */
+/** Reinserts a node that has received a task at its new rank, if it can accept another task. */
 export function putBack(ranking: Ranking, usage: NodeUsage): void {
   if (!mayHave(ranking.view, usage, ranking.task)) return
   const candidate = candidateOf(usage, ranking.task, ranking.troubled)
-  // Binary search: the first one that is worse.
+  // A binary search finds the first candidate that ranks lower.
   let [from, to] = [0, ranking.candidates.length]
   while (from < to) {
     const middle = (from + to) >> 1
@@ -122,7 +133,7 @@ export function putBack(ranking: Ranking, usage: NodeUsage): void {
   ranking.candidates.splice(from, 0, candidate)
 }
 
-/** Puts a node that has not taken the task back in front. */
+/** Reinserts a node that did not receive the task at the front of the ranking. */
 export function putFirst(ranking: Ranking, usage: NodeUsage): void {
   ranking.candidates.unshift(candidateOf(usage, ranking.task, ranking.troubled))
 }
@@ -133,7 +144,7 @@ function eligibleNodes(usages: ReadonlyMap<NodeId, NodeUsage>, task: Task): read
   return own === undefined ? [] : [own]
 }
 
-/** The sentence that says why no node may have the task. */
+/** Explains why no node is eligible for the task. */
 export function whyNone(view: View, usages: ReadonlyMap<NodeId, NodeUsage>, task: Task): string {
   let left = eligibleNodes(usages, task).map((usage) => forTask(usage, task))
   const [first] = left
@@ -161,7 +172,9 @@ export function whyNone(view: View, usages: ReadonlyMap<NodeId, NodeUsage>, task
   return `no suitable node${why === '' ? '' : ` (${why})`}${advice === '' ? '' : `: ${advice}`}`
 }
 
-/** Fewest tasks of the service first, then fewest tasks at all, then a fixed order. */
+/**
+ * Orders nodes by recent failures, then by tasks of the service, then by total tasks, then by ID.
+ */
 function compare(a: Candidate, b: Candidate): number {
   return (
     Number(a.isTroubled) - Number(b.isTroubled) ||

@@ -1,8 +1,8 @@
-// Scheduler: gives tasks that have no node a node, or says why there is none.
+// Assigns pending tasks to nodes, or records why no node is suitable.
 //
-// Tasks that are alike are placed together, since with a thousand nodes most of the work is to find out which
-// may have the first: those are ranked (ranking.ts). The best one gets the task, and goes back to where it
-// belongs now. A node that had no room for one of them has none for the next.
+// Equivalent tasks share one ranking of the eligible nodes (ranking.ts), because with a thousand
+// nodes most of the work is filtering them. The best node receives a task and is reinserted at its
+// new rank. A node that cannot accept one of these tasks cannot accept the next either.
 
 import { createAddressBook } from '../allocate/addresses.ts'
 import { defined } from '../base/defined.ts'
@@ -25,7 +25,10 @@ import {
 } from './ranking.ts'
 import { claimVolumes } from './volumes.ts'
 
-/** Places the pending tasks of the draft, oldest first; one that has a node gets that or none. */
+/**
+ * Schedules the pending tasks of the draft, oldest first. A task that is bound to a node is
+ * considered only for that node.
+ */
 export function scheduleTasks(draft: Draft): void {
   const waiting = draft.pendingTasks().filter((task) => isWanted(task) && task.isHeldBack !== true)
   if (waiting.length === 0) return
@@ -34,7 +37,8 @@ export function scheduleTasks(draft: Draft): void {
     draft.all('node').map((node) => [node.id, usageOf(draft, node)]),
   )
   const nodes = worldOf([...usages.values()])
-  // Where volumes are does not show in what nodes have left.
+  // The locations of volumes are not part of a node's usage, so they are added for tasks that use
+  // volumes.
   const withVolumes = waiting.some(({ spec }) => hasVolumes(spec))
     ? worldOf([...draft.all('volume'), ...nodes])
     : nodes
@@ -82,17 +86,23 @@ export function scheduleTasks(draft: Draft): void {
   }
 }
 
-/** The nodes as they are used, behind the volumes if these count. */
+/**
+ * The inputs of a scheduling decision: the volumes, if they are relevant, followed by the usage of
+ * each node.
+ */
 type World = readonly (NodeUsage | Volume)[]
 
 /**
- * Tasks that no node could have, and how the nodes were then: as long as nothing is different on any of
- * them it need not be found out again, which thousands of waiting tasks would make slow.
+ * Remembers the unschedulable tasks and the inputs with which they were tried. They are skipped
+ * until an input changes, because retrying thousands of pending tasks would be slow.
  */
 const hopeless = new WeakMap<Task, World>()
 const worlds = new WeakMap<NodeUsage | Volume, World>()
 
-/** The same object each time for nodes that are used, and volumes that are, as they were. */
+/**
+ * Returns the same array as last time if no part has changed, so that inputs can be compared by
+ * identity.
+ */
 function worldOf(parts: World): World {
   const [first] = parts
   const last = first === undefined ? undefined : worlds.get(first)
@@ -102,8 +112,8 @@ function worldOf(parts: World): World {
 }
 
 /**
- * Of a service's tasks the one that would go elsewhere if it were placed now, to a node that may take it:
- * there are at least two more where it is. Undefined: they are as even as can be.
+ * Returns a task that should move to balance its service, because its node has at least two more of
+ * the service's tasks than the best eligible node. Returns undefined if the service is balanced.
  */
 export function findMisplaced(
   draft: Draft,
@@ -113,7 +123,7 @@ export function findMisplaced(
   }: { readonly tasks: readonly Task[]; readonly mayTake: (node: Node) => boolean },
 ): Task | undefined {
   const [first] = tasks
-  // Those with volumes stay with them.
+  // Tasks with volumes are never moved.
   if (first === undefined || hasVolumes(first.spec)) return undefined
   const usages = new Map<NodeId, NodeUsage>(
     draft.all('node').map((node) => [node.id, usageOf(draft, node)]),
@@ -137,7 +147,10 @@ export function findMisplaced(
   return worst === undefined || worst.lead < 2 ? undefined : worst.task
 }
 
-/** True if the node would take the task once those before it in its slot have ended. */
+/**
+ * Reports whether the node would accept the task after the task's predecessors in its slot have
+ * exited.
+ */
 export function fitsBehind(draft: Draft, nodeId: NodeId, task: Task): boolean {
   const node = draft.get('node', nodeId)
   if (node === undefined) return false
@@ -146,8 +159,8 @@ export function fitsBehind(draft: Draft, nodeId: NodeId, task: Task): boolean {
 }
 
 /**
- * Nodes on which tasks have successors that run already, as they will be when those have ended: an update needs
- * room for two for a while.
+ * Returns the future usage of nodes that run tasks whose replacements are already running. An
+ * update temporarily needs capacity for both tasks.
  */
 export function usagesSoon(draft: Draft): readonly NodeUsage[] {
   const newest = new Map<ServiceId, ReadonlyMap<string, number>>()
@@ -163,7 +176,7 @@ export function usagesSoon(draft: Draft): readonly NodeUsage[] {
   })
 }
 
-/** By slot, the newest version that runs there. */
+/** Returns the newest running spec version of each slot. */
 function runningVersions(draft: Draft, id: ServiceId): ReadonlyMap<string, number> {
   const versions = new Map<string, number>()
   for (const task of draft.tasksOfService(id)) {
@@ -174,7 +187,7 @@ function runningVersions(draft: Draft, id: ServiceId): ReadonlyMap<string, numbe
   return versions
 }
 
-/** Oldest first; of one age, those of a service together. */
+/** Orders tasks by age, oldest first, and groups tasks of equal age by service. */
 function byAge(a: Task, b: Task): number {
   if (a.createdAtMs !== b.createdAtMs) return a.createdAtMs - b.createdAtMs
   if (a.serviceId !== b.serviceId) return a.serviceId < b.serviceId ? -1 : 1

@@ -1,5 +1,6 @@
-// Spread: placement preferences. The values that nodes have for a key are branches, and a new task goes
-// where the service has the fewest; below that by the next preference, and last to the best node.
+// Implements placement preferences. Nodes are grouped into branches by their value for a key, and a
+// new task goes to the branch with the fewest tasks of the service. Further preferences subdivide
+// that branch, and the best remaining node is chosen.
 //
 //   spread=node.labels.zone, then spread=node.labels.rack
 //
@@ -7,7 +8,7 @@
 //       /      \         /      \
 //     r1: 2   r2: 1    r1: 1   r2: 1
 //
-// Tasks on nodes that may have no new ones count too: they are in that branch as much as others.
+// Tasks on nodes that cannot accept new tasks also count toward their branch.
 
 import type { NodeId } from '../base/id.ts'
 import type { Node } from '../object/node.ts'
@@ -15,22 +16,28 @@ import type { Placement } from '../object/service.ts'
 import { isNodeKey, valueOnNode } from '../spec/constraint.ts'
 
 export interface Spread {
-  /** Of these nodes, the best in front, the one to take. */
+  /** Chooses one of the given nodes, which must be sorted best first. */
   readonly choose: <Place extends { readonly usage: { readonly node: Node } }>(
     places: readonly Place[],
   ) => Place | undefined
-  /** How many tasks more the first node's branch has, where they are in different ones. */
+  /**
+   * Returns how many more tasks the first node's branch has, or undefined if both nodes are in the
+   * same branch.
+   */
   readonly lead: (node: Node, other: Node) => number | undefined
-  /** A task of the service was given to the node. */
+  /** Records that a task of the service was assigned to the node. */
   readonly add: (node: Node) => void
 }
 
-/** `counts` gives the nodes with their numbers of tasks of the service. Undefined without preferences. */
+/**
+ * Returns undefined if there are no preferences. `counts` returns each node with its number of the
+ * service's tasks.
+ */
 export function createSpread(
   placement: Placement | undefined,
   counts: () => Iterable<readonly [Node, number]>,
 ): Spread | undefined {
-  // A key that nodes do not have makes no branches.
+  // A key that is not a node attribute is ignored.
   const keys = (placement?.preferences ?? []).map(({ spread }) => spread).filter(isNodeKey)
   if (keys.length === 0) return undefined
   const pathsOf = new Map<NodeId, readonly string[]>()

@@ -1,4 +1,4 @@
-// Volume waits: why a task has no node because of its volumes, and what helps.
+// Explains why a task cannot be scheduled because of its volumes, and suggests a remedy.
 
 import type { NodeId } from '../base/id.ts'
 import { type Node, nodeName } from '../object/node.ts'
@@ -17,7 +17,10 @@ import {
 
 type NodeLookup = Pick<View, 'get'>
 
-/** Which nodes have the task's volumes: "n2 has volume shop_pgdata"; `node` is any of those that were asked. */
+/**
+ * Lists the nodes that store the task's volumes. `node` can be any candidate node, and is used to
+ * expand templates.
+ */
 export function nameVolumePlaces(view: NodeLookup, node: Node, task: Task): string {
   const all = placedVolumes(view, node, task)
   const text = all.map(
@@ -30,8 +33,8 @@ export function nameVolumePlaces(view: NodeLookup, node: Node, task: Task): stri
 }
 
 /**
- * For which node the task waits, if that has its volumes and is away or excluded, and what helps. Undefined:
- * something else is in the way.
+ * Explains that the task's volumes are on a node that is unavailable or excluded. Returns undefined
+ * if the task is pending for another reason.
  */
 export function explainVolumes(view: NodeLookup, node: Node, task: Task): string | undefined {
   if (task.slot === 0) return undefined
@@ -64,7 +67,7 @@ function explainPlace(
   task: Task,
   wait: {
     readonly place: VolumePlace
-    /** Those that are there. */
+    /** The volumes that are stored on that node. */
     readonly volumes: readonly PlacedVolume[]
     readonly isAllowed: boolean
   },
@@ -87,7 +90,10 @@ function explainPlace(
   return `waits for ${name} (${availability}), ${which}; "agent node update --availability active ${name}" lets it start there`
 }
 
-/** What helps if the node will not be back. A volume of that name on another node must not go with it. */
+/**
+ * Returns the remedy for a node that will not return. The remedy must not delete a volume of the
+ * same name on another node.
+ */
 function explainLoss(
   view: NodeLookup,
   task: Task,
@@ -112,11 +118,11 @@ function explainLoss(
 
 interface PlacedVolume {
   readonly name: string
-  /** At least one; the slot's own first. */
+  /** The locations of the volume, starting with the slot's own. There is at least one. */
   readonly places: readonly VolumePlace[]
 }
 
-/** Those of the task's volumes that are somewhere, and bind it. */
+/** Returns the task's volumes that already exist on a node and therefore restrict its placement. */
 function placedVolumes(view: NodeLookup, node: Node, task: Task): readonly PlacedVolume[] {
   const names = new Set(volumesOn(node, task).map(({ name }) => name))
   const slot = slotOf(task)

@@ -1,14 +1,15 @@
-// Volumes: a task goes where its named volumes are, and stays there. For each of them
+// Keeps a task on the node that stores its named volumes. For each volume, the first rule that
+// applies is used:
 //
-//   1. the place at which its slot wrote last, if the constraints allow that node: they are a person's word,
-//      that a node is away is not
-//   2. else any other place of that name, one in use before others: who shares a volume meets on one node
-//   3. else where somebody has made one that no task has had yet. If several nodes have such a one, only a person
-//      knows which holds the data, and the task waits for a constraint
-//   4. known, and no place allowed: the task waits. Unknown to the cluster: it goes anywhere, and makes it there
+//   1. Use the node on which the slot last wrote to the volume, if the constraints allow that node. A constraint
+//      expresses the user's intent and can move the task, but a node failure cannot.
+//   2. Use another node with a volume of that name, preferably one in use, so that tasks sharing it run together.
+//   3. Use the node on which the user created the volume. If several nodes have such an unused volume, only the
+//      user knows which one holds the data, so the task waits for a constraint.
+//   4. If the volume exists but no location is allowed, the task waits. A new volume is created on any node.
 //
-// Free are volumes without a name, those that a task has for itself ({{.Task.ID}}), those of other drivers, of
-// the network and of memory. A global service has its own on each node.
+// These rules do not apply to anonymous volumes, per-task volumes ({{.Task.ID}}), volumes of other
+// drivers, or network and memory volumes. A global service has a separate volume on each node.
 
 import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
@@ -34,10 +35,10 @@ import { expandMounts } from '../template/expand.ts'
 
 type Claimed = Omit<TaskVolume, 'isNew'>
 
-/** What was found out of a task whose volumes have the same names on each node. */
+/** Caches the volumes of tasks whose volume names do not depend on the node. */
 const found = new WeakMap<Task, readonly Claimed[]>()
 
-/** The volumes that the task would have on that node and that stay there. */
+/** Returns the persistent local volumes that the task would use on the given node. */
 export function volumesOn(node: Node, task: Task): readonly Claimed[] {
   if (!hasVolumes(task.spec)) return []
   const known = found.get(task)
@@ -56,25 +57,27 @@ function claimsOn(node: Node, task: Task): readonly Claimed[] {
     const others = hasTemplate(task.spec, 'Task') ? mountsOf(asId<TaskId>('another')) : mounts
     return mounts.flatMap((mount, at) => {
       const { source: name = '', readOnly = false } = mount
-      // The node refuses a name that is too long.
+      // The node will reject a name that is too long.
       if (name.length > limits.volumeNameCharactersMax) return []
       if (!isNodeVolume(mount) || name !== others[at]?.source) return []
       return [{ name, ...(readOnly ? { isReadOnly: true } : {}) }]
     })
   } catch (error) {
-    // The node will refuse it in the same words.
+    // The node will reject the task with the same error.
     if (error instanceof CodedError) return []
     throw error
   }
 }
 
-/** True if one of its mounts may name that field. */
+/** Reports whether a mount may contain a template that refers to the given field. */
 function hasTemplate({ container }: TaskSpec, field: 'Node' | 'Task'): boolean {
   const texts = JSON.stringify(container.mounts ?? [])
   return texts.includes('{{') && texts.includes(field)
 }
 
-/** Places at which the task may have the volume; undefined: anywhere. */
+/**
+ * Returns the locations at which the task may use the volume, or undefined if any node is allowed.
+ */
 export function placesFor(
   view: Pick<View, 'get'>,
   task: Task,
@@ -86,7 +89,7 @@ export function placesFor(
     : choosePlaces(view, task, volume.places)
 }
 
-/** The same, if these were all. */
+/** Works like `placesFor`, but considers only the given locations. */
 export function choosePlaces(
   view: Pick<View, 'get'>,
   task: Task,
@@ -97,7 +100,7 @@ export function choosePlaces(
     const node = view.get('node', nodeId)
     return node === undefined || matchesNode(constraints, node)
   })
-  // What no task has had holds nobody who is told to go elsewhere.
+  // A volume that no task has used does not block a task whose constraints require another node.
   if (allowed.length === 0 && places.every(({ isUnclaimed }) => isUnclaimed === true))
     return undefined
   const slot = slotOf(task)
@@ -110,8 +113,8 @@ export function choosePlaces(
 }
 
 /**
- * A volume of the task that several nodes have, each of which could take it, and that no task has had: one of them may
- * hold the newest data, and nothing here says which. Undefined: there is none.
+ * Returns a volume that no task has used yet and that exists on several eligible nodes, or
+ * undefined if there is none. The scheduler cannot know which copy holds the newest data.
  */
 export function findAmbiguous(
   view: Pick<View, 'get'>,
@@ -130,12 +133,13 @@ export function findAmbiguous(
   return nodeIds.length > 1 ? { name: unclaimed.name, nodeIds } : undefined
 }
 
-/** A machine that falls silent is called down so long after, at most. */
+/** The maximum time until an unreachable node is marked as down. */
 const silenceMsMax = 60_000
 
 /**
- * Where the disk of a node that does not answer is now: its machine has joined anew. Not any node that has the same
- * disk by name and time: machines that are copies of each other have disks of their own.
+ * Returns the new location of a volume whose machine has rejoined the cluster as a new node. A
+ * matching disk identity is not sufficient, because cloned machines have separate disks with the
+ * same identity.
  */
 export function successorOf(
   view: Pick<View, 'get'>,
@@ -153,16 +157,19 @@ export function successorOf(
   const isCopied =
     others.some((each) => joinedAtMs(each) < downAtMs - silenceMsMax) ||
     others.filter(isReady).length > 1
-  // It may have done so more than once.
+  // The machine may have rejoined more than once, so the newest node is used.
   return isCopied ? undefined : others.sort((a, b) => joinedAtMs(b) - joinedAtMs(a))[0]
 }
 
-/** By name: a service that is removed and made again finds what it had. */
+/**
+ * Identifies a slot by its service name, so that a service that is removed and recreated finds its
+ * volumes again.
+ */
 export function slotOf(task: Task): string {
   return `${task.serviceName}.${task.slot || slotKey(task)}`
 }
 
-/** True if all the volumes of the task are on the node, or may be made there. */
+/** Reports whether all volumes of the task are on the node or may be created there. */
 export function mayHaveVolumes(view: Pick<View, 'get'>, node: Node, task: Task): boolean {
   if (task.slot === 0) return true
   const isHere = volumesOn(node, task).every(
@@ -172,8 +179,9 @@ export function mayHaveVolumes(view: Pick<View, 'get'>, node: Node, task: Task):
 }
 
 /**
- * Writes down that the task's volumes are on the node from now on, and returns them with the leave to make those
- * that nobody has seen there. Undefined if it has none, or while not all managers know of volumes.
+ * Records that the task's volumes are now on the node, and returns them with a flag for those that
+ * the node may create. Returns undefined if the task has no volumes, or if some managers do not
+ * support volume tracking.
  */
 export function claimVolumes(
   draft: Draft,
@@ -189,14 +197,14 @@ export function claimVolumes(
     const isMade = place?.isMade === true
     const slot = volume.isReadOnly === true ? undefined : slotOf(task)
     putPlace(draft, { name: volume.name, nodeId: node.id, slot, isMade })
-    // One that no task has had may have been removed just now, and nobody would miss it.
+    // An unused volume may have just been removed. Recreating it loses no task's data.
     return [{ ...volume, isNew: !isMade || place.isUnclaimed === true }]
   })
 }
 
 /**
- * The task goes on alone in its slot. If one that was to follow it on another node has taken the slot's place there, and
- * has never come to run, the place is here again.
+ * Moves the recorded volume locations back to the node of a task that remains alone in its slot.
+ * This is needed if a replacement on another node claimed the volumes but never ran.
  */
 export function reclaimVolumes(draft: Draft, task: Task): void {
   const { nodeId, volumes = [] } = task
@@ -212,7 +220,7 @@ export function reclaimVolumes(draft: Draft, task: Task): void {
 interface Claim {
   readonly name: string
   readonly nodeId: NodeId
-  /** Who writes there from now on, and nowhere else. */
+  /** The slot that will write to this location and to no other. */
   readonly slot: string | undefined
   readonly isMade: boolean
 }
@@ -244,8 +252,8 @@ function putPlace(draft: Draft, { name, nodeId, slot, isMade }: Claim): void {
 }
 
 /**
- * Of a node with too many volumes the one is forgotten that was given out first and that no task there has; before
- * them one that no task has ever had.
+ * Drops one volume record if the node has reached the limit. It chooses the oldest volume that no
+ * current task uses, preferring volumes that no task has ever used.
  */
 function makeRoom(draft: Draft, nodeId: NodeId): void {
   const isHere = (place: VolumePlace): boolean => place.nodeId === nodeId
@@ -265,7 +273,10 @@ function makeRoom(draft: Draft, nodeId: NodeId): void {
   else draft.put<Volume>({ ...oldest, places })
 }
 
-/** The last task of each slot that has run says where its volumes are. Nothing is restarted for it. */
+/**
+ * Records the locations of existing volumes from the last task that ran in each slot. No task is
+ * restarted.
+ */
 export function adoptVolumes(draft: Draft): void {
   const bySlot = Map.groupBy(
     draft.all('task').filter((task) => hasVolumes(task.spec) && hasRun(task)),

@@ -1,4 +1,5 @@
-// Agent conditions: why the agent that is asked takes no part in its cluster. Nobody else can know.
+// Finds the reason why the queried agent is not participating in its cluster. Only that agent can
+// know the reason.
 
 import { unreachable } from '../base/assert.ts'
 import { nodeName } from '../object/node.ts'

@@ -1,10 +1,13 @@
-// Cluster name: what a cluster is called in titles and messages.
+// Determines the name of the cluster that is shown in titles and messages.
 
 import { nameLabel } from '../object/cluster.ts'
 import { nodeName } from '../object/node.ts'
 import type { View } from '../store/view.ts'
 
-/** The label skep.name, else the name of the oldest manager. */
+/**
+ * Returns the value of the label skep.name, or the name of the oldest manager if that label is not
+ * set.
+ */
 export function clusterName(view: Pick<View, 'cluster' | 'all'>): string {
   const given = view.cluster()?.spec.labels[nameLabel] ?? ''
   if (given !== '') return given

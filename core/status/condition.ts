@@ -1,105 +1,143 @@
-// Condition: one thing that is wrong, as people are told of it: the cause, what follows from it, and what helps.
-// `conditionsOf(view, circumstances)` of conditions.ts finds them all.
+// Defines a condition, which is one problem as it is reported to the user: its cause, its
+// consequences and a suggested fix. `conditionsOf` in conditions.ts finds all conditions of a
+// cluster.
 //
-//   edge-3 is down since 02:58                                          message; it begins with the subject
-//     shop_report.1 waits for it: no node meets node.labels.printer==yes    follows
-//     2 of 3 managers are left: one more loss, and nothing can be changed   follows
+//   edge-3 has been down since 02:58.                           message, which starts with the subject
+//     shop_report.1 is pending until edge-3 returns.            follows
+//     It rejoins automatically when it has power and a network.   help
 
 import type { NodeId, ServiceId } from '../base/id.ts'
 
 export type ConditionKind =
-  /** Down, not drained, and it has not left for good. */
+  /** A node is down, and it has neither been drained nor left the cluster. */
   | 'node'
-  /** So few are left that the next loss stops the cluster. Mostly it follows from a node. */
+  /**
+   * A manager is unreachable, which reduces the cluster's fault tolerance. This is usually a
+   * consequence of a node failure.
+   */
   | 'managers'
-  /** No manager leads: only where `leaderlessSinceMs` is given. */
+  /** The cluster has no leader. This is reported only if `leaderlessSinceMs` is set. */
   | 'leader'
-  /** The third time in a row, or for good. One for a service, however many of its tasks fail. */
+  /**
+   * A task has failed three times in a row, or will not be restarted. A service has at most one
+   * such condition.
+   */
   | 'task-fails'
-  /** For a node, or for another service. One for a service. */
+  /**
+   * A task is waiting for a node or for another service. A service has at most one such condition.
+   */
   | 'task-waits'
-  /** Paused. */
+  /** An update or a rollback is paused. */
   | 'update'
   | 'disk'
   /** A node cannot listen on a published port. */
   | 'port'
   | 'backup'
-  /** Ends within ten days and is not renewed, or has ended. */
+  /** A certificate has expired, or expires within ten days and is not being renewed. */
   | 'certificate'
-  /** Any other trouble of a host name: no certificate comes, requests reach no task. */
+  /**
+   * A host name has another problem: no certificate can be obtained, or its requests do not reach a
+   * task.
+   */
   | 'host'
-  /** A fault that `agent doctor` finds on a node. */
+  /** `agent doctor` finds a problem on a node. */
   | 'machine'
-  /** A target of alerts refuses them. */
+  /** Alerts cannot be delivered to an alert target. */
   | 'alert-target'
-  /** This agent is locked, cut off, or cannot take part: only in what it says of itself alone. */
+  /**
+   * The queried agent is locked, disconnected or unable to participate. Only that agent reports
+   * this condition.
+   */
   | 'agent'
 
 export interface Condition extends Consequence {
-  /** The message without times, counts and reasons, for headlines: "edge-3 is down". */
+  /**
+   * A short form of the message for headlines, without times, counts and reasons, such as "edge-3
+   * is down".
+   */
   readonly title: string
-  /** When it began, by the cluster's clock. It may move while the condition lasts. */
+  /**
+   * The time at which the condition began, on the cluster's clock. The value may change while the
+   * condition lasts.
+   */
   readonly sinceMs: number
-  /** Something that should run does not (red); else that will come if nobody acts (amber). */
+  /**
+   * True if something that should be running is not (shown in red). Other conditions are shown in
+   * amber.
+   */
   readonly isUrgent: boolean
-  /** What is wrong because of it. These are no conditions of their own meanwhile. */
+  /** The problems that this condition causes. They are not listed as separate conditions. */
   readonly follows: readonly Consequence[]
-  /** What helps, in words; they end with a colon where they lead to the command. */
+  /** The advice in complete sentences. It ends with a colon if it introduces `command`. */
   readonly help?: string
-  /** A line for a shell, with all names quoted as they must be. */
+  /** A suggested shell command, with names quoted as necessary. */
   readonly command?: string
 }
 
 export interface Consequence {
-  /** The same for as long as it lasts, on every manager, and when it comes again: "node:ID", "task-fails:ID". */
+  /**
+   * An ID such as "node:ID" or "task-fails:ID". It is the same on every manager and each time the
+   * problem recurs.
+   */
   readonly id: string
   readonly kind: ConditionKind
-  /** What people call it: "edge-3", "shop_report.1", "the last backup". */
+  /** The display name of the affected object, such as "edge-3" or "shop_report.1". */
   readonly subject: string
-  /** One line without a full stop. It begins with the subject. */
+  /** One line of complete sentences that starts with the subject. */
   readonly message: string
-  /** Whom it is about, if that is a node or a service; a port has both. */
+  /** The affected node and service, if any. A port condition has both. */
   readonly nodeId?: NodeId
   readonly serviceId?: ServiceId
 }
 
-/** What conditions depend on besides the store. */
+/** The inputs, other than the store, from which conditions are computed. */
 export interface Circumstances {
-  /** By the cluster's clock. */
+  /** The current time on the cluster's clock. */
   readonly nowMs: number
-  /** By the wall clock, which certificates go by; absent: the same. */
+  /** The current wall-clock time, which is used for certificates. It defaults to `nowMs`. */
   readonly wallMs?: number
-  /** How far this machine's local time is ahead of UTC, for "since 02:58"; absent: it is UTC. */
+  /**
+   * The offset of this machine's local time from UTC, for times such as "since 02:58". It defaults
+   * to 0.
+   */
   readonly utcOffsetMs?: number
-  /** Since when this manager has known of no leader; absent: one leads. */
+  /**
+   * The time since which this manager has known no leader. It is absent while there is a leader.
+   */
   readonly leaderlessSinceMs?: number
-  /** Managers that do not answer the leader, and since when: the store does not know that one is locked. */
+  /**
+   * The unreachable managers, each with the time since which it has been unreachable. The store
+   * does not show that a manager is locked.
+   */
   readonly silentManagers?: ReadonlyMap<NodeId, number>
-  /** The view is of the node that is asked, and no more (own-view.ts). */
+  /** Set if the view contains only the queried node (see own-view.ts). */
   readonly alone?: Alone
 }
 
-/** Why an agent knows only its own node. */
+/** The reason why an agent knows only its own node. */
 export type Alone =
   | { readonly type: 'worker' }
-  /** `addresses`: of the managers that it knows. */
+  /** `addresses` lists the managers that the agent knows. */
   | { readonly type: 'cut-off'; readonly sinceMs: number; readonly addresses: readonly string[] }
   | { readonly type: 'locked'; readonly sinceMs: number }
   | { readonly type: 'failed'; readonly sinceMs: number; readonly reason: string }
-  /** In no cluster. */
+  /** The agent is not part of a cluster. */
   | { readonly type: 'outside'; readonly sinceMs: number }
 
-/** A condition as a finder gives it. */
+/** A condition as a finder returns it, before it is grouped under its cause. */
 export interface Found extends Condition {
-  /** If one of these is found too, this one follows from the first such. */
+  /**
+   * The IDs of possible causes. This condition becomes a consequence of the first cause that is
+   * also found.
+   */
   readonly causeIds?: readonly string[]
-  /** Its message then. */
+  /** The message to use when this condition is listed as a consequence. */
   readonly asConsequence?: string
 }
 
 export interface Conditions {
-  /** The urgent ones first, then the oldest; `limits.conditionsMax` at most. */
+  /** At most `limits.conditionsMax` conditions, ordered by urgency, then by impact, then by age. */
   readonly conditions: readonly Condition[]
-  /** How many more there are. */
+  /** The number of conditions that were omitted because of the limit. */
   readonly moreCount: number
 }

@@ -1,7 +1,9 @@
-// Conditions: all that is wrong with a cluster, in the sentences that `agent status`, `service ps`, the page and
-// alerts share. Each finder looks at one matter; what follows from another's condition goes below that one.
+// Finds all problems of a cluster, in the sentences that `agent status`, `service ps`, the web UI
+// and alerts share. Each finder checks one area. A problem that is caused by another problem is
+// listed under its cause.
 //
-// A condition is there from its first moment: how long to wait before somebody is woken is not decided here.
+// A condition is reported as soon as it begins. The delay before an alert is sent is decided in
+// core/alert.
 
 import { defined } from '../base/defined.ts'
 import { limits } from '../base/limits.ts'
@@ -27,7 +29,10 @@ const finders: readonly Finder[] = [
   findTargetConditions,
 ]
 
-/** Takes time by the number of tasks. Some conditions begin and end by the clock alone, without a change of the view. */
+/**
+ * Returns the current conditions, in time proportional to the number of tasks. Some conditions
+ * begin or end only because time passes, without any change to the view.
+ */
 export function conditionsOf(view: View, circumstances: Circumstances): Conditions {
   const all = underCauses(finders.flatMap((find) => find(view, circumstances))).sort(byWeight)
   return {
@@ -36,7 +41,7 @@ export function conditionsOf(view: View, circumstances: Circumstances): Conditio
   }
 }
 
-/** Those without a cause, each with all that follows from it, however indirectly. */
+/** Returns the root causes, each with all of its direct and indirect consequences. */
 function underCauses(found: readonly Found[]): Condition[] {
   const byId = new Map(found.map((each) => [each.id, each]))
   const follows = Map.groupBy(found, (each) => rootOf(each, byId))
@@ -52,7 +57,10 @@ function underCauses(found: readonly Found[]): Condition[] {
   })
 }
 
-/** Of causes that go in a circle each is its own. */
+/**
+ * Returns the root cause of a condition. If causes form a cycle, each of those conditions is its
+ * own root.
+ */
 function rootOf(found: Found, byId: ReadonlyMap<string, Found>): Found {
   const seen = new Set<Found>()
   for (let at = found; !seen.has(at); ) {
@@ -75,7 +83,7 @@ function consequenceOf(found: Found): Consequence {
   }
 }
 
-/** What is left of the managers is never cut. */
+/** Limits the number of consequences. The line about the remaining managers is always kept. */
 function bounded({ id, kind }: Found, follows: readonly Consequence[]): readonly Consequence[] {
   const last = follows.filter((each) => each.kind === 'managers')
   const rest = follows.filter((each) => each.kind !== 'managers')
@@ -85,7 +93,10 @@ function bounded({ id, kind }: Found, follows: readonly Consequence[]): readonly
   return [...rest.slice(0, limits.consequencesMax - 1), count, ...last]
 }
 
-/** While nobody leads all else may be old, so that comes first. */
+/**
+ * Orders conditions by importance. A missing leader comes first, because all other information may
+ * then be out of date.
+ */
 function byWeight(a: Condition, b: Condition): number {
   const rank = ({ kind, isUrgent }: Condition): number =>
     kind === 'leader' || kind === 'agent' ? 0 : isUrgent ? 1 : 2
@@ -94,7 +105,10 @@ function byWeight(a: Condition, b: Condition): number {
 
 const backupDaysMax = 30
 
-/** Who has never made one has other ways. */
+/**
+ * Reports an old backup. A cluster without any backup is not reported, because its operator may use
+ * another method.
+ */
 function findOldBackup(view: View, { nowMs }: Circumstances): readonly Found[] {
   const atMs = view.cluster()?.lastBackupMs
   if (atMs === undefined || nowMs - atMs < backupDaysMax * dayMs) return []

@@ -1,5 +1,5 @@
-// Host conditions: certificates that end or do not come, and names whose requests reach no task. The sentences are
-// those of `host ls`, which hold their own remedies.
+// Finds certificates that are expiring or cannot be obtained, and host names whose requests do not
+// reach a task. The messages are those of `host ls`, which already include their remedies.
 
 import { defined } from '../base/defined.ts'
 import { dayMs, formatDay } from '../base/time.ts'
@@ -13,11 +13,11 @@ import { type Host, hostsOf, routesOfService } from '../store/hosts.ts'
 import type { View } from '../store/view.ts'
 import type { Circumstances, Found } from './condition.ts'
 
-/** So long before its end a certificate is somebody's business. */
+/** How long before its expiry a certificate is reported. */
 const warnMs = 10 * dayMs
 
 export function findHostConditions(view: View, circumstances: Circumstances): readonly Found[] {
-  // A worker has the labels of its tasks, and no certificates.
+  // A worker knows the labels of its tasks, but it has no certificate objects.
   if (circumstances.alone !== undefined) return []
   return [
     ...[...hostsOf(view).values()].flatMap((host) => ofCertificate(view, host, circumstances)),
@@ -38,7 +38,7 @@ function ofCertificate(
   const isEnding = endMs !== undefined && endMs - wallMs <= warnMs
   const sentence = status.trouble ?? (isEnding ? endingText(status, endMs) : undefined)
   if (sentence === undefined) return []
-  // Certificates are dated by the wall clock.
+  // Certificate times use the wall clock, so they are converted to the cluster's clock below.
   const sinceWallMs = isEnding
     ? Math.max(endMs - warnMs, certificate?.trouble?.sinceMs ?? 0)
     : certificate?.trouble?.sinceMs
@@ -63,13 +63,20 @@ function ofCertificate(
   ]
 }
 
-/** An authority's is renewed, or has a trouble that says why not; some are good for six days only. */
+/**
+ * Returns the expiry warning for a certificate that is stored in a secret. An ACME certificate
+ * needs no such warning, because it is either renewed or has its own error, and some are valid for
+ * only six days.
+ */
 function endingText({ source }: CertificateStatus, endMs: number): string | undefined {
   if (source !== 'secret') return undefined
   return `its certificate ends on ${formatDay(endMs)}: make a secret of a new one, and name that in skep.host.https`
 }
 
-/** One condition for each different sentence: the names of a service mostly share a port. */
+/**
+ * Returns one condition for each distinct error, because the host names of a service usually share
+ * a port.
+ */
 function ofRoutes(view: View, service: Service, { nowMs }: Circumstances): readonly Found[] {
   const common = { kind: 'host', serviceId: service.id, follows: [] } as const
   const startedMs = view

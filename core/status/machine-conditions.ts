@@ -1,5 +1,6 @@
-// Machine conditions: what nodes say of themselves in their descriptions: a full disk, a port that they cannot listen
-// on, and the faults that the doctor's rules find. The word of a node that is down is old, and left out.
+// Finds the problems that nodes report in their own descriptions: a full disk, a port that cannot
+// be opened, and the problems that the doctor's rules detect. A node that is down is skipped,
+// because its description is out of date.
 
 import { type Node, nodeName, troubleKeyOf } from '../object/node.ts'
 import type { View } from '../store/view.ts'
@@ -14,14 +15,14 @@ export function findMachineConditions(view: View): readonly Found[] {
     .flatMap((node) => [...diskFull(node), ...deafPorts(view, node), ...faults(node)])
 }
 
-/** What all conditions of a node's own word share. */
+/** Returns the fields that all conditions from a node's description have in common. */
 function common(node: Node, key: string) {
   return {
     id: `${key}:${node.id}`,
     subject: nodeName(node),
     nodeId: node.id,
     follows: [],
-    // An older leader notes no times.
+    // A leader of an older version does not record these times.
     sinceMs: node.troublesSinceMs?.[key] ?? node.updatedAtMs,
   }
 }
@@ -42,11 +43,14 @@ function diskFull(node: Node): readonly Found[] {
   ]
 }
 
-/** The other nodes serve the port, if there are any. */
+/**
+ * Reports the ports on which a node cannot listen. This is urgent only if there is no other node to
+ * serve the port.
+ */
 function deafPorts(view: View, node: Node): readonly Found[] {
   return (node.description?.deafPorts ?? []).flatMap((port) => {
     const service = view.named('service', port.service)
-    // A node that knows only itself may have no task of it.
+    // A node that knows only its own tasks may not know the service, but it still reports the port.
     if (service === undefined && view.cluster() !== undefined) return []
     const title = `${nodeName(node)} does not serve port ${port.port}/${port.protocol} of ${port.service}`
     return {
@@ -60,7 +64,10 @@ function deafPorts(view: View, node: Node): readonly Found[] {
   })
 }
 
-/** A remedy is the node's word: it is told, and not offered as a line to run. */
+/**
+ * Reports the doctor's findings. The remedy comes from the node and is not trusted, so it is shown
+ * as text and never offered as a command.
+ */
 function faults(node: Node): readonly Found[] {
   const name = nodeName(node)
   const found = (node.description?.findings ?? []).filter(({ level }) => level === 'fault')

@@ -1,4 +1,4 @@
-// Node conditions: nodes that are down, and what is left of the managers.
+// Finds nodes that are down, managers that are unreachable, and the loss of quorum.
 
 import { hasLeft, type Node, nodeName, silentMessage } from '../object/node.ts'
 import { agentOf, levelFault } from '../store/level.ts'
@@ -17,19 +17,23 @@ export function findNodeConditions(view: View, circumstances: Circumstances): re
       return sinceMs === undefined ? [] : [managerSilent(view, node, sinceMs)]
     }),
   ]
-  // Without a leader nobody has said which of them are down.
+  // Without a leader, nodes are not marked as down, so the remaining managers cannot be counted
+  // from the store.
   if (leaderlessSinceMs !== undefined) {
     return [...away, noLeader(managers.length, { ...circumstances, sinceMs: leaderlessSinceMs })]
   }
   const lost = managers.filter(
     ({ id, status }) => status.state === 'down' || silentManagers?.has(id) === true,
   )
-  // One without its engine can run no task, and still votes.
+  // A manager whose container engine has failed cannot run tasks, but it still votes.
   const voteless = lost.filter((node) => !hasFault(node) || silentManagers?.has(node.id) === true)
   return [...away, ...managersLeft(managers.length, voteless)]
 }
 
-/** Down, and nobody has meant it to be: draining is the maintenance window. */
+/**
+ * Reports whether a node is down unexpectedly. A drained node is considered to be under
+ * maintenance.
+ */
 export function isMissed(node: Node): boolean {
   return node.status.state === 'down' && node.spec.availability !== 'drain' && !hasLeft(node)
 }
@@ -38,7 +42,7 @@ export function downSinceMs({ status, updatedAtMs }: Node): number {
   return status.downAtMs ?? updatedAtMs
 }
 
-/** It is heard, and says itself that it can run nothing. */
+/** Reports whether a node is reachable but has itself reported that it cannot run tasks. */
 function hasFault({ status }: Node): boolean {
   return status.state === 'down' && status.downAtMs === undefined
 }
@@ -64,7 +68,10 @@ function nodeDown(node: Node, circumstances: Circumstances): Found {
   }
 }
 
-/** A command for the agent of that node. A node names itself, so a name that a shell would read otherwise gets none. */
+/**
+ * Returns a command that runs on the agent of the given node. A node chooses its own host name, so
+ * a name with shell metacharacters is never used.
+ */
 export function commandOn(node: Node, words: string): Pick<Found, 'command'> {
   const isPlain = (host = ''): boolean => /^\w[\w.-]*$/.test(host)
   const host = [node.description?.hostname, node.status.address].find(isPlain)
@@ -100,7 +107,8 @@ function managersLeft(managerCount: number, lost: readonly Node[]): readonly Fou
   const last = oldestFirst.at(-1)
   const leftCount = managerCount - lost.length
   const spareCount = leftCount - quorumOf(managerCount)
-  // With fewer there would be no leader: some are back, and have yet to be called so.
+  // With fewer managers than a quorum there would be no leader, so some must have returned without
+  // being marked as ready yet.
   if (last === undefined || spareCount < 0) return []
   if (spareCount > 0 && !lost.some(isMissed)) return []
   const subject = `${leftCount} of ${managerCount} managers`

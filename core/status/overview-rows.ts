@@ -1,5 +1,5 @@
-// Overview rows: objects of the store as the overview shows them. Every field is named here, one by one: no spec, which
-// may hold passwords, goes out whole.
+// Converts objects of the store to rows of the overview. Each field is copied explicitly, so that a
+// spec, which may contain passwords, is never sent in full.
 
 import { defined } from '../base/defined.ts'
 import type { NodeId } from '../base/id.ts'
@@ -118,7 +118,10 @@ function updateRow(service: Service, slots: readonly TaskSlot[]): UpdateRow | un
   }
 }
 
-/** Between two tries a slot shows the failure, not the task that is only waiting for its time. */
+/**
+ * Returns the tasks to show for a slot. During a restart delay, the failed task is shown instead of
+ * its waiting replacement.
+ */
 function shownTasks({ tasks, active }: TaskSlot): readonly Task[] {
   const newest = active.at(-1)
   if (newest === undefined) return tasks.slice(-1)

@@ -1,8 +1,10 @@
-// Overview tracker: the rows that readers have, and what is different from them now. It lives only while somebody looks.
+// Tracks the overview rows that clients have received, and computes what has changed since then. A
+// tracker exists only while a client is reading the overview.
 //
-//   applied -> note: which services need a look      look: their rows anew, compared -> a line of changes
+//   note(applied): marks services as dirty      look(): rebuilds their rows and returns the differences
 //
-// Tasks change all the time, and touch only their service. What else changes is rare, and then all is looked at.
+// Tasks change often, and each change affects only one service. Other changes are rare and cause
+// all rows to be rebuilt.
 
 import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
@@ -26,10 +28,10 @@ import {
 import { conditionRow, nodeRow, type ServiceRows, serviceRows } from './overview-rows.ts'
 import { formatAge } from './wording.ts'
 
-/** What one agent knows at one moment. */
+/** A snapshot of what one agent knows about the cluster. */
 export interface OverviewInput extends Circumstances {
   readonly view: View
-  /** Of the node that answers. */
+  /** The name of the node that responds. */
   readonly ownName: string
   readonly leaderId?: NodeId
 }
@@ -39,9 +41,15 @@ interface Told {
   readonly MoreConditions: number
 }
 
-/** Conditions, and the sentence that counts seconds without a leader, are made at most so often. */
+/**
+ * The minimum interval between two computations of the conditions and of the notice about a missing
+ * leader.
+ */
 const conditionsMs = 1_000
-/** And at least so often: some begin and end by the clock. */
+/**
+ * The maximum interval between two computations, which is needed because some conditions depend
+ * only on the time.
+ */
 const conditionsMsMax = 5_000
 
 export class OverviewTracker {
@@ -57,12 +65,15 @@ export class OverviewTracker {
   #dirty: Set<ServiceId> | 'all' = 'all'
   #areConditionsDirty = true
 
-  /** `hasServices`: false leaves out services and their tasks, for who only wants to know what is wrong. */
+  /**
+   * If `hasServices` is false, services and tasks are omitted, for clients that need only the
+   * problems.
+   */
   constructor({ hasServices = true } = {}) {
     this.#hasServices = hasServices
   }
 
-  /** The view has changed. */
+  /** Records changes that have been applied to the view. */
   note(applied: readonly Applied[]): void {
     this.#areConditionsDirty = true
     for (const { before, after } of applied) {
@@ -73,7 +84,10 @@ export class OverviewTracker {
     }
   }
 
-  /** What is different since the last look; undefined: nothing. `steadyMs` is by any clock that never jumps. */
+  /**
+   * Returns the changes since the last call, or undefined if there are none. `steadyMs` can come
+   * from any monotonic clock.
+   */
   look(input: OverviewInput, steadyMs: number): OverviewChange | undefined {
     if (input.view !== this.#view) {
       this.#dirty = 'all'
@@ -89,7 +103,7 @@ export class OverviewTracker {
     return Object.keys(change).length === 0 ? undefined : { NowMs: input.nowMs, ...change }
   }
 
-  /** All, as of the last look. */
+  /** Returns the complete overview as of the last call to `look`. */
   whole(): OverviewChange {
     const services = [...this.#services.values()]
     return {

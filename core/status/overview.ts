@@ -1,11 +1,13 @@
-// Overview: all that a page or a terminal shows of a cluster, and the lines of JSON that `GET /skep/overview` sends
-// it in. Browsers run this file too, so it imports no code.
+// Defines the overview, which is everything that the web UI and the CLI show about a cluster, and
+// the JSON lines in which `GET /skep/overview` sends it. This file also runs in browsers, so it
+// imports only types.
 //
-//   line 1            whole          overview = applyChange(undefined, line)
-//   with ?follow=true what changed   overview = applyChange(overview, line)
+//   line 1             the full state   overview = applyChange(undefined, line)
+//   with ?follow=true  the changes      overview = applyChange(overview, line)
 //
-// A later line may be whole again. Rows that a line does not name stay the same objects. All ids are cut to 12
-// characters (`shortId`), as lists show them; the API takes them so. All times are by the leader's clock.
+// A later line may contain the full state again. Rows that a line does not mention keep their
+// object identity. All IDs are shortened to 12 characters (`shortId`), which the API accepts. All
+// times use the leader's clock.
 
 import type { NodeAvailability, NodeState } from '../object/node.ts'
 import type { PortProtocol, ServiceMode, UpdateState } from '../object/service.ts'
@@ -13,32 +15,44 @@ import type { TaskState } from '../object/task.ts'
 import type { ConditionKind } from './condition.ts'
 
 export interface Overview {
-  /** When the last line was sent: ages are counted from here, not by the reader's clock. */
+  /**
+   * The time at which the last line was sent. Ages are computed from this time, not from the
+   * client's clock.
+   */
   readonly NowMs: number
   readonly Cluster: ClusterRow
-  /** By name; so are services. */
+  /** Nodes and services are sorted by name. */
   readonly Nodes: readonly NodeRow[]
   readonly Services: readonly ServiceWithTasks[]
-  /** The urgent ones first, then the oldest. */
+  /** The problems, ordered by urgency, then by impact, then by age. */
   readonly Conditions: readonly ConditionRow[]
-  /** Those beyond the first hundred. */
+  /** The number of conditions beyond the first hundred. */
   readonly MoreConditions: number
 }
 
 export interface ClusterRow {
-  /** The label skep.name, else the name of the first manager; with scope `node` that node's. */
+  /**
+   * The label skep.name, or else the name of the oldest manager. With the scope `node`, this is the
+   * node's name.
+   */
   readonly Name: string
-  /** `node`: a worker answers, or an agent that is locked or in no cluster. It shows itself alone. */
+  /**
+   * `node` means that the agent shows only its own node, because it is a worker, is locked or is
+   * not in a cluster.
+   */
   readonly Scope: 'cluster' | 'node'
-  /** Name of the node that answers. */
+  /** The name of the node that responds. */
   readonly AnsweredBy: string
-  /** How far its local time is ahead of UTC: times of day in sentences are by that. */
+  /** The offset of that node's local time from UTC. Times of day in messages use this offset. */
   readonly UtcOffsetMs: number
-  /** No manager leads, or this node reaches none: what is shown may be old, and nothing can be changed. */
+  /**
+   * Set if there is no reachable leader. The overview may then be out of date, and no changes can
+   * be made.
+   */
   readonly IsStale?: true
-  /** Why this is old, or not all: "no manager leads for 2 s: this is what edge-1 knows". */
+  /** A sentence that explains why the overview is out of date or incomplete. */
   readonly Notice?: string
-  /** Absent: none is known. */
+  /** The time of the last backup, if one is known. */
   readonly LastBackupMs?: number
 }
 
@@ -48,18 +62,24 @@ export interface NodeRow {
   readonly Role: 'leader' | 'manager' | 'worker'
   readonly State: NodeState
   readonly Availability: NodeAvailability
-  /** Why it is down, or what it cannot do. */
+  /** The reason why the node is down, or a description of what it cannot do. */
   readonly Message?: string
   readonly DownSinceMs?: number
-  /** It has left the cluster for good, and is only listed still. */
+  /** Set if the node has permanently left the cluster but is still listed. */
   readonly HasLeft?: true
   readonly Address: string
-  /** "x86_64"; this and what follows is empty or 0 until the node has described itself. */
+  /**
+   * For example "x86_64". This field and the following fields are empty or 0 until the node has
+   * sent its description.
+   */
   readonly Architecture: string
   readonly CPUs: number
   readonly MemoryBytes: number
   readonly AgentVersion: string
-  /** What `agent doctor` finds there that only takes something from it. Its faults are conditions. */
+  /**
+   * The warnings of `agent doctor` for this node. The problems that the doctor finds are reported
+   * as conditions.
+   */
   readonly Limits?: readonly { readonly Text: string; readonly Remedy: string }[]
 }
 
@@ -67,42 +87,52 @@ export interface ServiceRow {
   readonly ID: string
   readonly Name: string
   readonly Mode: ServiceMode['type']
-  /** Without its digest: "postgres:17.2". */
+  /** The image without its digest, such as "postgres:17.2". */
   readonly Image: string
-  /** The image that `service rollback` goes to, which may be the same; absent: it has nowhere to go. */
+  /**
+   * The image that `service rollback` would restore, which may equal `Image`. It is absent if no
+   * rollback is possible.
+   */
   readonly PreviousImage?: string
-  /** The replicas that it goes to, of a replicated service. */
+  /** The number of replicas that a rollback would restore, for a replicated service. */
   readonly PreviousReplicas?: number
-  /** As `service ls` counts them. Of a replicated service `Desired` is its replicas. */
+  /**
+   * The task counts that `service ls` shows. For a replicated service, `Desired` is the number of
+   * replicas.
+   */
   readonly Running: number
   readonly Desired: number
-  /** Of jobs. */
+  /** The number of completed tasks, for jobs only. */
   readonly Completed?: number
-  /** Of each task. */
+  /** The memory limit of each task. */
   readonly MemoryLimitBytes?: number
-  /** Its tasks have named volumes, which stay on their nodes. */
+  /** Set if the tasks use named volumes, which tie them to their nodes. */
   readonly HasVolume?: true
   readonly Ports?: readonly PortRow[]
-  /** Host names with their paths: "shop.example.com/api". */
+  /** The host names with their paths, such as "shop.example.com/api". */
   readonly Hosts?: readonly string[]
-  /** The one that is under way or paused, else the last. */
+  /** The update that is in progress or paused, or else the most recent update. */
   readonly Update?: UpdateRow
 }
 
 export interface ServiceWithTasks extends ServiceRow {
   /**
-   * By slot. For each slot what runs or is on its way, so two while one takes the other's place; where the last one has
-   * failed and the next is not started yet, the one that has failed. No history.
+   * The running and starting tasks, sorted by slot, without history. A slot has two tasks while one
+   * replaces the other. If a task has failed and its replacement has not started yet, the failed
+   * task is listed.
    */
   readonly Tasks: readonly TaskRow[]
 }
 
 export interface PortRow {
-  /** 0: each node chooses one. */
+  /** The published port, or 0 if each node chooses its own. */
   readonly Published: number
   readonly Target: number
   readonly Protocol: PortProtocol
-  /** Only on the nodes of its tasks; absent: on every node. */
+  /**
+   * Set if the port is open only on the nodes that run the service's tasks, instead of on every
+   * node.
+   */
   readonly IsHostMode?: true
 }
 
@@ -110,30 +140,33 @@ export interface UpdateRow {
   readonly State: UpdateState
   readonly StartedMs?: number
   readonly CompletedMs?: number
-  /** Slots in which a task of the newest spec runs, and all slots. */
+  /** `Done` counts the slots that run a task with the newest spec, and `Total` counts all slots. */
   readonly Done: number
   readonly Total: number
-  /** What comes of it if a new task fails. */
+  /** The action that is taken if an updated task fails. */
   readonly OnFailure: 'pause' | 'continue' | 'rollback'
   readonly Message: string
 }
 
 export interface TaskRow {
   readonly ID: string
-  /** As in its name, shop_web.3; 0 for a global service. */
+  /** The slot number, such as 3 in shop_web.3. It is 0 for a global service. */
   readonly Slot: number
-  /** '' while it has no node. */
+  /** The ID of the node, or '' until the task is scheduled. */
   readonly NodeID: string
-  /** Since when it is in its state, to the second. */
+  /** The time at which the task entered its state, rounded down to a second. */
   readonly SinceMs: number
   readonly State: TaskState
-  /** What `service ps` shows in ERROR. */
+  /** The text that `service ps` shows in the ERROR column. */
   readonly Error?: string
-  /** Only of a task that is not of the service's newest spec: its image, which may be the same. */
+  /**
+   * The task's image, set only if the task does not have the service's newest spec. The image
+   * itself may be unchanged.
+   */
   readonly OldImage?: string
 }
 
-/** A condition (condition.ts), as JSON. */
+/** The JSON form of a condition (see condition.ts). */
 export interface ConditionRow extends ConsequenceRow {
   readonly Title: string
   readonly SinceMs: number
@@ -147,50 +180,62 @@ export interface ConsequenceRow {
   readonly ID: string
   readonly Kind: ConditionKind
   readonly Subject: string
-  /** Begins with the subject. */
+  /** The message, which starts with the subject. */
   readonly Message: string
   readonly NodeID?: string
   readonly ServiceID?: string
 }
 
-/** One line. What it does not name is as it was; one with only `NowMs` says that the agent is still there. */
+/**
+ * One line of the stream. Anything that it does not mention is unchanged. A line with only `NowMs`
+ * is a keep-alive.
+ */
 export interface OverviewChange {
   readonly NowMs: number
-  /** All that was known before is void. Such a line has `Cluster`. */
+  /** Set if this line replaces all earlier state. Such a line always has `Cluster`. */
   readonly IsWhole?: true
   readonly Cluster?: ClusterRow
-  /** Rows that are new or different. */
+  /** The rows that are new or have changed. */
   readonly Nodes?: readonly NodeRow[]
   readonly Services?: readonly ServiceRow[]
-  /** The same, by the id of their service. */
+  /** The tasks that are new or have changed, keyed by service ID. */
   readonly Tasks?: Readonly<Record<string, readonly PackedTask[]>>
-  /** The errors and images of this line's tasks, each once. */
+  /** The distinct errors and images of the tasks in this line. */
   readonly Texts?: readonly string[]
-  /** Ids. The tasks of a service go with it. */
+  /** The IDs of removed objects. Removing a service also removes its tasks. */
   readonly GoneNodes?: readonly string[]
   readonly GoneServices?: readonly string[]
   readonly GoneTasks?: Readonly<Record<string, readonly string[]>>
-  /** All of them, if one is different; then `MoreConditions` is absent for 0. */
+  /**
+   * The complete list of conditions, sent if any of them has changed. An absent `MoreConditions`
+   * then means 0.
+   */
   readonly Conditions?: readonly ConditionRow[]
   readonly MoreConditions?: number
 }
 
-/** Tasks are most of the bytes, so their fields go without names. Most run, are new and have no error. */
+/**
+ * A task as a tuple, because tasks make up most of the bytes. `rest` is omitted for a running,
+ * up-to-date task without an error.
+ */
 export type PackedTask = readonly [
   id: string,
   slot: number,
   nodeId: string,
   sinceSeconds: number,
-  /** `Error` and `OldImage` are indexes of `Texts`. */
+  /** `Error` and `OldImage` are indexes into `Texts`. */
   rest?: { readonly State: TaskState; readonly Error?: number; readonly OldImage?: number },
 ]
 
-/** An id as the overview has it. */
+/** Shortens an ID to the length that the overview uses. */
 export function shortId(id: string): string {
   return id.slice(0, 12)
 }
 
-/** The overview after a line. Throws if the first one is not whole. */
+/**
+ * Applies one line to an overview and returns the result. Throws if the first line does not contain
+ * the full state.
+ */
 export function applyChange(overview: Overview | undefined, change: OverviewChange): Overview {
   const before = change.IsWhole === true ? undefined : overview
   const Cluster = change.Cluster ?? before?.Cluster
@@ -238,7 +283,7 @@ function merge<Row extends { readonly ID: string }>(
   return [...rows.filter(({ ID }) => !replaced.has(ID)), ...put].sort(order)
 }
 
-/** The rows as a line has them; `indexOf` gives a text its place in `Texts`. */
+/** Converts a row to its wire form. `indexOf` returns the index of a text in `Texts`. */
 export function packTask(row: TaskRow, indexOf: (text: string) => number): PackedTask {
   const { ID, Slot, NodeID, SinceMs, State, Error: error, OldImage } = row
   const first = [ID, Slot, NodeID, SinceMs / 1000] as const
@@ -265,7 +310,7 @@ function unpackTask(task: PackedTask, texts: readonly string[]): TaskRow {
 
 type Named = { readonly ID: string; readonly Name: string }
 
-/** edge-2 before edge-10. */
+/** Compares names in natural order, so that edge-2 comes before edge-10. */
 function byName(a: Named, b: Named): number {
   const padded = (name: string): string =>
     name.replace(/\d+/g, (digits) => digits.padStart(12, '0'))

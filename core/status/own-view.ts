@@ -1,5 +1,6 @@
-// Own view: what a node without the cluster's state knows, as a view of one node. A worker is given tasks and no
-// services, so each service is made of its tasks here; then rows and sentences come about as on a manager.
+// Builds a view of a single node for an agent that does not have the cluster state. A worker
+// receives tasks but no services, so each service is reconstructed from its local tasks. Rows and
+// messages can then be computed as on a manager.
 
 import type { Node } from '../object/node.ts'
 import type { Service } from '../object/service.ts'
@@ -7,7 +8,9 @@ import { isWanted, type Task } from '../object/task.ts'
 import { Store } from '../store/store.ts'
 import type { View } from '../store/view.ts'
 
-/** `tasks` have the status that the node itself knows. */
+/**
+ * Returns the view of one node. `tasks` must carry the status that the node itself has observed.
+ */
 export function ownView(node: Node, tasks: readonly Task[]): View {
   const services = [...Map.groupBy(tasks, ({ serviceId }) => serviceId).values()].flatMap(serviceOf)
   const store = new Store()
@@ -15,7 +18,10 @@ export function ownView(node: Node, tasks: readonly Task[]): View {
   return store.committed
 }
 
-/** Nothing for a service of which only ended tasks are here: they may run elsewhere by now. */
+/**
+ * Reconstructs a service from its tasks. Returns nothing if all local tasks have been stopped,
+ * because the service may now run elsewhere.
+ */
 function serviceOf(tasks: readonly Task[]): readonly Service[] {
   const wanted = tasks.filter(isWanted).toSorted((a, b) => a.specVersion - b.specVersion)
   const newest = wanted.at(-1)

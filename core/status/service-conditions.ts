@@ -1,5 +1,6 @@
-// Service conditions: tasks that fail or wait, and updates that have paused. Fifty replicas with the same bad image are
-// one thing that is wrong: the first speaks for all, and the others are counted.
+// Finds tasks that are failing or waiting, and updates that are paused. Fifty replicas with the
+// same bad image count as one problem, so the first task is described and the others are only
+// counted.
 
 import { limits } from '../base/limits.ts'
 import { shownText } from '../base/text.ts'
@@ -26,7 +27,10 @@ import {
 } from './task-words.ts'
 import { formatCount } from './wording.ts'
 
-/** One or two failures are what restarts are for. */
+/**
+ * The number of consecutive failures that is reported. Restarts are expected to handle one or two
+ * failures.
+ */
 const failuresMin = 3
 const ownEnds: readonly TaskState[] = ['failed', 'rejected', 'complete']
 
@@ -49,7 +53,10 @@ export function findServiceConditions(view: View, { nowMs }: Circumstances): rea
   })
 }
 
-/** The slots that are to be filled now: of a job those of its present run, of a global service nodes that may have it. */
+/**
+ * Returns the slots that should currently be filled. For a job these belong to its current run, and
+ * for a global service to its eligible nodes.
+ */
 export function presentSlots(view: View, service: Service): readonly TaskSlot[] {
   const { job, spec } = service
   const tasks = view.tasksOfService(service.id)
@@ -62,7 +69,7 @@ export function presentSlots(view: View, service: Service): readonly TaskSlot[] 
   })
 }
 
-/** In how many of these slots the newest spec runs. */
+/** Counts the slots in which a task with the newest spec is running. */
 export function countNew(service: Service, slots: readonly TaskSlot[]): number {
   return slots.filter(({ active }) => active.some((task) => isUp(task) && !isDirty(service, task)))
     .length
@@ -91,18 +98,21 @@ function updatePaused(service: Service, slots: readonly TaskSlot[]): readonly Fo
 }
 
 interface Failure {
-  /** The newest of its slot. */
+  /** The newest task of the slot. */
   readonly task: Task
-  /** The last that has ended, unless the cluster keeps no history. */
+  /** The last task that exited. It is undefined if the cluster keeps no task history. */
   readonly ended: Task | undefined
-  /** In a row; undefined: it is not restarted. */
+  /** The number of consecutive failures, or undefined if the task will not be restarted. */
   readonly count: number | undefined
   readonly sinceMs: number
-  /** An older version serves meanwhile. */
+  /** True if a task of an older version is still serving in the slot. */
   readonly isCovered: boolean
 }
 
-/** A task that has failed often is failing until it has run for as long as the restart policy wants it to. */
+/**
+ * Returns the failure of a slot, if any. A task that has failed repeatedly counts as failing until
+ * it has run for `stableMs`.
+ */
 function failureIn({ tasks, active }: TaskSlot, nowMs: number): Failure | undefined {
   const task = active.at(-1) ?? tasks.at(-1)
   if (task === undefined || tasks.some(hasCompleted)) return undefined
@@ -116,7 +126,7 @@ function failureIn({ tasks, active }: TaskSlot, nowMs: number): Failure | undefi
   if (count < failuresMin) return undefined
   if (state === 'running' && nowMs - runningSinceMs >= stableMs) return undefined
   const ended = tasks[tasks.indexOf(task) - 1]
-  // One that is moved takes its slot's count along, however long ago that was.
+  // A task that was moved inherits the failure count of its slot, however old those failures are.
   if (ended !== undefined && !ownEnds.includes(ended.status.state)) return undefined
   const isCovered = active.some((other) => other !== task && isUp(other))
   return { task, ended, count, sinceMs: failingSinceMs ?? task.createdAtMs, isCovered }
@@ -156,7 +166,7 @@ function remedyOf({ spec: { name } }: Service, ended: Task | undefined): string 
     return `agent service update --limit-memory ${Math.ceil(limitBytes / 2 ** 19)}M ${name}`
   }
   if (ended?.status.state === 'orphaned') return `agent service update --force ${name}`
-  // What could not even be prepared has no log.
+  // A rejected task never had a container, so it has no logs.
   const isLogged = ended?.status.state !== 'rejected'
   return `agent service ${isLogged ? 'logs --tail 20' : 'ps --no-trunc'} ${name}`
 }
@@ -206,14 +216,17 @@ function tasksWait(
   ]
 }
 
-/** True if the node would have the task, were it up. */
+/** Reports whether the node would accept the task if the node were up. */
 function wouldTake(view: View, node: Node, task: Task): boolean {
   if (task.nodeId !== undefined) return false
   const usage = usageOf(view, node)
   return mayHave(view, { ...usage, node: { ...node, status: { state: 'ready' } } }, task)
 }
 
-/** Below "edge-3 is down" the advice need not say so again. */
+/**
+ * Returns the wording for a task that is listed under "edge-3 is down", without repeating that the
+ * node is down.
+ */
 function waitsForNode(node: Node, wait: string): string {
   if (wait.startsWith('waits for ')) return wait
   const rest = adviceOf(wait)
@@ -232,7 +245,7 @@ function others(
   return [{ ...head, id: `${head.id}:others`, subject, message }]
 }
 
-/** Errors come from engines and registries, and may be pages. */
+/** Shortens a text to one line, because errors from engines and registries can be very long. */
 function oneLine(text: string): string {
   return shownText(text, limits.reasonCharactersMax)
 }

@@ -1,11 +1,12 @@
-// Target conditions: secrets of alerts that nothing reaches. They are named by the secret: its URL is never shown.
+// Finds alert targets to which alerts cannot be delivered. A target is identified by the name of
+// its secret, because its URL must never be shown.
 
 import { minuteMs } from '../base/time.ts'
 import type { View } from '../store/view.ts'
 import type { Circumstances, Found } from './condition.ts'
 import { formatClock } from './wording.ts'
 
-/** A server or a line that is away for a moment is what retries are for. */
+/** How long a target must be unreachable before it is reported. Retries handle shorter outages. */
 const unreachedMsMin = 5 * minuteMs
 
 export function findTargetConditions(view: View, circumstances: Circumstances): readonly Found[] {

@@ -1,4 +1,5 @@
-// Task event: what `GET /events?tasks=true` has besides Docker's events, in their shape. `since` replays the last 256.
+// Produces the task events that `GET /events?tasks=true` adds to Docker's events, in the same
+// format. The `since` parameter replays the last 256 task events.
 
 import { defined } from '../base/defined.ts'
 import type { NodeId } from '../base/id.ts'
@@ -13,7 +14,10 @@ import type { Circumstances } from './condition.ts'
 import { failureReason, formatWait, imageOf, shortName, waitOf } from './task-words.ts'
 import { formatClock } from './wording.ts'
 
-/** `start`: it runs. `move`: it runs, on another node than the one before it. `lose`: its node is down. */
+/**
+ * `move` means that the task started on a different node than its predecessor. `lose` means that
+ * the task's node is down.
+ */
 export type TaskAction = 'start' | 'move' | 'wait' | 'fail' | 'stop' | 'complete' | 'lose'
 
 export interface TaskEventJson {
@@ -21,48 +25,60 @@ export interface TaskEventJson {
   readonly Action: TaskAction
   readonly Actor: { readonly ID: string; readonly Attributes: TaskEventAttributes }
   readonly scope: 'swarm'
-  /** Seconds since 1970. */
+  /** The Unix time in seconds. */
   readonly time: number
   readonly timeNano: number
 }
 
 export type TaskEventAttributes = {
-  /** Of its slot: "shop_web.3"; of a global service the service's. */
+  /**
+   * The name of the slot, such as "shop_web.3". For a global service, this is the name of the
+   * service.
+   */
   readonly name: string
-  /** Names; `node` is absent while it has none. */
+  /** The names of the service and the node. `node` is absent until the task is scheduled. */
   readonly service: string
   readonly node?: string
-  /** Begins with the name: "iot_collector.1 failed on edge-5, 6 times since 03:03: out of memory". */
+  /**
+   * A description that starts with the name, such as "iot_collector.1 failed on edge-5, 6 times
+   * since 03:03: out of memory".
+   */
   readonly message: string
-  /** What repeats is one line: an event takes the place of an earlier one with the same `series`. */
+  /** Identifies repetitions. An event replaces an earlier event with the same `series`. */
   readonly series: string
-  /** How many it stands for, in digits. */
+  /** The number of repetitions that this event represents, as a decimal string. */
   readonly count: string
 }
 
-/** What is kept of an event: little, for it is kept also when nobody looks. Its sentence is made when somebody does. */
+/**
+ * The stored form of an event. It is small because it is recorded even when no client is listening.
+ * The message is built on demand.
+ */
 export interface TaskHappening
   extends Pick<Task, 'id' | 'serviceId' | 'serviceName' | 'slot' | 'nodeId' | 'jobIteration'> {
   readonly action: Exclude<TaskAction, 'move'>
   readonly createdAtMs: number
   readonly specVersion: number
-  /** The tag of the image that runs, or why it waits or has failed. */
+  /** The image of a task that started, or the reason why a task is waiting or has failed. */
   readonly detail: string
   readonly atMs: number
-  /** Of the first of those that it stands for. */
+  /** The time of the first repetition. */
   readonly firstAtMs: number
   readonly count: number
 }
 
-/** The same thing in the same slot within this time is a repetition. */
+/** The same action in the same slot within this time counts as a repetition. */
 const repeatMs = 10 * minuteMs
 
-/** The last happenings of tasks. One that repeats takes the place of the one before, so no loop pushes out the rest. */
+/**
+ * Keeps the most recent task events. A repeated event replaces its predecessor, so that a crash
+ * loop cannot push out other events.
+ */
 export class TaskHistory {
   readonly #countMax: number
-  /** The oldest first. */
+  /** The events, oldest first. */
   readonly #kept = new Set<TaskHappening>()
-  /** Of those, the last for each slot and action. */
+  /** The latest kept event for each slot and action. */
   readonly #last = new Map<string, TaskHappening>()
 
   constructor(countMax: number) {
@@ -73,7 +89,7 @@ export class TaskHistory {
     return [...this.#kept]
   }
 
-  /** Undefined for a change that is no event. */
+  /** Records a change and returns its event, or undefined if the change is not an event. */
   take({ before, after }: Applied): TaskHappening | undefined {
     if (after?.kind !== 'task') return undefined
     const action = actionOf(before?.kind === 'task' ? before : undefined, after)
@@ -83,7 +99,7 @@ export class TaskHistory {
     const atMs = action === 'wait' ? after.updatedAtMs : after.status.atMs
     const key = keyOf({ serviceId, slot, action, ...defined({ nodeId }) })
     const last = this.#last.get(key)
-    // A start elsewhere is news, unless it is one of a slot that keeps failing.
+    // A start on another node is a new event, unless the slot is failing repeatedly.
     const isMove =
       action === 'start' && last?.nodeId !== nodeId && (after.restarts?.failures ?? 0) === 0
     const isAgain = last?.specVersion === specVersion && atMs - last.atMs < repeatMs && !isMove
@@ -132,7 +148,7 @@ function actionOf(before: Task | undefined, after: Task): TaskHappening['action'
   }
   if (before?.status.state === after.status.state) return undefined
   const action = actionOfState[after.status.state]
-  // What has never run does not stop.
+  // A task that never ran does not produce a stop event.
   return action === 'stop' && after.status.runningSinceMs === undefined ? undefined : action
 }
 
@@ -142,7 +158,10 @@ function detailOf(action: TaskHappening['action'], task: Task): string {
   return action === 'start' ? (/:([^:/]+)$/.exec(imageOf(task.spec))?.[1] ?? '') : ''
 }
 
-/** `view` gives the names of nodes, and the task that had the slot before. */
+/**
+ * Returns the action and attributes of an event. `view` provides node names and the previous task
+ * of the slot.
+ */
 export function describeHappening(
   view: View,
   happening: TaskHappening,
@@ -179,7 +198,10 @@ export function describeHappening(
   }
 }
 
-/** The node on which the slot ran last, if that is another one and no update has brought this task. */
+/**
+ * Returns the node on which the slot last ran, if that is a different node and the task was not
+ * created by an update.
+ */
 function movedFrom(view: View, happening: TaskHappening): NodeId | undefined {
   const { serviceId, slot, createdAtMs, nodeId, specVersion, jobIteration } = happening
   if (slot === 0 || jobIteration !== undefined) return undefined

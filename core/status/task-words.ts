@@ -1,11 +1,13 @@
-// Task words: what is said of a task's error, in lists and in sentences.
+// Formats task names and task errors for lists and messages.
 
 import { nodeName } from '../object/node.ts'
 import type { TaskSpec } from '../object/service.ts'
 import { shownSlot, type Task } from '../object/task.ts'
 import type { View } from '../store/view.ts'
 
-/** "shop_web.3"; a task that has no number is called as its service. */
+/**
+ * Returns a name such as "shop_web.3". A task without a slot number has the name of its service.
+ */
 export function shortName(
   task: Pick<Task, 'serviceName' | 'slot' | 'nodeId' | 'jobIteration'>,
 ): string {
@@ -13,18 +15,24 @@ export function shortName(
   return slot === 0 ? task.serviceName : `${task.serviceName}.${slot}`
 }
 
-/** " on edge-3" for a task of a global service, whose name does not say which one it is. */
+/**
+ * Returns a suffix such as " on edge-3" for a task of a global service, because its name alone does
+ * not identify it.
+ */
 export function placeOf(view: View, { slot, nodeId }: Task): string {
   const node = slot !== 0 || nodeId === undefined ? undefined : view.get('node', nodeId)
   return node === undefined ? '' : ` on ${nodeName(node)}`
 }
 
-/** Without its digest, as `service ls` shows it. */
+/** Returns the image without its digest, as `service ls` shows it. */
 export function imageOf({ container }: TaskSpec): string {
   return container.image.replace(/@sha256:[0-9a-f]+$/, '')
 }
 
-/** The column ERROR. A task that runs where nobody listens on a published port of its service shows that. */
+/**
+ * Returns the text of the ERROR column. A running task shows an error if its node cannot listen on
+ * one of its published ports.
+ */
 export function shownError(view: View, { status, nodeId, ports }: Task): string | undefined {
   if (nodeId === undefined || status.state !== 'running') return status.error
   const deaf = view.get('node', nodeId)?.description?.deafPorts ?? []
@@ -34,12 +42,15 @@ export function shownError(view: View, { status, nodeId, ports }: Task): string 
   return own.length === 0 ? status.error : own.map(({ reason }) => reason).join('; ')
 }
 
-/** True if the kernel has killed it for want of memory. */
+/** Reports whether the kernel killed the task because it ran out of memory. */
 export function isOutOfMemory({ status }: Task): boolean {
   return status.error?.endsWith('out of memory: killed by the kernel') === true
 }
 
-/** Why it has ended by itself: "non-zero exit (1)", "out of memory, limit 128 MiB". */
+/**
+ * Returns the reason why a task exited, such as "non-zero exit (1)" or "out of memory, limit 128
+ * MiB".
+ */
 export function failureReason(task: Task): string {
   const { state, error } = task.status
   const limitBytes = task.spec.resources?.limits?.memoryBytes ?? 0
@@ -51,7 +62,10 @@ export function failureReason(task: Task): string {
   return error?.replace(/^task: /, '') ?? state
 }
 
-/** What it waits for, in the words of the scheduler or of its dependencies; undefined if it does not. */
+/**
+ * Returns the reason why a task is waiting, as stored by the scheduler or the dependency check, or
+ * undefined if it is not waiting.
+ */
 export function waitOf({ status, isHeldBack, hold, desiredState }: Task): string | undefined {
   if (desiredState === 'shutdown' || desiredState === 'remove' || isHeldBack === true)
     return undefined
@@ -59,12 +73,15 @@ export function waitOf({ status, isHeldBack, hold, desiredState }: Task): string
   return isWaiting ? status.error : undefined
 }
 
-/** The scheduler's advice without its count of nodes: "no node meets node.labels.printer==yes; edge-3 is down". */
+/**
+ * Removes Swarm's node counts from a scheduling error, and returns the explanation that follows
+ * them.
+ */
 export function adviceOf(wait: string): string {
   return wait.replace(/^no suitable node \([^)]*\): /, '')
 }
 
-/** Goes on from a task's name: "waits: ADVICE", "waits for db to be healthy". */
+/** Formats the reason for waiting so that it can follow the name of a task. */
 export function formatWait(wait: string): string {
   return wait.startsWith('waits for ') ? wait : `waits: ${adviceOf(wait)}`
 }

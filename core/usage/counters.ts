@@ -1,8 +1,12 @@
-// Counters: what nodes and slots have used in all, for those who make rates themselves, as Prometheus does.
+// Defines the cumulative resource usage of nodes and slots, for clients such as Prometheus that
+// compute rates themselves.
 
 import type { MissedNode } from './usage.ts'
 
-/** All but `memoryBytes` only grow while the node's agent runs. What the kernel does not count is absent. */
+/**
+ * All values except `memoryBytes` only increase while the node's agent runs. A value that the
+ * kernel does not track is absent.
+ */
 export interface Totals {
   readonly cpuSeconds?: number
   readonly memoryBytes?: number
@@ -14,7 +18,7 @@ export interface Totals {
 
 export interface NodeCounters extends Totals {
   readonly nodeId: string
-  /** Its host name, which two nodes may share. */
+  /** The host name, which is not necessarily unique. */
   readonly node: string
   readonly cpus: number
   readonly memoryTotalBytes: number
@@ -23,12 +27,12 @@ export interface NodeCounters extends Totals {
 }
 
 /**
- * All tasks that a slot has had on one node: there is one row for each service, slot and node id, and a restart of
- * the task does not set it back. It stays for some minutes after the last task, without `memoryBytes`.
+ * The totals of all tasks that a slot has run on one node. Restarting a task does not reset them.
+ * The row remains for a few minutes after the last task exits, without `memoryBytes`.
  */
 export interface SlotCounters extends Totals {
   readonly service: string
-  /** 0 for global services. */
+  /** The slot number, which is 0 for global services. */
   readonly slot: number
   readonly nodeId: string
   readonly node: string

@@ -1,8 +1,8 @@
-// Ledger: turns the counters of containers, which come and go, into those of slots and services, which go on. It is
-// told of every reading, whoever has asked for it, and books what has grown since the last one twice:
+// Accumulates the counters of short-lived containers into the counters of slots and services. The
+// ledger receives every reading, and adds the increase since the previous reading in two places:
 //
-//   containers --growth--> slots      totals, for a scrape
-//                     '--> services   since the last `collect`, for the history; with their highest memory
+//   containers --increase--> slots      totals, for Prometheus
+//                       '--> services   amounts since the last `collect` and peak memory, for the history
 
 import { limits } from '../base/limits.ts'
 import { type Amounts, addAmounts, amountsBy, isLevel } from './measure.ts'
@@ -15,7 +15,7 @@ import {
   type TaskReading,
 } from './reading.ts'
 
-/** Of flows what has been added, of levels the highest. */
+/** Holds the increase of each counter and the peak of each level. */
 export interface Collected {
   readonly node: Amounts
   readonly services: ReadonlyMap<string, Amounts>
@@ -27,20 +27,26 @@ export interface SlotTotals {
   readonly totals: Amounts
 }
 
-/** Flows since this agent has begun to look, levels as they are. */
+/** Holds the counters since this agent began measuring, and the current levels. */
 export interface TotalsReport {
   readonly capacity: Capacity
   readonly node: Amounts
   readonly slots: readonly SlotTotals[]
 }
 
-/** A slot without a container is kept for its next task, and for a scrape to see its last figures. */
+/**
+ * How long a slot without a container is kept, so that its next task continues the totals and a
+ * scrape sees the last values.
+ */
 const slotKeptMs = 10 * 60_000
 
 export class Ledger {
-  /** The last that was known of each counter: a file may be unreadable once. */
+  /**
+   * The last known value of each counter, which is kept because a file may be temporarily
+   * unreadable.
+   */
   readonly #containers = new Map<string, Amounts>()
-  /** The longest silent first. */
+  /** The slots, least recently updated first. */
   readonly #slots = new Map<string, SlotTotals & { readonly atMs: number }>()
   #services = new Map<string, Amounts>()
   #nodeLast: Amounts = {}
@@ -63,12 +69,15 @@ export class Ledger {
     const totals = addAmounts(this.#slots.get(key)?.totals, grown)
     this.#slots.delete(key)
     this.#slots.set(key, { service, slot, totals, atMs })
-    // Its memory counts though it should be gone before the next reading of all.
+    // The task's memory is recorded now, because the task may exit before the next full reading.
     const sum = addAmounts(this.#services.get(service), grown)
     this.#services.set(service, withHighest(sum, task.amounts))
   }
 
-  /** These are all tasks, and each has been taken: services have had their sums of memory, and others are gone. */
+  /**
+   * Completes a reading whose tasks have all been passed to `takeTask`. It sums the memory of each
+   * service and drops containers that have exited.
+   */
   closeReading({ node, tasks }: Reading): void {
     for (const [service, sum] of sumsBy(tasks, (task) => task.service)) {
       this.#services.set(service, withHighest(this.#services.get(service) ?? {}, sum))
@@ -81,7 +90,7 @@ export class Ledger {
     }
   }
 
-  /** What has come since the last call. */
+  /** Returns the usage since the last call. */
   collect(): Collected {
     const collected = { node: this.#node, services: this.#services }
     this.#node = {}
@@ -89,7 +98,7 @@ export class Ledger {
     return collected
   }
 
-  /** As of the reading that was closed last. */
+  /** Returns the totals as of the last completed reading. */
   totals({ capacity, node, tasks }: Reading): TotalsReport {
     const now = sumsBy(tasks, slotKey)
     return {
@@ -104,7 +113,10 @@ export class Ledger {
   }
 }
 
-/** Of flows. What one that is not fresh has counted before it was first seen is of an unknown time. */
+/**
+ * Returns the increase of each counter. The first reading of a container that this agent did not
+ * start is only a baseline, because it covers an unknown period.
+ */
 function grownSince(last: Amounts, now: Pick<TaskReading, 'amounts' | 'isFresh'>): Amounts {
   return amountsBy((measure) => {
     const amount = now.amounts[measure]
@@ -114,7 +126,7 @@ function grownSince(last: Amounts, now: Pick<TaskReading, 'amounts' | 'isFresh'>
   })
 }
 
-/** The amounts, with those levels of `seen` that are higher. */
+/** Returns `amounts`, with each level raised to its value in `seen` if that is higher. */
 function withHighest(amounts: Amounts, seen: Amounts): Amounts {
   return amountsBy((measure) => {
     const level = isLevel(measure) ? seen[measure] : undefined

@@ -1,29 +1,36 @@
-// Reading: what the kernel has counted of a node and its tasks at one moment. Two of them make a report, with rates.
+// Defines a reading, which holds the kernel's counters for a node and its tasks at one moment.
+// Rates are computed from two readings.
 
 import type { TaskId } from '../base/id.ts'
 import { type Amounts, amountsBy, isLevel } from './measure.ts'
 
-/** Flows since whenever the kernel began to count, levels as they are. */
+/** Holds the kernel's cumulative counters and the current levels. */
 export interface Counted {
-  /** By the steady clock. */
+  /** The time of the reading on the monotonic clock. */
   readonly atMs: number
   readonly amounts: Amounts
 }
 
 export interface TaskReading extends Counted {
   readonly id: TaskId
-  /** Of its container's first process: one that is started again counts from 0. */
+  /**
+   * The PID of the container's first process. A restarted container has a new PID, and its counters
+   * start at 0.
+   */
   readonly pid: number
   readonly service: string
   readonly slot: number
-  /** This agent has started it: all that it has counted belongs to the time since the last reading. */
+  /**
+   * True if this agent started the container, so that all of its initial usage occurred after the
+   * previous reading.
+   */
   readonly isFresh: boolean
 }
 
 export interface Capacity {
   readonly cpus: number
   readonly memoryBytes: number
-  /** Used and free, without what only root may use. */
+  /** The used and free space, excluding the space reserved for root. */
   readonly diskBytes?: number
 }
 
@@ -33,14 +40,17 @@ export interface Reading {
   readonly tasks: readonly TaskReading[]
 }
 
-/** What a node and its tasks use now: flows by the second. */
+/** The current usage of a node and its tasks, with counters converted to rates per second. */
 export interface UsageReport {
   readonly capacity: Capacity
   readonly node: Amounts
   readonly tasks: readonly { readonly id: TaskId; readonly usage: Amounts }[]
 }
 
-/** Of a task that only the later reading has, levels alone are known. */
+/**
+ * Computes the usage between two readings. A task that appears only in the later reading has levels
+ * but no rates.
+ */
 export function reportBetween(before: Reading, now: Reading): UsageReport {
   const earlier = new Map(before.tasks.map((task) => [containerKey(task), task]))
   return {
@@ -53,12 +63,15 @@ export function reportBetween(before: Reading, now: Reading): UsageReport {
   }
 }
 
-/** One run of one container. */
+/** Returns a key that identifies one run of one container. */
 export function containerKey({ id, pid }: Pick<TaskReading, 'id' | 'pid'>): string {
   return `${id} ${pid}`
 }
 
-/** A sum over interfaces or disks falls when one of them goes: that is no growth, and none below 0. */
+/**
+ * Returns the increase of a counter, but at least 0. A sum over interfaces or disks decreases when
+ * one of them is removed.
+ */
 export function growth(before: number | undefined, now: number | undefined): number | undefined {
   return before === undefined || now === undefined ? undefined : Math.max(0, now - before)
 }

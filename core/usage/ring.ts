@@ -1,9 +1,10 @@
-// Ring: a day's history of a node and of each service on it, in a fixed size. Each measure has 348 codes of 16 bits
-// (measure.ts), of which the oldest is written over:
+// Stores one day of usage history for a node and each of its services in fixed-size ring buffers.
+// Each measure has 348 codes of 16 bits (measure.ts), and the oldest code is overwritten:
 //
-//   | 60 minutes | 288 times five minutes |     flows: the amount within the point; levels: the highest
+//   | 60 points of one minute | 288 points of five minutes |     counters store the increase, levels the peak
 //
-// Minutes are numbered as they pass, and no date is kept: a point has an age, and whoever asks makes a time of it.
+// Minutes are numbered consecutively and no dates are stored. The reader converts the age of a
+// point to a time.
 
 import { limits } from '../base/limits.ts'
 import { minuteMs } from '../base/time.ts'
@@ -22,31 +23,40 @@ export const hourPoints = 60
 export const dayPoints = 288
 export const minutesPerDayPoint = 5
 const dayMinutes = dayPoints * minutesPerDayPoint
-/** A minute that is recorded so much too late is no hole meanwhile. */
+/** A minute may be recorded this late without appearing as a gap. */
 const lateMsMax = 5_000
 
-/** Of each measure that has any: the hour's codes, then the day's; the oldest first. */
+/**
+ * The codes of each recorded measure: first the hour, then the day, each starting with the oldest
+ * point.
+ */
 export type Codes = Readonly<Partial<Record<Measure, Uint16Array>>>
 
-/** The curves of a node, or of a service on it, up to the moment at which they were asked for. */
+/** The time series of a node, or of one service on it, up to the time of the request. */
 export interface Excerpt {
-  /** How long ago this ring has begun. */
+  /** The time since this ring began recording. */
   readonly ageMs: number
-  /** The day's newest point is under way: its flows are the amounts of so many minutes. */
+  /** The number of minutes that the day's newest, incomplete point covers. */
   readonly newestMinutes: number
   readonly codes: Codes
 }
 
 export interface RecordedMinutes extends Collected {
-  /** When they have ended, by a clock that never jumps. Before them, back to the last record, is a hole. */
+  /**
+   * The end of these minutes on a monotonic clock. Any time between the previous record and these
+   * minutes is a gap.
+   */
   readonly atMs: number
-  /** 1, unless the agent was held up: flows are spread over all of them then. */
+  /**
+   * Normally 1. If the agent was delayed, the counter increases are spread evenly over this many
+   * minutes.
+   */
   readonly minutes: number
 }
 
 export class Ring {
   readonly #node = new Track({ isHoleIdle: false })
-  /** The longest silent first. */
+  /** The services, least recently updated first. */
   readonly #services = new Map<string, Track>()
   /** The number of the newest minute. */
   #minute = -1
@@ -60,7 +70,7 @@ export class Ring {
     this.#recordedMs = atMs
     const span = { last: this.#minute, minutes }
     this.#node.write(span, node)
-    // Those that have a place come first: one that runs never gives way, however many others do.
+    // Known services are written first, so that a running service is never evicted by new services.
     const isKnown = ([name]: readonly [string, Amounts]): boolean => this.#services.has(name)
     const all = [...services]
     for (const [name, amounts] of [...all.filter(isKnown), ...all.filter((one) => !isKnown(one))]) {
@@ -71,12 +81,15 @@ export class Ring {
     }
   }
 
-  /** Names of the services that have a history. */
+  /** Returns the names of the services that have a history. */
   services(): readonly string[] {
     return [...this.#services.keys()]
   }
 
-  /** Of a service, or without one of the node. Undefined before the first record. */
+  /**
+   * Returns the history of a service, or of the node if no service is given. Returns undefined
+   * before the first record.
+   */
   excerpt(nowMs: number, service?: string): Excerpt | undefined {
     if (this.#beganMs === undefined || this.#recordedMs === undefined) return undefined
     const silentMs = Math.max(0, nowMs - this.#recordedMs - lateMsMax)
@@ -89,7 +102,7 @@ export class Ring {
     }
   }
 
-  /** Undefined where all places are had by services that run. */
+  /** Returns the track of a service, or undefined if all tracks belong to running services. */
   #trackFor(name: string): Track | undefined {
     const known = this.#services.get(name)
     if (known === undefined && this.#services.size >= limits.historyServicesMax) {
@@ -104,15 +117,18 @@ export class Ring {
   }
 }
 
-/** The curves of one thing. */
+/** The time series of one node or service. */
 class Track {
   /** The number of the last minute that was written. */
   newest = -1
-  /** Those that it has ever had, in the order of their codes. */
+  /** The measures that have ever been recorded, in the order in which their codes are stored. */
   #measures: readonly Measure[] = []
-  /** One array for all: each would cost a third more than its bytes. */
+  /** All measures share one array, because separate arrays would need a third more memory. */
   #codes = new Uint16Array(0)
-  /** A service uses nothing in a minute without figures; a node does, and nobody has looked. */
+  /**
+   * True for a service, whose gaps mean no usage. A gap for a node means only that no measurement
+   * was taken.
+   */
   readonly #isHoleIdle: boolean
 
   constructor({ isHoleIdle }: { readonly isHoleIdle: boolean }) {
@@ -126,7 +142,7 @@ class Track {
       const [amount, codes] = [amounts[measure], this.#codesOf(measure)]
       const share = amount === undefined || isLevel(measure) ? amount : amount / minutes
       const first = isLevel(measure) ? last : last - minutes + 1
-      // From where it was left: what the ring has there is a day old.
+      // Skipped minutes are overwritten too, because the ring still holds old values for them.
       for (let minute = Math.max(this.newest + 1, last - dayMinutes); minute <= last; minute++) {
         codes[minute % hourPoints] = minute < first ? absentCode : encodeAmount(measure, share)
         const point = Math.floor(minute / minutesPerDayPoint)
@@ -136,7 +152,7 @@ class Track {
     this.newest = last
   }
 
-  /** Up to that minute, which is not before the newest. */
+  /** Returns the codes up to the given minute, which must not be earlier than `newest`. */
   read(minute: number): Codes {
     const pointOf = (one: number): number => Math.floor(one / minutesPerDayPoint)
     const read: Partial<Record<Measure, Uint16Array>> = {}
@@ -165,7 +181,10 @@ class Track {
     return this.#codes.subarray(first, first + hourPoints + dayPoints)
   }
 
-  /** Of the five minutes that this one is in, as far as they have come. */
+  /**
+   * Returns the code of the five-minute point that contains the given minute, based on the minutes
+   * recorded so far.
+   */
   #dayCode(
     measure: Measure,
     { codes, minute }: { readonly codes: Uint16Array; readonly minute: number },
@@ -184,7 +203,7 @@ class Track {
   }
 }
 
-/** The points that end with number `now`, in order; those after the newest are holes. */
+/** Returns the points up to number `now` in chronological order. Points after `newest` are gaps. */
 function unroll(
   ring: Uint16Array,
   { newest, now }: { readonly newest: number; readonly now: number },

@@ -1,5 +1,6 @@
-// Curves: what the rings of several nodes say of one thing, as the points that the API shows. Each excerpt ends when
-// it was asked for, so points of one age are added, whatever the nodes' clocks say.
+// Merges the histories from several nodes into the time series that the API returns. Each excerpt
+// ends at the time of the request, so points of equal age are added and the nodes' clocks do not
+// matter.
 
 import { minuteMs } from '../base/time.ts'
 import {
@@ -20,7 +21,7 @@ const dayPointsPerTrendPoint = dayPoints / trendPoints
 const dayStepMs = minutesPerDayPoint * minuteMs
 export const trendStepMs = dayPointsPerTrendPoint * dayStepMs
 
-/** A service's CPU on one node: codes of processors, half an hour each. */
+/** The CPU usage of a service on one node, encoded as a number of processors for each half hour. */
 export interface Trend {
   readonly service: string
   readonly codes: Uint16Array
@@ -43,7 +44,7 @@ export function historyOf(
   }
 }
 
-/** The means of an excerpt's CPU. */
+/** Returns the encoded half-hour averages of an excerpt's CPU usage. */
 export function trendCodes(excerpt: Excerpt): Uint16Array {
   const day = dayOf(excerpt, 'Cpu')
   return Uint16Array.from({ length: trendPoints }, (_, at) => {
@@ -53,7 +54,7 @@ export function trendCodes(excerpt: Excerpt): Uint16Array {
   })
 }
 
-/** Those of one service on several nodes; undefined for one hole. */
+/** Adds the trends of one service from several nodes. Returns undefined if there is no data. */
 export function addTrends(trends: readonly Trend[]): Points | undefined {
   return addSeries(
     trends.map(({ codes }) => Array.from(codes, (code) => decodeAmount('Cpu', code))),

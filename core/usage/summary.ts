@@ -1,5 +1,5 @@
-// Summary: the reports of nodes, joined with what the cluster knows. A node's word counts for itself and for the tasks
-// that it was given, each once, whatever else it claims to have.
+// Combines the usage reports of nodes with the cluster state. A report is trusted only for the node
+// itself and for the tasks assigned to it, and each task is counted once.
 
 import { defined } from '../base/defined.ts'
 import type { NodeId, TaskId } from '../base/id.ts'
@@ -17,13 +17,13 @@ export interface NamedNode {
   readonly name: string
 }
 
-/** What nodes have said, and which have not. */
+/** The reports that were received, and the nodes that did not respond. */
 export interface Answers<Report> {
   readonly answered: readonly { readonly node: NamedNode; readonly report: Report }[]
   readonly missed: readonly MissedNode[]
 }
 
-/** With all tasks. */
+/** Builds a snapshot that includes all tasks. */
 export function snapshotOf(
   { answered, missed }: Answers<UsageReport>,
   taskOf: (id: TaskId) => Task | undefined,
@@ -64,7 +64,7 @@ export function snapshotOf(
   }
 }
 
-/** Of the services that there are: name -> id. */
+/** Builds the trends of the existing services. `services` maps names to IDs. */
 export function trendsOf(
   { answered, missed }: Answers<readonly Trend[]>,
   { services, atMs }: { readonly services: ReadonlyMap<string, string>; readonly atMs: number },
@@ -77,7 +77,7 @@ export function trendsOf(
   return { AtMs: atMs, StepMs: trendStepMs, Services: byName(rows), Missed: byName(missed) }
 }
 
-/** Of the services that there are. */
+/** Builds the counters of all nodes, and of the slots of existing services. */
 export function countersOf(
   { answered, missed }: Answers<TotalsReport>,
   services: ReadonlyMap<string, string>,

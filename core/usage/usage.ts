@@ -1,65 +1,84 @@
-// Figures: what nodes, services and tasks use, as the JSON of GET /skep/figures. The API, the page and `agent top`
-// all read these types.
+// Defines the JSON of GET /skep/usage (also served as /skep/figures), which reports the resource
+// usage of nodes, services and tasks. The API, the web UI and `agent top` share these types.
 //
-//   /skep/figures                             Figures         after a second: rates need two readings
-//   /skep/figures?follow=true                 Figures         a line each 2 s; each 10 s on a metered link
-//     &service=NAME ... | &tasks=true                         with the tasks of these services, or with all
-//   /skep/figures?history=true&service=NAME   History         all its tasks together
-//   /skep/figures?history=true&node=NAME      History         the whole machine
-//   /skep/figures?history=true                ServiceTrends   a small curve of CPU for each service
+//   /skep/usage                             UsageSnapshot   takes a second, because rates need two readings
+//   /skep/usage?follow=true                 UsageSnapshot   one line every 2 s, or every 10 s on a metered link
+//     &service=NAME ... | &tasks=true                       includes the tasks of these services, or all tasks
+//   /skep/usage?history=true&service=NAME   History         the sum of the service's tasks
+//   /skep/usage?history=true&node=NAME      History         the whole machine
+//   /skep/usage?history=true                ServiceTrends   a short CPU series for each service
 //
-// NAME may also be an id. A worker, or a locked manager, answers for itself alone. Ids are cut to 12 characters, as
-// the overview has them.
+// NAME may also be an ID. A worker or a locked manager reports only its own node. IDs are shortened
+// to 12 characters, as in the overview.
 
-/** What something uses. A figure that the kernel does not count there is absent, never 0. */
+/**
+ * The resource usage of a node, service or task. A value that the kernel does not track is absent,
+ * never 0.
+ */
 export interface Usage {
-  /** Processors that are kept busy: 0.5 is half of one, which `docker stats` calls 50 %. */
+  /**
+   * The number of busy processors. 0.5 is half of one processor, which `docker stats` shows as 50%.
+   */
   readonly Cpu?: number
-  /** Bytes, without the pages of files that the kernel would give back. */
+  /** The memory in bytes, excluding the reclaimable page cache. */
   readonly Memory?: number
-  /** Bytes a second by the network. Absent for tasks in the host's network: the node has counted those. */
+  /**
+   * The network traffic in bytes per second. It is absent for tasks on the host network, whose
+   * traffic counts toward the node.
+   */
   readonly Received?: number
   readonly Sent?: number
-  /** Bytes a second from and to disks. */
+  /** The disk I/O in bytes per second. */
   readonly Read?: number
   readonly Written?: number
-  /** New connections a second that published ports have given to tasks. Absent where there is no such port. */
+  /**
+   * New connections per second through published ports. It is absent if there is no published port.
+   */
   readonly Connections?: number
 }
 
 export interface UsageSnapshot {
-  /** Milliseconds since 1970, by the clock of the node that answers. */
+  /** The Unix time in milliseconds on the responding node. */
   readonly AtMs: number
-  /** How often a line comes when they are followed. */
+  /** The interval between lines with `follow=true`. */
   readonly EveryMs: number
-  /** True where the node that answers is no open manager, and tells of itself alone. */
+  /**
+   * Set if the responding node is not an unlocked manager, and therefore reports only its own
+   * usage.
+   */
   readonly IsAlone?: true
-  /** Those that have answered, by name. Each node of the cluster is here or in `Missed`. */
+  /** The nodes that responded, sorted by name. Every other node of the cluster is in `Missed`. */
   readonly Nodes: readonly NodeUsage[]
-  /** Those with a container on one of these nodes, by name: the sums of their tasks. */
+  /** The total usage of each service that has a container on one of these nodes, sorted by name. */
   readonly Services: readonly ServiceUsage[]
-  /** Only those that were asked for. */
+  /** The tasks that the request selected. */
   readonly Tasks: readonly TaskUsage[]
   readonly Missed: readonly MissedNode[]
 }
 
-/** The whole machine, with what is not the cluster's. Its share of CPU is `Cpu / Cpus`. */
+/**
+ * The usage of the whole machine, including processes outside the cluster. The CPU utilization is
+ * `Cpu / Cpus`.
+ */
 export interface NodeUsage extends Usage {
   readonly ID: string
   readonly Name: string
   readonly Cpus: number
   readonly MemoryTotal: number
-  /** Bytes in use on its fullest disk of state and images, and those with the free ones: `Disk / DiskTotal` is `df`'s share. */
+  /**
+   * The used and total bytes of the fullest disk that stores state or images. `Disk / DiskTotal`
+   * matches the percentage in `df`.
+   */
   readonly Disk?: number
   readonly DiskTotal?: number
-  /** Tasks whose containers run there. */
+  /** The number of tasks with a running container on the node. */
   readonly Tasks: number
 }
 
 export interface ServiceUsage extends Usage {
   readonly ID: string
   readonly Name: string
-  /** Tasks that are in the sums. */
+  /** The number of tasks that are included in the totals. */
   readonly Tasks: number
 }
 
@@ -67,53 +86,63 @@ export interface TaskUsage extends Usage {
   readonly ID: string
   readonly ServiceID: string
   readonly NodeID: string
-  /** As `GET /tasks` has it; 0 for global services. */
+  /** The slot number as in `GET /tasks`, which is 0 for global services. */
   readonly Slot: number
 }
 
-/** A node of which there are no figures. */
+/** A node whose usage is not available. */
 export interface MissedNode {
   readonly ID: string
   readonly Name: string
-  /** "the node is down", "no answer for 5 s", "its agent is too old to tell figures: upgrade it". */
+  /** For example "the node is down" or "no response for 5 seconds". */
   readonly Reason: string
 }
 
-/** Oldest first; null is a hole: nothing ran, or nobody has looked. */
+/**
+ * The points of a time series, oldest first. A null is a gap in which nothing ran or nothing was
+ * measured.
+ */
 export type Points = readonly (number | null)[]
 
 /**
- * Curves of one length, in the units of `Usage`. Of rates a point is the mean, of memory and disk the highest.
- * A curve that would be one hole is absent.
+ * Time series of equal length, in the units of `Usage`. A point is the mean of a rate, or the peak
+ * of memory or disk usage. A series without any data is absent.
  */
 export type UsageSeries = {
   readonly [Name in keyof Usage | 'Disk']?: Points
 } & {
-  /** The last point is the newest; the one `n` before it is of about `AtMs - n * StepMs`. */
+  /**
+   * The interval between points. The nth point before the last one was taken at about `AtMs - n *
+   * StepMs`.
+   */
   readonly StepMs: number
 }
 
 export interface History {
-  /** Milliseconds since 1970, by the clock of the node that answers. Other nodes' points are placed by their age. */
+  /**
+   * The Unix time in milliseconds on the responding node. Points from other nodes are aligned by
+   * their age.
+   */
   readonly AtMs: number
   /**
-   * Where the curves begin, if that is less than a day ago: they are in memory, and begin anew with their agent.
-   * `AtMs` while there is no point yet: the first comes a minute after a node's first container.
+   * The start of the history, if it is less than a day old. The history is kept in memory and is
+   * lost when the agent restarts. This equals `AtMs` until the first point is recorded, one minute
+   * after a node's first container starts.
    */
   readonly SinceMs?: number
-  /** 60 points, a minute each. */
+  /** 60 points of one minute each. */
   readonly Hour: UsageSeries
-  /** 288 points, five minutes each. */
+  /** 288 points of five minutes each. */
   readonly Day: UsageSeries
-  /** Nodes whose part is not in the curves. */
+  /** The nodes whose data is missing from the series. */
   readonly Missed: readonly MissedNode[]
 }
 
 export interface ServiceTrends {
   readonly AtMs: number
-  /** Half an hour: each curve has 48 points. */
+  /** The interval between the 48 points of each series, which is half an hour. */
   readonly StepMs: number
-  /** Those that have run within a day, by name. */
+  /** The services that have run during the last day, sorted by name. */
   readonly Services: readonly { readonly ID: string; readonly Name: string; readonly Cpu: Points }[]
   readonly Missed: readonly MissedNode[]
 }

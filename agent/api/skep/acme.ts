@@ -1,5 +1,6 @@
-// The authority that certificates of public names come from: GET and POST /skep/acme, and the warning that its terms
-// are accepted. The key of an external account binding comes in, and never goes out.
+// Serves GET and POST /skep/acme, which configure the ACME server that issues certificates for
+// public names, and warns when its terms of service are accepted. The key of an external account
+// binding can be set but is never returned.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { record } from '../../../core/base/loose-json.ts'
@@ -14,7 +15,7 @@ import type { ClusterRequestContext } from '../cluster-context.ts'
 import { readJson, sendJson, sendWarnings } from '../http/request-context.ts'
 import { readView } from '../read-view.ts'
 
-/** GET /skep/acme. */
+/** Handles GET /skep/acme. */
 export async function inspectAcme(call: ClusterRequestContext): Promise<void> {
   const cluster = (await readView(call)).cluster()
   const { directoryUrl = 'off', binding } = acmeOf(cluster)
@@ -22,7 +23,10 @@ export async function inspectAcme(call: ClusterRequestContext): Promise<void> {
   sendJson(call, 200, { Directory: directoryUrl, EABKeyID: binding?.keyId ?? '', Account })
 }
 
-/** POST /skep/acme. Throws bad-request, invalid-argument; failed-precondition while a manager is too old. */
+/**
+ * Handles POST /skep/acme. Throws bad-request, invalid-argument, or failed-precondition if a
+ * manager's version is too old.
+ */
 export async function updateAcme(call: ClusterRequestContext): Promise<void> {
   const settings = parseAcme(await readJson(call))
   const answer = await submitWithTerms(call.api.backend, { type: 'acme.set', settings })
@@ -41,14 +45,17 @@ function parseAcme(body: unknown): AcmeSettings {
   }
 }
 
-/** Submits a command. If the cluster asks an authority for the first time because of it, a warning says so. */
+/**
+ * Submits a command, and adds a warning if the command makes the cluster use an ACME server for the
+ * first time.
+ */
 export async function submitWithTerms(
   backend: Pick<ControlApi, 'read' | 'stale' | 'submit'>,
   command: Command,
 ): Promise<CommandAnswer> {
   const before = authorityInUse(await backend.read())
   const answer = await backend.submit(command)
-  // The change is made: it must not be answered with an error.
+  // The change is already committed, so a failed read must not turn the response into an error.
   const view = await backend.read().catch(() => backend.stale().view)
   const after = authorityInUse(view)
   if (after === undefined || after === before) return answer
@@ -58,7 +65,7 @@ export async function submitWithTerms(
   return { ...answer, warnings: [...answer.warnings, warning] }
 }
 
-/** The directory of the authority, if the cluster has an account there or is about to make one. */
+/** Returns the ACME directory URL if the cluster has an account there or is about to create one. */
 function authorityInUse(view: View): string | undefined {
   const cluster = view.cluster()
   const isInUse =

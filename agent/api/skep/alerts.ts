@@ -1,5 +1,6 @@
-// POST /skep/alerts/{secret}/tell: this manager sends what is wrong now to one target of alerts, once, so that people
-// can try it. Nothing of that is written down.
+// Serves POST /skep/alerts/{secret}/test (also served as /tell). This manager sends the current
+// problems to one alert target, so that the user can test the target. The test alert is not
+// recorded in the cluster state.
 
 import { statusMessage } from '../../../core/alert/message.ts'
 import { CodedError } from '../../../core/base/error.ts'
@@ -14,7 +15,10 @@ import { param, sendJson } from '../http/request-context.ts'
 import { readView } from '../read-view.ts'
 import { createViewSource } from './overview-source.ts'
 
-/** Throws not-found, failed-precondition (it is no target), unavailable (it has not taken the message). */
+/**
+ * Throws not-found, failed-precondition if the secret is not an alert target, or unavailable if
+ * delivery fails.
+ */
 export async function tellTarget(call: ClusterRequestContext): Promise<void> {
   const { backend, log } = call.api
   const view = await readView(call)

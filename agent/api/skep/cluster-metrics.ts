@@ -1,7 +1,9 @@
-// The metrics of the whole cluster. Only the leader tells them, so a scrape of all managers has each of them once.
+// Produces the cluster-wide metrics. Only the leader exports them, so scraping all managers yields
+// each series once.
 //
-// Their label `instance` is the cluster's id: with `honor_labels` a series is the same whichever manager leads. No label
-// is a task's id, which would make a new series of each restart. docs/metrics.md lists them all.
+// The `instance` label is the cluster ID, so with `honor_labels` a series continues when the leader
+// changes. No label contains a task ID, because every restart would then create a new series.
+// docs/metrics.md lists all metrics.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { certificateStatus } from '../../../core/control/certificate-status.ts'
@@ -19,10 +21,12 @@ import { type Column, type Metric, single, tabulate } from '../../base/metrics.t
 import type { ControlApi } from '../backend.ts'
 import { createViewSource } from './overview-source.ts'
 
-/** Nodes have 5 s to answer, and Prometheus waits for 10. */
+/**
+ * This lies between the 5 s that nodes have to respond and Prometheus's default timeout of 10 s.
+ */
 const countersMsMax = 8_000
 
-/** Nothing on all but the leader, and on one that a majority does not confirm: another may lead by now. */
+/** Returns the cluster metrics only if a quorum confirms that this node is still the leader. */
 export async function leaderMetrics(backend: ControlApi): Promise<readonly Metric[]> {
   const { nodeId } = backend.state()
   const isLeader = (): boolean =>
@@ -67,7 +71,10 @@ export function clusterMetrics(view: View, facts: ClusterFacts): readonly Metric
 
 type NodeLabel = (id: string) => string
 
-/** A node's host name; where two have the same, with their ids: a series that is there twice spoils the scrape. */
+/**
+ * Returns a function that labels nodes by host name. Duplicate names get the node ID appended,
+ * because a duplicate series invalidates the scrape.
+ */
 function nodeLabels(view: View): NodeLabel {
   const labels = new Map<string, string>()
   for (const [name, nodes] of Map.groupBy(view.all('node'), nodeName)) {
@@ -99,7 +106,7 @@ function conditionMetrics({ conditions, moreCount }: Conditions): readonly Metri
   ]
 }
 
-/** What a node or a slot has used. */
+/** Returns the resource usage metrics of a node or a slot. */
 function usageColumns(of: 'node' | 'slot', who: string): readonly Column<Totals>[] {
   const counter = (name: string, help: string) =>
     ({ name: `skep_${of}_${name}_total`, type: 'counter', help }) as const
@@ -191,7 +198,8 @@ function serviceMetrics(view: View, labelOf: NodeLabel): readonly Metric[] {
     labels: { service: service.spec.name },
     row: countTasks(view, service),
   }))
-  // Without the node, where the slot is not the node's: its next task may run on another.
+  // Only global services get a node label, because the next task of a replicated slot may run on
+  // another node.
   const slots = services.flatMap((service) =>
     newestTasks(view, service).map((row) => ({
       labels: {
@@ -205,7 +213,7 @@ function serviceMetrics(view: View, labelOf: NodeLabel): readonly Metric[] {
   return [...tabulate(serviceColumns, counts), ...tabulate([restartColumn], slots)]
 }
 
-/** One of each slot that there is. */
+/** Returns the newest task of each slot. */
 function newestTasks(view: View, { id, job }: Service): readonly Task[] {
   const newest = new Map<string, Task>()
   for (const task of view.tasksOfService(id)) {
@@ -229,7 +237,8 @@ function slotMetrics({ slots }: ClusterCounters, labelOf: NodeLabel): readonly M
 function certificateMetrics(view: View, nowMs: number): readonly Metric[] {
   const samples = [...hostsOf(view).keys()].flatMap((host) => {
     const { served, source } = certificateStatus(view, host, nowMs)
-    // A stand-in lasts long, and no browser takes it.
+    // A temporary certificate is omitted, because it has a long validity although browsers do not
+    // trust it.
     if (served === undefined || served.isStandIn) return []
     return [{ labels: { host, source }, value: Math.floor(served.endMs / 1000) }]
   })

@@ -1,10 +1,11 @@
-// Volumes of the whole cluster, for `agent volume`: each node's agent is asked for its own, in Docker's words, and what
-// they say is joined with what the managers know. A node that does not answer is named. `?node=ID` asks that one alone.
+// Serves the cluster-wide volume routes for `agent volume`. Each node's agent is queried through
+// Docker's API, and the results are combined with the managers' records. Nodes that do not respond
+// are listed. `?node=ID` selects a single node.
 //
-//   GET /skep/volumes            --> GET /volumes on each node        + who uses them, which are missing
-//   DELETE /skep/volumes/{name}  --> DELETE where it is               + the managers forget where it was
+//   GET /skep/volumes            --> GET /volumes on each node   + the tasks that use them, and missing volumes
+//   DELETE /skep/volumes/{name}  --> DELETE on its nodes         + the managers delete its recorded locations
 //
-// Without a cluster this machine is all there is.
+// Outside a cluster, these routes cover only the local machine.
 
 import { hostname } from 'node:os'
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
@@ -39,22 +40,22 @@ import {
 } from '../proxy/volumes.ts'
 import { readView } from '../read-view.ts'
 
-/** Nodes that are asked at once. */
+/** The maximum number of nodes that are queried concurrently. */
 const asksMax = 32
 
 interface Member {
   readonly id: NodeId | undefined
   readonly name: string
   readonly isOwn: boolean
-  /** Throws unavailable for a node that is known to be down. */
+  /** Returns the node's engine. Throws unavailable if the node is known to be down. */
   readonly engine: () => EngineProxy
 }
 
 interface Members {
   readonly all: readonly Member[]
-  /** Nodes that were removed, and have volumes all the same: nobody can ask them. */
+  /** Removed nodes that still have recorded volumes. They cannot be queried. */
   readonly removed: readonly Member[]
-  /** Undefined without a cluster. */
+  /** The cluster state, or undefined outside a cluster. */
   readonly view: View | undefined
 }
 
@@ -64,7 +65,10 @@ interface Missed {
   readonly Reason: string
 }
 
-/** Throws not-found for a node that is not in the cluster, not-a-manager on a worker. */
+/**
+ * Returns the nodes that the request covers. Throws not-found for an unknown node, and
+ * not-a-manager on a worker.
+ */
 async function membersOf(call: ClusterRequestContext): Promise<Members> {
   const { backend, engine, remote } = call.api
   const { state, nodeId: ownId } = backend.state()
@@ -99,7 +103,7 @@ function notThere(id: NodeId): never {
   throw new CodedError('unavailable', `node ${id} was removed from the cluster`)
 }
 
-/** Throws what the node's engine answers, by its status. */
+/** Sends a request to a node's engine, and throws if the response has an error status. */
 async function ask(
   call: ClusterRequestContext,
   member: Member,
@@ -125,7 +129,10 @@ function resultOf(answer: EngineAnswer): JsonRecord {
   throw refusal.code === 'forbidden' ? new CodedError('engine', refusal.message) : refusal
 }
 
-/** The same of all; who cannot answer now is named. Throws what is wrong with the question itself. */
+/**
+ * Runs `work` for all nodes, and lists the unreachable nodes in `missed`. Throws only if the
+ * request itself is invalid.
+ */
 async function askAll<T>(
   { call, members }: { readonly call: ClusterRequestContext; readonly members: readonly Member[] },
   work: (member: Member) => Promise<T>,
@@ -149,7 +156,10 @@ async function askAll<T>(
 
 // List
 
-/** GET /skep/volumes: `filters` as Docker's, `size=1` counts files. */
+/**
+ * Handles GET /skep/volumes. It accepts Docker's `filters`, and `size=1` adds the size of each
+ * volume.
+ */
 export async function listClusterVolumes(call: ClusterRequestContext): Promise<void> {
   const { all, removed, view } = await membersOf(call)
   const filters = call.query.get('filters') ?? ''
@@ -165,7 +175,7 @@ export async function listClusterVolumes(call: ClusterRequestContext): Promise<v
   sendJson(call, 200, { Volumes: rows, Missed: missed })
 }
 
-/** GET /skep/volumes/{name}: one for each node that has it. */
+/** Handles GET /skep/volumes/{name}, with one entry for each node that has the volume. */
 export async function inspectClusterVolume(call: ClusterRequestContext): Promise<void> {
   const name = param(call)
   const { all, view } = await membersOf(call)
@@ -208,7 +218,7 @@ function factsOf(view: View | undefined, member: Member, volume: JsonRecord): Js
   return { Node, Tasks: tasksWith(view, member, text(volume['Name'])).map(slotName) }
 }
 
-/** Those that have it, or wait for it. */
+/** Returns the tasks on a node that use the volume or are waiting for it. */
 function tasksWith(view: View | undefined, { id }: Member, name: string): readonly Task[] {
   if (view === undefined || id === undefined) return []
   return view
@@ -216,14 +226,20 @@ function tasksWith(view: View | undefined, { id }: Member, name: string): readon
     .filter((task) => !isEnded(task.status.state) && volumeNames(task).includes(name))
 }
 
-/** Before all managers know of volumes, the mounts say it as well as they can. */
+/**
+ * Returns the volume names of a task. Until all managers support volume tracking, the names are
+ * taken from the mounts.
+ */
 function volumeNames({ volumes, spec }: Task): readonly string[] {
   if (volumes !== undefined) return volumes.map(({ name }) => name)
   const mounts = spec.container.mounts ?? []
   return mounts.flatMap(({ type, source }) => (type === 'volume' && source ? source : []))
 }
 
-/** What managers know to be there, and nobody shows: the node is away, or its disk is. */
+/**
+ * Returns the volumes that the managers have recorded but the node did not list, because the node
+ * is unreachable or its disk is missing.
+ */
 function lostVolumes(
   view: View | undefined,
   member: Member,
@@ -254,7 +270,10 @@ function lostVolumes(
 
 // Create, remove, prune
 
-/** POST /skep/volumes/create: on that node, or on this one; a volume that the cluster has stays where it is. */
+/**
+ * Handles POST /skep/volumes/create on the selected node, or else on this node. Without a selected
+ * node, an existing volume is left where it is.
+ */
 export async function createClusterVolume(call: ClusterRequestContext): Promise<void> {
   const { all, view } = await membersOf(call)
   const body = record(await readJson(call))
@@ -264,16 +283,21 @@ export async function createClusterVolume(call: ClusterRequestContext): Promise<
   const member = all.find(({ isOwn }) => isChosen || isOwn)
   if (member === undefined) throw new CodedError('unavailable', 'this node is not in the cluster')
   const question = { method: 'POST', path: '/volumes/create', body } as const
-  // A driver may have to be looked for.
+  // This uses the longer default timeout, because the engine may have to locate a volume driver.
   const made = await ask(call, member, question)
   if (member.id !== undefined) await awaitPlace(call, member.id, made)
   sendJson(call, 201, { ...made, ...factsOf(view, member, made) })
 }
 
-/** The node tells the managers of a new volume after a second, and a slow one later. */
+/**
+ * A node reports a new volume to the managers after about a second, and a slow node takes longer.
+ */
 const placeTimeoutMs = 5_000
 
-/** Waits until managers know where it is: a service that is created next is to find it. */
+/**
+ * Waits until the managers have recorded the volume's location, so that a service created next can
+ * find it.
+ */
 async function awaitPlace(
   { api: { backend }, signal }: ClusterRequestContext,
   nodeId: NodeId,
@@ -288,12 +312,13 @@ async function awaitPlace(
     object.name === name &&
     (object.isRemote === true || object.places.some((each) => each.nodeId === nodeId))
   const { stateLevel = 1 } = view.get('node', nodeId)?.description ?? {}
-  // An older agent does not tell them.
+  // An older agent does not report its volumes.
   if (!mayTrackVolumes(view) || stateLevel < levelOfKind.volume) return
   try {
     if (levelInUse(view) < levelOfKind.volume) await backend.submit({ type: 'volumes.track' })
   } catch (error) {
-    // The volume is there all the same, and the first service with volumes has managers look for it.
+    // The volume was still created, and the managers will discover it when the first service uses a
+    // volume.
     if (error instanceof CodedError) return
     throw error
   }
@@ -309,8 +334,9 @@ async function awaitPlace(
 }
 
 /**
- * DELETE /skep/volumes/{name}, wherever it is. With `force` also where nobody answers, or its disk is gone: its tasks
- * then start with an empty one. Throws before anything is removed if that needs force.
+ * Handles DELETE /skep/volumes/{name} on all nodes. With `force`, it also abandons copies on
+ * unreachable nodes and missing disks, so their tasks start with an empty volume. If `force` is
+ * needed but not set, it throws before removing anything.
  */
 export async function removeClusterVolume(call: ClusterRequestContext): Promise<void> {
   const name = param(call)
@@ -347,7 +373,8 @@ export async function removeClusterVolume(call: ClusterRequestContext): Promise<
     try {
       await call.api.backend.submit({ type: 'volume.remove', name, nodeId: member.id })
     } catch (error) {
-      // Its node has told it already; where that is away, it must be heard.
+      // These errors mean that the node has already reported the removal. A conflict for an
+      // unreachable node is a real failure.
       const isTold =
         hasCode(error, 'not-found') || (answers.has(member) && hasCode(error, 'conflict'))
       if (!isTold) throw error
@@ -373,7 +400,7 @@ function refuseLost(
       : missed.find(({ NodeID }) => NodeID === first.id)?.Reason
     const why =
       reason === undefined ? 'had it and has it no more' : `has it and does not answer (${reason})`
-    // Forced without --node it would take those of the other nodes too.
+    // Without --node, a forced removal would also delete the copies on the other nodes.
     const help =
       here.length === 0
         ? '"agent volume rm -f" gives it up, and its tasks start with an empty one'
@@ -389,7 +416,10 @@ function notFound(name: string, missed: readonly Missed[]): CodedError {
   return new CodedError('not-found', `get ${name}: no such volume${but}`)
 }
 
-/** POST /skep/volumes/prune: as on one engine, but for what services have on a node where no task of theirs is now. */
+/**
+ * Handles POST /skep/volumes/prune. It works like Docker's prune, but keeps the volumes of existing
+ * services even if no task uses them now.
+ */
 export async function pruneClusterVolumes(call: ClusterRequestContext): Promise<void> {
   const given = call.query.get('filters') ?? ''
   const { isAll, isMeant } = readVolumePrune(parseFilters(given), call.version)
@@ -410,7 +440,10 @@ export async function pruneClusterVolumes(call: ClusterRequestContext): Promise<
   })
 }
 
-/** Volumes of slots whose service is there: drained or scaled down, it comes back to them. */
+/**
+ * Returns the volumes that belong to slots of existing services. A service needs them again after
+ * it was drained or scaled down.
+ */
 function keptVolumes(view: View | undefined, { id }: Member): ReadonlySet<string> {
   if (view === undefined) return new Set()
   const services = new Set(view.all('service').map(({ spec }) => spec.name))

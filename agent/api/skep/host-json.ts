@@ -1,4 +1,5 @@
-// Host names as JSON. Every field is named here, one by one: no object of the store, which has keys, goes out whole.
+// Formats host names as JSON. Each field is copied explicitly, because the stored objects contain
+// private keys.
 
 import { formatTime } from '../../../core/base/time.ts'
 import {
@@ -17,7 +18,10 @@ import type { View } from '../../../core/store/view.ts'
 
 export type HostJson = ReturnType<typeof formatHost>
 
-/** `hasChain`: a list of a thousand names goes without. */
+/**
+ * Formats one host name. Lists set `hasChain` to false, because a thousand certificate chains would
+ * be too large.
+ */
 export function formatHost(
   view: View,
   host: Host,
@@ -39,7 +43,10 @@ export function isInTrouble({ Certificate, Routes }: HostJson): boolean {
   return [Certificate, ...Routes].some(({ Trouble }) => Trouble !== '')
 }
 
-/** A name in another script as it stands in a label, whosever that is; in lower case, as all names are. */
+/**
+ * Returns an internationalized name as it is spelled in any label of its services, converted to
+ * lower case.
+ */
 function writtenName({ name, routes }: Host): string {
   if (!name.includes('xn--')) return name
   const words = routes
@@ -47,7 +54,8 @@ function writtenName({ name, routes }: Host): string {
     .flatMap((value) => value.split(/[\s,:/`"'()]+/))
   const written = words.find((word) => /\P{ASCII}/u.test(word) && parseHostName(word) === name)
   const lowered = written?.toLowerCase().replace(/\.$/, '')
-  // A final sigma in lower case is another letter, and so another name.
+  // Lowercasing can turn a sigma into a final sigma, which changes the name. The original spelling
+  // is kept in that case.
   return (parseHostName(lowered ?? '') === name ? lowered : written) ?? name
 }
 
@@ -94,7 +102,10 @@ function formatCertificate(status: CertificateStatus) {
   }
 }
 
-/** What is in the way of these services, and is no single name's matter: ports of nodes, routers of others' labels. */
+/**
+ * Returns the warnings that do not concern a single host name: port conflicts on nodes, and
+ * unsupported routers in Traefik or Caddy labels.
+ */
 export function formatWarnings(
   view: View,
   isAsked: (service: Service) => boolean,

@@ -1,5 +1,6 @@
-// Whether the labels of Traefik or Caddy are read: GET /skep/host-labels says so, and what they come to; with
-// ?proxy=traefik what they would come to. POST with {"Proxy": "traefik"} sets it.
+// Serves /skep/host-labels, which controls whether Traefik or Caddy labels are read. GET returns
+// the setting and the resulting routes, and ?proxy=traefik previews another setting. POST with
+// {"Proxy": "traefik"} changes the setting.
 
 import { readHostLabels } from '../../../core/command/host-labels.ts'
 import { hostLabelsObstacle, readingsIf } from '../../../core/store/foreign-hosts.ts'

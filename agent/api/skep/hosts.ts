@@ -1,4 +1,5 @@
-// Host names: the routes of /skep/hosts and /skep/host-ca. A name is taken in any spelling that a label may have.
+// Serves /skep/hosts and /skep/host-ca. A host name is accepted in any spelling that is valid in a
+// label.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { shownText } from '../../../core/base/text.ts'
@@ -19,7 +20,10 @@ import { param, sendJson, sendWarnings } from '../http/request-context.ts'
 import { readView } from '../read-view.ts'
 import { formatHost, formatWarnings, type HostJson, isInTrouble } from './host-json.ts'
 
-/** GET /skep/hosts. Filters: `name` (its start), `service` (a whole name or id), `trouble`. */
+/**
+ * Handles GET /skep/hosts. The filters are `name` (a prefix), `service` (a full name or ID) and
+ * `problem` (formerly `trouble`).
+ */
 export async function listHosts(call: ClusterRequestContext): Promise<void> {
   const filters = parseFilters(call.query.get('filters') ?? undefined)
   checkFilters(filters, ['name', 'service', 'trouble'])
@@ -42,28 +46,31 @@ function matchesName(filters: QueryFilters, { Name, DisplayName }: HostJson): bo
   return isWhole || [Name, DisplayName].some((name) => matchesPrefix(filters, 'name', name))
 }
 
-/** GET /skep/hosts/{name}: with the chain that nodes serve. */
+/** Handles GET /skep/hosts/{name}, and includes the certificate chain that the nodes serve. */
 export async function inspectHost(call: ClusterRequestContext): Promise<void> {
   const view = await readView(call)
   const nowMs = call.api.backend.nowMs()
   sendJson(call, 200, formatHost(view, findHost(view, param(call)), { nowMs, hasChain: true }))
 }
 
-/** POST /skep/hosts/{name}/retry. Throws not-found, failed-precondition, resource-exhausted. */
+/**
+ * Handles POST /skep/hosts/{name}/retry. Throws not-found, failed-precondition or
+ * resource-exhausted.
+ */
 export async function retryHost(call: ClusterRequestContext): Promise<void> {
   const { backend } = call.api
   const { name } = findHost(await backend.read(), param(call))
   sendWarnings(call, (await backend.submit({ type: 'certificate.retry', name })).warnings)
 }
 
-/** A path behind the name, as `host ls` shows it, is passed over. */
+/** Finds a host by name. A path after the name, as `host ls` shows it, is ignored. */
 function findHost(view: View, text: string): Host {
   const host = hostsOf(view).get(parseHostName(text.replace(/\/.*/s, '')) ?? '')
   if (host !== undefined) return host
   throw new CodedError('not-found', `no service has the host ${shownText(text, 300)}`)
 }
 
-/** GET /skep/host-ca. Throws not-found while the cluster has no root. */
+/** Handles GET /skep/host-ca. Throws not-found until the cluster has an internal CA. */
 export async function showHostRoot(call: ClusterRequestContext): Promise<void> {
   const root = (await readView(call)).cluster()?.hostRoot
   if (root === undefined) {

@@ -1,6 +1,6 @@
-// Logins of registries for the whole cluster: GET /skep/logins, POST /skep/logins/create with the body that
-// docker's client sends to /auth, DELETE /skep/logins/{registry}. What comes in never goes out again, but to
-// the registry itself.
+// Manages cluster-wide registry credentials: GET /skep/logins, POST /skep/logins/create (with the
+// body that Docker's client sends to /auth) and DELETE /skep/logins/{registry}. Passwords and
+// tokens are never returned to a client.
 
 import type { IncomingMessage } from 'node:http'
 import { CodedError } from '../../../core/base/error.ts'
@@ -25,7 +25,10 @@ import type { EngineProxy } from '../proxy/engine.ts'
 import { hasBody } from '../proxy/pass-through.ts'
 import { readView } from '../read-view.ts'
 
-/** A registry may ask a token service, and that a directory of people. */
+/**
+ * This is generous because a registry may call a token service, which may in turn query a user
+ * directory.
+ */
 const registryTimeoutMs = 30_000
 
 export async function listLogins(call: ClusterRequestContext): Promise<void> {
@@ -34,7 +37,7 @@ export async function listLogins(call: ClusterRequestContext): Promise<void> {
   sendJson(call, 200, sorted.map(formatLogin))
 }
 
-/** Everything but what proves who one is. */
+/** Formats stored credentials without the password or token. */
 function formatLogin({ registry, user, createdAtMs, updatedAtMs }: Login): unknown {
   return {
     Registry: registry,
@@ -44,11 +47,14 @@ function formatLogin({ registry, user, createdAtMs, updatedAtMs }: Login): unkno
   }
 }
 
-/** Keeps a login that its registry takes. Throws unauthenticated for another one, and keeps what there was. */
+/**
+ * Stores credentials if the registry accepts them. Otherwise it throws unauthenticated and keeps
+ * the previous credentials.
+ */
 export async function createLogin(call: ClusterRequestContext): Promise<void> {
   const { backend, engine } = call.api
   const body = await readJson(call)
-  // Who is no manager says so before anybody is asked.
+  // This throws on a node that is not a manager, before the registry is contacted.
   backend.stale()
   const { serveraddress: address = '' } = loginFields(body)
   const login = readLogin(body)
@@ -69,8 +75,8 @@ export async function removeLogin(call: ClusterRequestContext): Promise<void> {
 }
 
 /**
- * As this node's engine asks the registry. Some give it a token to keep in place of the password; that may end after
- * hours, and nobody would be there to log in again.
+ * Verifies credentials through this node's engine. A token that the registry returns is not stored,
+ * because it may expire within hours and nobody would be present to log in again.
  */
 async function checkLogin(
   engine: EngineProxy,
@@ -110,7 +116,10 @@ function addressOf(registry: string): string {
   return registry === 'docker.io' ? hubAddress : registry
 }
 
-/** X-Registry-Auth for an image: what a client has sent, or the cluster's; only managers know that. */
+/**
+ * Returns the X-Registry-Auth value for an image. The client's credentials take precedence over the
+ * cluster's, which only managers know.
+ */
 export function authFor(
   backend: Pick<ControlApi, 'stale'>,
   image: string,
@@ -126,7 +135,9 @@ export function authFor(
   }
 }
 
-/** Gives a request for the engine the cluster's login, if it is for an image and has none of its own. */
+/**
+ * Adds the cluster's credentials to an engine request for an image, unless the request has its own.
+ */
 export function addLogin(backend: Pick<ControlApi, 'stale'>, request: IncomingMessage): void {
   const image = imageAskedFor(request)
   if (image === undefined) return
@@ -134,7 +145,7 @@ export function addLogin(backend: Pick<ControlApi, 'stale'>, request: IncomingMe
   const sent = typeof header === 'string' ? header : undefined
   const auth = authFor(backend, image, sent)
   if (auth === undefined || auth === sent) return
-  // The last of a name counts, and pass-through.ts reads these.
+  // pass-through.ts forwards the raw headers, so the value must be set there.
   const { rawHeaders } = request
   const at = rawHeaders.findIndex(
     (name, index) => index % 2 === 0 && /^x-registry-auth$/i.test(name),
@@ -143,14 +154,18 @@ export function addLogin(backend: Pick<ControlApi, 'stale'>, request: IncomingMe
   else rawHeaders[at + 1] = auth
 }
 
-/** The image that is pulled, or looked up in its registry; undefined too where an engine may read another one. */
+/**
+ * Returns the image that a request pulls or looks up. Returns undefined if the engine might
+ * interpret the request as naming another image.
+ */
 function imageAskedFor(request: IncomingMessage): string | undefined {
   const { method, url = '/', headers } = request
   const { rest } = splitVersion(url)
   const path = pathOf(rest)
   if (method === 'POST' && path === '/images/create') {
     const query = new URLSearchParams(rest.slice(path.length))
-    // For dockerd a form goes before the query. And "reg.example" is Docker Hub's, but not with the tag "5000/web".
+    // dockerd prefers a form body to the query. A tag with a slash can also change the registry:
+    // "reg.example" is on Docker Hub, but not with the tag "5000/web".
     const hasForm = hasBody(request) && /urlencoded/i.test(headers['content-type'] ?? '')
     if (hasForm || query.get('tag')?.includes('/') === true) return undefined
     return query.get('fromImage') ?? undefined

@@ -1,5 +1,6 @@
-// The server of --metrics-addr: GET /metrics and nothing else, to anybody who reaches it. However many ask, and however
-// often, the text is made once a second at most.
+// Implements the server for --metrics-addr, which serves only GET /metrics and requires no
+// authentication. The metrics are computed at most once per second, regardless of the number of
+// requests.
 
 import { chmodSync } from 'node:fs'
 import type { IncomingMessage, ServerResponse } from 'node:http'
@@ -18,16 +19,22 @@ import { removeStale } from '../http/socket-file.ts'
 import { pathOf } from '../http/version.ts'
 
 export interface MetricsServer {
-  /** Until then it answers 503. */
+  /** Starts serving metrics. Until this is called, the server responds with 503. */
   readonly serve: (scrape: () => Promise<string>) => void
   readonly close: () => Promise<void>
 }
 
-/** For a request to arrive, and for a client to be silent or not to read. Prometheus then connects anew. */
+/**
+ * The timeout for receiving a request and for idle or stalled clients. Prometheus reconnects
+ * automatically.
+ */
 const patienceMs = 10_000
 const keptMs = 1_000
 
-/** Resolves when it listens. Throws with the flag, and what is in the way. */
+/**
+ * Resolves when the server is listening. If it cannot listen, the error names the flag and the
+ * cause.
+ */
 export async function openMetricsServer(address: MetricsAddress, log: Log): Promise<MetricsServer> {
   let scrape: (() => Promise<Scraped>) | undefined
   const listener = createHttpListener({
@@ -53,7 +60,8 @@ export async function openMetricsServer(address: MetricsAddress, log: Log): Prom
     const message = `${reasonOf(cause)}; choose another --metrics-addr`
     throw new CodedError('unavailable', message, { cause })
   }
-  // As open as a port is: its folder says who gets there.
+  // The socket is open to everyone, like a TCP port. The permissions of its directory control
+  // access.
   if (typeof address === 'string') chmodSync(address, 0o666)
   return {
     serve: (make) => {
@@ -68,7 +76,7 @@ interface Scraped {
   readonly gzipped: () => Promise<Buffer>
 }
 
-/** Who asks while it is being made, or just after, gets the same. */
+/** Shares one result among the callers that arrive during a scrape or shortly after it. */
 function shared(make: () => Promise<string>): () => Promise<Scraped> {
   let kept: Promise<Scraped> | undefined
   const scrape = async (): Promise<Scraped> => {

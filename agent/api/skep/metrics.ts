@@ -1,4 +1,5 @@
-// GET /skep/metrics: figures of this node, for Prometheus; with `scope=cluster` on the leader those of the cluster too.
+// Serves GET /skep/metrics, the Prometheus metrics of this node. With `scope=cluster`, the leader
+// adds the cluster-wide metrics.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { shownText } from '../../../core/base/text.ts'
@@ -21,7 +22,7 @@ export async function showMetrics({ api, query, response }: ClusterRequestContex
   response.end(text)
 }
 
-/** The text of `scope=cluster`. */
+/** Returns the response text for `scope=cluster`. */
 export async function scrapeCluster(backend: ControlApi): Promise<string> {
   const { leaderMetrics } = await import('./cluster-metrics.ts')
   return formatMetrics([...backend.metrics(), ...(await leaderMetrics(backend))])

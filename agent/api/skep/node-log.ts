@@ -1,5 +1,5 @@
-// GET /skep/nodes/{id}/logs: what the agent of a node has logged lately, as text, line by line.
-// A manager asks the node; every agent answers for itself, as `self` or by its id.
+// Serves GET /skep/nodes/{id}/logs, the recent log of a node's agent as plain text. Every agent
+// serves its own log, as `self` or by its ID, and a manager forwards requests for other nodes.
 
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
@@ -11,10 +11,10 @@ import { readTail } from '../logs.ts'
 import { passThrough } from '../proxy/pass-through.ts'
 import { readView } from '../read-view.ts'
 
-/** What a slow client may leave unread before it is cut off. */
+/** A slow client is disconnected when this much output is buffered for it. */
 const unreadBytesMax = 1024 * 1024
 
-/** Throws bad-request, not-found (the whole id is needed), not-a-manager, unavailable. */
+/** Requires a full node ID. Throws bad-request, not-found, not-a-manager or unavailable. */
 export async function nodeLog(call: ClusterRequestContext): Promise<void> {
   const { backend, remote } = call.api
   const id = param(call)

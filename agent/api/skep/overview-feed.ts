@@ -1,8 +1,11 @@
-// Overview feed: all who follow the overview share one tracker, which comes with the first and goes with the last.
+// Streams the overview. All clients share one tracker, which exists only while at least one client
+// is connected.
 //
-//   store changes -> within 250 ms a look -> one line for all        else a look each second, for clock and leader
+// A change to the store is sent to all clients within 250 ms. The overview is also checked every
+// second, because it depends on the time and on the leader.
 //
-// Nothing is queued for a reader that does not keep up: it misses lines, and gets a whole one when it has read the rest.
+// Nothing is queued for a slow client. It skips lines, and receives the full state when it has
+// caught up.
 
 import type { ServerResponse } from 'node:http'
 import { CodedError } from '../../../core/base/error.ts'
@@ -14,15 +17,21 @@ import { createViewSource, type ViewSource } from './overview-source.ts'
 
 const lineGapMsMin = 250
 const lookGapMsMax = 1_000
-/** A line with only the time shows that the agent is still there. */
+/** After this long without a change, a keep-alive line that contains only the time is sent. */
 const silenceMsMax = 20_000
-/** Only the leader knows the time, and which managers answer it; asking costs a round of Raft's heartbeats. */
+/**
+ * How often the leader is queried for its time and for the reachable managers. Each query costs a
+ * round of Raft heartbeats.
+ */
 const catchUpMs = 10_000
 const readersMax = 64
 
 const feeds = new WeakMap<ControlApi, Map<boolean, OverviewFeed>>()
 
-/** Resolves when the client has gone. Throws resource-exhausted. */
+/**
+ * Streams the overview until the client disconnects. Throws resource-exhausted if there are too
+ * many clients.
+ */
 export async function followOverview(
   call: ClusterRequestContext,
   { hasServices }: { readonly hasServices: boolean },
@@ -47,9 +56,12 @@ class OverviewFeed {
   readonly #tracker: OverviewTracker
   readonly #unwatch: () => void
   readonly #ready: Promise<void>
-  /** Rejected by a bug, which ends these requests and not the agent. */
+  /**
+   * Rejected on an unexpected error, so that a bug fails these requests instead of crashing the
+   * agent.
+   */
   readonly #failure = Promise.withResolvers<never>()
-  /** True for one that has all lines so far. */
+  /** Maps each client to whether it has received every line so far. */
   readonly #readers = new Map<ServerResponse, boolean>()
   #readerCount = 0
   #cancelLook: (() => void) | undefined
@@ -57,7 +69,7 @@ class OverviewFeed {
   #isClosed = false
   #lookedAtMs = 0
   #sentAtMs = 0
-  /** Infinity while it is under way. */
+  /** The time of the last query to the leader, or Infinity while a query is in progress. */
   #caughtUpAtMs = Infinity
   #leaderId: string | undefined
 
@@ -67,7 +79,8 @@ class OverviewFeed {
     this.#unwatch = backend.watch((applied) => {
       this.#tracker.note(applied)
       if (this.#readers.size > 0) this.#lookSoon()
-      // A manager that is back as a node is asked for at once.
+      // A node change may mean that a manager has returned, so reachability is refreshed
+      // immediately.
       if (applied.some(({ after }) => after?.kind === 'node')) this.#catchUpSoon()
     })
     this.#ready = this.#catchUp().then(() => this.#look())

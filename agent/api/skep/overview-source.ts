@@ -1,5 +1,5 @@
-// Overview sight: what this agent knows now. A manager knows the cluster, with or without a leader; any other agent
-// knows its own node, and why it knows no more.
+// Collects the input of the overview from this agent's current state. A manager knows the whole
+// cluster, even without a leader. Any other agent knows only its own node and the reason for that.
 
 import { CodedError } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
@@ -12,15 +12,21 @@ import { localOffsetMs } from '../../base/time-zones.ts'
 import type { ControlApi, OwnNode } from '../backend.ts'
 
 export interface ViewSource {
-  /** Asks the leader how far the log is, what time it has and who answers it. Resolves also if there is none. */
+  /**
+   * Queries the leader for its log position, its time and the reachable managers. It also resolves
+   * if there is no leader.
+   */
   readonly catchUp: () => Promise<void>
-  /** Asks nobody. */
+  /** Returns the current input without any network request. */
   readonly now: () => OverviewInput
-  /** The same, with all that the doctor finds on this machine at this moment. */
+  /** Works like `now`, but first runs the doctor's checks on this machine. */
   readonly examined: () => OverviewInput
 }
 
-/** Times that must not move between two looks are remembered here. */
+/**
+ * Creates a source that remembers when each state was first seen, so that start times stay stable
+ * between calls.
+ */
 export function createViewSource(backend: ControlApi): ViewSource {
   let isLeaderHeard = true
   let firstSeen = new Map<string, number>()
@@ -55,7 +61,9 @@ export function createViewSource(backend: ControlApi): ViewSource {
 
 type Since = (what: string, atMs: number) => number
 
-/** Undefined on all but a manager that has read its log. */
+/**
+ * Returns the cluster state, or undefined unless this node is a manager that has loaded its log.
+ */
 function knownCluster(backend: ControlApi): ReturnType<ControlApi['stale']> | undefined {
   const { state, isManager } = backend.state()
   if (state !== 'active' || !isManager) return undefined
@@ -94,7 +102,10 @@ function clusterOverviewInput(
   }
 }
 
-/** What the log has of this machine may be minutes old, and who has just mended it wants to see that. */
+/**
+ * Overlays fresh findings for this machine. The stored findings may be minutes old, and a user who
+ * has just fixed a problem expects to see the result.
+ */
 function withOwnMachine(view: View, own: Node, backend: ControlApi): View {
   if (own.description === undefined) return view
   const { fullDisk: _disk, findings: _findings, ...lasting } = own.description

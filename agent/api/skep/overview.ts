@@ -1,4 +1,4 @@
-// GET /skep/overview: the cluster at a glance, as lines of JSON (core/status/overview.ts).
+// Serves GET /skep/overview, a summary of the cluster as JSON lines (see core/status/overview.ts).
 
 import { OverviewTracker } from '../../../core/status/overview-tracker.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
@@ -7,7 +7,10 @@ import { staleHeader } from '../read-view.ts'
 import { followOverview } from './overview-feed.ts'
 import { createViewSource } from './overview-source.ts'
 
-/** `follow=true`: then what changes. `services=false`: without services and tasks. Throws bad-request, resource-exhausted. */
+/**
+ * `follow=true` streams changes, and `services=false` omits services and tasks. Throws bad-request
+ * or resource-exhausted.
+ */
 export async function showOverview(call: ClusterRequestContext): Promise<void> {
   const hasServices = !call.query.has('services') || readFlag(call, 'services')
   if (readFlag(call, 'follow')) return followOverview(call, { hasServices })

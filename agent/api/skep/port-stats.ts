@@ -1,6 +1,6 @@
-// Port figures: what all nodes have counted of one service's published ports, as one document for
-// `agent service inspect`. Each connection is counted where its client came in, each byte where its
-// task runs, so that sums over nodes are true; a failure across nodes is seen, and counted, by both.
+// Combines the statistics of a service's published ports from all nodes, for `agent service
+// inspect`. Connections are counted on the node that accepted the client and bytes on the node that
+// runs the task, so the sums contain no duplicates. A failure between two nodes is counted by both.
 
 import { defined } from '../../../core/base/defined.ts'
 import type { NodeId, TaskId } from '../../../core/base/id.ts'
@@ -11,7 +11,7 @@ import type { ControlApi } from '../backend.ts'
 
 type Document = Readonly<Record<string, unknown>>
 
-/** The figures; undefined for a service without a port in the mesh. */
+/** Returns the statistics, or undefined if the service has no port in the routing mesh. */
 export async function portStats(
   backend: Pick<ControlApi, 'portReports'>,
   view: View,
@@ -72,7 +72,7 @@ export function formatPortStats(
   }
 }
 
-/** A node's report counts for the tasks that it has, whatever it claims to have. */
+/** Ignores a node's claim to run a task that is assigned to another node. */
 function boundToOwnTasks(view: View, nodeId: NodeId, report: PortReport): PortReport {
   const backends = report.backends.map((backend) => {
     const place = view.get('task', backend.taskId)?.nodeId ?? nodeId
@@ -99,7 +99,10 @@ function sums(reports: readonly PortReport[]): Document {
   }
 }
 
-/** Each task as its own node has counted it; of a node that reports nothing, as the others have. */
+/**
+ * Returns the statistics of each task as counted by its own node, or by the other nodes if that
+ * node did not report.
+ */
 function taskUsage(view: View, reports: readonly PortReport[]): readonly Document[] {
   const byTask = Map.groupBy(
     reports.flatMap(({ backends }) => backends),
@@ -132,7 +135,9 @@ function formatTask(
   }
 }
 
-/** Whose address the task did not see, and why: of each reason how often. */
+/**
+ * Counts, for each reason, the connections for which the task could not see the client's address.
+ */
 function formatHidden(reports: readonly BackendReport[]): Document {
   const counts = new Map<string, number>()
   for (const [reason, count] of reports.flatMap(({ hidden = {} }) => Object.entries(hidden))) {

@@ -1,5 +1,6 @@
-// GET /skep/profile?seconds=10: what this agent's main thread does for that long, in the format that browsers'
-// tools open (.cpuprofile), and what its memory holds. Names of functions and counts, no data.
+// Serves GET /skep/profile?seconds=10, which returns memory statistics and a CPU profile of the
+// agent's main thread in the .cpuprofile format of browser developer tools. The result contains
+// function names and counts, but no user data.
 
 import { getHeapStatistics } from 'node:v8'
 import { CodedError } from '../../../core/base/error.ts'
@@ -10,7 +11,10 @@ const secondsDefault = 10
 const secondsMax = 60
 let isRunning = false
 
-/** Throws bad-request for another length, conflict while one is being made: the profiler is the process's. */
+/**
+ * Throws bad-request for an invalid duration, and conflict if a profile is in progress, because the
+ * process has only one profiler.
+ */
 export async function profileAgent(call: ClusterRequestContext): Promise<void> {
   const text = call.query.get('seconds') ?? String(secondsDefault)
   const seconds = /^\d{1,3}$/.test(text) ? Number(text) : 0
@@ -29,7 +33,7 @@ export async function profileAgent(call: ClusterRequestContext): Promise<void> {
 }
 
 async function profileFor(seconds: number, signal: AbortSignal): Promise<unknown> {
-  // Nobody else pays for it.
+  // The inspector is loaded on demand, so that it costs nothing unless a profile is requested.
   const { Session } = await import('node:inspector/promises')
   const session = new Session()
   session.connect()

@@ -1,5 +1,6 @@
-// GET /skep/figures: what nodes, services and tasks use, now, followed, or over a day. The forms of the query and of
-// the answers are in core/usage/usage.ts. No leader is needed: figures are the nodes' own.
+// Serves GET /skep/usage (also served as /skep/figures), the current or historical resource usage
+// of nodes, services and tasks. core/usage/usage.ts describes the queries and responses. No leader
+// is needed, because the data comes directly from the nodes.
 
 import { CodedError } from '../../../core/base/error.ts'
 import type { History, ServiceTrends, UsageSnapshot } from '../../../core/usage/usage.ts'
@@ -8,7 +9,7 @@ import type { ClusterUsage } from '../../usage/cluster-usage.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
 import { readFlag, sendJson } from '../http/request-context.ts'
 
-/** Throws bad-request, not-found, not-in-swarm. */
+/** Throws bad-request, not-found or not-in-swarm. */
 export async function showUsage(call: ClusterRequestContext): Promise<void> {
   const { api, query, response, signal } = call
   const [isFollowed, hasAllTasks] = [readFlag(call, 'follow'), readFlag(call, 'tasks')]

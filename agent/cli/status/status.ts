@@ -1,4 +1,5 @@
-// status: what is wrong, and what would help. The sentences are the agent's (core/status); here they are laid out.
+// Implements `agent status`, which lists the problems of the cluster and suggests fixes. The agent
+// produces the sentences (core/status), and this file formats them.
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { shownText } from '../../../core/base/text.ts'
@@ -33,12 +34,15 @@ const conditionForm: ListForm = {
   table: 'table {{.Kind}}\t{{.Subject}}\t{{.Since}}\t{{.Message}}',
 }
 
-/** A manager waits some seconds for a leader; an agent that takes longer than this hangs. */
+/**
+ * A manager waits a few seconds for a leader. An agent that takes longer than this is considered
+ * hung.
+ */
 const answerMsMax = 20_000
 
 /**
- * Exit code 1 if anything is wrong. `examineMachine` gives the doctor's text for this machine, and is asked where no
- * agent answers.
+ * Prints the status, and returns exit code 1 if there is a problem. If no agent responds,
+ * `examineMachine` provides the doctor's report for this machine.
  */
 export async function showStatus(
   { api, flags, io }: CommandContext,
@@ -65,7 +69,10 @@ export async function showStatus(
   return overview.Conditions.length === 0 ? 0 : 1
 }
 
-/** The overview without its services. Throws not-found for an older agent, timeout for one that hangs. */
+/**
+ * Fetches the overview without services. Throws not-found for an older agent, and timeout for a
+ * hung agent.
+ */
 async function readConditions(api: ApiClient): Promise<Overview> {
   const signal = AbortSignal.timeout(answerMsMax)
   try {
@@ -96,7 +103,10 @@ function conditionFields(row: ConditionRow): Readonly<Record<string, unknown>> {
   }
 }
 
-/** The headline, each cause with what follows and helps below it, and what only limits a machine. */
+/**
+ * Formats the headline, each problem with its consequences and advice, and a summary of the
+ * doctor's warnings.
+ */
 export function formatStatus(overview: Overview, io: Pick<CliIo, 'env' | 'stdout'>): string {
   const { Cluster, Conditions, MoreConditions, Nodes } = overview
   const headline = formatHeadline(Conditions.length + MoreConditions).toLowerCase()
@@ -119,7 +129,7 @@ export function formatStatus(overview: Overview, io: Pick<CliIo, 'env' | 'stdout
     .join('\n\n')}\n`
 }
 
-/** That a node comes back by itself helps nobody at a terminal. */
+/** Returns the lines below a problem: its consequences, the advice and the suggested command. */
 function below({ Kind, Follows, Help, Command }: ConditionRow): readonly string[] {
   const lines = [
     ...Follows.map(({ Message }) => Message),
@@ -129,7 +139,10 @@ function below({ Kind, Follows, Help, Command }: ConditionRow): readonly string[
   return lines.filter((line) => line !== undefined)
 }
 
-/** Machines of one make have the same limits, so each is told once. */
+/**
+ * Summarizes the doctor's warnings in one line, because they do not count as problems and rarely
+ * change.
+ */
 function limitLines(nodes: readonly NodeRow[]): readonly string[] {
   const all = nodes
     .filter(({ State }) => State !== 'down')
@@ -146,18 +159,25 @@ function limitLines(nodes: readonly NodeRow[]): readonly string[] {
   return lines.length === 0 ? [] : ['Not wrong, but a limit:', ...lines]
 }
 
-/** Names of nodes and errors of tasks are others' words, and a terminal obeys some characters. */
+/**
+ * Removes terminal control characters, because node names and task errors come from untrusted
+ * sources.
+ */
 function plain(text: string): string {
   return shownText(text, text.length)
 }
 
-/** For `service ps`, whose column ERROR is cut short: what status says of these services' tasks, on stderr. */
+/**
+ * Prints the problems of these services to stderr. `service ps` uses this because its ERROR column
+ * is truncated.
+ */
 export async function warnOfTasks(
   { api, io }: Pick<CommandContext, 'api' | 'io'>,
   serviceIds: readonly string[],
 ): Promise<void> {
   const { Conditions = [] } = await readConditions(api).catch((error: unknown) => {
-    // An older agent, Docker, or a proxy that lets only lists through: the list is what was asked for.
+    // An older agent, Docker or a restrictive proxy may not serve the overview, which must not make
+    // the listing fail.
     if (error instanceof CodedError) return { Conditions: [] }
     throw error
   })

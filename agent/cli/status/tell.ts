@@ -1,9 +1,10 @@
-// status --tell: has a manager send what is wrong now to one target of alerts, so that people can try it.
+// Implements `agent status --test-alert`, which makes a manager send the current problems to one
+// alert target.
 
 import { type CommandContext, exitError } from '../command.ts'
 import { writeLine } from '../messages.ts'
 
-/** Throws, with the reason, if the target has not taken it. */
+/** Sends the test alert. Throws with the reason if delivery fails. */
 export async function tellTarget({ api, flags, io }: CommandContext): Promise<undefined> {
   const secret = flags.text('tell')
   if (secret === '')

@@ -1,6 +1,6 @@
-// The layout of `agent top`: rows as lines that fit a terminal of any size. Where it is narrow, long names and notes are
-// cut, and the columns that say least go. Where it is low, nodes that are well give way, and services
-// scroll.
+// Lays out the rows of `agent top` for a terminal of any size. In a narrow terminal, long names and
+// notes are truncated and the least important columns are dropped. In a short terminal, healthy
+// nodes are hidden and the services scroll.
 
 import { formatTime } from '../../../core/base/time.ts'
 import { formatCount, formatHeadline } from '../../../core/status/wording.ts'
@@ -25,12 +25,15 @@ export interface Line {
 export interface Frame {
   readonly nodes: readonly Row<NodeColumn>[]
   readonly services: readonly ServiceLine[]
-  /** Infinity where there is no terminal. */
+  /** The width of the terminal, or Infinity if the output is not a terminal. */
   readonly columns: number
   readonly rows: number
-  /** Nothing is cut or left out: lines go on in the next one. */
+  /** If true, long lines wrap instead of being truncated. */
   readonly isWhole: boolean
-  /** Places in `services`: of the chosen one, and of the first that was seen last time. */
+  /**
+   * Indexes into `services` of the selected row and of the first row that was visible in the
+   * previous frame.
+   */
   readonly selected?: number
   readonly first?: number
 }
@@ -38,9 +41,14 @@ export interface Frame {
 interface Column<Name extends string> {
   readonly name: Name
   readonly heading: string
-  /** With its gap: so that a table stands still while its figures change. */
+  /**
+   * The minimum width including the gap, which keeps the columns from shifting when values change.
+   */
   readonly widthMin: number
-  /** The lowest goes first where there is no room; absent: never. */
+  /**
+   * The column with the lowest priority is dropped first if space is short. A column without a
+   * priority is never dropped.
+   */
   readonly need?: number
 }
 
@@ -64,20 +72,23 @@ const serviceColumns: readonly Column<ServiceColumn>[] = [
   { name: 'network', heading: 'NET IN / OUT', widthMin: 18, need: 2 },
   { name: 'block', heading: 'READ / WRITTEN', widthMin: 18, need: 1 },
 ]
-/** Shown only with the tasks of services that are named. */
+/** These columns are shown only when services are named on the command line. */
 const detailColumns: readonly ServiceColumn[] = ['node', 'network', 'block']
 
 const gap = 2
 const nameWidthMax = 40
-/** Of a terminal's line, what names and notes keep while columns can go. */
+/** The widths that names and notes keep as long as columns can still be dropped. */
 const [nameWidthMin, noteWidthMin] = [20, 14]
-/** What notes take from long names, and what those keep when all columns that can go have gone. */
+/**
+ * The width that notes may gain by truncating names, and the width that names keep after all
+ * optional columns are dropped.
+ */
 const [noteWidthWanted, nameWidthLeast] = [40, 10]
-/** Where no terminal says how long a note may be. */
+/** The maximum width of a note if the output is not a terminal. */
 const noteWidthMax = 60
 const titleWidthMin = 84
 
-/** The lines, and the place of the first service among them. */
+/** Returns the lines of the screen and the index of the first visible service. */
 export function layOut(scene: Scene, frame: Frame): { lines: readonly Line[]; first: number } {
   const { services, rows, selected } = frame
   const fitted = (lines: readonly Line[]): readonly Line[] =>
@@ -87,11 +98,11 @@ export function layOut(scene: Scene, frame: Frame): { lines: readonly Line[]; fi
   )
   const [heading = { text: '' }, ...table] = tableOf(columns, services, frame)
   const title = fitted(titleOf(scene, frame))
-  // Services get what they need, up to two thirds.
+  // The services may use up to two thirds of the height.
   const nodesRoom = rows - title.length - 4 - Math.min(table.length, Math.ceil((rows * 2) / 3) - 4)
   let room = rows === Infinity ? rows : nodesRoom
   let nodes = fitted(nodeTable(frame, room))
-  // Where nothing is cut, a node may take several lines.
+  // With wrapping enabled, a node may occupy several lines.
   while (nodes.length > Math.max(0, nodesRoom + 1)) nodes = fitted(nodeTable(frame, --room))
   const gaps = (lines: readonly Line[]): readonly Line[] =>
     lines.length === 0 ? [] : [...lines, { text: '' }]
@@ -110,7 +121,7 @@ export function layOut(scene: Scene, frame: Frame): { lines: readonly Line[]; fi
   return { lines: [...head, ...seen].slice(0, rows), first }
 }
 
-/** A line as those of a terminal. */
+/** Truncates or wraps a line to the width of the terminal. */
 export function fit(
   line: Line,
   { columns, isWhole }: Pick<Frame, 'columns' | 'isWhole'>,
@@ -145,7 +156,9 @@ const serviceForm: ListForm = {
   table: '',
 }
 
-/** For `--format`: a row for each service. Throws for a template that is wrong. */
+/**
+ * Formats one row for each service with a `--format` template. Throws if the template is invalid.
+ */
 export function formatServices(
   lines: readonly ServiceLine[],
   { format, isWhole }: { readonly format: string; readonly isWhole: boolean },
@@ -173,7 +186,9 @@ export function formatServices(
   return text
 }
 
-/** "berlin: 4 of 5 nodes, 10 services, 3 things are wrong", and the time. */
+/**
+ * Returns a title such as "berlin: 4 of 5 nodes, 10 services, 3 problems", followed by the time.
+ */
 function titleOf({ overview, nowMs }: Scene, { columns }: Frame): readonly Line[] {
   const { Cluster, Nodes, Services, Conditions, MoreConditions } = overview
   const members = Nodes.filter(({ HasLeft }) => HasLeft !== true)
@@ -195,7 +210,7 @@ function titleOf({ overview, nowMs }: Scene, { columns }: Frame): readonly Line[
   ]
 }
 
-/** With its heading, in `room` lines below that; none where not even one node has room. */
+/** Returns the heading and at most `room` lines of nodes, or nothing if not even one node fits. */
 function nodeTable(frame: Frame, room: number): readonly Line[] {
   const { nodes } = frame
   if (nodes.length <= room) return tableOf(nodeColumns, nodes, frame)
@@ -212,7 +227,7 @@ function nodeTable(frame: Frame, room: number): readonly Line[] {
   return [...lines, { text: `(${formatCount(nodes.length - kept.size, 'more node')})` }]
 }
 
-/** The heading, and a line for each row. */
+/** Returns the heading and one line for each row. */
 function tableOf<Name extends string>(
   all: readonly Column<Name>[],
   rows: readonly Row<Name>[],
@@ -226,7 +241,7 @@ function tableOf<Name extends string>(
     )
     return { ...column, width: Math.max(column.widthMin, Math.min(widthMax, widest) + gap) }
   })
-  // A note that stands in place of cells has their room.
+  // A note that replaces cells uses their space, so it needs no extra width.
   const hasNote = rows.some(
     ({ cells, note }) => note !== '' && all.every(({ name }) => name in cells),
   )
@@ -261,13 +276,16 @@ function tableOf<Name extends string>(
   ]
 }
 
-/** Which rows are seen in `room` lines: from where it was, moved no further than the chosen one needs. */
+/**
+ * Selects the rows that are visible in `room` lines, scrolling only as far as needed to show the
+ * selected row.
+ */
 function windowOf(
   rows: readonly (readonly Line[])[],
   view: Pick<Frame, 'first' | 'selected'> & { readonly room: number },
 ): { readonly first: number; readonly count: number } {
   const { room, selected = 0 } = view
-  /** The first row from which all up to this one fit. */
+  /** Returns the first row of the largest window that ends with row `last`. */
   const reaching = (last: number): number => {
     let [first, height] = [last, rows[last]?.length ?? 0]
     for (; first > 0 && height + (rows[first - 1]?.length ?? 0) <= room; first--) {

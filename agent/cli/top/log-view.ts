@@ -1,4 +1,5 @@
-// The logs of a service or a task within `agent top`: the last lines of `agent logs --follow`, as text and no more.
+// Shows the logs of a service or task inside `agent top`. It keeps the last lines of `agent logs
+// --follow` as plain text.
 
 import { stripVTControlCharacters } from 'node:util'
 import { CodedError } from '../../../core/base/error.ts'
@@ -47,7 +48,7 @@ export class LogView {
     })
   }
 
-  /** A heading, and the newest that fit below it. */
+  /** Returns a heading and the newest lines that fit below it. */
   lines({ columns, rows }: { readonly columns: number; readonly rows: number }): readonly Line[] {
     const head = fit({ text: `Logs of ${this.#options.name}` }, { columns, isWhole: false })
     const all = this.#lines.slice(-rows).flatMap((line) => fit(line, { columns, isWhole: true }))

@@ -1,4 +1,5 @@
-// The rows of `agent top`: the overview and the figures as texts, and their order. How wide they are is left to layout.ts.
+// Converts the overview and the resource usage to the sorted text rows of `agent top`. layout.ts
+// determines their widths.
 
 import { shownText } from '../../../core/base/text.ts'
 import type { NodeRow, Overview, ServiceWithTasks, TaskRow } from '../../../core/status/overview.ts'
@@ -7,20 +8,23 @@ import type { NodeUsage, Usage, UsageSnapshot } from '../../../core/usage/usage.
 import type { Colour } from '../output/colour.ts'
 import { capitalize } from '../output/list.ts'
 
-/** All that is known at one moment. */
+/** The data for one frame. */
 export interface Scene {
   readonly overview: Overview
-  /** Absent until the first have come. */
+  /** The resource usage, which is undefined until the first report arrives. */
   readonly usage: UsageSnapshot | undefined
-  /** Ids of the services that people have named; none: all are shown, without their tasks. */
+  /**
+   * The IDs of the services named on the command line. If empty, all services are shown without
+   * their tasks.
+   */
   readonly named: readonly string[]
-  /** By the cluster's clock. */
+  /** The current time on the cluster's clock. */
   readonly nowMs: number
 }
 
 export interface Row<Column extends string> {
   readonly cells: Readonly<Partial<Record<Column, string>>>
-  /** Follows the last cell that there is. */
+  /** Free text that follows the row's last cell. */
   readonly note: string
   readonly colour?: Colour | undefined
 }
@@ -30,12 +34,12 @@ export type ServiceColumn = 'name' | 'node' | 'running' | keyof ReturnType<typeo
 
 export interface ServiceLine extends Row<ServiceColumn> {
   readonly id: string
-  /** "shop_web", "shop_web.2". */
+  /** The name of the service or task, such as "shop_web" or "shop_web.2". */
   readonly name: string
   readonly isTask: boolean
 }
 
-/** In the order in which a key goes through them. */
+/** The sort orders, in the sequence in which the `s` key cycles through them. */
 export const orders = ['trouble', 'cpu', 'memory', 'connections', 'name'] as const
 export type Order = (typeof orders)[number]
 
@@ -75,7 +79,9 @@ export function nodeLines({ overview, usage, nowMs }: Scene): readonly Row<NodeC
   })
 }
 
-/** Each service that is named has its tasks below it. */
+/**
+ * Returns the service rows. A service that was named on the command line is followed by its tasks.
+ */
 export function serviceLines(
   scene: Scene,
   { order, filter }: { readonly order: Order; readonly filter: string },
@@ -92,7 +98,8 @@ export function serviceLines(
     })
   const weight = ({ usage, rank }: (typeof all)[number]): readonly [number, number] => {
     const { Cpu = -1, Memory = -1, Connections = -1 } = usage
-    // As it is shown: rows do not change places for a difference that nobody sees.
+    // Sorting uses the displayed precision, so that rows do not swap places because of invisible
+    // differences.
     const cpu = Math.round(Cpu * 100)
     const amount = { trouble: cpu, cpu, memory: Memory, connections: Connections, name: 0 }[order]
     return [order === 'trouble' ? rank : 0, amount]
@@ -123,11 +130,14 @@ export function serviceLines(
 interface Remark {
   readonly note: string
   readonly colour?: Colour | undefined
-  /** The higher, the further up. */
+  /** Rows with a higher rank are listed first. */
   readonly rank: number
 }
 
-/** For each service the first sentence of `agent status` about it, without the name that its row has anyway. */
+/**
+ * Returns the first message of `agent status` for each service, without the name that its row
+ * already shows.
+ */
 function troublesOf({ Conditions }: Overview): ReadonlyMap<string, Remark> {
   const troubles = new Map<string, Remark>()
   for (const cause of Conditions) {
@@ -145,7 +155,10 @@ function troublesOf({ Conditions }: Overview): ReadonlyMap<string, Remark> {
   return troubles
 }
 
-/** What is not yet, or no longer, a thing that is wrong. */
+/**
+ * Returns the note for a service without a problem, such as the progress of an update or a recent
+ * error.
+ */
 function remarkOf({ Update, Tasks, Completed }: ServiceWithTasks): Remark {
   if (Update?.State === 'updating' || Update?.State === 'rollback_started') {
     const what = Update.State === 'updating' ? 'updating' : 'rolling back'
@@ -211,7 +224,7 @@ function percent(part: number): string {
   return `${Math.round(part * 100)}%`
 }
 
-/** In the unit of the larger one: "4.9 / 8.2 GB". */
+/** Formats two sizes in the unit of the larger one, such as "4.9 / 8.2 GB". */
 function pair([one, other]: readonly (number | undefined)[], suffix: string): string {
   if (one === undefined || other === undefined) return none
   const units = ['kB', 'MB', 'GB', 'TB']
@@ -225,7 +238,7 @@ function pair([one, other]: readonly (number | undefined)[], suffix: string): st
   return `${number(one)} / ${number(other)} ${units[power]}${suffix}`
 }
 
-/** Names and errors come from other machines: none of their characters is for the terminal. */
+/** Removes terminal control characters, because names and errors come from other machines. */
 export function shown(text: string): string {
   return shownText(text, textMax)
 }

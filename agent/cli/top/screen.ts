@@ -1,5 +1,6 @@
-// The screen of `agent top`: it takes the terminal over, draws whenever something has come, a key was pressed or the
-// size has changed, and gives the terminal back as it was, however it ends. Only lines that differ are written.
+// Runs the interactive screen of `agent top`. It redraws when data arrives, a key is pressed or the
+// terminal is resized, and writes only the lines that changed. The terminal is restored however the
+// command exits.
 
 import { Writable } from 'node:stream'
 import { applyChange, type Overview, type OverviewChange } from '../../../core/status/overview.ts'
@@ -21,27 +22,33 @@ import {
 export interface ScreenOptions {
   readonly overview: Overview
   readonly named: readonly string[]
-  /** '': the tables. */
+  /** The `--format` template, or '' for the default tables. */
   readonly format: string
   readonly isWhole: boolean
   readonly usage: AsyncIterable<UsageSnapshot>
   readonly changes: AsyncIterable<OverviewChange>
 }
 
-/** The other screen, no cursor, and no wrapping: a character wider than we think must not move the lines below. */
+/**
+ * Switches to the alternate screen, hides the cursor and disables wrapping, so that an unexpectedly
+ * wide character cannot shift later lines.
+ */
 const takeOver = '\x1b[?1049h\x1b[?25l\x1b[?7l'
 const giveBack = '\x1b[?7h\x1b[?25h\x1b[?1049l'
 const [eraseAll, eraseLine, reverse, plain] = ['\x1b[2J', '\x1b[2K', '\x1b[7m', '\x1b[0m']
 const [ctrlC, escapeKey] = ['\x03', '\x1b']
-/** Behind an escape, what a key with a function sends; else one character. */
+/** Matches the escape sequence of a special key, or a single character. */
 const keyPattern = new RegExp(`${escapeKey}(?:\\[[\\d;]*[@-~]|O.)|.`, 'gsu')
-/** What a terminal is that does not say. */
+/** The size that is assumed if the terminal does not report one. */
 const sizeDefault = { columns: 80, rows: 24 }
 const filterCharactersMax = 64
-/** What comes within this is drawn at once. */
+/** Changes within this interval are drawn together. */
 const drawDelayMs = 20
 
-/** Key, without its escape -> by how many rows it moves. */
+/**
+ * Maps each key, without its escape character, to the number of rows by which it moves the
+ * selection.
+ */
 const moves: Readonly<Record<string, number>> = {
   k: -1,
   '[A': -1,
@@ -59,7 +66,7 @@ const moves: Readonly<Record<string, number>> = {
   '[4~': Infinity,
 }
 
-/** Resolves when people have had enough. Throws what a stream or a template throws. */
+/** Resolves when the user quits. Errors from the streams and from the template are rethrown. */
 export async function runScreen(context: CommandContext, options: ScreenOptions): Promise<void> {
   const { io } = context
   const screen = new Screen(context, options)
@@ -94,17 +101,20 @@ class Screen {
   readonly #ended = Promise.withResolvers<void>()
   #isEnded = false
   #overview: Overview
-  /** When it has come, by this machine's clock. */
+  /** The local time at which the overview was received. */
   #overviewAtMs: number
   #usage: UsageSnapshot | undefined
   #order: Order = 'trouble'
   #filter = ''
   #isTyping = false
-  /** Absent until somebody moves: the top row, whichever that is. */
+  /**
+   * The selected row. Until the user moves the selection, this is undefined and the top row is
+   * selected.
+   */
   #selectedId: string | undefined
   #first = 0
   #logs: LogView | undefined
-  /** What the terminal shows; undefined: anything. */
+  /** The lines that are on the screen, or undefined if a full redraw is needed. */
   #drawn: readonly string[] | undefined
   #isDrawDue = false
 
@@ -162,13 +172,13 @@ class Screen {
     if (key === '\r' || key === escapeKey) this.#isTyping = false
     if (key === escapeKey) this.#filter = ''
     else if (key === '\x7f' || key === '\b') this.#filter = this.#filter.slice(0, -1)
-    // No name has others.
+    // Service names contain only printable ASCII characters.
     else if (/^[ -~]$/.test(key)) this.#filter = (this.#filter + key).slice(0, filterCharactersMax)
   }
 
   #pressInTables(key: string): void {
     if (key === 'q') this.end()
-    // What a template makes has no rows to choose from.
+    // The output of a template has no selectable rows.
     if (this.#options.format !== '') return
     const lines = this.#services()
     const at = this.#placeIn(lines)
@@ -184,7 +194,7 @@ class Screen {
     }
   }
 
-  /** A terminal that is slow gets the newest, not all. */
+  /** Schedules a redraw. A slow terminal skips intermediate frames. */
   #changed(): void {
     if (this.#isDrawDue) return
     this.#isDrawDue = true

@@ -1,4 +1,4 @@
-// The row of `agent top` in the table of commands.
+// Defines the entry of `agent top` in the command table.
 
 import { atLeast, type CliCommand } from '../command.ts'
 import { listFormatFlag } from '../flags/common-flags.ts'

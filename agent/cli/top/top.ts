@@ -1,5 +1,6 @@
-// top: what nodes and services use. It joins two answers of the agent, the overview and the figures, and prints them
-// once, or follows both on a screen (screen.ts).
+// Implements `agent top`, which shows the resource usage of nodes and services. It combines the
+// agent's overview and usage responses, and either prints them once or follows them on an
+// interactive screen (screen.ts).
 
 import { CodedError } from '../../../core/base/error.ts'
 import { applyChange, type Overview, type OverviewChange } from '../../../core/status/overview.ts'
@@ -12,7 +13,6 @@ import { paint } from '../output/colour.ts'
 import { formatServices, layOut } from './layout.ts'
 import { nodeLines, type Scene, serviceLines } from './rows.ts'
 
-/** top */
 export async function showTop(context: CommandContext): Promise<undefined> {
   const { api, args, flags, io } = context
   const overview = applyChange(
@@ -22,7 +22,7 @@ export async function showTop(context: CommandContext): Promise<undefined> {
   const named = [...new Set(args.map((reference) => findService(overview, reference)))]
   const format = flags.text('format') === 'table' ? '' : flags.text('format')
   const isWhole = flags.isOn('no-trunc')
-  // A template that is wrong is told before anybody has waited.
+  // An invalid template is reported before waiting for the first usage report.
   if (format !== '') formatServices([], { format, isWhole })
   const path = (...more: readonly string[]): string =>
     `/skep/figures?${[...named.map((id) => `service=${id}`), ...more].join('&')}`
@@ -71,7 +71,7 @@ function printOnce(
   }
 }
 
-/** Its id in the overview; by name, id, or the start of an id. */
+/** Returns the overview ID of a service, given its name, its ID or an ID prefix. */
 function findService({ Services, Cluster }: Overview, reference: string): string {
   const exact = Services.find(({ Name }) => Name === reference)
   const isMeant = (id: string): boolean => id.startsWith(reference) || reference.startsWith(id)
@@ -84,7 +84,7 @@ function findService({ Services, Cluster }: Overview, reference: string): string
   throw exitError(`no such service${where}: ${reference}`, 1)
 }
 
-/** The lines of an answer that never ends by itself. Throws unavailable when it does. */
+/** Returns the lines of an endless response. Throws unavailable if the response ends. */
 async function follow<T>(
   api: ApiClient,
   { path, signal }: { readonly path: string; readonly signal: AbortSignal },
@@ -102,7 +102,10 @@ async function follow<T>(
   return values()
 }
 
-/** An older agent leaves our routes to its engine, which has no such page. */
+/**
+ * Explains the error from an older agent, which forwards unknown routes to its engine and returns
+ * "page not found".
+ */
 async function explained<T>(answer: Promise<T>): Promise<T> {
   try {
     return await answer
