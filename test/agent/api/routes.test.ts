@@ -1,4 +1,4 @@
-// The routes of the cluster, asked over the socket: what clients see, word for word.
+// Tests the cluster's API routes over a socket, including the exact messages that clients see.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { type IncomingMessage, request } from 'node:http'

@@ -1,4 +1,4 @@
-// Figures as Prometheus reads them, and those of published ports.
+// Tests the Prometheus text format and the metrics of published ports.
 
 import t from 'tap'
 import { formatMetrics } from '../../../agent/base/metrics.ts'

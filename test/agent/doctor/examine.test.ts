@@ -1,4 +1,5 @@
-// The doctor's rules over machines that lack one thing each, and over this one.
+// Tests the doctor's rules with simulated machines that have one problem each, and with the real
+// machine.
 
 import t from 'tap'
 import { examine, type MachineFacts } from '../../../agent/doctor/examine.ts'

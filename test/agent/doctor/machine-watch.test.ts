@@ -1,4 +1,4 @@
-// Machine watch: when a disk is told, and that its numbers are those of df.
+// Tests when a full disk is reported, and that the numbers match df.
 
 import { spawnSync } from 'node:child_process'
 import { rmSync, writeFileSync } from 'node:fs'

@@ -1,12 +1,15 @@
-// A clock whose time passes when the test says so, and that knows how many timers are set.
+// A virtual clock that advances only when the test tells it to, and that counts its pending timers.
 
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { type Clock, systemClock } from '../../../agent/base/clock.ts'
 
 export interface TestClock extends Clock {
-  /** Each timer fires at its time, and what it has begun goes on before the next. */
+  /**
+   * Advances the time. Each timer fires on schedule, and the work that it starts runs before the
+   * next timer fires.
+   */
   readonly pass: (ms: number) => Promise<void>
-  /** As when the process is stopped: timers fire afterwards. */
+  /** Advances the time without firing timers, as if the process had been suspended. */
   readonly jump: (ms: number) => void
   readonly countTimers: () => number
 }

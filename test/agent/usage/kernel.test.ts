@@ -1,6 +1,6 @@
-// The kernel's files in the forms that its documents give (cgroup-v2.rst, blkio-controller.rst, iostats.rst, proc(5)),
-// on a tree of ordinary folders: for what one machine does not have all of. test/e2e/monitoring/container-metrics.test.ts reads
-// the real ones.
+// Tests the parsing of kernel files, using ordinary directories that follow the documented formats
+// (cgroup-v2.rst, blkio-controller.rst, iostats.rst, proc(5)). This covers configurations that no
+// single machine has. test/e2e/monitoring/container-metrics.test.ts reads the real files.
 
 import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -17,7 +17,7 @@ const netDev = (rows: Readonly<Record<string, number>>): string =>
     .map(([name, bytes]) => `  ${name}: ${bytes} 1 0 0 0 0 0 0 ${bytes * 2} 1 0 0 0 0 0 0\n`)
     .join('')}`
 
-/** A text that begins with an arrow is a link. */
+/** The files of a simulated machine. Content that starts with an arrow creates a symbolic link. */
 const machine: Files = {
   'proc/self/ns/net': '-> net:[1]',
   'proc/9/ns/net': '-> net:[2]',

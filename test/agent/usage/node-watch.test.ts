@@ -1,11 +1,14 @@
-// How long a node is waited for, in virtual time, and what is said of one that does not answer as it should.
+// Tests, in virtual time, the timeouts for a node's reports and the reasons that are given when
+// they fail.
 
 import t from 'tap'
 import { NodeWatch } from '../../../agent/usage/node-watch.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { testClock } from './clock.ts'
 
-/** A node that sends a report after each of these pauses, in each attempt, and then nothing. */
+/**
+ * Simulates a node that, in each attempt, sends a report after each pause and then stays silent.
+ */
 function watchOf(pausesMs: readonly number[], error?: Error) {
   const clock = testClock()
   async function* reports(): AsyncGenerator<number> {

@@ -1,4 +1,5 @@
-// When the kernel is read, in virtual time: each container here keeps one processor busy from its start.
+// Tests, in virtual time, when the recorder reads the kernel. Each simulated container keeps one
+// processor busy.
 
 import t from 'tap'
 import { LazyUsage } from '../../../agent/usage/lazy-usage.ts'

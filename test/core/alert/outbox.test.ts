@@ -1,4 +1,5 @@
-// When each kind of condition is told, and the bounds of what is kept and said.
+// Tests when each kind of condition triggers an alert, and the limits on stored alerts and message
+// sizes.
 
 import t from 'tap'
 import { Outbox } from '../../../core/alert/outbox.ts'
@@ -23,12 +24,14 @@ interface Story {
   readonly seconds: number
   readonly at: (second: number) => readonly Condition[]
   readonly moreCount?: number
-  /** Of every node. */
+  /** The state of every node. */
   readonly state?: string
   readonly isDeaf?: boolean
 }
 
-/** Looks each ten seconds; the messages with their seconds. */
+/**
+ * Runs a scenario in steps of ten seconds, and returns the messages with their times in seconds.
+ */
 function play({ seconds, at, moreCount = 0, state = 'ready', isDeaf = false }: Story) {
   const node = { status: { state }, spec: {} }
   const view = { get: (_: string, id: string) => (id === '' ? undefined : node) } as unknown as View

@@ -1,5 +1,6 @@
-// What targets are sent. ntfy's side is as docs.ntfy.sh/publish and its server/util.go have it: a header is read by
-// RFC 2047, and the body is the message.
+// Tests the requests that are sent to alert targets. As docs.ntfy.sh/publish and ntfy's
+// server/util.go describe, ntfy decodes headers according to RFC 2047 and uses the body as the
+// message.
 
 import t from 'tap'
 import { requestOf } from '../../../core/alert/request.ts'
@@ -17,7 +18,10 @@ const message: AlertMessage = {
   conditions: ['node:3'],
 }
 
-/** RFC 2047, 6.2: space between encoded words is none. Each is decoded by itself. */
+/**
+ * Decodes each encoded word separately, and ignores the spaces between them (RFC 2047, section
+ * 6.2).
+ */
 function decodeHeader(value = ''): string {
   return value.replace(/=\?UTF-8\?B\?([^?]*)\?=(?: (?==\?))?/gi, (_, data) =>
     Buffer.from(data, 'base64').toString(),

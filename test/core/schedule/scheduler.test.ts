@@ -1,4 +1,4 @@
-// The scheduler: which node a task gets, and what is said when there is none.
+// Tests which node the scheduler chooses for a task, and its message if no node is suitable.
 
 import t from 'tap'
 import { asId, type NodeId, type ServiceId, type TaskId } from '../../../core/base/id.ts'
@@ -57,13 +57,13 @@ function task(
   }
 }
 
-/** Schedules and says where each task went: its node, or why none. */
+/** Runs the scheduler, and returns the node or the error of each task. */
 function place(nodes: readonly Node[], tasks: readonly Task[]): Record<string, string> {
   const placed = schedule(nodes, tasks)
   return Object.fromEntries(placed.map((each) => [each.id, each.nodeId ?? each.status.error ?? '']))
 }
 
-/** The tasks as they are after scheduling, by id. */
+/** Runs the scheduler, and returns the tasks sorted by ID. */
 function schedule(nodes: readonly Node[], tasks: readonly Task[]): readonly Task[] {
   const store = new Store()
   store.apply(

@@ -1,4 +1,5 @@
-// Volumes and the scheduler: which node a task gets that has some, and what is said while it waits.
+// Tests which node the scheduler chooses for a task with volumes, and its message while the task is
+// pending.
 
 import t from 'tap'
 import {
@@ -87,7 +88,7 @@ const named = (source: string, more: Partial<Mount> = {}): Mount => ({
   ...more,
 })
 
-/** The same where somebody has made it and no task has had it. */
+/** Returns a volume that the user created on these nodes and that no task has used. */
 function byHand(name: string, ...nodeIds: readonly string[]): Volume {
   const places = nodeIds.map((id, at) => {
     return {
@@ -101,13 +102,16 @@ function byHand(name: string, ...nodeIds: readonly string[]): Volume {
   return { ...volume(name, {}), places }
 }
 
-/** The volumes, as if all that there is of them had been made at one moment. */
+/**
+ * Merges two volumes and gives all locations the same creation time, as if they were on the same
+ * disk.
+ */
 function ofOneDisk(one: Volume, other: Volume): Volume {
   const places = [...one.places, ...other.places].map((place) => ({ ...place, createdAtMs: 7 }))
   return { ...one, places }
 }
 
-/** What the objects are once the scheduler has been over them. */
+/** Runs the scheduler on the objects and returns the resulting store. */
 function scheduled(objects: readonly ClusterObject[], stateLevel = 2): Store {
   const store = new Store()
   const cluster = { kind: 'cluster', id: 'c', ...times, stateLevel } as unknown as ClusterObject

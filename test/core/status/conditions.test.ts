@@ -1,4 +1,5 @@
-// Conditions: tables of objects and sentences; then the same of what the real controllers leave in the store.
+// Tests conditions, first with a table of objects and expected messages, and then with state that
+// the real controllers produce.
 
 import t from 'tap'
 import { asId, type NodeId } from '../../../core/base/id.ts'

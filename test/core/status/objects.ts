@@ -1,4 +1,4 @@
-// Objects for tables: builders that fill in what a test does not care about, and a view of them.
+// Builds cluster objects with default values for table tests, and views of those objects.
 
 import {
   asId,
@@ -96,7 +96,7 @@ export function service(
 
 let taskCount = 0
 
-/** Each is younger than the one before. */
+/** Builds a task. Each task is newer than the one built before it. */
 export function task(of: Service, status: Partial<TaskStatus>, more: Partial<Task> = {}): Task {
   const createdAtMs = minutesAgo(9) + ++taskCount
   return {
@@ -126,7 +126,10 @@ export function viewOf(objects: readonly ClusterObject[]): View {
   return store.committed
 }
 
-/** Each condition in a line, "!" before an urgent one, and below it what follows and its command. */
+/**
+ * Formats each condition with its consequences and its command. Urgent conditions are marked with
+ * "!".
+ */
 export function linesOf(view: View, circumstances: Circumstances): readonly string[] {
   return conditionsOf(view, circumstances).conditions.flatMap((each) => [
     `${each.isUrgent ? '!' : '-'} ${each.message}`,
@@ -135,7 +138,7 @@ export function linesOf(view: View, circumstances: Circumstances): readonly stri
   ])
 }
 
-/** The cluster of the manual, at night. */
+/** Returns the example cluster from the manual, which has three problems. */
 export function berlin(): readonly ClusterObject[] {
   const report = service('shop_report', {
     placement: { constraints: ['node.labels.printer==yes'] },

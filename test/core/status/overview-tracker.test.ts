@@ -1,4 +1,5 @@
-// Overview tracker: its rows, and that its changes laid over an overview come to a fresh one, whatever happens.
+// Tests the rows of the overview tracker, and that applying its changes always gives the same
+// result as a fresh overview.
 
 import { deepStrictEqual } from 'node:assert'
 import fc from 'fast-check'
@@ -216,7 +217,7 @@ t.test('changes laid over an overview equal a fresh overview', async (t) => {
           small.advance(look % 2 === 0 ? 300 : 2_000)
           tracker.note(store.restore(small.entryCount, objectsOf(small)))
           const input = { view: store.committed, nowMs: small.nowMs, ownName: 'n1' }
-          // By a clock so fast that conditions are made at each look.
+          // The clock is accelerated, so that the conditions are recomputed on every call.
           const change = tracker.look(input, small.nowMs * 100) ?? { NowMs: small.nowMs }
           if (overview !== undefined) for (const field of Object.keys(change)) fields.add(field)
           overview = applyChange(overview, sent(overview === undefined ? tracker.whole() : change))

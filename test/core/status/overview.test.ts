@@ -1,4 +1,4 @@
-// Overview: lines as the API sends them, laid over each other.
+// Tests how the lines of the overview stream are applied.
 
 import t from 'tap'
 import { applyChange, type OverviewChange } from '../../../core/status/overview.ts'

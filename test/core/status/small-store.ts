@@ -1,4 +1,4 @@
-// What a small cluster has in its store, to be restored into another one: that says what has changed.
+// Lists all objects of a small cluster. Restoring them into another store reveals what has changed.
 
 import { type ClusterObject, objectKinds } from '../../../core/object/object.ts'
 import type { SmallCluster } from '../machine/support/small-cluster.ts'

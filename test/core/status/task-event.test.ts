@@ -1,4 +1,4 @@
-// Task events: what a small cluster does, as lines.
+// Tests the task events that a small cluster produces.
 
 import t from 'tap'
 import { describeHappening, TaskHistory } from '../../../core/status/task-event.ts'

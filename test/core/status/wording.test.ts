@@ -1,4 +1,4 @@
-// Wording: ages, times of day and sizes, at the edges of their units.
+// Tests the formatting of ages, times of day and sizes at the boundaries of their units.
 
 import t from 'tap'
 import {

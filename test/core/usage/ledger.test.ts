@@ -1,4 +1,5 @@
-// Counters of containers that come and go, as those of slots and services; and rates between two readings.
+// Tests how container counters are accumulated for slots and services, and how rates are computed
+// from two readings.
 
 import t from 'tap'
 import { asId, type TaskId } from '../../../core/base/id.ts'

@@ -1,4 +1,5 @@
-// The ring against a plain list of all minutes, and what it does with too many services.
+// Compares the ring with a plain list of all minutes, and tests its limit on the number of
+// services.
 
 import fc from 'fast-check'
 import t from 'tap'
@@ -39,10 +40,10 @@ t.test(
   },
 )
 
-/** Index: the number of the minute. */
+/** The amounts of each minute, indexed by its number. */
 type List = (Amounts | undefined)[]
 
-/** The same curves by no ring and no logarithm. */
+/** Computes the expected series without a ring buffer or logarithmic encoding. */
 function plainSeries(list: List, isNode: boolean): Record<string, (number | null)[]> {
   const now = list.length - 1
   const known = (from: number, count: number, measure: 'Sent' | 'Memory'): number[] =>
@@ -64,7 +65,7 @@ function plainSeries(list: List, isNode: boolean): Record<string, (number | null
   }
 }
 
-/** Two codes, and the four digits of JSON. */
+/** Compares series with a tolerance for two encodings and for rounding to four digits. */
 function isClose(got: Points | undefined, want: Points = []): boolean {
   return want.every((point, at) => {
     const own = got?.[at] ?? null

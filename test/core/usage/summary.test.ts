@@ -1,4 +1,4 @@
-// What nodes say counts for themselves and their own tasks, and for nothing else.
+// Tests that a node's report is trusted only for the node itself and its own tasks.
 
 import t from 'tap'
 import { asId, type NodeId, type TaskId } from '../../../core/base/id.ts'

@@ -1,5 +1,6 @@
-// Alerts with real agents: targets are made and tried, a node is killed, and its message arrives. What takes longer
-// than a minute is tried in virtual time, in test/core/machine/alerts.test.ts.
+// Tests alerts with real agents. Targets are created and tested, a node is killed, and its alert
+// arrives. Scenarios that take more than a minute run in virtual time in
+// test/core/machine/alerts.test.ts.
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -35,7 +36,7 @@ t.test('what is no target is refused, by docker too and in a stack file', async 
   t.equal(await manager.mustCli('secret', 'ls', '--format', '{{.Name}}'), 'hook')
 })
 
-/** A stack with a target that holds this. */
+/** Deploys a stack with an alert target that has the given content. */
 function deploy(content: string) {
   const directory = manager.host.directory
   writeFileSync(join(directory, 'url'), content)

@@ -1,4 +1,4 @@
-// A real Prometheus scrapes three managers, and `agent ui` is looked at, while the leader dies.
+// Kills the leader while a real Prometheus scrapes three managers and a client watches `agent ui`.
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -32,7 +32,7 @@ await first.mustCli(
   ...['--publish', '8080:80', 'skep/shell:1', 'sh', '-c', 'echo hello; exec sleep 1000'],
 )
 
-// As docs/seeing.md has it, but more often.
+// This is the configuration from the manual, with a shorter scrape interval.
 const config = join(lab.directory, 'prometheus.yml')
 const job = { job_name: 'skep', honor_labels: true, static_configs: [{ targets }] }
 writeFileSync(config, JSON.stringify({ global: { scrape_interval: '2s' }, scrape_configs: [job] }))
@@ -46,7 +46,7 @@ async function curl(...words: readonly string[]): Promise<string> {
   return (await lab.runOnSwitch(['curl', '-fsS', '--noproxy', '*', ...words])).stdout
 }
 
-/** The labels of each series that a query finds, once it finds any. */
+/** Waits until a query has a result, and returns the labels of each series. */
 function awaitSeries(query: string): Promise<readonly Record<string, string>[]> {
   const describe = (): string => prometheus.log().slice(-2_000)
   return waitFor({ what: query, timeoutMs, everyMs: 500, describe }, async () => {

@@ -1,4 +1,5 @@
-// What is wrong, as real agents say it: a dead node, a task that waits for it, one that fails, a lost leader.
+// Tests `agent status` with real agents: a dead node, a task that waits for it, a failing task and
+// the loss of quorum.
 
 import t from 'tap'
 import { applyChange, type OverviewChange } from '../../../core/status/overview.ts'

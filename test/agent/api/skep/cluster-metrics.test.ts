@@ -1,4 +1,5 @@
-// The metrics of the cluster: who tells them, what they say, and that the manual and promtool agree with them.
+// Tests which node exports the cluster metrics, their values, and that the manual and promtool
+// agree with them.
 
 import t from 'tap'
 import { clusterMetrics } from '../../../../agent/api/skep/cluster-metrics.ts'
@@ -45,7 +46,7 @@ const counters = {
 }
 backend.usage = async () => ({ counters: async () => counters })
 
-/** The lines of figures, without `instance`. */
+/** Returns the sample lines without the `instance` label. */
 async function scrape(): Promise<readonly string[]> {
   const { body } = await api.ask('GET', '/skep/metrics?scope=cluster')
   const lines = body.split('\n').filter((line) => /^\w/.test(line))
@@ -99,7 +100,10 @@ t.test('only a leader that a majority confirms tells them', async (t) => {
   t.match(await api.ask('GET', '/skep/metrics?scope=all'), { status: 400, body: /node or cluster/ })
 })
 
-/** One of every metric, with two nodes of one name and two conditions of one subject. */
+/**
+ * Returns a sample of every metric, including two nodes with the same name and two conditions with
+ * the same subject.
+ */
 function allMetrics(): string {
   const [node] = view().all('node')
   const twins = [node, { ...node, id: 'twin'.padEnd(25, '0') }]

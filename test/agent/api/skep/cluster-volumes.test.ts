@@ -1,4 +1,5 @@
-// Volumes of the cluster over a real engine without containers, and a store that knows of volumes elsewhere.
+// Tests the cluster-wide volume routes with a real engine that runs no containers, and a store that
+// records volumes on other nodes.
 
 import t, { type Test } from 'tap'
 import { EngineProxy } from '../../../../agent/api/proxy/engine.ts'
@@ -7,7 +8,7 @@ import { asId, type NodeId } from '../../../../core/base/id.ts'
 import { learnLevel, startCluster, type TestApi } from '../api.ts'
 import { startEngine, type TestEngine } from '../embedded/engine.ts'
 
-/** A service whose task, and so its volume, is on this node; the engine has the volume as well. */
+/** Starts a cluster with a service whose task and volume are recorded on this node. */
 async function startVolumes(t: Test): Promise<{ api: TestApi; engine: TestEngine; id: NodeId }> {
   const engine = await startEngine(t)
   const api = await startCluster({ engineSocket: engine.socketPath })

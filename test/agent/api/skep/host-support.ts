@@ -1,5 +1,5 @@
-// Host names on the cluster in memory: what the agents of managers and workers would do for them, step by step.
-// Chains and keys have only the form of PEM, for core reads no X.509.
+// Simulates, step by step, what manager and worker agents do for host names in an in-memory
+// cluster. Certificates and keys only look like PEM, because core does not parse X.509.
 
 import { present } from '../../../../core/base/assert.ts'
 import type { NodeId } from '../../../../core/base/id.ts'
@@ -7,7 +7,7 @@ import type { OrderFault } from '../../../../core/object/certificate.ts'
 import { findService } from '../../../../core/store/query.ts'
 import { learnLevel, serviceBody, startCluster, type TestApi } from '../api.ts'
 
-/** Stands in every key, so that a test finds one wherever it has got to. */
+/** Every test key contains this marker, so that tests can detect a leaked key. */
 export const secretWord = 'Z3VhcmRlZA'
 export const chainOf = (name: string): string =>
   `-----BEGIN CERTIFICATE-----\n${name}\n-----END CERTIFICATE-----\n`
@@ -28,7 +28,7 @@ export class HostCluster {
     return new HostCluster(api, await learnLevel(api, 3))
   }
 
-  /** Resolves to the API's warnings. */
+  /** Creates a service with a host name, and returns the API's warnings. */
   async create(name: string, host: string, labels = {}): Promise<readonly string[]> {
     const body = { ...serviceBody(name), Labels: { 'skep.host': host, ...labels } }
     const { ID, Warnings = [], message } = await this.api.json('POST', '/services/create', body)
@@ -36,7 +36,7 @@ export class HostCluster {
     return Warnings
   }
 
-  /** Makes the root, and each certificate of it that is wanted. */
+  /** Creates the internal CA and signs all certificates that are waiting for it. */
   async sign(): Promise<void> {
     const { submit, stale } = this.api.backend
     await submit({ type: 'root.made', root: { certificate: chainOf('root'), key } })
@@ -64,13 +64,13 @@ export class HostCluster {
     })
   }
 
-  /** The authority finds no address of the name. */
+  /** Simulates the ACME server reporting that the name has no DNS record. */
   async failDns(name: string): Promise<void> {
     const fault: OrderFault = { type: 'problem', problem: 'dns', detail: 'NXDOMAIN', addresses: [] }
     await this.api.backend.submit({ type: 'certificate.failed', ...this.#attempt(name), fault })
   }
 
-  /** The tasks of the service are found to listen on these ports. */
+  /** Reports that the service's tasks listen on the given ports. */
   async listen(service: string, ports: readonly number[]): Promise<void> {
     const { view } = this.api.backend.stale()
     const reports = view.tasksOfService(findService(view, service).id).map(({ id, status }) => ({

@@ -1,4 +1,5 @@
-// Host names by the API: what is shown of them, that no key is, and when an authority's terms are said to be accepted.
+// Tests the host name API: its responses, that it never returns a key, and the warning about an
+// ACME server's terms of service.
 
 import t, { type Test } from 'tap'
 import { type Json, serviceBody, startApi, startCluster } from '../api.ts'

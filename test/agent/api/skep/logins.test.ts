@@ -1,5 +1,5 @@
-// Logins of the cluster by the API: the registry is asked first, passwords never come back, and pulls that the
-// agent passes to the engine have them.
+// Tests cluster-wide registry credentials. They are verified with the registry, never returned, and
+// added to pulls that are forwarded to the engine.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -11,7 +11,10 @@ import { startUpstream, type Upstream } from '../upstream.ts'
 
 const honey = { username: 'bee', password: 'honey', serveraddress: 'https://Reg.example:5000/v2/' }
 
-/** An engine whose registry takes honey; with `fault`, it says that of each login. */
+/**
+ * Starts an engine whose registry accepts the password "honey". If `fault` is set, it returns that
+ * error instead.
+ */
 async function start(
   t: Test,
   fault?: { readonly status: number; readonly message: string },

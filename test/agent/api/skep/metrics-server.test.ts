@@ -1,4 +1,4 @@
-// The server of --metrics-addr.
+// Tests the server for --metrics-addr.
 
 import { once } from 'node:events'
 import { mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs'

@@ -1,4 +1,4 @@
-// GET /skep/overview, and the events of tasks, on a real socket.
+// Tests GET /skep/overview and task events over a real socket.
 
 import { get, type IncomingMessage } from 'node:http'
 import t, { type Test } from 'tap'
@@ -134,7 +134,7 @@ t.test('a reader that stalls misses lines, and then gets all anew', async (t) =>
   const api = await open(t)
   const [slow, quick] = [await ask(api, follow), await ask(api, follow)]
   const reader = read(quick)
-  // More than the socket and both ends hold.
+  // This produces more data than the socket and both ends can buffer.
   const Image = `${'a'.repeat(200)}:1`
   const rounds = 6
   for (let round = 1; round <= rounds; round++) {

@@ -1,4 +1,4 @@
-// What nodes have counted of a service's ports, as one document.
+// Tests how the port statistics of all nodes are combined.
 
 import t from 'tap'
 import { formatPortStats } from '../../../../agent/api/skep/port-stats.ts'
@@ -54,7 +54,7 @@ function report(totals: Partial<PortReport['totals']>, one: BackendReport): Port
 }
 
 t.test('what crosses nodes is counted once, and who says nothing is named', async (t) => {
-  // Three clients came in at b, two of them by a.
+  // Three clients reached the task on node b, two of them through node a.
   const a = report(
     { connections: 2, bytesIn: 20, bytesOut: 200 },
     backend({ connectionsTotal: 2, bytesIn: 20, bytesOut: 200 }),

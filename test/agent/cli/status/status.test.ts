@@ -1,4 +1,4 @@
-// agent status: what it prints of the agent's sentences, and how it ends.
+// Tests the output and the exit code of `agent status`.
 
 import t, { type Test } from 'tap'
 import { localCommands } from '../../../../agent/local/local-commands.ts'
@@ -11,7 +11,7 @@ import { run } from '../support/memory-io.ts'
 
 process.env['TZ'] = 'UTC'
 
-/** The real API, on a store with these objects. */
+/** Starts the real API on a store with the given objects. */
 async function openAgent(t: Test, objects: readonly ClusterObject[]) {
   const api = await startCluster()
   t.teardown(() => api.close())

@@ -1,4 +1,5 @@
-// What `agent top` shows of a bad night, and that it fits terminals of every size.
+// Tests what `agent top` shows for a cluster with problems, and that it fits terminals of every
+// size.
 
 import fc from 'fast-check'
 import t from 'tap'
