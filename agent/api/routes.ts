@@ -61,6 +61,7 @@ const acme = () => import('./skep/acme.ts')
 const hostLabels = () => import('./skep/host-labels.ts')
 /** The usage routes are also loaded only on the first request. */
 const usage = () => import('./skep/usage.ts')
+const alerts = () => import('./skep/alerts.ts')
 
 /** The routes, in the order in which they are matched. */
 export const routes: readonly Route<Shared>[] = [
@@ -85,6 +86,12 @@ export const routes: readonly Route<Shared>[] = [
   { method: 'GET', path: '/skep/metrics', handle: showMetrics },
   {
     method: 'GET',
+    path: '/skep/usage',
+    handle: async (call) => (await usage()).showUsage(call),
+  },
+  // This is the former name of the route above, which released clients still use.
+  {
+    method: 'GET',
     path: '/skep/figures',
     handle: async (call) => (await usage()).showUsage(call),
   },
@@ -105,8 +112,14 @@ export const routes: readonly Route<Shared>[] = [
   { method: 'DELETE', path: '/skep/volumes/{name}', handle: removeClusterVolume },
   {
     method: 'POST',
+    path: '/skep/alerts/{secret}/test',
+    handle: async (call) => (await alerts()).tellTarget(call),
+  },
+  // This is the former name of the route above, which released clients still use.
+  {
+    method: 'POST',
     path: '/skep/alerts/{secret}/tell',
-    handle: async (call) => (await import('./skep/alerts.ts')).tellTarget(call),
+    handle: async (call) => (await alerts()).tellTarget(call),
   },
   { method: 'GET', path: '/skep/hosts', handle: async (call) => (await hosts()).listHosts(call) },
   {

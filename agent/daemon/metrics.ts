@@ -36,7 +36,7 @@ function processMetrics(): readonly Metric[] {
       {
         name: 'process_resident_memory_bytes',
         type: 'gauge',
-        help: 'Memory of the agent, pages of its executable included.',
+        help: 'Resident memory of the agent, including the pages of its executable.',
       },
       process.memoryUsage.rss(),
     ),
@@ -47,32 +47,38 @@ const portColumns: readonly Column<PortReport>[] = [
   {
     name: 'skep_ingress_listening',
     type: 'gauge',
-    help: '1 while this node listens on the port; 0: it cannot, another program has it perhaps.',
+    help: '1 if this node is listening on the port, and 0 if it cannot, for example because the port is in use.',
     value: ({ state }) => (state === 'listening' ? 1 : 0),
   },
   {
     name: 'skep_ingress_connections',
     type: 'gauge',
-    help: 'Clients that are connected with the port of this node now.',
+    help: 'Clients that are currently connected to the port on this node.',
     value: ({ connections = 0 }) => connections,
   },
   {
     name: 'skep_ingress_connections_total',
     type: 'counter',
-    help: 'Connections to tasks for clients of this node.',
+    help: 'Connections to tasks on behalf of clients of this node.',
     value: ({ totals }) => totals.connections - totals.carried,
+  },
+  {
+    name: 'skep_ingress_forwarded_connections_total',
+    type: 'counter',
+    help: 'Connections to tasks on this node on behalf of clients of other nodes.',
+    value: ({ totals }) => totals.carried,
   },
   {
     name: 'skep_ingress_carried_connections_total',
     type: 'counter',
-    help: 'Connections to tasks of this node for clients of other nodes.',
+    help: 'Former name of skep_ingress_forwarded_connections_total.',
     value: ({ totals }) => totals.carried,
   },
   {
     name: 'skep_ingress_bytes_total',
     type: 'counter',
     labels: { direction: 'in' },
-    help: 'Bytes between clients and tasks; what crosses nodes is counted at both.',
+    help: 'Bytes between clients and tasks. Traffic between two nodes is counted on both.',
     value: ({ totals }) => totals.bytesIn,
   },
   {
@@ -85,19 +91,19 @@ const portColumns: readonly Column<PortReport>[] = [
   {
     name: 'skep_ingress_retries_total',
     type: 'counter',
-    help: 'Times that another task was tried, after one had not taken a connection.',
+    help: 'Connection attempts that were retried with another task.',
     value: ({ totals }) => totals.retries,
   },
   {
     name: 'skep_ingress_failures_total',
     type: 'counter',
-    help: 'Connections that a task did not take, or broke off before it had answered.',
+    help: 'Connections that a task refused, or closed before responding.',
     value: ({ totals }) => totals.failures,
   },
   {
     name: 'skep_ingress_refused_total',
     type: 'counter',
-    help: 'Clients that were sent away: too many, or no task took them in time.',
+    help: 'Clients that were rejected because of the connection limit or because no task accepted them in time.',
     value: ({ refused = 0 }) => refused,
   },
 ]
@@ -106,13 +112,13 @@ const taskColumns: readonly Column<BackendReport>[] = [
   {
     name: 'skep_ingress_task_connections',
     type: 'gauge',
-    help: 'Connections with the task now.',
+    help: 'Open connections to the task.',
     value: ({ connections }) => connections,
   },
   {
     name: 'skep_ingress_task_connections_total',
     type: 'counter',
-    help: 'Connections with the task; place is the address of a task here, or the id of its node.',
+    help: 'Connections to the task. The place label is the address of a local task, or the node ID of a remote task.',
     value: ({ connectionsTotal }) => connectionsTotal,
   },
   {
@@ -132,7 +138,7 @@ const taskColumns: readonly Column<BackendReport>[] = [
   {
     name: 'skep_ingress_task_failures_total',
     type: 'counter',
-    help: 'Connections that the task did not take, or broke off before it had answered.',
+    help: 'Connections that the task refused, or closed before responding.',
     value: ({ failures }) => failures,
   },
 ]
@@ -155,7 +161,7 @@ const hostColumns: readonly Column<HostStats>[] = [
       name: 'skep_host_requests_total',
       labels: { code: `${digit}xx` },
       type: 'counter',
-      help: 'Requests by name that this node has answered; the service is empty where none had the name.',
+      help: 'Requests for host names that this node has answered. The service label is empty for an unknown host name.',
       value: ({ answers }) => answers[digit] ?? 0,
     }),
   ),
@@ -164,7 +170,7 @@ const hostColumns: readonly Column<HostStats>[] = [
       name: 'skep_host_bytes_total',
       labels: { direction },
       type: 'counter',
-      help: 'Bytes of requests by name and their answers, counted at the node of the task.',
+      help: 'Bytes of requests for host names and of their responses, counted on the node that runs the task.',
       value: ({ totals }) =>
         totals.reduce(
           (sum, one) => sum + (direction === 'in' ? one.servedBytesIn : one.servedBytesOut),

@@ -62,20 +62,26 @@ const limit = (text: string, remedy: string): Finding => ({ level: 'limit', text
 
 const rules: readonly Rule[] = [
   ({ isRoot }) =>
-    isRoot ? undefined : fault('only root can look at everything here', 'sudo agent doctor'),
+    isRoot ? undefined : limit('some checks require root privileges', 'sudo agent doctor'),
   ({ kernel }) => {
     const [major = 0, minor = 0] = kernel.split('.').map((part) => Number.parseInt(part, 10))
     const isOld = major < kernelLeast[0] || (major === kernelLeast[0] && minor < kernelLeast[1])
     if (!isOld) return undefined
-    const text = `the kernel is ${kernel}; containers and networks need ${kernelLeast.join('.')}`
+    const text = `the kernel is ${kernel}, but containers and networks require ${kernelLeast.join('.')} or later`
     return fault(text, 'upgrade the distribution')
   },
   ({ hasModules, missingModules, kernel }) => {
     if (missingModules.length === 0) return undefined
     const names = missingModules.join(', ')
     return hasModules
-      ? fault(`the kernel has no module ${names}`, `modprobe --all ${missingModules.join(' ')}`)
-      : fault(`the modules of kernel ${kernel} are gone (${names}): it was upgraded`, 'reboot')
+      ? fault(
+          `required kernel modules are missing: ${names}`,
+          `modprobe --all ${missingModules.join(' ')}`,
+        )
+      : fault(
+          `the modules of the running kernel ${kernel} were removed by an upgrade (${names})`,
+          'reboot',
+        )
   },
   ({ disk }) =>
     disk.isReadOnly
@@ -83,78 +89,81 @@ const rules: readonly Rule[] = [
       : undefined,
   ({ disk }) => {
     if (disk.freeBytes >= freeBytesSmall) return undefined
-    const text = `${Math.floor(disk.freeBytes / MB)} MB are free on ${disk.path}`
-    const remedy = `du -xh --max-depth=2 ${disk.path} | sort -h | tail; agent image prune --all`
+    const text = `only ${Math.floor(disk.freeBytes / MB)} MB are free on ${disk.path}`
+    const remedy = `du -xh --max-depth=2 ${disk.path} | sort -h | tail`
     return (disk.freeBytes < freeBytesLeast ? fault : limit)(text, remedy)
   },
   ({ disk }) =>
     disk.freeFiles === undefined || disk.freeFiles >= freeFilesLeast
       ? undefined
-      : fault(`only ${disk.freeFiles} more files fit on ${disk.path}`, `df -i ${disk.path}`),
+      : fault(`only ${disk.freeFiles} inodes are free on ${disk.path}`, `df -i ${disk.path}`),
   ({ portHolder }) =>
     portHolder === undefined
       ? undefined
       : fault(
-          `${portHolder.name} (process ${portHolder.pid}) listens on port ${portHolder.port}, where nodes talk`,
-          `end it, or take another port: agent init --listen-addr 0.0.0.0:${portHolder.port + 1}`,
+          `${portHolder.name} (process ${portHolder.pid}) is using port ${portHolder.port}, which the cluster needs`,
+          `stop that process, or use another port: agent init --listen-addr 0.0.0.0:${portHolder.port + 1}`,
         ),
   ({ agent, init }) =>
     agent === 'silent'
-      ? fault('an agent is installed, and does not answer', restart(init, 'skep'))
+      ? fault('the agent is installed but is not responding', restart(init, 'skep'))
       : undefined,
   ({ docker, init }) =>
     docker === 'silent'
-      ? fault('Docker is installed, and does not answer', restart(init, 'docker'))
+      ? fault('Docker is installed but is not responding', restart(init, 'docker'))
       : undefined,
   ({ disk }) =>
     disk.isInMemory
       ? fault(
-          `${disk.path} is in memory: the next boot forgets the cluster`,
-          'agent init --state-dir FOLDER',
+          `${disk.path} is stored in memory, so the cluster state will be lost at the next reboot`,
+          'agent init --state-dir DIRECTORY',
         )
       : undefined,
   ({ hasDefaultRoute, agent }) =>
     hasDefaultRoute || agent === 'answers'
       ? undefined
       : limit(
-          "there is no default route to take this node's address from",
+          "there is no default route, so this node's address cannot be detected",
           'agent init --advertise-addr ADDRESS',
         ),
   ({ missingControllers, isRaspberryPi }) => {
     if (missingControllers.length === 0) return undefined
-    const text = `the kernel does not limit what containers take of ${missingControllers.join(', ')}`
+    const text = `containers cannot be limited, because these cgroup controllers are disabled: ${missingControllers.join(', ')}`
     const words = missingControllers.map((name) => `cgroup_enable=${name}`).join(' ')
     const file = isRaspberryPi ? '/boot/firmware/cmdline.txt' : "the kernel's command line"
     return limit(text, `add "${words}" to ${file}, and reboot`)
   },
   ({ isClockSynchronized, init }) => {
     if (isClockSynchronized !== false) return undefined
-    const remedy = init === 'systemd' ? 'timedatectl set-ntp true' : 'install chrony, and start it'
-    return limit('nobody sets the clock of this machine', remedy)
+    const remedy = init === 'systemd' ? 'timedatectl set-ntp true' : 'install and start chrony'
+    return limit('the system clock is not synchronized', remedy)
   },
   ({ hasNameserver }) =>
     hasNameserver
       ? undefined
       : limit(
-          '/etc/resolv.conf names no server: registries and other machines are not found by name',
+          '/etc/resolv.conf lists no name server, so registries and other hosts cannot be resolved',
           "echo 'nameserver ADDRESS' >> /etc/resolv.conf",
         ),
   ({ hostname }) =>
     /^localhost(\.|$)/.test(hostname)
-      ? limit('this machine is called localhost, as others may be', 'hostnamectl set-hostname NAME')
+      ? limit(
+          'the host name is localhost, which does not distinguish this node from others',
+          'hostnamectl set-hostname NAME',
+        )
       : undefined,
   ({ init }) =>
     init === 'none'
       ? limit(
-          'no init runs here that the agent knows: nothing starts the agent at boot',
-          'have what boots this machine run "agent daemon"',
+          'no supported init system is running, so the agent will not start at boot',
+          'configure this machine to run "agent daemon" at boot',
         )
       : undefined,
 ]
 
 function restart(init: MachineFacts['init'], name: string): string {
   if (init === 'none')
-    return `end ${name === 'skep' ? 'agent daemon' : 'dockerd'}, and start it again`
+    return `stop ${name === 'skep' ? 'agent daemon' : 'dockerd'}, and start it again`
   return init === 'systemd' ? `systemctl restart ${name}` : `service ${name} restart`
 }
 

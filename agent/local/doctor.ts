@@ -4,6 +4,7 @@
 import { gzipSync } from 'node:zlib'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { Finding } from '../../core/object/node.ts'
+import { asSentence } from '../../core/status/wording.ts'
 import { readText } from '../../net/base/streams.ts'
 import type { ApiClient } from '../cli/api.ts'
 import type { CommandContext } from '../cli/command.ts'
@@ -28,13 +29,16 @@ export async function runDoctor(call: CommandContext, places: DoctorPlaces): Pro
   if (path !== '') {
     await call.io.writeFile(path, async () => {
       if (facts.agent === 'answers') {
-        writeLine(call.io.stderr, `Watching the agent for ${profileSeconds} seconds...`)
+        writeLine(call.io.stderr, `Profiling the agent for ${profileSeconds} seconds...`)
       }
       return packReport(call.api, { text, facts })
     })
-    writeLine(call.io.stderr, `Saved ${path}: versions, settings, log and states, no secrets.`)
+    writeLine(
+      call.io.stderr,
+      `Saved ${path}. It contains versions, settings, the log and task states, but no secrets.`,
+    )
   }
-  return findings.length === 0 ? 0 : 1
+  return exitCodeOf(findings)
 }
 
 /** Returns the findings for `agent status` when no agent responds. */
@@ -50,7 +54,12 @@ export async function worstFault(places: DoctorPlaces): Promise<string | undefin
   const facts = await readMachineFacts({ ...places, agentWarnings: [] })
   const [worst] = examine({ ...facts, agent: 'absent' }) // A killed agent leaves its socket behind.
   if (worst?.level !== 'fault') return undefined
-  return `${worst.text}; what helps: ${worst.remedy} ("agent doctor" looks at everything)`
+  return `${worst.text}. Suggested fix: ${worst.remedy} (run "agent doctor" for all checks)`
+}
+
+/** Returns 1 only for problems, because `agent status` does not count warnings either. */
+export function exitCodeOf(findings: readonly Finding[]): number {
+  return findings.some(({ level }) => level === 'fault') ? 1 : 0
 }
 
 const profileSeconds = 10
@@ -71,10 +80,10 @@ async function warningsOf(api: ApiClient): Promise<readonly string[]> {
 
 /** Formats each finding as a problem or a warning, followed by its suggested fix. */
 export function formatFindings(findings: readonly Finding[]): string {
-  if (findings.length === 0) return 'Nothing is in the way here.\n'
+  if (findings.length === 0) return 'No problems found on this machine.\n'
   const rows = findings.map(({ level, text, remedy }) => {
-    const mark = level === 'fault' ? '!' : '-'
-    return `${mark} ${text}\n${remedy === '' ? '' : `    ${remedy}\n`}`
+    const label = level === 'fault' ? 'Problem' : 'Warning'
+    return `${label}: ${asSentence(text)}\n${remedy === '' ? '' : `  Suggested fix: ${remedy}\n`}`
   })
   return rows.join('')
 }

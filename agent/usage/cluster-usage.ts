@@ -33,7 +33,7 @@ import type { NodeStreams } from '../peers/node-streams.ts'
 import { type NodeAnswer, NodeWatch, noAnswerYet } from './node-watch.ts'
 import { type Recorder, type RecorderOptions, reportEveryMs } from './recorder.ts'
 import { SharedFeed } from './shared-feed.ts'
-import { requestUsage } from './usage-streams.ts'
+import { requestUsage, tooOldReason } from './usage-streams.ts'
 
 export interface ClusterUsageOptions extends Pick<RecorderOptions, 'running' | 'clock'> {
   readonly ownId: NodeId
@@ -45,6 +45,8 @@ export interface ClusterUsageOptions extends Pick<RecorderOptions, 'running' | '
 
 interface KnownNode extends NamedNode {
   readonly isDown: boolean
+  /** The number of processors, or 0 if it is not known. */
+  readonly cpus: number
 }
 
 /** A request, with the functions that obtain its response from this node and from other nodes. */
@@ -82,7 +84,10 @@ export class ClusterUsage {
    */
   async now(signal: AbortSignal): Promise<UsageSnapshot> {
     for await (const round of this.#rounds(signal)) if (round.isSettled) return round.usage
-    throw new CodedError('unavailable', 'the figures were given up before they had come')
+    throw new CodedError(
+      'unavailable',
+      'the request was canceled before the resource usage arrived',
+    )
   }
 
   /** Yields snapshots until the signal aborts or this node leaves the cluster. */
@@ -116,7 +121,7 @@ export class ClusterUsage {
         ? this.#nodes().filter(({ id, name }) => [id, shortId(id), name].includes(meant))
         : [this.#known(findNode(view, meant))]
     if (nodes.length > 0) return this.#history({ nodes, signal })
-    const text = `node ${reference} not found: this node is no manager, and knows of itself alone`
+    const text = `node ${reference} not found: this node is not a manager and knows only its own usage`
     throw new CodedError('not-found', text)
   }
 
@@ -150,6 +155,20 @@ export class ClusterUsage {
     const view = this.#view()
     if (view !== undefined) return shortId(findService(view, reference).id)
     return shortId(this.#ownTask(reference)?.serviceId ?? reference)
+  }
+
+  /**
+   * Reports whether a node responds before the signal aborts. This needs no leader, and it also
+   * tries a node that is marked as down.
+   */
+  async isReachable(id: NodeId, signal: AbortSignal): Promise<boolean> {
+    const { missed } = await this.#askOnce([{ id, name: id, isDown: false, cpus: 0 }], signal, {
+      // No service has this name, so the response is almost empty.
+      question: { type: 'history', service: '-' },
+      reader: () => () => true,
+      own: () => once(true),
+    })
+    return missed.every(({ Reason }) => Reason === tooOldReason)
   }
 
   close(): void {
@@ -234,7 +253,8 @@ export class ClusterUsage {
       own: () => once(this.#recorder.excerpt(service)),
     })
     const excerpts = answered.flatMap(({ report }) => report ?? [])
-    return historyOf(excerpts, { atMs: this.#options.clock.nowMs(), missed })
+    const cpus = (service === undefined && nodes[0]?.cpus) || Infinity
+    return historyOf(excerpts, { atMs: this.#options.clock.nowMs(), missed, cpus })
   }
 
   async #askOnce<Report>(
@@ -278,14 +298,19 @@ export class ClusterUsage {
   #nodes(): readonly KnownNode[] {
     const { ownId, hostname } = this.#options
     const all = this.#view()?.all('node')
-    if (all === undefined) return [{ id: ownId, name: hostname(), isDown: false }]
+    if (all === undefined) return [{ id: ownId, name: hostname(), isDown: false, cpus: 0 }]
     // A node that has left the cluster is not reported as missing.
     return all.filter((node) => !hasLeft(node)).map((node) => this.#known(node))
   }
 
   #known({ id, description, status }: Node): KnownNode {
     const isDown = status.state === 'down' && id !== this.#options.ownId
-    return { id, name: description?.hostname ?? id, isDown }
+    return {
+      id,
+      name: description?.hostname ?? id,
+      isDown,
+      cpus: (description?.resources.nanoCpus ?? 0) / 1e9,
+    }
   }
 
   /** Maps service names to IDs. */

@@ -14,7 +14,7 @@ export interface NodeWatchOptions<Report> {
   readonly clock: Pick<Clock, 'after' | 'steadyMs'>
 }
 
-export const noAnswerYet = { reason: 'no answer yet' }
+export const noAnswerYet = { reason: 'no response yet' }
 
 /** The timeout for a node's first report. */
 const firstMsMax = 5_000
@@ -63,7 +63,7 @@ export class NodeWatch<Report> {
       this.close()
     }
     const expect = (ms: number): (() => void) =>
-      clock.after(ms, () => giveUp(`no answer for ${ms / 1_000} s`))
+      clock.after(ms, () => giveUp(`no response for ${ms / 1_000} seconds`))
     const beganMs = clock.steadyMs()
     let cancel = expect(firstMsMax)
     let count = 0
@@ -75,7 +75,7 @@ export class NodeWatch<Report> {
         this.#settled.resolve()
         if (everyMs === undefined) return
         if (++count > burstMax + (2 * (clock.steadyMs() - beganMs)) / everyMs) {
-          return giveUp('it sends figures faster than it was asked to')
+          return giveUp('the node sends usage reports faster than requested')
         }
         cancel = expect(everyMs + lateMsMax)
       }

@@ -18,6 +18,7 @@ import {
   reportBetween,
   type TaskReading,
   type UsageReport,
+  withCpuAtMost,
 } from '../../core/usage/reading.ts'
 import { type Excerpt, Ring } from '../../core/usage/ring.ts'
 import { type Trend, trendCodes } from '../../core/usage/series.ts'
@@ -128,10 +129,12 @@ export class Recorder {
     await this.#read()
     do {
       await clock.sleep(Math.max(0, atMs + minuteMs - clock.bootMs()), this.#closing.signal)
-      await this.#read()
+      const { capacity } = await this.#read()
       const minutes = Math.max(1, Math.round((clock.bootMs() - atMs) / minuteMs))
       atMs += minutes * minuteMs
-      this.#ring.record({ atMs, minutes, ...this.#ledger.collect() })
+      const { node, services } = this.#ledger.collect()
+      const cpuSecondsMax = capacity.cpus * minutes * 60
+      this.#ring.record({ atMs, minutes, node: withCpuAtMost(node, cpuSecondsMax), services })
     } while (running().length > 0)
     this.#isRecording = false
   }

@@ -22,6 +22,7 @@ import type { Recorder } from './recorder.ts'
 import { usageKind } from './stream-kind.ts'
 
 const reasonCharactersMax = 300
+export const tooOldReason = 'its agent is too old to report resource usage: upgrade it'
 
 /**
  * Responds to a manager's request. Throws bad-request if the request is invalid, and rethrows
@@ -76,7 +77,7 @@ export async function* requestUsage(
     for await (const bytes of stream) {
       for (const frame of parser.push(bytes)) yield decode(frame, decodeLimits)
     }
-    throw new CodedError('unavailable', 'its answer has ended early')
+    throw new CodedError('unavailable', 'its response ended early')
   } finally {
     signal.removeEventListener('abort', reset)
   }
@@ -87,7 +88,7 @@ export async function* requestUsage(
  * come from that node.
  */
 export function missedReason(error: unknown): string {
-  if (hasCode(error, 'unimplemented')) return 'its agent is too old to tell figures: upgrade it'
-  const prefix = hasCode(error, 'bad-request', 'too-large') ? 'its answer cannot be read: ' : ''
+  if (hasCode(error, 'unimplemented')) return tooOldReason
+  const prefix = hasCode(error, 'bad-request', 'too-large') ? 'its response is invalid: ' : ''
   return shownText(prefix + reasonOf(error), reasonCharactersMax)
 }

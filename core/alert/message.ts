@@ -38,11 +38,13 @@ const titleCharactersMax = 200
 const lateMs = minuteMs
 
 /** Formats a condition with its consequences, followed by the suggested command on a new line. */
-export function textOf({ message, follows, command }: Condition): string {
-  const sentences = [message, ...follows.map((each) => each.message)]
+export function textOf({ message, follows, help, command }: Condition): string {
+  // A command needs the advice that explains it.
+  const advice = command === undefined || help === undefined ? [] : [help]
+  const sentences = [message, ...follows.map((each) => each.message), ...advice]
   const text = joinWithin(
     sentences.map((each) => shownText(each, sentencesBytesMax)),
-    { separator: '. ', bytesMax: sentencesBytesMax },
+    { separator: ' ', bytesMax: sentencesBytesMax },
   )
   // A command that is too long is omitted, because a truncated command could do harm.
   const isWhole = command !== undefined && encodeText(command).length <= commandBytesMax
@@ -67,7 +69,7 @@ export function messageOf(
     const isLate = lateReason !== undefined && (isMissed || sender.nowMs - alert.turnMs > lateMs)
     return {
       title,
-      text: isLate ? text.replace(/$/m, () => ` (not told before: ${lateReason})`) : text,
+      text: isLate ? text.replace(/$/m, () => ` (This alert was delayed: ${lateReason}.)`) : text,
     }
   })
   const state = first.state === 'over' ? 'over' : 'begun'
@@ -107,11 +109,11 @@ function wordsOf(alert: Alert, view: Pick<View, 'get'>): Words {
   const { state, subject, sinceMs, goneAtMs = alert.turnMs } = alert
   if (state === 'begun') return alert
   if (state === 'flapping') {
-    const title = `${subject} comes and goes`
+    const title = `${subject} is flapping (failing and recovering repeatedly)`
     return { title, text: `${title}. ${alert.text}` }
   }
   const title = `${subject} ${endWords(alert, view)}`
-  return { title, text: `${title} after ${formatAge(goneAtMs - sinceMs)}` }
+  return { title, text: `${title} after ${formatAge(goneAtMs - sinceMs)}.` }
 }
 
 /**
@@ -126,14 +128,14 @@ function endWords({ kind, nodeId, serviceId }: Alert, view: Pick<View, 'get'>): 
     if (node === undefined || hasLeft(node)) return 'was removed'
     if (node.status.state === 'down' && node.spec.availability === 'drain') return 'was drained'
   }
-  return ruleOf(kind)?.over ?? 'is well again'
+  return ruleOf(kind)?.over ?? 'has recovered'
 }
 
 function missedWords(alert: Alert, sender: Sender): Words {
   const { subject, kind, sinceMs, goneAtMs = alert.turnMs } = alert
-  const title = `${subject} ${ruleOf(kind)?.was ?? 'was in trouble'}`
+  const title = `${subject} ${ruleOf(kind)?.was ?? 'had a problem'}`
   const [from, to] = [sinceMs, goneAtMs].map((atMs) => formatClock(atMs, sender))
-  return { title, text: `${title} from ${from} to ${to}` }
+  return { title, text: `${title} from ${from} to ${to}.` }
 }
 
 function titleAndText(said: readonly Words[]): Words {

@@ -58,6 +58,7 @@ function webhookBody(message: AlertMessage): string {
   return JSON.stringify({
     id,
     state,
+    status: state === 'begun' ? 'firing' : 'resolved',
     subject,
     message: message.text,
     since: formatTime(message.sinceMs),
@@ -74,6 +75,6 @@ function webhookBody(message: AlertMessage): string {
  */
 export function faultOfStatus(status: number): TargetFault | undefined {
   if (status >= 200 && status < 300) return undefined
-  const more = status >= 300 && status < 400 ? ', and no redirect is followed' : ''
-  return { reason: `it answers ${status}${more}`, isRefusal: status < 500 }
+  const more = status >= 300 && status < 400 ? ', and redirects are not followed' : ''
+  return { reason: `the server responded with HTTP ${status}${more}`, isRefusal: status < 500 }
 }

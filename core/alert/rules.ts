@@ -28,21 +28,34 @@ export interface AlertRule {
 
 /** The rule for each kind. A kind without a rule is shown in the status but triggers no alert. */
 const rules: Readonly<Record<ConditionKind, AlertRule | undefined>> = {
-  node: { delayMs: minuteMs, over: 'is back', was: 'was down' },
-  leader: { delayMs: 2 * minuteMs, subject: 'the leader', over: 'is back', was: 'was missing' },
+  node: { delayMs: minuteMs, over: 'is up again', was: 'was down' },
+  leader: {
+    delayMs: 2 * minuteMs,
+    subject: 'The leader',
+    over: 'is available again',
+    was: 'was unavailable',
+  },
   // No delay is needed, because the condition begins only with the third consecutive failure.
-  'task-fails': { delayMs: 0, over: 'fails no more', was: 'was failing' },
-  'task-waits': { delayMs: minuteMs, over: 'waits no more', was: 'was waiting' },
-  update: { delayMs: 0, over: 'has no paused update any more', was: 'had its update paused' },
-  disk: { delayMs: 5 * minuteMs, over: 'has room on its disk again', was: 'had a full disk' },
-  port: { delayMs: minuteMs, over: 'serves its port again', was: 'did not serve a port' },
-  backup: { delayMs: 0, over: 'is fresh again', was: 'was too old' },
+  'task-fails': { delayMs: 0, over: 'is no longer failing', was: 'was failing' },
+  'task-waits': { delayMs: minuteMs, over: 'is no longer pending', was: 'was pending' },
+  update: { delayMs: 0, over: 'no longer has a paused update', was: 'had a paused update' },
+  disk: {
+    delayMs: 5 * minuteMs,
+    over: 'has enough disk space again',
+    was: 'was low on disk space',
+  },
+  port: {
+    delayMs: minuteMs,
+    over: 'is listening on its port again',
+    was: 'could not listen on a port',
+  },
+  backup: { delayMs: 0, over: 'is up to date again', was: 'was out of date' },
   certificate: {
     delayMs: 0,
-    over: 'has a certificate that lasts',
-    was: 'was short of a certificate',
+    over: 'has a current certificate again',
+    was: 'had an expiring or expired certificate',
   },
-  host: { delayMs: 5 * minuteMs, over: 'is in order again', was: 'was in trouble' },
+  host: { delayMs: 5 * minuteMs, over: 'is working again', was: 'had a problem' },
   // A lost manager is reported with the node that is down. If there is no such node, the manager
   // was drained for maintenance.
   managers: undefined,

@@ -25,6 +25,8 @@ export interface Filter {
 
 const nodes = (count: number): string => (count === 1 ? '1 node' : `${count} nodes`)
 
+const availabilityWords = { active: 'active', pause: 'paused', drain: 'drained' } as const
+
 export const filters: readonly Filter[] = [
   {
     name: 'volume',
@@ -42,7 +44,7 @@ export const filters: readonly Filter[] = [
         .slice(0, 3)
         .map(
           ({ node }) =>
-            `${nodeName(node)} is ${node.status.state === 'ready' ? node.spec.availability : node.status.state}`,
+            `${nodeName(node)} is ${node.status.state === 'ready' ? availabilityWords[node.spec.availability] : node.status.state}`,
         )
         .join(', '),
   },
@@ -61,33 +63,15 @@ export const filters: readonly Filter[] = [
       )
     },
     explain: (count) => `insufficient resources on ${nodes(count)}`,
-    advise: (out, task) => {
-      const {
-        nanoCpus = 0,
-        memoryBytes = 0,
-        generic = [],
-      } = task.spec.resources?.reservations ?? {}
-      const best = [...out].sort((a, b) => b.memoryBytesFree - a.memoryBytesFree)[0]
-      if (best === undefined) return ''
-      const asked = [
-        ...(memoryBytes > 0 ? [`${mib(memoryBytes)} MiB`] : []),
-        ...(nanoCpus > 0 ? [`${nanoCpus / 1e9} CPUs`] : []),
-        ...(generic.length > 0 ? [formatAmounts(generic)] : []),
-      ].join(' and ')
-      if (generic.length > 0) {
-        const most = out.toSorted((a, b) => b.genericFree.length - a.genericFree.length)[0] ?? best
-        const left = formatAmounts(most.genericFree) || 'no generic resources'
-        return `${asked} asked, ${nodeName(most.node)} has ${left} left`
-      }
-      return `${asked} asked, ${nodeName(best.node)} has ${mib(best.memoryBytesFree)} MiB and ${best.nanoCpusFree / 1e9} CPUs unreserved`
-    },
+    advise: explainShortage,
   },
   {
     name: 'constraints',
     passes: ({ node }, task) =>
       matchesNode(parseConstraints(task.spec.placement?.constraints ?? []), node),
     explain: (count) => `scheduling constraints not satisfied on ${nodes(count)}`,
-    advise: (_out, task) => `no node meets ${(task.spec.placement?.constraints ?? []).join(', ')}`,
+    advise: (_out, task) =>
+      `no node satisfies ${(task.spec.placement?.constraints ?? []).join(', ')}`,
   },
   {
     name: 'platform',
@@ -98,12 +82,12 @@ export const filters: readonly Filter[] = [
     },
     explain: (count) => `unsupported platform on ${nodes(count)}`,
     advise: (_out, task) =>
-      `the image is made for ${(task.spec.placement?.platforms ?? []).map((each) => `${each.os ?? ''}/${each.architecture ?? ''}`).join(', ')}`,
+      `the image is available only for ${(task.spec.placement?.platforms ?? []).map((each) => `${each.os ?? ''}/${each.architecture ?? ''}`).join(', ')}`,
   },
   {
     name: 'network',
     passes: ({ node }, task, view) => networkFault(view, node, task) === undefined,
-    explain: (count) => `network not possible on ${nodes(count)}`,
+    explain: (count) => `network not available on ${nodes(count)}`,
     advise: (out, task, view) =>
       out
         .slice(0, 3)
@@ -116,7 +100,7 @@ export const filters: readonly Filter[] = [
       const service = knowsHosts(node) ? undefined : view.get('service', task.serviceId)
       return service === undefined || routesOfService(view, service).length === 0
     },
-    explain: (count) => `host names not known on ${nodes(count)}`,
+    explain: (count) => `host names not supported on ${nodes(count)}`,
     advise: (out) =>
       `upgrade the agent of ${out
         .slice(0, 3)
@@ -136,7 +120,7 @@ export const filters: readonly Filter[] = [
           ),
       ),
     explain: (count) => `host-mode port already in use on ${nodes(count)}`,
-    advise: () => 'a host-mode port serves one task a node',
+    advise: () => 'only one task on each node can use a host-mode port',
   },
   {
     name: 'max-replicas',
@@ -145,7 +129,8 @@ export const filters: readonly Filter[] = [
       return most === 0 || tasksOf(usage, task.serviceId) < most
     },
     explain: () => 'max replicas per node limit exceed',
-    advise: (_out, task) => `at most ${task.spec.placement?.maxReplicas} a node`,
+    advise: (_out, task) =>
+      `the service allows at most ${task.spec.placement?.maxReplicas} per node`,
   },
 ]
 
@@ -164,6 +149,29 @@ function matches(wanted: Partial<Platform>, has: Platform): boolean {
   )
 }
 
-function mib(bytes: number): number {
-  return Math.floor(bytes / 2 ** 20)
+/** Compares a task's reservation with the node that has the most of the missing resource. */
+function explainShortage(out: readonly NodeUsage[], task: Task): string {
+  const { nanoCpus = 0, memoryBytes = 0, generic = [] } = task.spec.resources?.reservations ?? {}
+  const mostOf = (among: readonly NodeUsage[], amount: (usage: NodeUsage) => number) =>
+    among.toSorted((a, b) => amount(b) - amount(a))[0]
+  const withMemory = out.filter(({ memoryBytesFree }) => memoryBytes <= memoryBytesFree)
+  const withCpus = withMemory.filter(({ nanoCpusFree }) => nanoCpus <= nanoCpusFree)
+  const byGeneric = mostOf(withCpus, ({ genericFree }) => genericFree.length)
+  if (byGeneric !== undefined) {
+    const left = formatAmounts(byGeneric.genericFree)
+    return `it reserves ${formatAmounts(generic)}, but ${nodeName(byGeneric.node)} has ${left === '' ? 'no generic resources' : `only ${left}`} available`
+  }
+  const byCpus = mostOf(withMemory, ({ nanoCpusFree }) => nanoCpusFree)
+  if (byCpus !== undefined) {
+    return `it reserves ${nanoCpus / 1e9} CPU${nanoCpus === 1e9 ? '' : 's'}, but ${nodeName(byCpus.node)} has only ${Math.max(0, byCpus.nanoCpusFree) / 1e9} available. Reduce --reserve-cpu or add a node`
+  }
+  const byMemory = mostOf(out, ({ memoryBytesFree }) => memoryBytesFree)
+  if (byMemory === undefined) return ''
+  return `it reserves ${formatMemory(memoryBytes, Math.ceil)} of memory, but ${nodeName(byMemory.node)} has only ${formatMemory(byMemory.memoryBytesFree, Math.floor)} available. Reduce --reserve-memory or add a node`
+}
+
+/** The caller chooses the rounding, so that a small shortage does not show as two equal sizes. */
+function formatMemory(bytes: number, round: (value: number) => number): string {
+  if (bytes < 2 ** 30) return `${round(Math.max(0, bytes) / 2 ** 20)} MiB`
+  return `${round((bytes * 10) / 2 ** 30) / 10} GiB`
 }

@@ -16,10 +16,10 @@ export function networkFault(
   if (networks.length === 0) return undefined
   const own = node.description?.network
   if (own === undefined) {
-    return `node ${nodeName(node)} does not say what networks it can have: start a newer agent there`
+    return `node ${nodeName(node)} does not report which networks it supports: upgrade its agent`
   }
   if (own.missing.length > 0) {
-    return `node ${nodeName(node)} can have no overlay network: ${own.missing.join('; ')}`
+    return `node ${nodeName(node)} does not support overlay networks: ${own.missing.join('; ')}`
   }
   for (const { target } of networks) {
     const network = view.get('network', target)

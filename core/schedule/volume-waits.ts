@@ -28,7 +28,9 @@ export function nameVolumePlaces(view: NodeLookup, node: Node, task: Task): stri
       `${placeNames(view, places)} ${places.length === 1 ? 'has' : 'have'} volume ${name}`,
   )
   const isApart = all.some(({ places }) => !places.some((place) => hasAll(all, place)))
-  const help = isApart ? '; "agent volume rm -f" gives one of them up, and it starts empty' : ''
+  const help = isApart
+    ? '. Copy the data so that all of these volumes are on one node. If you no longer need one of them, you can start WITHOUT ITS EXISTING DATA by removing it with "agent volume rm -f"'
+    : ''
   return `${text.join(', ')}${help}`
 }
 
@@ -58,8 +60,8 @@ function explainChoice(
 ): string {
   const names = nodeIds.map((nodeId) => nameOf(view, nodeId))
   const shown = names.length > 3 ? [...names.slice(0, 3), `${names.length - 3} others`] : names
-  const help = `"agent service update --constraint-add node.hostname==${names[0]} ${task.serviceName}" takes that of ${names[0]}`
-  return `waits for a choice: ${shown.join(' and ')} have a volume ${name} that no task has had; ${help}`
+  const command = `agent service update --constraint-add node.hostname==${names[0]} ${task.serviceName}`
+  return `waits for you to choose a node: ${shown.join(' and ')} each have a volume ${name} that no task has used. To use the volume on ${names[0]}, run "${command}".`
 }
 
 function explainPlace(
@@ -74,46 +76,61 @@ function explainPlace(
 ): string {
   const { place, volumes, isAllowed } = wait
   const names = volumes.map(({ name }) => name)
-  const which = `which has volume${names.length === 1 ? '' : 's'} ${names.join(', ')}`
-  const help = explainLoss(view, task, wait)
+  const which = `which stores its volume${names.length === 1 ? '' : 's'} ${names.join(', ')}`
+  const explain = (safeAdvice: string, precondition: string): string =>
+    explainRemedies(view, task, { place, volumes, safeAdvice, precondition })
   const node = view.get('node', place.nodeId)
-  if (node === undefined) return `waits for node ${place.nodeId} (removed), ${which}; ${help}`
+  if (node === undefined) {
+    const rejoin = 'To keep the data, join that machine to the cluster again.'
+    return `waits for node ${place.nodeId} (removed), ${which}. ${explain(rejoin, 'If the machine is permanently lost')}`
+  }
   const name = nodeName(node)
   if (!isAllowed) {
     const constraints = task.spec.placement?.constraints ?? []
     const by = constraints.filter((each) => !matchesNode(parseConstraints([each]), node))
-    return `waits for ${name}, ${which} and is excluded by ${by.join(', ')}; ${help}`
+    const allow = `To keep the data, change the constraints to allow ${name}.`
+    return `waits for ${name}, ${which} but is excluded by ${by.join(', ')}. ${explain(allow, `If you no longer need the data on ${name}`)}`
   }
   const { state } = node.status
-  if (state !== 'ready') return `waits for ${name} (${state}), ${which}; ${help}`
+  if (state !== 'ready') {
+    const wait = `The task starts automatically when ${name} rejoins.`
+    return `waits for ${name} (${state}), ${which}. ${explain(wait, `If ${name} is permanently lost`)}`
+  }
   const { availability } = node.spec
-  return `waits for ${name} (${availability}), ${which}; "agent node update --availability active ${name}" lets it start there`
+  return `waits for ${name} (${availability}), ${which}. To start the task, run "agent node update --availability active ${name}".`
 }
 
 /**
- * Returns the remedy for a node that will not return. The remedy must not delete a volume of the
- * same name on another node.
+ * Returns the safe advice, followed by the command that abandons the volumes. The precondition and
+ * the loss come before that command, so that truncating the text cannot remove them. The command
+ * must not delete a volume of the same name on another node.
  */
-function explainLoss(
+function explainRemedies(
   view: NodeLookup,
   task: Task,
-  { place, volumes }: { readonly place: VolumePlace; readonly volumes: readonly PlacedVolume[] },
+  wait: {
+    readonly place: VolumePlace
+    readonly volumes: readonly PlacedVolume[]
+    readonly safeAdvice: string
+    readonly precondition: string
+  },
 ): string {
+  const { place, volumes, safeAdvice, precondition } = wait
   const names = volumes.map(({ name }) => name).join(' ')
-  const them = volumes.length === 1 ? 'it' : 'them'
   const next = volumes.map((volume) => successorOf(view, volume, place)).find(Boolean)
   if (next !== undefined) {
     const now = nameOf(view, next.nodeId)
-    return `its disk is on ${now} now, which has joined anew: "agent node rm ${place.nodeId}" lets it start there`
+    return `That machine has rejoined as ${now} with the same disk. To start the task there with its data, run "agent node rm ${place.nodeId}".`
   }
   const [other] = volumes.flatMap(({ places }) => {
     const others = places.filter(({ nodeId }) => nodeId !== place.nodeId)
     const chosen = choosePlaces(view, task, others) ?? []
     return chosen.length > 0 ? chosen : others
   })
-  if (other === undefined) return `"agent volume rm -f ${names}" gives ${them} up and starts empty`
+  const lead = `${safeAdvice} ${precondition}, you can start the task WITHOUT THE EXISTING DATA`
+  if (other === undefined) return `${lead} by running "agent volume rm -f ${names}".`
   const its = nameOf(view, other.nodeId)
-  return `"agent volume rm -f --node ${place.nodeId} ${names}" gives ${them} up there and goes on with what ${its} has`
+  return `${lead}, using the separate volume on ${its}, by running "agent volume rm -f --node ${place.nodeId} ${names}".`
 }
 
 interface PlacedVolume {

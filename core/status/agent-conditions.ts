@@ -36,18 +36,22 @@ function wordsOf(
   switch (alone.type) {
     case 'cut-off':
       return {
-        title: 'reaches no manager that leads',
-        rest: ` since ${formatClock(alone.sinceMs, circumstances)}: it keeps its tasks running by itself`,
-        help: `It goes on trying ${alone.addresses.join(', ')}.`,
+        title: 'cannot reach a leader',
+        rest: ` (disconnected since ${formatClock(alone.sinceMs, circumstances)}). It keeps its tasks running until it reconnects.`,
+        help: `It retries these managers automatically: ${alone.addresses.join(', ')}.`,
       }
     case 'locked':
-      return { title: 'is locked', rest: ': it does not manage', command: 'agent unlock' }
+      return {
+        title: 'is locked',
+        rest: ' and cannot act as a manager until you enter the unlock key.',
+        command: 'agent unlock',
+      }
     case 'failed':
-      return { title: 'takes no part in its cluster', rest: `: ${alone.reason}` }
+      return { title: 'cannot participate in its cluster', rest: `: ${alone.reason}` }
     case 'outside':
       return {
-        title: 'is in no cluster',
-        help: '"agent init" starts one, "agent join TOKEN" joins one.',
+        title: 'is not part of a cluster',
+        help: 'Run "agent init" to create a cluster, or "agent join TOKEN" to join one.',
       }
     default:
       return unreachable(alone)

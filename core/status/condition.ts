@@ -70,7 +70,11 @@ export interface Condition extends Consequence {
   readonly follows: readonly Consequence[]
   /** The advice in complete sentences. It ends with a colon if it introduces `command`. */
   readonly help?: string
-  /** A suggested shell command, with names quoted as necessary. */
+  /**
+   * A suggested shell command, with names quoted as necessary. Users run it without further
+   * thought, so it must never lose data. A destructive command may appear only in the text, after
+   * the safe advice, its precondition and what it loses (see test/core/status/safe-advice.test.ts).
+   */
   readonly command?: string
 }
 

@@ -7,7 +7,7 @@
 
 import { defined } from '../base/defined.ts'
 import { limits } from '../base/limits.ts'
-import { dayMs } from '../base/time.ts'
+import { dayMs, formatDay } from '../base/time.ts'
 import type { View } from '../store/view.ts'
 import { findAgentConditions } from './agent-conditions.ts'
 import type { Circumstances, Condition, Conditions, Consequence, Found } from './condition.ts'
@@ -16,6 +16,7 @@ import { findMachineConditions } from './machine-conditions.ts'
 import { findNodeConditions } from './node-conditions.ts'
 import { findServiceConditions } from './service-conditions.ts'
 import { findTargetConditions } from './target-conditions.ts'
+import { asSentence } from './wording.ts'
 
 type Finder = (view: View, circumstances: Circumstances) => readonly Found[]
 
@@ -53,7 +54,7 @@ function underCauses(found: readonly Found[]): Condition[] {
       ...others.flatMap((each) => [consequenceOf(each), ...each.follows]),
     ]
     const isUrgent = members.some((each) => each.isUrgent)
-    return { ...condition, isUrgent, follows: bounded(root, all) }
+    return { ...punctuated(condition), isUrgent, follows: bounded(root, all).map(punctuated) }
   })
 }
 
@@ -72,6 +73,11 @@ function rootOf(found: Found, byId: ReadonlyMap<string, Found>): Found {
   return found
 }
 
+/** Many messages end with an error from another component, which has no final period. */
+function punctuated<Row extends Consequence>(row: Row): Row {
+  return { ...row, message: asSentence(row.message) }
+}
+
 function consequenceOf(found: Found): Consequence {
   const { id, kind, subject, message, asConsequence = message, nodeId, serviceId } = found
   return {
@@ -88,8 +94,8 @@ function bounded({ id, kind }: Found, follows: readonly Consequence[]): readonly
   const last = follows.filter((each) => each.kind === 'managers')
   const rest = follows.filter((each) => each.kind !== 'managers')
   if (rest.length <= limits.consequencesMax) return [...rest, ...last]
-  const subject = `${rest.length - limits.consequencesMax + 1} more things`
-  const count = { id: `${id}:rest`, kind, subject, message: `${subject} follow from it` }
+  const subject = `${rest.length - limits.consequencesMax + 1} more problems`
+  const count = { id: `${id}:rest`, kind, subject, message: `${subject} have the same cause.` }
   return [...rest.slice(0, limits.consequencesMax - 1), count, ...last]
 }
 
@@ -100,7 +106,23 @@ function bounded({ id, kind }: Found, follows: readonly Consequence[]): readonly
 function byWeight(a: Condition, b: Condition): number {
   const rank = ({ kind, isUrgent }: Condition): number =>
     kind === 'leader' || kind === 'agent' ? 0 : isUrgent ? 1 : 2
-  return rank(a) - rank(b) || a.sinceMs - b.sinceMs || (a.id < b.id ? -1 : 1)
+  return (
+    rank(a) - rank(b) ||
+    impactOf(b) - impactOf(a) ||
+    a.sinceMs - b.sinceMs ||
+    (a.id < b.id ? -1 : 1)
+  )
+}
+
+/**
+ * Scores a condition together with its consequences. A threat to quorum outweighs any number of
+ * affected services. A failed node breaks a tie between equal numbers of services.
+ */
+function impactOf(condition: Condition): number {
+  const all = [condition, ...condition.follows]
+  const serviceCount = new Set(all.flatMap(({ serviceId }) => serviceId ?? [])).size
+  const isQuorumAtRisk = all.some(({ kind }) => kind === 'managers')
+  return (isQuorumAtRisk ? 1_000 : 0) + 2 * serviceCount + (condition.kind === 'node' ? 1 : 0)
 }
 
 const backupDaysMax = 30
@@ -112,18 +134,19 @@ const backupDaysMax = 30
 function findOldBackup(view: View, { nowMs }: Circumstances): readonly Found[] {
   const atMs = view.cluster()?.lastBackupMs
   if (atMs === undefined || nowMs - atMs < backupDaysMax * dayMs) return []
-  const subject = 'the last backup'
+  const subject = 'The last backup'
   return [
     {
       id: 'backup',
       kind: 'backup',
       subject,
-      title: `${subject} is old`,
-      message: `${subject} is ${Math.floor((nowMs - atMs) / dayMs)} days old`,
+      title: `${subject} is out of date`,
+      message: `${subject} is ${Math.floor((nowMs - atMs) / dayMs)} days old.`,
       sinceMs: atMs + backupDaysMax * dayMs,
       isUrgent: false,
       follows: [],
-      command: 'agent backup cluster.backup',
+      // The date keeps the command from overwriting the previous backup.
+      command: `agent backup cluster-${formatDay(nowMs)}.backup`,
     },
   ]
 }

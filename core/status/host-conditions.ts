@@ -51,7 +51,7 @@ function ofCertificate(
       kind,
       subject: name,
       message: about(name, sentence),
-      title: `${name} ${isWithout ? 'has no valid certificate' : isEnding ? 'has a certificate that ends soon' : 'gets no new certificate'}`,
+      title: `${name} ${isWithout ? 'has no valid certificate' : isEnding ? 'has a certificate that expires soon' : 'cannot obtain a new certificate'}`,
       sinceMs:
         sinceWallMs === undefined
           ? (certificate?.updatedAtMs ?? nowMs)
@@ -70,7 +70,7 @@ function ofCertificate(
  */
 function endingText({ source }: CertificateStatus, endMs: number): string | undefined {
   if (source !== 'secret') return undefined
-  return `its certificate ends on ${formatDay(endMs)}: make a secret of a new one, and name that in skep.host.https`
+  return `its certificate expires on ${formatDay(endMs)}. Store a new certificate in a secret, and set the label skep.host.https to that secret`
 }
 
 /**

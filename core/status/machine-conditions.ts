@@ -36,9 +36,10 @@ function diskFull(node: Node): readonly Found[] {
       ...common(node, troubleKeyOf.disk()),
       kind: 'disk',
       isUrgent: false,
-      title: `${name} has a disk that is nearly full`,
-      message: `${name} has a disk ${disk.percent} % full, ${formatBytes(disk.freeBytes)} are left`,
-      ...commandOn(node, 'image prune --all'),
+      title: `${name} is running out of disk space`,
+      message: `${name} is running out of disk space: the disk is ${disk.percent}% full, with ${formatBytes(disk.freeBytes)} free.`,
+      help: `Free up space on ${name}, or enlarge its disk. If its images can be pulled or imported again, you can DELETE ALL UNUSED IMAGES there with "agent image prune --all".`,
+      ...commandOn(node, 'image ls'),
     },
   ]
 }
@@ -52,7 +53,7 @@ function deafPorts(view: View, node: Node): readonly Found[] {
     const service = view.named('service', port.service)
     // A node that knows only its own tasks may not know the service, but it still reports the port.
     if (service === undefined && view.cluster() !== undefined) return []
-    const title = `${nodeName(node)} does not serve port ${port.port}/${port.protocol} of ${port.service}`
+    const title = `${nodeName(node)} cannot listen on port ${port.port}/${port.protocol} of ${port.service}`
     return {
       ...common(node, troubleKeyOf.port(port)),
       kind: 'port',
@@ -75,8 +76,8 @@ function faults(node: Node): readonly Found[] {
     ...common(node, troubleKeyOf.finding(finding)),
     kind: 'machine',
     isUrgent: false,
-    title: `${name} has a fault`,
+    title: `${name} has a system problem`,
     message: `${name}: ${finding.text}`,
-    ...(finding.remedy === '' ? {} : { help: `On ${name}: ${finding.remedy}` }),
+    ...(finding.remedy === '' ? {} : { help: `Suggested fix on ${name}: ${finding.remedy}` }),
   }))
 }

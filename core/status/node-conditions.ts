@@ -4,30 +4,34 @@ import { hasLeft, type Node, nodeName, silentMessage } from '../object/node.ts'
 import { agentOf, levelFault } from '../store/level.ts'
 import type { View } from '../store/view.ts'
 import type { Circumstances, Found } from './condition.ts'
-import { formatClock } from './wording.ts'
+import { formatClock, formatCount } from './wording.ts'
 
 export function findNodeConditions(view: View, circumstances: Circumstances): readonly Found[] {
   const nodes = view.all('node')
   const managers = nodes.filter(({ memberId }) => memberId !== undefined)
   const { leaderlessSinceMs, silentManagers } = circumstances
-  const away = [
-    ...nodes.filter(isMissed).map((node) => nodeDown(node, circumstances)),
-    ...managers.flatMap((node) => {
-      const sinceMs = node.status.state === 'down' ? undefined : silentManagers?.get(node.id)
-      return sinceMs === undefined ? [] : [managerSilent(view, node, sinceMs)]
-    }),
-  ]
+  const down = nodes.filter(isMissed).map((node) => nodeDown(node, circumstances))
   // Without a leader, nodes are not marked as down, so the remaining managers cannot be counted
   // from the store.
   if (leaderlessSinceMs !== undefined) {
-    return [...away, noLeader(managers.length, { ...circumstances, sinceMs: leaderlessSinceMs })]
+    return [...down, noLeader(managers, { ...circumstances, sinceMs: leaderlessSinceMs })]
   }
+  const silent = managers.flatMap((node) => {
+    const sinceMs = node.status.state === 'down' ? undefined : silentManagers?.get(node.id)
+    return sinceMs === undefined ? [] : [managerSilent(view, node, sinceMs)]
+  })
   const lost = managers.filter(
     ({ id, status }) => status.state === 'down' || silentManagers?.has(id) === true,
   )
   // A manager whose container engine has failed cannot run tasks, but it still votes.
   const voteless = lost.filter((node) => !hasFault(node) || silentManagers?.has(node.id) === true)
-  return [...away, ...managersLeft(managers.length, voteless)]
+  return [...down, ...silent, ...managersLeft(managers.length, voteless)]
+}
+
+/** Returns the host name of a node, or its address if the node has not described itself yet. */
+export function displayName(node: Node): string {
+  const { address = '' } = node.status
+  return node.description === undefined && address !== '' ? `node at ${address}` : nodeName(node)
 }
 
 /**
@@ -48,7 +52,7 @@ function hasFault({ status }: Node): boolean {
 }
 
 function nodeDown(node: Node, circumstances: Circumstances): Found {
-  const subject = nodeName(node)
+  const subject = displayName(node)
   const sinceMs = downSinceMs(node)
   const { message = silentMessage } = node.status
   const why = message === silentMessage || message === '' ? '' : `: ${message}`
@@ -58,13 +62,13 @@ function nodeDown(node: Node, circumstances: Circumstances): Found {
     subject,
     nodeId: node.id,
     title: `${subject} is down`,
-    message: `${subject} is down since ${formatClock(sinceMs, circumstances)}${why}`,
+    message: `${subject} has been down since ${formatClock(sinceMs, circumstances)}${why}`,
     sinceMs,
     isUrgent: true,
     follows: [],
     ...(hasFault(node)
       ? commandOn(node, 'info')
-      : { help: 'It comes back by itself, once it has power and a network.' }),
+      : { help: `${subject} rejoins automatically when it has power and a network connection.` }),
   }
 }
 
@@ -79,8 +83,8 @@ export function commandOn(node: Node, words: string): Pick<Found, 'command'> {
 }
 
 function managerSilent(view: View, node: Node, sinceMs: number): Found {
-  const subject = nodeName(node)
-  const title = `${subject} does not answer as a manager`
+  const subject = displayName(node)
+  const title = `${subject} is unreachable as a manager`
   const behind = levelFault(view, agentOf(node))
   return {
     id: `manager:${node.id}`,
@@ -114,39 +118,60 @@ function managersLeft(managerCount: number, lost: readonly Node[]): readonly Fou
   const subject = `${leftCount} of ${managerCount} managers`
   const summary =
     spareCount === 0
-      ? 'one more loss, and nothing can be changed'
-      : `${spareCount} more may be lost`
+      ? 'If one more manager fails, the cluster loses quorum and you cannot make changes.'
+      : `The cluster can tolerate ${formatCount(spareCount, 'more manager failure')}.`
   return [
     {
       id: 'managers',
       kind: 'managers',
       subject,
-      title: `${subject} are left`,
-      message: `${subject} are left: ${summary}`,
+      title: `${subject} are reachable`,
+      message: `${subject} are reachable. ${summary}`,
       sinceMs: downSinceMs(last),
       isUrgent: false,
       follows: [],
-      help: `Bring ${oldestFirst.map(nodeName).join(' and ')} back, or promote another node.`,
+      help: `Bring ${oldestFirst.map(displayName).join(' and ')} back online, or promote another node.`,
       causeIds: oldestFirst.flatMap(({ id }) => [`node:${id}`, `manager:${id}`]),
     },
   ]
 }
 
 function noLeader(
-  managerCount: number,
+  managers: readonly Node[],
   { sinceMs, ...circumstances }: Circumstances & { readonly sinceMs: number },
 ): Found {
-  const title = 'no manager leads'
+  const subject = 'The cluster'
+  const { detail, remedy } = explainQuorum(managers, circumstances.silentManagers)
   return {
     id: 'leader',
     kind: 'leader',
-    subject: 'no manager',
-    title,
-    message: `${title} since ${formatClock(sinceMs, circumstances)}: what runs goes on, and nothing can be changed`,
+    subject,
+    title: `${subject} has no leader`,
+    message: `${subject} has had no leader since ${formatClock(sinceMs, circumstances)}${detail}. Containers keep running, but you cannot make changes.`,
     sinceMs,
     isUrgent: true,
     follows: [],
-    help: `${quorumOf(managerCount)} of ${managerCount} managers must run and reach each other. If the others are lost for good, see what it means to go on alone:`,
+    help: `${remedy} The cluster recovers automatically when ${quorumOf(managers.length)} of ${formatCount(managers.length, 'manager')} can reach each other. If the other managers are permanently lost, you can continue with this manager alone, WITHOUT ANY CHANGES THAT IT HAS NOT RECEIVED. To preview that safely, run:`,
     command: 'agent recover --dry-run',
   }
+}
+
+/** Counts and names the managers of a cluster without a leader, if their reachability is known. */
+function explainQuorum(
+  managers: readonly Node[],
+  silentManagers: Circumstances['silentManagers'],
+): { readonly detail: string; readonly remedy: string } {
+  const check = 'Check that the managers are running, unlocked and connected.'
+  if (silentManagers === undefined) return { detail: '', remedy: check }
+  const names = managers
+    .filter(({ id }) => silentManagers.has(id))
+    .map(displayName)
+    .sort()
+  const reachableCount = managers.length - names.length
+  const count = `${reachableCount} of ${formatCount(managers.length, 'manager')} reachable`
+  const list = names.join(' and ')
+  const missing = list === '' ? '' : `; ${list} ${names.length === 1 ? 'is' : 'are'} unreachable`
+  return reachableCount >= quorumOf(managers.length)
+    ? { detail: ` (${count}${missing})`, remedy: check }
+    : { detail: ` (quorum lost: ${count}${missing})`, remedy: `Bring ${list} back online.` }
 }

@@ -8,15 +8,15 @@ import { shownText } from '../base/text.ts'
 import { isDirty, type TaskSlot } from '../control/slots.ts'
 import { updateConfigOf } from '../control/update-settings.ts'
 import { formatRoute } from '../object/host-labels.ts'
-import { hasLeft, type Node, nodeName } from '../object/node.ts'
+import { hasLeft, type Node } from '../object/node.ts'
 import type { PortConfig, Service } from '../object/service.ts'
 import { shownSlot, stateRank, type Task } from '../object/task.ts'
 import { hasVolumes } from '../object/volume.ts'
 import { routesOfService } from '../store/hosts.ts'
 import { countTasks } from '../store/query.ts'
 import type { View } from '../store/view.ts'
-import type { Condition, Consequence } from './condition.ts'
-import { downSinceMs } from './node-conditions.ts'
+import type { Circumstances, Condition, Consequence } from './condition.ts'
+import { displayName, downSinceMs } from './node-conditions.ts'
 import {
   type ConditionRow,
   type ConsequenceRow,
@@ -27,21 +27,26 @@ import {
   type TaskRow,
   type UpdateRow,
 } from './overview.ts'
-import { countNew, presentSlots } from './service-conditions.ts'
+import { countNew, countUpdated, presentSlots } from './service-conditions.ts'
 import { imageOf, shownError, waitOf } from './task-words.ts'
 
-export function nodeRow(node: Node, leaderId: NodeId | undefined): NodeRow {
+export function nodeRow(
+  stored: Node,
+  circumstances: Circumstances & { readonly leaderId?: NodeId },
+): NodeRow {
+  const { leaderId } = circumstances
+  const node = withReachability(stored, circumstances)
   const { id, spec, status, description } = node
   const limitsFound = [
     ...(description?.findings ?? []).filter(({ level }) => level === 'limit'),
     ...(description?.network?.missing ?? []).map((why) => ({
-      text: `no overlay networks: ${why}`,
+      text: `overlay networks are not available: ${why}`,
       remedy: '',
     })),
   ].map(({ text, remedy }) => ({ Text: text, Remedy: remedy }))
   return {
     ID: shortId(id),
-    Name: nodeName(node),
+    Name: displayName(node),
     Role: id === leaderId ? 'leader' : spec.role,
     State: status.state,
     Availability: spec.availability,
@@ -53,8 +58,16 @@ export function nodeRow(node: Node, leaderId: NodeId | undefined): NodeRow {
     CPUs: (description?.resources.nanoCpus ?? 0) / 1e9,
     MemoryBytes: description?.resources.memoryBytes ?? 0,
     AgentVersion: description?.agentVersion ?? '',
-    ...(limitsFound.length === 0 ? {} : { Limits: limitsFound }),
+    ...(limitsFound.length === 0 ? {} : { Limits: limitsFound, Warnings: limitsFound }),
   }
+}
+
+/** Marks an unreachable manager as down while there is no leader to record that in the store. */
+function withReachability(node: Node, { leaderlessSinceMs, silentManagers }: Circumstances): Node {
+  const downAtMs = leaderlessSinceMs === undefined ? undefined : silentManagers?.get(node.id)
+  if (downAtMs === undefined || node.status.state === 'down') return node
+  const message = 'the manager is unreachable'
+  return { ...node, status: { ...node.status, state: 'down', message, downAtMs } }
 }
 
 export interface ServiceRows {
@@ -113,6 +126,7 @@ function updateRow(service: Service, slots: readonly TaskSlot[]): UpdateRow | un
     ...defined({ StartedMs: startedAtMs, CompletedMs: completedAtMs }),
     Done: countNew(service, slots),
     Total: slots.length,
+    Updated: countUpdated(service, slots),
     OnFailure: updateConfigOf(service).failureAction,
     Message: shownText(message, limits.reasonCharactersMax),
   }
@@ -154,7 +168,8 @@ export function conditionRow(condition: Condition): ConditionRow {
     SinceMs: sinceMs,
     Urgent: isUrgent,
     Follows: follows.map(consequenceRow),
-    ...defined({ Help: help, Command: command }),
+    Consequences: follows.map(consequenceRow),
+    ...defined({ Help: help, Advice: help, Command: command }),
   }
 }
 

@@ -138,8 +138,8 @@ export class OverviewTracker {
     return change
   }
 
-  #lookAtNodes({ view, leaderId }: OverviewInput): Partial<OverviewChange> {
-    const rows = view.all('node').map((node) => nodeRow(node, leaderId))
+  #lookAtNodes(input: OverviewInput): Partial<OverviewChange> {
+    const rows = input.view.all('node').map((node) => nodeRow(node, input))
     const { put, gone } = difference(this.#nodes, rows)
     this.#nodes = rows
     return {
@@ -186,13 +186,13 @@ function clusterRow(input: OverviewInput): ClusterRow {
   const common = { AnsweredBy: ownName, UtcOffsetMs: utcOffsetMs }
   if (alone !== undefined) {
     const isWorker = alone.type === 'worker'
-    const hint = isWorker ? ': a manager shows the cluster' : ''
+    const hint = isWorker ? '. Connect to a manager to see the whole cluster' : ''
     return {
       Name: ownName,
       Scope: 'node',
       ...common,
       ...(alone.type === 'cut-off' ? { IsStale: true } : {}),
-      Notice: `this is ${ownName} alone${isWorker ? ', a worker' : ''}${hint}`,
+      Notice: `Showing only ${ownName}${isWorker ? ', which is a worker' : ''}${hint}.`,
     }
   }
   const lastBackupMs = view.cluster()?.lastBackupMs
@@ -203,7 +203,10 @@ function clusterRow(input: OverviewInput): ClusterRow {
     ...common,
     ...(age === undefined
       ? {}
-      : { IsStale: true, Notice: `no manager leads for ${age}: this is what ${ownName} knows` }),
+      : {
+          IsStale: true,
+          Notice: `The cluster has had no leader for ${age}. Showing the last state known to ${ownName}.`,
+        }),
     ...defined({ LastBackupMs: lastBackupMs }),
   }
 }

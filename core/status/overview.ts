@@ -81,6 +81,8 @@ export interface NodeRow {
    * as conditions.
    */
   readonly Limits?: readonly { readonly Text: string; readonly Remedy: string }[]
+  /** The standard name of `Limits`. Older agents omit it. */
+  readonly Warnings?: NodeRow['Limits']
 }
 
 export interface ServiceRow {
@@ -143,6 +145,8 @@ export interface UpdateRow {
   /** `Done` counts the slots that run a task with the newest spec, and `Total` counts all slots. */
   readonly Done: number
   readonly Total: number
+  /** The number of slots that have been updated, including failing ones. Older agents omit it. */
+  readonly Updated?: number
   /** The action that is taken if an updated task fails. */
   readonly OnFailure: 'pause' | 'continue' | 'rollback'
   readonly Message: string
@@ -173,6 +177,9 @@ export interface ConditionRow extends ConsequenceRow {
   readonly Urgent: boolean
   readonly Follows: readonly ConsequenceRow[]
   readonly Help?: string
+  /** The standard names of `Follows` and `Help`. Older agents omit them. */
+  readonly Consequences?: readonly ConsequenceRow[]
+  readonly Advice?: string
   readonly Command?: string
 }
 
@@ -239,7 +246,8 @@ export function shortId(id: string): string {
 export function applyChange(overview: Overview | undefined, change: OverviewChange): Overview {
   const before = change.IsWhole === true ? undefined : overview
   const Cluster = change.Cluster ?? before?.Cluster
-  if (Cluster === undefined) throw new Error('the first line of an overview is not whole')
+  if (Cluster === undefined)
+    throw new Error('the first line of an overview does not contain the full state')
   const told = change.Conditions === undefined ? before : change
   return {
     NowMs: change.NowMs,

@@ -12,6 +12,7 @@ import type { Service } from '../object/service.ts'
 import { isUp, type Task, type TaskState } from '../object/task.ts'
 import { usageOf } from '../schedule/node-usage.ts'
 import { mayHave } from '../schedule/ranking.ts'
+import { explainVolumes } from '../schedule/volume-waits.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import type { View } from '../store/view.ts'
 import type { Circumstances, Consequence, Found } from './condition.ts'
@@ -25,7 +26,7 @@ import {
   shortName,
   waitOf,
 } from './task-words.ts'
-import { formatCount } from './wording.ts'
+import { asSentence, formatCount } from './wording.ts'
 
 /**
  * The number of consecutive failures that is reported. Restarts are expected to handle one or two
@@ -75,11 +76,22 @@ export function countNew(service: Service, slots: readonly TaskSlot[]): number {
     .length
 }
 
+/** Counts the slots whose latest task has the newest spec, whether or not that task is running. */
+export function countUpdated(service: Service, slots: readonly TaskSlot[]): number {
+  return slots.filter(({ active, tasks }) => {
+    const latest = active.at(-1) ?? tasks.at(-1)
+    return latest !== undefined && !isDirty(service, latest)
+  }).length
+}
+
 function updatePaused(service: Service, slots: readonly TaskSlot[]): readonly Found[] {
   const { id, spec, updateStatus: status, previousSpec } = service
   if (status?.state !== 'paused' && status?.state !== 'rollback_paused') return []
   const isBack = status.state === 'rollback_paused'
-  const progress = `${countNew(service, slots)} of ${slots.length} tasks are ${isBack ? 'back' : 'new'}`
+  const runningCount = countNew(service, slots)
+  const updatedCount = countUpdated(service, slots)
+  const progress = `${updatedCount} of ${formatCount(slots.length, 'task')} ${updatedCount === 1 ? 'was' : 'were'} ${isBack ? 'rolled back' : 'updated'}`
+  const running = updatedCount === 0 ? '' : ` (${runningCount} running)`
   const mayGoBack = !isBack && status.isWaiting !== true && previousSpec !== undefined
   return [
     {
@@ -88,7 +100,7 @@ function updatePaused(service: Service, slots: readonly TaskSlot[]): readonly Fo
       subject: spec.name,
       serviceId: id,
       title: `${spec.name}: ${isBack ? 'rollback' : 'update'} paused`,
-      message: `${spec.name}: ${oneLine(status.message)}, ${progress}`,
+      message: `${spec.name}: ${asSentence(oneLine(status.message))} ${progress}${running}.`,
       sinceMs: service.updatedAtMs,
       isUrgent: false,
       follows: [],
@@ -138,7 +150,7 @@ function tasksFail(view: View, service: Service, failures: readonly Failure[]): 
   const { task, ended, count } = first
   const subject = shortName(task)
   const name = `${subject}${placeOf(view, task)}`
-  const how = count === undefined ? 'and is not restarted' : `${count} times`
+  const how = count === undefined ? 'and will not be restarted' : `${count} times`
   const why = ended === undefined ? '' : `: ${oneLine(failureReason(ended))}`
   const head = {
     id: `task-fails:${service.id}`,
@@ -153,7 +165,7 @@ function tasksFail(view: View, service: Service, failures: readonly Failure[]): 
       title: `${name} ${count === undefined ? 'has failed' : 'keeps failing'}`,
       sinceMs: failures.reduce((oldest, { sinceMs }) => Math.min(oldest, sinceMs), Infinity),
       isUrgent: failures.some(({ isCovered }) => !isCovered),
-      follows: others(head, { service, count: failures.length - 1, verb: 'fail' }),
+      follows: others(head, { service, count: failures.length - 1, state: 'failing' }),
       command: remedyOf(service, ended),
       causeIds: isDirty(service, task) ? [] : [`update:${service.id}`],
     },
@@ -176,6 +188,17 @@ function waitIn({ active }: TaskSlot): string | undefined {
   return newest === undefined ? undefined : waitOf(newest)
 }
 
+/**
+ * Returns the reason why a task is waiting. A wait for a volume is explained again, because a
+ * leader of an older version stores advice that starts with the command that abandons the data.
+ */
+function currentWait(view: View, task: Task): string {
+  const stored = waitOf(task) ?? ''
+  if (task.status.state !== 'pending' || !stored.startsWith('waits for ')) return stored
+  const [node] = view.all('node')
+  return (node && explainVolumes(view, node, task)) ?? stored
+}
+
 function tasksWait(
   view: View,
   service: Service,
@@ -184,7 +207,7 @@ function tasksWait(
   const tasks = waiting.flatMap(({ active }) => active.slice(-1))
   const [task] = tasks
   if (task === undefined) return []
-  const wait = oneLine(waitOf(task) ?? '')
+  const wait = oneLine(currentWait(view, task))
   const subject = shortName(task)
   const name = `${subject}${placeOf(view, task)}`
   const head = {
@@ -201,11 +224,11 @@ function tasksWait(
     {
       ...head,
       subject,
-      title: `${name} waits`,
+      title: `${name} is pending`,
       message: `${name} ${formatWait(wait)}`,
       sinceMs: tasks.reduce((oldest, { createdAtMs }) => Math.min(oldest, createdAtMs), Infinity),
       isUrgent: waiting.some(({ active }) => !active.some(isUp)),
-      follows: others(head, { service, count: tasks.length - 1, verb: 'wait' }),
+      follows: others(head, { service, count: tasks.length - 1, state: 'pending' }),
       causeIds: [
         ...(node === undefined ? [] : [`node:${node.id}`]),
         ...(other === undefined ? [] : [`task-fails:${other.id}`, `task-waits:${other.id}`]),
@@ -228,20 +251,20 @@ function wouldTake(view: View, node: Node, task: Task): boolean {
  * node is down.
  */
 function waitsForNode(node: Node, wait: string): string {
-  if (wait.startsWith('waits for ')) return wait
+  if (wait.startsWith('waits for ')) return formatWait(wait)
   const rest = adviceOf(wait)
     .split('; ')
     .filter((part) => !part.split(', ').includes(`${nodeName(node)} is down`))
-  return `waits for it${rest.length === 0 ? '' : `: ${rest.join('; ')}`}`
+  return `is pending until ${nodeName(node)} returns${rest.length === 0 ? '' : `: ${rest.join('; ')}`}`
 }
 
 function others(
   head: Pick<Consequence, 'id' | 'kind' | 'serviceId'>,
-  { service, count, verb }: { service: Service; count: number; verb: 'fail' | 'wait' },
+  { service, count, state }: { service: Service; count: number; state: 'failing' | 'pending' },
 ): readonly Consequence[] {
   if (count === 0) return []
   const subject = `${formatCount(count, 'more task')} of ${service.spec.name}`
-  const message = `${subject} ${verb}${count === 1 ? 's' : ''}`
+  const message = `${subject} ${count === 1 ? 'is' : 'are'} ${state}.`
   return [{ ...head, id: `${head.id}:others`, subject, message }]
 }
 

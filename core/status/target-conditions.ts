@@ -15,18 +15,18 @@ export function findTargetConditions(view: View, circumstances: Circumstances): 
     if (subject === undefined || fault === undefined) return []
     const { reason, isRefusal, sinceMs } = fault
     if (!isRefusal && circumstances.nowMs - sinceMs < unreachedMsMin) return []
-    const title = `${subject} ${isRefusal ? 'refuses alerts' : 'gets no alerts'}`
+    const title = `${subject} ${isRefusal ? 'is rejecting alerts' : 'is not receiving alerts'}`
     return {
       id: `alert-target:${id}`,
       kind: 'alert-target',
       subject,
       title,
       sinceMs,
-      message: `${title} since ${formatClock(sinceMs, circumstances)}: ${reason}`,
+      message: `${title} (since ${formatClock(sinceMs, circumstances)}): ${reason}`,
       isUrgent: false,
       follows: [],
-      help: 'The leader goes on trying. If the URL is wrong, remove the secret and make it anew. To try it now:',
-      command: `agent status --tell ${subject}`,
+      help: 'The leader keeps retrying. If the URL is incorrect, remove the secret and create it again. To send a test alert, run:',
+      command: `agent status --test-alert ${subject}`,
     }
   })
 }

@@ -155,7 +155,7 @@ function actionOf(before: Task | undefined, after: Task): TaskHappening['action'
 function detailOf(action: TaskHappening['action'], task: Task): string {
   if (action === 'wait') return formatWait(waitOf(task) ?? '')
   if (action === 'fail') return failureReason(task)
-  return action === 'start' ? (/:([^:/]+)$/.exec(imageOf(task.spec))?.[1] ?? '') : ''
+  return action === 'start' ? imageOf(task.spec) : ''
 }
 
 /**
@@ -173,16 +173,16 @@ export function describeHappening(
   const node = nodeId === undefined ? undefined : nameOf(nodeId)
   const fromId = happening.action === 'start' ? movedFrom(view, happening) : undefined
   const action = fromId === undefined ? happening.action : 'move'
-  const runs = `runs ${detail === '' || detail === 'latest' ? '' : `${detail} `}on ${node}`
+  const started = `started on ${node} (image ${detail})`
   const times = count === 1 ? '' : `, ${count} times since ${formatClock(firstAtMs, circumstances)}`
   const words: Readonly<Record<TaskAction, string>> = {
-    start: `${runs}${times.replace(', ', ', started ')}`,
-    move: `${runs}, moved from ${fromId === undefined ? '' : nameOf(fromId)}${times.replace(', ', ', started ')}`,
-    wait: `${detail}${times}`,
+    start: `${started}${times}`,
+    move: `${started}, moved from ${fromId === undefined ? '' : nameOf(fromId)}${times}`,
+    wait: `${times === '' ? detail : detail.replace(/\.$/, '')}${times}`,
     fail: `failed on ${node}${times}: ${detail}`,
-    stop: `has stopped on ${node}${times}`,
-    complete: `has completed on ${node}${times}`,
-    lose: `is lost with ${node}${times}`,
+    stop: `stopped on ${node}${times}`,
+    complete: `completed on ${node}${times}`,
+    lose: `was lost because ${node} is down${times}`,
   }
   const series = `${keyOf(happening)}/${happening.specVersion}/${firstAtMs}`
   return {

@@ -57,7 +57,7 @@ export function failureReason(task: Task): string {
   if (isOutOfMemory(task)) {
     return `out of memory${limitBytes === 0 ? '' : `, limit ${Math.round(limitBytes / 2 ** 20)} MiB`}`
   }
-  if (state === 'complete') return 'its program ends by itself, with exit code 0'
+  if (state === 'complete') return 'its program exited with code 0'
   if (state === 'orphaned') return 'its node was lost'
   return error?.replace(/^task: /, '') ?? state
 }
@@ -83,5 +83,8 @@ export function adviceOf(wait: string): string {
 
 /** Formats the reason for waiting so that it can follow the name of a task. */
 export function formatWait(wait: string): string {
-  return wait.startsWith('waits for ') ? wait : `waits: ${adviceOf(wait)}`
+  // The stored reason keeps the prefix "waits for", because older managers match on it.
+  return wait.startsWith('waits for ')
+    ? wait.replace('waits', 'is waiting')
+    : `is pending: ${adviceOf(wait)}`
 }

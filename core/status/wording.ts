@@ -5,8 +5,8 @@ import { dayMs, formatDay, formatTime, hourMs, minuteMs } from '../base/time.ts'
 
 /** Returns "No problems", "1 problem" or, for example, "3 problems". */
 export function formatHeadline(count: number): string {
-  if (count === 0) return 'All is well'
-  return count === 1 ? '1 thing is wrong' : `${count} things are wrong`
+  if (count === 0) return 'No problems'
+  return count === 1 ? '1 problem' : `${count} problems`
 }
 
 /** Formats a duration as, for example, "2 s", "14 min", "2 h" or "34 days". */
@@ -38,4 +38,9 @@ export function formatBytes(bytes: number): string {
 /** Formats a count with its noun, such as "1 task" or "5 tasks". */
 export function formatCount(count: number, noun: string): string {
   return `${count} ${noun}${count === 1 ? '' : 's'}`
+}
+
+/** Adds a final period to a text, unless it already ends like a sentence. */
+export function asSentence(text: string): string {
+  return /[.!?]$/.test(text) ? text : `${text}.`
 }

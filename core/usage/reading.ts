@@ -55,7 +55,7 @@ export function reportBetween(before: Reading, now: Reading): UsageReport {
   const earlier = new Map(before.tasks.map((task) => [containerKey(task), task]))
   return {
     capacity: now.capacity,
-    node: usageBetween(before.node, now.node),
+    node: withCpuAtMost(usageBetween(before.node, now.node), now.capacity.cpus),
     tasks: now.tasks.map((task) => ({
       id: task.id,
       usage: usageBetween(earlier.get(containerKey(task)), task),
@@ -74,6 +74,14 @@ export function containerKey({ id, pid }: Pick<TaskReading, 'id' | 'pid'>): stri
  */
 export function growth(before: number | undefined, now: number | undefined): number | undefined {
   return before === undefined || now === undefined ? undefined : Math.max(0, now - before)
+}
+
+/**
+ * Limits the CPU usage of a node to what its processors can deliver. The kernel counts CPU time in
+ * ticks, and a busy agent takes its readings late, so a measured value can be too high.
+ */
+export function withCpuAtMost(amounts: Amounts, cpuMax: number): Amounts {
+  return (amounts.Cpu ?? 0) > cpuMax ? { ...amounts, Cpu: cpuMax } : amounts
 }
 
 function usageBetween(before: Counted | undefined, now: Counted): Amounts {

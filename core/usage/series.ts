@@ -29,17 +29,28 @@ export interface Trend {
 
 type Values = readonly (number | undefined)[]
 
+/** Merges excerpts into one history. `cpus` limits the CPU series, and is given for a node. */
 export function historyOf(
   excerpts: readonly Excerpt[],
-  { atMs, missed }: { readonly atMs: number; readonly missed: readonly MissedNode[] },
+  {
+    atMs,
+    missed,
+    cpus = Infinity,
+  }: { readonly atMs: number; readonly missed: readonly MissedNode[]; readonly cpus?: number },
 ): History {
   const telling = excerpts.filter(({ codes }) => Object.keys(codes).length > 0)
+  const limited = (measure: Measure, values: Values): Values =>
+    measure === 'Cpu' ? values.map((value) => value && Math.min(value, cpus)) : values
   const ageMs = Math.max(0, ...telling.map((excerpt) => excerpt.ageMs))
   return {
     AtMs: atMs,
     ...(ageMs < dayPoints * dayStepMs ? { SinceMs: atMs - ageMs } : {}),
-    Hour: seriesOf(minuteMs, (measure) => telling.map((one) => hourOf(one, measure))),
-    Day: seriesOf(dayStepMs, (measure) => telling.map((one) => dayOf(one, measure))),
+    Hour: seriesOf(minuteMs, (measure) =>
+      telling.map((one) => limited(measure, hourOf(one, measure))),
+    ),
+    Day: seriesOf(dayStepMs, (measure) =>
+      telling.map((one) => limited(measure, dayOf(one, measure))),
+    ),
     Missed: missed,
   }
 }

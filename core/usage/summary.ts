@@ -8,7 +8,7 @@ import { shortId } from '../status/overview.ts'
 import type { ClusterCounters, Totals } from './counters.ts'
 import { slotKey, type TotalsReport } from './ledger.ts'
 import { type Amounts, addAmounts, amountsBy, rounded } from './measure.ts'
-import type { UsageReport } from './reading.ts'
+import { type UsageReport, withCpuAtMost } from './reading.ts'
 import { addTrends, type Trend, trendStepMs } from './series.ts'
 import type { MissedNode, ServiceTrends, TaskUsage, UsageSnapshot } from './usage.ts'
 
@@ -52,7 +52,8 @@ export function snapshotOf(
       Cpus: cpus,
       MemoryTotal: memoryBytes,
       ...defined({ DiskTotal: diskBytes }),
-      ...shown(report.node),
+      // An older node does not limit the value, and its encoding can round it up.
+      ...shown(withCpuAtMost(report.node, cpus)),
       Tasks: tasks.length - countBefore,
     }
   })

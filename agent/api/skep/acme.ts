@@ -36,7 +36,7 @@ export async function updateAcme(call: ClusterRequestContext): Promise<void> {
 function parseAcme(body: unknown): AcmeSettings {
   const { Directory: directory, EABKeyID: keyId = '', EABKey: key = '' } = record(body)
   if (typeof directory !== 'string' || typeof keyId !== 'string' || typeof key !== 'string') {
-    const text = 'the authority is {"Directory": URL or "off"}, perhaps with EABKeyID and EABKey'
+    const text = 'the body must be {"Directory": URL or "off"}, optionally with EABKeyID and EABKey'
     throw new CodedError('bad-request', text)
   }
   return {
@@ -61,7 +61,7 @@ export async function submitWithTerms(
   if (after === undefined || after === before) return answer
   const authority = authorityName(view)
   const place = authority === 'letsencrypt.org' ? ' (https://letsencrypt.org/repository/)' : ''
-  const warning = `certificates come from ${authority}, and asking for the first accepts its terms of service${place}; "agent swarm update --acme URL|off" chooses another authority, or none`
+  const warning = `Certificates will be requested from ${authority}, and the first request accepts its terms of service${place}. To use another ACME server or none, run "agent swarm update --acme URL|off".`
   return { ...answer, warnings: [...answer.warnings, warning] }
 }
 

@@ -24,7 +24,7 @@ export async function tellTarget(call: ClusterRequestContext): Promise<void> {
   const view = await readView(call)
   const { spec } = findSecret(view, param(call))
   if (!isAlertTarget(spec)) {
-    const text = `secret ${spec.name} is no target of alerts: make one with "agent secret create --label ${alertLabel}=ntfy NAME -"`
+    const text = `secret ${spec.name} is not an alert target: create one with "agent secret create --label ${alertLabel}=ntfy NAME -"`
     throw new CodedError('failed-precondition', text)
   }
   const input = createViewSource(backend).examined()
@@ -39,7 +39,10 @@ export async function tellTarget(call: ClusterRequestContext): Promise<void> {
   const fault = await notifier.tell(spec, statusMessage(conditionsOf(input.view, input), sender))
   notifier.close()
   if (fault !== undefined) {
-    throw new CodedError('unavailable', `${spec.name} was not told: ${fault.reason}`)
+    throw new CodedError(
+      'unavailable',
+      `cannot deliver the test alert to ${spec.name}: ${fault.reason}`,
+    )
   }
   sendJson(call, 200, { Name: spec.name })
 }

@@ -93,14 +93,14 @@ function conditionMetrics({ conditions, moreCount }: Conditions): readonly Metri
       {
         name: 'skep_conditions',
         type: 'gauge',
-        help: 'Things that are wrong, as agent status counts them.',
+        help: 'Number of problems, as counted by agent status.',
       },
       conditions.length + moreCount,
     ),
     {
       name: 'skep_condition',
       type: 'gauge',
-      help: '1 while this is wrong: what agent status lists, with what follows from it.',
+      help: '1 for each problem and consequence that agent status lists.',
       samples: [...distinct.values()].map((labels) => ({ labels, value: 1 })),
     },
   ]
@@ -110,8 +110,11 @@ function conditionMetrics({ conditions, moreCount }: Conditions): readonly Metri
 function usageColumns(of: 'node' | 'slot', who: string): readonly Column<Totals>[] {
   const counter = (name: string, help: string) =>
     ({ name: `skep_${of}_${name}_total`, type: 'counter', help }) as const
-  const network = counter('network_bytes', `Bytes that ${who} has received and sent.`)
-  const disk = counter('disk_io_bytes', `Bytes that ${who} has read from disks and written.`)
+  const network = counter(
+    'network_bytes',
+    `Bytes that ${who} has received and sent over the network.`,
+  )
+  const disk = counter('disk_io_bytes', `Bytes that ${who} has read from and written to disks.`)
   return [
     {
       ...counter('cpu_seconds', `CPU time that ${who} has used.`),
@@ -120,7 +123,7 @@ function usageColumns(of: 'node' | 'slot', who: string): readonly Column<Totals>
     {
       name: `skep_${of}_memory_bytes`,
       type: 'gauge',
-      help: `Memory that ${who} uses, without what the kernel would give back.`,
+      help: `Memory that ${who} uses, excluding reclaimable cache.`,
       value: (row) => row.memoryBytes,
     },
     { ...network, labels: { direction: 'in' }, value: (row) => row.receivedBytes },
@@ -136,16 +139,20 @@ function gauge<Row>(name: string, help: string, value: Column<Row>['value']): Co
 
 const machineColumns: readonly Column<NodeCounters>[] = [
   ...usageColumns('node', 'the machine'),
-  gauge('skep_node_cpus', 'Processors of the machine.', (row) => row.cpus),
-  gauge('skep_node_memory_size_bytes', 'Memory of the machine.', (row) => row.memoryTotalBytes),
+  gauge('skep_node_cpus', 'Number of processors of the machine.', (row) => row.cpus),
+  gauge(
+    'skep_node_memory_size_bytes',
+    'Total memory of the machine.',
+    (row) => row.memoryTotalBytes,
+  ),
   gauge(
     'skep_node_disk_used_bytes',
-    'What is in use on the disk of its containers.',
+    'Used space on the disk that stores the containers.',
     (row) => row.diskUsedBytes,
   ),
   gauge(
     'skep_node_disk_size_bytes',
-    'What is in use there, and what is free.',
+    'Used and free space on the disk that stores the containers.',
     (row) => row.diskTotalBytes,
   ),
 ]
@@ -160,8 +167,13 @@ function nodeMetrics(
   const columns: readonly Column<Node>[] = [
     gauge('skep_node_up', '1 while the node is ready.', (row) => +(row.status.state === 'ready')),
     gauge(
+      'skep_node_usage_up',
+      '1 if the node reported its resource usage for this scrape.',
+      ({ id }) => +answered.has(id),
+    ),
+    gauge(
       'skep_node_figures_up',
-      '1 if the node has told this scrape what it and its slots use.',
+      'Former name of skep_node_usage_up.',
       ({ id }) => +answered.has(id),
     ),
   ]
@@ -181,14 +193,18 @@ function nodeMetrics(
 }
 
 const serviceColumns: readonly Column<ServiceCounts>[] = [
-  gauge('skep_service_replicas_desired', 'Tasks that should run.', (row) => row.desired),
-  gauge('skep_service_replicas_running', 'Tasks that run.', (row) => row.running),
+  gauge(
+    'skep_service_replicas_desired',
+    'Number of tasks that should be running.',
+    (row) => row.desired,
+  ),
+  gauge('skep_service_replicas_running', 'Number of running tasks.', (row) => row.running),
 ]
 
 const restartColumn: Column<Task> = {
   name: 'skep_slot_restarts_total',
   type: 'counter',
-  help: 'Times that a task of the slot has ended by itself and was replaced, since its spec last changed.',
+  help: 'Number of times that a task of the slot exited and was replaced since the service was last updated.',
   value: ({ restarts }) => restarts?.count ?? 0,
 }
 
@@ -242,6 +258,7 @@ function certificateMetrics(view: View, nowMs: number): readonly Metric[] {
     if (served === undefined || served.isStandIn) return []
     return [{ labels: { host, source }, value: Math.floor(served.endMs / 1000) }]
   })
-  const help = 'When the certificate ends that nodes serve for the name, in seconds since 1970.'
+  const help =
+    'Expiry of the certificate that is served for the host name, as a Unix time in seconds.'
   return [{ name: 'skep_certificate_expiry_timestamp_seconds', type: 'gauge', help, samples }]
 }

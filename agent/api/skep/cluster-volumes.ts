@@ -172,7 +172,7 @@ export async function listClusterVolumes(call: ClusterRequestContext): Promise<v
     const used = found.map((volume) => ({ ...volume, ...factsOf(view, member, volume) }))
     return [...used, ...lostVolumes(view, member, { found: answers.get(member), filters })]
   })
-  sendJson(call, 200, { Volumes: rows, Missed: missed })
+  sendJson(call, 200, { Volumes: rows, Missed: missed, UnavailableNodes: missed })
 }
 
 /** Handles GET /skep/volumes/{name}, with one entry for each node that has the volume. */
@@ -399,12 +399,14 @@ function refuseLost(
       ? 'it was removed from the cluster'
       : missed.find(({ NodeID }) => NodeID === first.id)?.Reason
     const why =
-      reason === undefined ? 'had it and has it no more' : `has it and does not answer (${reason})`
+      reason === undefined
+        ? 'previously had this volume, but it is missing there now (check that the disk is mounted)'
+        : `has this volume but is unreachable (${reason})`
     // Without --node, a forced removal would also delete the copies on the other nodes.
     const help =
       here.length === 0
-        ? '"agent volume rm -f" gives it up, and its tasks start with an empty one'
-        : `"agent volume rm -f --node ${first.id} ${name}" gives up that one, and leaves the one of ${here.map((each) => each.name).join(', ')}`
+        ? 'if the data is permanently lost, run "agent volume rm -f" to start its tasks WITHOUT THE EXISTING DATA'
+        : `if that copy is permanently lost, run "agent volume rm -f --node ${first.id} ${name}" to ABANDON ITS DATA and keep the copy on ${here.map((each) => each.name).join(', ')}`
     throw new CodedError('conflict', `remove ${name}: node ${first.name} ${why}; ${help}`)
   }
   if (here.length === 0) throw notFound(name, missed)
@@ -412,7 +414,7 @@ function refuseLost(
 
 function notFound(name: string, missed: readonly Missed[]): CodedError {
   const names = missed.map(({ Hostname }) => Hostname).join(', ')
-  const but = names === '' ? '' : ` on the nodes that answer; these do not: ${names}`
+  const but = names === '' ? '' : ` on the reachable nodes (unreachable: ${names})`
   return new CodedError('not-found', `get ${name}: no such volume${but}`)
 }
 
@@ -437,6 +439,7 @@ export async function pruneClusterVolumes(call: ClusterRequestContext): Promise<
     VolumesDeleted: reports.flatMap(({ VolumesDeleted }) => VolumesDeleted),
     SpaceReclaimed: reports.reduce((sum, { SpaceReclaimed }) => sum + SpaceReclaimed, 0),
     Missed: missed,
+    UnavailableNodes: missed,
   })
 }
 

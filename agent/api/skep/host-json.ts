@@ -16,6 +16,7 @@ import { routePorts } from '../../../core/store/host-ports.ts'
 import { type Host, routesOfService, type ServiceRoute } from '../../../core/store/hosts.ts'
 import type { View } from '../../../core/store/view.ts'
 
+/** `Trouble` and `StandIn` are the former names of `Problem` and `Temporary`. */
 export type HostJson = ReturnType<typeof formatHost>
 
 /**
@@ -72,6 +73,7 @@ function formatRoute(view: View, { route, service }: ServiceRoute) {
     Strip: route.isStripped,
     Nodes: route.nodes,
     BasicAuth: route.basicAuth !== undefined,
+    Problem: trouble,
     Trouble: trouble,
     Pending: trouble === '' ? isUnknown : mayPass,
   }
@@ -82,10 +84,12 @@ function formatCertificate(status: CertificateStatus) {
   const time = (ms: number | undefined) => (ms === undefined ? undefined : formatTime(ms))
   return {
     Status: status.summary,
+    Problem: status.trouble ?? '',
     Trouble: status.trouble ?? '',
     Pending: status.isPending,
     Source: status.source,
     Wildcard: status.wildcard,
+    Temporary: served?.isStandIn,
     StandIn: served?.isStandIn,
     NotBefore: time(served?.startMs),
     NotAfter: time(served?.endMs),

@@ -16,6 +16,7 @@ export async function showHostLabels(call: ClusterRequestContext): Promise<void>
     ...reading,
     ServiceName: view.get('service', id)?.spec.name,
   }))
+  const problem = proxy === 'none' ? '' : (hostLabelsObstacle(view) ?? '')
   sendJson(call, 200, {
     Proxy: proxy,
     Routes: readings.flatMap(({ routes, ServiceName }) =>
@@ -31,7 +32,9 @@ export async function showHostLabels(call: ClusterRequestContext): Promise<void>
     Warnings: readings.flatMap(({ sentences, ServiceName }) =>
       sentences.map((Message) => ({ ServiceName, Message })),
     ),
-    Obstacle: proxy === 'none' ? '' : (hostLabelsObstacle(view) ?? ''),
+    Problem: problem,
+    // This is the former name of `Problem`.
+    Obstacle: problem,
   })
 }
 

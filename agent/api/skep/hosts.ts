@@ -26,8 +26,8 @@ import { formatHost, formatWarnings, type HostJson, isInTrouble } from './host-j
  */
 export async function listHosts(call: ClusterRequestContext): Promise<void> {
   const filters = parseFilters(call.query.get('filters') ?? undefined)
-  checkFilters(filters, ['name', 'service', 'trouble'])
-  const wantsTrouble = readSwitch(filters, 'trouble')
+  checkFilters(filters, ['name', 'service', 'problem', 'trouble'])
+  const wantsTrouble = readSwitch(filters, 'problem') ?? readSwitch(filters, 'trouble')
   const view = await readView(call)
   const nowMs = call.api.backend.nowMs()
   const isAsked = ({ id, spec }: Service): boolean =>
@@ -67,7 +67,7 @@ export async function retryHost(call: ClusterRequestContext): Promise<void> {
 function findHost(view: View, text: string): Host {
   const host = hostsOf(view).get(parseHostName(text.replace(/\/.*/s, '')) ?? '')
   if (host !== undefined) return host
-  throw new CodedError('not-found', `no service has the host ${shownText(text, 300)}`)
+  throw new CodedError('not-found', `no service uses the host name ${shownText(text, 300)}`)
 }
 
 /** Handles GET /skep/host-ca. Throws not-found until the cluster has an internal CA. */
@@ -75,7 +75,7 @@ export async function showHostRoot(call: ClusterRequestContext): Promise<void> {
   const root = (await readView(call)).cluster()?.hostRoot
   if (root === undefined) {
     const text =
-      'the cluster has no root certificate yet: it is made for the first name (label skep.host) that has HTTPS'
+      'the cluster has no root certificate yet: it is created when the first host name (label skep.host) uses HTTPS'
     throw new CodedError('not-found', text)
   }
   sendJson(call, 200, { Certificate: root.certificate })

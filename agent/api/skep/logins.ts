@@ -59,7 +59,10 @@ export async function createLogin(call: ClusterRequestContext): Promise<void> {
   const { serveraddress: address = '' } = loginFields(body)
   const login = readLogin(body)
   if (typeof address !== 'string' || login === undefined) {
-    throw new CodedError('bad-request', 'a login has serveraddress, username and password')
+    throw new CodedError(
+      'bad-request',
+      'the credentials must include serveraddress, username and password',
+    )
   }
   const registry = registryOf(address)
   if (!isRegistry(registry)) throw noRegistry(registry)
@@ -106,10 +109,10 @@ async function checkLogin(
   const { message } = record(json)
   const said = typeof message === 'string' ? message : `status ${status}`
   if (status === 401 || /\b401\b|unauthorized|incorrect username/i.test(said)) {
-    const text = `${registry} refuses the login of ${user || 'that token'}: check user and password`
+    const text = `${registry} rejected the credentials of ${user || 'that token'}: check the user name and password`
     throw new CodedError('unauthenticated', text)
   }
-  throw new CodedError('unavailable', `${explainEngine(said).text}; no login was kept`)
+  throw new CodedError('unavailable', `${explainEngine(said).text}; the credentials were not saved`)
 }
 
 function addressOf(registry: string): string {

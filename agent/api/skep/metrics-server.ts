@@ -114,6 +114,6 @@ async function answer(
   } catch (error) {
     if (error instanceof AssertionError) throw error
     log('warn', 'metrics.failed', { reason: reasonOf(error) })
-    refuse(500, "the metrics could not be made: see the agent's log")
+    refuse(500, "cannot collect the metrics: see the agent's log")
   }
 }

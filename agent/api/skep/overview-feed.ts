@@ -92,7 +92,7 @@ class OverviewFeed {
 
   async serve({ response, signal }: ClusterRequestContext): Promise<void> {
     if (this.#readerCount >= readersMax) {
-      const text = `${readersMax} clients follow the overview of this agent already: close one, or ask another manager`
+      const text = `${readersMax} clients are already following the overview of this agent: close one, or connect to another manager`
       throw new CodedError('resource-exhausted', text)
     }
     this.#readerCount++

@@ -29,6 +29,7 @@ export interface ViewSource {
  */
 export function createViewSource(backend: ControlApi): ViewSource {
   let isLeaderHeard = true
+  let unreachable: ReadonlySet<NodeId> | undefined
   let firstSeen = new Map<string, number>()
   const inputOf = (isExamined: boolean): OverviewInput => {
     const seen = new Map<string, number>()
@@ -40,7 +41,7 @@ export function createViewSource(backend: ControlApi): ViewSource {
     const input =
       known === undefined
         ? nodeOverviewInput(backend, { own: backend.own({ isExamined }), since })
-        : clusterOverviewInput(backend, { ...known, isLeaderHeard, isExamined, since })
+        : clusterOverviewInput(backend, { ...known, isLeaderHeard, unreachable, isExamined, since })
     firstSeen = seen
     return input
   }
@@ -53,9 +54,34 @@ export function createViewSource(backend: ControlApi): ViewSource {
         if (!(error instanceof CodedError)) throw error
         isLeaderHeard = error.code !== 'no-leader' && error.code !== 'timeout'
       }
+      unreachable = isLeaderHeard ? undefined : await probeManagers(backend)
     },
     now: () => inputOf(false),
     examined: () => inputOf(true),
+  }
+}
+
+/** A manager that does not respond within this time is reported as unreachable. */
+const probeMsMax = 3_000
+
+/**
+ * Returns the other managers that do not respond to this one. Normally the leader tracks that, so
+ * without a leader each manager has to be contacted directly.
+ */
+async function probeManagers(backend: ControlApi): Promise<ReadonlySet<NodeId> | undefined> {
+  const others = knownCluster(backend)
+    ?.view.all('node')
+    .filter(({ id, memberId }) => memberId !== undefined && id !== backend.state().nodeId)
+  if (others === undefined || others.length === 0) return undefined
+  try {
+    const usage = await backend.usage()
+    const signal = AbortSignal.timeout(probeMsMax)
+    const results = await Promise.all(others.map(({ id }) => usage.isReachable(id, signal)))
+    return new Set(others.filter((_, at) => !results[at]).map(({ id }) => id))
+  } catch (error) {
+    // The node has left its cluster in the meantime.
+    if (error instanceof CodedError) return undefined
+    throw error
   }
 }
 
@@ -75,25 +101,28 @@ function clusterOverviewInput(
   backend: ControlApi,
   known: ReturnType<ControlApi['stale']> & {
     readonly isLeaderHeard: boolean
+    /** The result of `probeManagers`, if it has run since the leader was lost. */
+    readonly unreachable: ReadonlySet<NodeId> | undefined
     readonly isExamined: boolean
     readonly since: Since
   },
 ): OverviewInput {
-  const { view, ageMs, isLeaderHeard, isExamined, since } = known
+  const { view, ageMs, isLeaderHeard, unreachable, isExamined, since } = known
   const { nowMs, wallMs } = backend.leaderTime()
   const own = view.get('node', backend.state().nodeId ?? '')
   const silentManagers = new Map<NodeId, number>()
+  const isLed = ageMs === 0 && isLeaderHeard
   let leaderId: NodeId | undefined
   for (const { id, memberId } of view.all('node')) {
     const status = memberId === undefined ? undefined : backend.managerStatus(id)
     if (status?.isLeader === true) leaderId = id
-    if (status?.reachability === 'unreachable') silentManagers.set(id, since(id, nowMs))
+    const isSilent = isLed ? status?.reachability === 'unreachable' : unreachable?.has(id) === true
+    if (isSilent) silentManagers.set(id, since(id, nowMs - ageMs))
   }
-  const isLed = ageMs === 0 && isLeaderHeard
   return {
     view: isExamined && own !== undefined ? withOwnMachine(view, own, backend) : view,
     ownName: own === undefined ? '' : nodeName(own),
-    silentManagers,
+    ...(isLed || unreachable !== undefined ? { silentManagers } : {}),
     nowMs,
     wallMs,
     utcOffsetMs: localOffsetMs(nowMs),

@@ -68,7 +68,7 @@ export function formatPortStats(
         Tasks: taskUsage(view, reports),
       }
     }),
-    ...(missed.length === 0 ? {} : { Missed: missed }),
+    ...(missed.length === 0 ? {} : { Missed: missed, UnavailableNodes: missed }),
   }
 }
 

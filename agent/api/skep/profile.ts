@@ -19,9 +19,12 @@ export async function profileAgent(call: ClusterRequestContext): Promise<void> {
   const text = call.query.get('seconds') ?? String(secondsDefault)
   const seconds = /^\d{1,3}$/.test(text) ? Number(text) : 0
   if (seconds < 1 || seconds > secondsMax) {
-    throw new CodedError('bad-request', `seconds=${text}: it has to be 1 to ${secondsMax}`)
+    throw new CodedError(
+      'bad-request',
+      `seconds=${text}: the value must be between 1 and ${secondsMax}`,
+    )
   }
-  if (isRunning) throw new CodedError('conflict', 'a profile is being made already')
+  if (isRunning) throw new CodedError('conflict', 'a profile is already being recorded')
   isRunning = true
   try {
     const profile = await profileFor(seconds, call.signal)

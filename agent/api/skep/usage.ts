@@ -14,23 +14,30 @@ export async function showUsage(call: ClusterRequestContext): Promise<void> {
   const { api, query, response, signal } = call
   const [isFollowed, hasAllTasks] = [readFlag(call, 'follow'), readFlag(call, 'tasks')]
   if (readFlag(call, 'history')) {
-    if (isFollowed || hasAllTasks) throw wrong('history=true goes with neither follow nor tasks')
-    return sendJson(call, 200, await readHistory(call, await api.backend.usage()))
+    if (isFollowed || hasAllTasks)
+      throw wrong('history=true cannot be combined with follow or tasks')
+    return sendJson(call, 200, withAlias(await readHistory(call, await api.backend.usage())))
   }
-  if (query.has('node')) throw wrong('node= is for history=true: without it all nodes are shown')
+  if (query.has('node'))
+    throw wrong('node= requires history=true; current usage always includes all nodes')
   const source = await api.backend.usage()
   const ids = new Set(query.getAll('service').map((name) => source.serviceId(name)))
   const narrowed = (usage: UsageSnapshot): UsageSnapshot =>
     hasAllTasks
       ? usage
       : { ...usage, Tasks: usage.Tasks.filter(({ ServiceID }) => ids.has(ServiceID)) }
-  if (!isFollowed) return sendJson(call, 200, narrowed(await source.now(signal)))
+  if (!isFollowed) return sendJson(call, 200, withAlias(narrowed(await source.now(signal))))
   response.writeHead(200, { 'Content-Type': 'application/json' })
   response.flushHeaders()
   for await (const usage of source.follow(signal)) {
-    if (!response.write(`${JSON.stringify(narrowed(usage))}\n`)) await drained(response)
+    if (!response.write(`${JSON.stringify(withAlias(narrowed(usage)))}\n`)) await drained(response)
   }
   response.end()
+}
+
+/** Adds `UnavailableNodes`, the standard name of `Missed`. */
+function withAlias(body: Pick<UsageSnapshot, 'Missed'>): object {
+  return { ...body, UnavailableNodes: body.Missed }
 }
 
 function readHistory(
@@ -38,7 +45,8 @@ function readHistory(
   source: ClusterUsage,
 ): Promise<History | ServiceTrends> {
   const count = query.getAll('service').length + query.getAll('node').length
-  if (count > 1) throw wrong(`a history is of one service or one node, ${count} are named`)
+  if (count > 1)
+    throw wrong(`history=true accepts only one service or node, but ${count} were given`)
   const [service, node] = [query.get('service'), query.get('node')]
   if (service !== null) return source.serviceHistory(service, signal)
   return node === null ? source.trends(signal) : source.nodeHistory(node, signal)

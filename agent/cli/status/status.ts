@@ -29,6 +29,8 @@ const conditionForm: ListForm = {
     Urgent: 'URGENT',
     Follows: 'FOLLOWS',
     Help: 'HELP',
+    Consequences: 'CONSEQUENCES',
+    Advice: 'ADVICE',
     Command: 'COMMAND',
   },
   table: 'table {{.Kind}}\t{{.Subject}}\t{{.Since}}\t{{.Message}}',
@@ -55,7 +57,7 @@ export async function showStatus(
       io.stdout.write(await examineMachine())
     }
     if (!hasCode(error, 'not-found')) throw error
-    const text = `what answers at ${api.host} is an older agent, or Docker: upgrade it, or see "agent node ls" and "agent service ls"`
+    const text = `the server at ${api.host} is an older agent or Docker, which does not support this command: upgrade it, or use "agent node ls" and "agent service ls"`
     throw new CodedError('failed-precondition', text, { cause: error })
   })
   if (!isQuiet && format === '') io.stdout.write(formatStatus(overview, io))
@@ -83,7 +85,7 @@ async function readConditions(api: ApiClient): Promise<Overview> {
     )
   } catch (error) {
     if (!signal.aborted) throw error
-    const text = `the agent at ${api.host} has not answered in ${answerMsMax / 1000} s: restart it`
+    const text = `the agent at ${api.host} did not respond within ${answerMsMax / 1000} seconds: restart it`
     throw new CodedError('timeout', text, { cause: error })
   }
 }
@@ -99,6 +101,8 @@ function conditionFields(row: ConditionRow): Readonly<Record<string, unknown>> {
     Urgent,
     Follows: Follows.map((each) => each.Message),
     Help,
+    Consequences: Follows.map((each) => each.Message),
+    Advice: Help,
     Command,
   }
 }
@@ -119,9 +123,9 @@ export function formatStatus(overview: Overview, io: Pick<CliIo, 'env' | 'stdout
   })
   const blocks = [
     [plain(`${Cluster.Name}: ${headline}`)],
-    [...wrong, ...(MoreConditions === 0 ? [] : [`and ${MoreConditions} more`])],
-    limitLines(Nodes),
-    Cluster.Scope === 'node' && Cluster.Notice !== undefined ? [plain(`(${Cluster.Notice})`)] : [],
+    [...wrong, ...(MoreConditions === 0 ? [] : [`... and ${MoreConditions} more.`])],
+    warningLines(Nodes),
+    Cluster.Scope === 'node' && Cluster.Notice !== undefined ? [plain(Cluster.Notice)] : [],
   ]
   return `${blocks
     .filter((lines) => lines.length > 0)
@@ -131,11 +135,11 @@ export function formatStatus(overview: Overview, io: Pick<CliIo, 'env' | 'stdout
 
 /** Returns the lines below a problem: its consequences, the advice and the suggested command. */
 function below({ Kind, Follows, Help, Command }: ConditionRow): readonly string[] {
-  const lines = [
-    ...Follows.map(({ Message }) => Message),
-    Kind === 'node' ? undefined : Help,
-    Command,
-  ]
+  const consequences = Follows.map(({ Message }) => Message)
+  // The advice that a node rejoins automatically comes first, because a consequence may name a
+  // command that abandons the node's volumes.
+  const lines =
+    Kind === 'node' ? [Help, ...consequences, Command] : [...consequences, Help, Command]
   return lines.filter((line) => line !== undefined)
 }
 
@@ -143,20 +147,16 @@ function below({ Kind, Follows, Help, Command }: ConditionRow): readonly string[
  * Summarizes the doctor's warnings in one line, because they do not count as problems and rarely
  * change.
  */
-function limitLines(nodes: readonly NodeRow[]): readonly string[] {
-  const all = nodes
-    .filter(({ State }) => State !== 'down')
-    .flatMap(({ Name, Limits = [] }) => Limits.map((limit) => ({ Name, ...limit })))
-  const lines = [...Map.groupBy(all, ({ Text }) => Text)].flatMap(([text, found]) => {
-    const names = found.map(({ Name }) => Name)
-    const shown =
-      names.length > 4
-        ? `${names.slice(0, 3).join(', ')} and ${formatCount(names.length - 3, 'other')}`
-        : names.join(', ')
-    const remedy = found[0]?.Remedy ?? ''
-    return [`  ${shown}: ${text}`, ...(remedy === '' ? [] : [`    ${remedy}`])].map(plain)
-  })
-  return lines.length === 0 ? [] : ['Not wrong, but a limit:', ...lines]
+function warningLines(nodes: readonly NodeRow[]): readonly string[] {
+  const names = nodes
+    .filter(({ State, Limits = [] }) => State !== 'down' && Limits.length > 0)
+    .map(({ Name }) => Name)
+  if (names.length === 0) return []
+  const shown =
+    names.length > 4
+      ? `${names.slice(0, 3).join(', ')} and ${formatCount(names.length - 3, 'other')}`
+      : names.join(', ')
+  return [plain(`There are warnings on ${shown}. Run "agent doctor" there to see them.`)]
 }
 
 /**

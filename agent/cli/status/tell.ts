@@ -8,11 +8,11 @@ import { writeLine } from '../messages.ts'
 export async function tellTarget({ api, flags, io }: CommandContext): Promise<undefined> {
   const secret = flags.text('tell')
   if (secret === '')
-    throw exitError('--tell needs the name of a secret with the label skep.alert', 1)
-  if (flags.isSet('format')) throw exitError('--tell prints no status: leave --format out', 1)
+    throw exitError('--test-alert requires the name of a secret with the label skep.alert', 1)
+  if (flags.isSet('format')) throw exitError('--test-alert cannot be combined with --format', 1)
   const { Name } = await api.post<{ readonly Name: string }>(
     `/skep/alerts/${encodeURIComponent(secret)}/tell`,
   )
-  if (!flags.isOn('quiet')) writeLine(io.stdout, `${Name} was told.`)
+  if (!flags.isOn('quiet')) writeLine(io.stdout, `Sent a test alert to ${Name}.`)
   return undefined
 }

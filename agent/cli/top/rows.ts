@@ -144,7 +144,8 @@ function troublesOf({ Conditions }: Overview): ReadonlyMap<string, Remark> {
     for (const { ServiceID, Kind, Subject, Message } of [cause, ...cause.Follows]) {
       if (ServiceID === undefined || troubles.has(ServiceID)) continue
       const isOwn = Kind === 'task-fails' || Kind === 'task-waits' || Kind === 'update'
-      const rest = Message.slice(Subject.length).replace(/^:? (has )?/, '')
+      const rest = Message.slice(Subject.length).replace(/^:? (has |is )?|\.$/g, '')
+      // An older agent refers to the node as "it".
       const note = isOwn
         ? rest.replace(/^waits for it\b/, () => `waits for ${cause.Subject}`)
         : Message

@@ -253,7 +253,7 @@ class Screen {
   #keys(): string {
     if (this.#logs !== undefined) return 'q back'
     if (this.#options.format !== '') return 'q quit'
-    if (this.#isTyping) return `/${this.#filter}_   Enter keep   Esc all`
+    if (this.#isTyping) return `/${this.#filter}_   Enter apply   Esc clear`
     const order = this.#order === 'trouble' ? '' : `: ${this.#order}`
     return `q quit   s sort${order}   Enter logs   / filter${this.#filter === '' ? '' : `: ${this.#filter}`}`
   }

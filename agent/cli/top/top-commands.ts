@@ -7,11 +7,15 @@ export const topCommand: CliCommand = {
   type: 'command',
   name: 'top',
   usage: '[OPTIONS] [SERVICE...]',
-  short: 'Display live figures of nodes, services and tasks',
+  short: 'Display live resource usage of nodes, services and tasks',
   arguments: atLeast(0),
   flags: [
     listFormatFlag,
-    { name: 'no-stream', kind: 'bool', help: 'Print the figures once, as without a terminal' },
+    {
+      name: 'no-stream',
+      kind: 'bool',
+      help: 'Print the usage once and exit (the default without a terminal)',
+    },
     { name: 'no-trunc', kind: 'bool', help: 'Do not truncate output' },
   ],
   run: async (context) => (await import('./top.ts')).showTop(context),

@@ -60,7 +60,7 @@ function printOnce(
   if (format !== '') {
     io.stdout.write(formatServices(services, { format, isWhole }))
     for (const { Name, Reason } of scene.usage?.Missed ?? []) {
-      writeWarning(io, `the figures of ${Name} are missing: ${Reason}`)
+      writeWarning(io, `Resource usage is not available for ${Name}: ${Reason}`)
     }
     return
   }
@@ -80,7 +80,7 @@ function findService({ Services, Cluster }: Overview, reference: string): string
     throw exitError(`service ${reference} is ambiguous (${found.length} matches found)`, 1)
   }
   if (found[0] !== undefined) return found[0].ID
-  const where = Cluster.Scope === 'node' ? ' on this node, which knows of no others' : ''
+  const where = Cluster.Scope === 'node' ? ' on this node, which knows only its own services' : ''
   throw exitError(`no such service${where}: ${reference}`, 1)
 }
 
@@ -96,7 +96,7 @@ async function follow<T>(
     } catch (error) {
       if (!(error instanceof CodedError)) throw error
     }
-    const text = `the agent at ${api.host} has stopped sending figures: it has ended, or has left its cluster`
+    const text = `the agent at ${api.host} stopped sending resource usage: it has exited or left its cluster`
     throw new CodedError('unavailable', text)
   }
   return values()
@@ -113,7 +113,7 @@ async function explained<T>(answer: Promise<T>): Promise<T> {
     const isUnknown = /page not found|\/skep\/\w+ is not offered/
     if (!(error instanceof CodedError) || !isUnknown.test(error.message)) throw error
     const text =
-      'the agent that answers tells no figures: upgrade it ("agent version" shows both sides)'
+      'the agent is too old to report resource usage: upgrade it ("agent version" shows the client and server versions)'
     throw new CodedError('not-supported', text)
   }
 }

@@ -11,7 +11,7 @@ import { type Json, serviceBody, startApi, startCluster } from './api.ts'
 import { logged } from './memory-backend.ts'
 import { startUpstream } from './upstream.ts'
 
-t.test('a node without a cluster refuses in the words of Docker', async (t) => {
+t.test("a node outside a cluster rejects cluster requests with Docker's messages", async (t) => {
   const api = await startApi()
   t.teardown(api.close)
   const rows = [
@@ -29,7 +29,7 @@ t.test('a node without a cluster refuses in the words of Docker', async (t) => {
   t.same(JSON.parse(left.body), { message: 'This node is not part of a swarm' })
 })
 
-t.test('beside a Swarm of the engine a cluster gives networks other addresses', async (t) => {
+t.test("a cluster uses a different address pool if the engine's own Swarm is active", async (t) => {
   const directory = mkdtempSync(join(tmpdir(), 'skep-beside-'))
   const engineSocket = join(directory, 'engine.sock')
   let state = 'active'
@@ -53,22 +53,25 @@ t.test('beside a Swarm of the engine a cluster gives networks other addresses', 
   t.same(await poolOf({}), ['10.0.0.0/8'])
 })
 
-t.test('ping tells version, cluster and kind without a body for HEAD', async (t) => {
-  const api = await startApi()
-  t.teardown(api.close)
-  const before = await api.ask('HEAD', '/_ping')
-  t.match(before.headers, { 'api-version': '1.46', swarm: 'inactive', ostype: 'linux' })
-  t.equal(before.body, '')
-  t.notOk('skep-node' in before.headers)
-  const nodeId = await api.json('POST', '/swarm/init', {})
-  const after = await api.ask('GET', '/v1.24/_ping')
-  t.match(after.headers, {
-    swarm: 'active/manager',
-    'skep-node': nodeId,
-    server: /^Docker\/\S+ \(linux\)$/,
-  })
-  t.equal(after.body, 'OK')
-})
+t.test(
+  'ping reports the version, the cluster state and the OS, and has no body for HEAD',
+  async (t) => {
+    const api = await startApi()
+    t.teardown(api.close)
+    const before = await api.ask('HEAD', '/_ping')
+    t.match(before.headers, { 'api-version': '1.46', swarm: 'inactive', ostype: 'linux' })
+    t.equal(before.body, '')
+    t.notOk('skep-node' in before.headers)
+    const nodeId = await api.json('POST', '/swarm/init', {})
+    const after = await api.ask('GET', '/v1.24/_ping')
+    t.match(after.headers, {
+      swarm: 'active/manager',
+      'skep-node': nodeId,
+      server: /^Docker\/\S+ \(linux\)$/,
+    })
+    t.equal(after.body, 'OK')
+  },
+)
 
 t.test('version and info are answered without an engine', async (t) => {
   const api = await startCluster()
@@ -81,14 +84,14 @@ t.test('version and info are answered without an engine', async (t) => {
   const { Swarm, Warnings } = await api.json('GET', '/info')
   t.ok(
     Warnings.includes('WARNING: Network: no IPv6'),
-    'what the kernel lacks is among the warnings',
+    'missing kernel features are listed as warnings',
   )
   t.match(Swarm, { LocalNodeState: 'active', ControlAvailable: true, Nodes: 1, Managers: 1 })
   t.equal(Swarm.RemoteManagers[0].NodeID, Swarm.NodeID)
   t.type(Swarm.Cluster.ID, 'string')
 })
 
-t.test('settings of raft that have no effect are among the warnings', async (t) => {
+t.test('Raft settings that have no effect are listed as warnings', async (t) => {
   const api = await startCluster()
   t.teardown(api.close)
   const { Spec, Version } = await api.json('GET', '/swarm')
@@ -124,7 +127,11 @@ t.test('a demotion waits for the manager that was promoted a moment before', asy
   t.equal(tries, 3)
   Object.assign(backend, { managerStatus: status('reachable') })
   tries = 0
-  t.match((await demote()).body, /loss of quorum/, 'nobody is coming')
+  t.match(
+    (await demote()).body,
+    /loss of quorum/,
+    'the demotion fails immediately if no other manager is joining',
+  )
   t.equal(tries, 1)
 })
 
@@ -136,43 +143,46 @@ t.test('info shows why the cluster cannot be read instead of failing', async (t)
   t.equal(Swarm.Error, 'rpc error: code = Unknown desc = The swarm does not have a leader.')
 })
 
-t.test('a swarm is made once, inspected, changed, and left with force alone', async (t) => {
-  const api = await startApi()
-  t.teardown(api.close)
-  const id = await api.json('POST', '/swarm/init', { ListenAddr: '0.0.0.0:2377' })
-  t.match(id, /^[0-9a-z]{25}$/)
-  const again = await api.ask('POST', '/swarm/init', {})
-  t.equal(again.status, 503)
-  t.match(JSON.parse(again.body).message, /^This node is already part of a swarm\./)
+t.test(
+  'a swarm can be created once, inspected and updated, and its last manager needs force to leave',
+  async (t) => {
+    const api = await startApi()
+    t.teardown(api.close)
+    const id = await api.json('POST', '/swarm/init', { ListenAddr: '0.0.0.0:2377' })
+    t.match(id, /^[0-9a-z]{25}$/)
+    const again = await api.ask('POST', '/swarm/init', {})
+    t.equal(again.status, 503)
+    t.match(JSON.parse(again.body).message, /^This node is already part of a swarm\./)
 
-  const swarm = await api.json('GET', '/swarm')
-  t.match(swarm.JoinTokens.Worker, /^SWMTKN-1-/)
-  const spec = { ...swarm.Spec, Orchestration: { TaskHistoryRetentionLimit: 3 } }
-  const rotate = `/swarm/update?version=${swarm.Version.Index}&rotateWorkerToken=true`
-  t.equal((await api.ask('POST', rotate, spec)).status, 200)
-  const changed = await api.json('GET', '/swarm')
-  t.equal(changed.Spec.Orchestration.TaskHistoryRetentionLimit, 3)
-  t.not(changed.JoinTokens.Worker, swarm.JoinTokens.Worker)
-  t.equal(changed.JoinTokens.Manager, swarm.JoinTokens.Manager)
-  t.match(changed.JoinTokens.Worker, /-[0-9a-z]{25}$/)
+    const swarm = await api.json('GET', '/swarm')
+    t.match(swarm.JoinTokens.Worker, /^SWMTKN-1-/)
+    const spec = { ...swarm.Spec, Orchestration: { TaskHistoryRetentionLimit: 3 } }
+    const rotate = `/swarm/update?version=${swarm.Version.Index}&rotateWorkerToken=true`
+    t.equal((await api.ask('POST', rotate, spec)).status, 200)
+    const changed = await api.json('GET', '/swarm')
+    t.equal(changed.Spec.Orchestration.TaskHistoryRetentionLimit, 3)
+    t.not(changed.JoinTokens.Worker, swarm.JoinTokens.Worker)
+    t.equal(changed.JoinTokens.Manager, swarm.JoinTokens.Manager)
+    t.match(changed.JoinTokens.Worker, /-[0-9a-z]{25}$/)
 
-  const stale = await api.ask('POST', rotate, spec)
-  t.equal(stale.status, 500)
-  t.match(JSON.parse(stale.body).message, /update out of sequence/)
-  const bad = await api.ask('POST', '/swarm/update?version=x', spec)
-  t.match(JSON.parse(bad.body).message, /^invalid swarm version 'x'/)
+    const stale = await api.ask('POST', rotate, spec)
+    t.equal(stale.status, 500)
+    t.match(JSON.parse(stale.body).message, /update out of sequence/)
+    const bad = await api.ask('POST', '/swarm/update?version=x', spec)
+    t.match(JSON.parse(bad.body).message, /^invalid swarm version 'x'/)
 
-  const leave = await api.ask('POST', '/swarm/leave')
-  t.equal(leave.status, 503)
-  t.equal(
-    JSON.parse(leave.body).message,
-    'You are attempting to leave the swarm on a node that is participating as a manager. Removing the last manager erases all current state of the swarm. Use `--force` to ignore this message. ',
-  )
-  t.equal((await api.ask('POST', '/swarm/leave?force=1')).status, 200)
-  t.match((await api.ask('HEAD', '/_ping')).headers, { swarm: 'inactive' })
-})
+    const leave = await api.ask('POST', '/swarm/leave')
+    t.equal(leave.status, 503)
+    t.equal(
+      JSON.parse(leave.body).message,
+      'You are attempting to leave the swarm on a node that is participating as a manager. Removing the last manager erases all current state of the swarm. Use `--force` to ignore this message. ',
+    )
+    t.equal((await api.ask('POST', '/swarm/leave?force=1')).status, 200)
+    t.match((await api.ask('HEAD', '/_ping')).headers, { swarm: 'inactive' })
+  },
+)
 
-t.test('a secret goes in and never comes out; a config does', async (t) => {
+t.test("the API returns a config's data but never a secret's data", async (t) => {
   const api = await startCluster()
   t.teardown(api.close)
   const Data = Buffer.from('bytes').toString('base64')
@@ -226,49 +236,55 @@ t.test('a secret goes in and never comes out; a config does', async (t) => {
   }
 })
 
-t.test('a service goes through create, list, inspect, update, rollback, remove', async (t) => {
-  const api = await startCluster()
-  t.teardown(api.close)
-  const created = await api.ask('POST', '/services/create', serviceBody('web', 2))
-  t.equal(created.status, 201)
-  const { ID } = JSON.parse(created.body)
-  t.match(ID, /^[0-9a-z]{25}$/)
+t.test(
+  'a service can be created, listed, inspected, updated, rolled back and removed',
+  async (t) => {
+    const api = await startCluster()
+    t.teardown(api.close)
+    const created = await api.ask('POST', '/services/create', serviceBody('web', 2))
+    t.equal(created.status, 201)
+    const { ID } = JSON.parse(created.body)
+    t.match(ID, /^[0-9a-z]{25}$/)
 
-  const [listed] = await api.json('GET', '/v1.41/services?status=true')
-  t.same(listed.ServiceStatus, { RunningTasks: 2, DesiredTasks: 2, CompletedTasks: 0 })
-  const [older] = await api.json('GET', '/v1.40/services?status=true')
-  t.notOk('ServiceStatus' in older, 'counts came with API 1.41')
+    const [listed] = await api.json('GET', '/v1.41/services?status=true')
+    t.same(listed.ServiceStatus, { RunningTasks: 2, DesiredTasks: 2, CompletedTasks: 0 })
+    const [older] = await api.json('GET', '/v1.40/services?status=true')
+    t.notOk('ServiceStatus' in older, 'task counts were added in API 1.41')
 
-  const plain = await api.json('GET', `/services/${ID}`)
-  t.notOk('UpdateConfig' in plain.Spec)
-  const full = await api.json('GET', '/services/web?insertDefaults=true')
-  t.match(full.Spec.UpdateConfig, { Parallelism: 1, FailureAction: 'pause', Order: 'stop-first' })
-  t.match(full.Spec.TaskTemplate, {
-    ContainerSpec: { StopGracePeriod: 10_000_000_000, DNSConfig: {} },
-    RestartPolicy: { Condition: 'any', Delay: 5_000_000_000, MaxAttempts: 0 },
-    Placement: {},
-  })
+    const plain = await api.json('GET', `/services/${ID}`)
+    t.notOk('UpdateConfig' in plain.Spec)
+    const full = await api.json('GET', '/services/web?insertDefaults=true')
+    t.match(full.Spec.UpdateConfig, { Parallelism: 1, FailureAction: 'pause', Order: 'stop-first' })
+    t.match(full.Spec.TaskTemplate, {
+      ContainerSpec: { StopGracePeriod: 10_000_000_000, DNSConfig: {} },
+      RestartPolicy: { Condition: 'any', Delay: 5_000_000_000, MaxAttempts: 0 },
+      Placement: {},
+    })
 
-  const update = (version: number, body: Json, query = '') =>
-    api.ask('POST', `/services/web/update?version=${version}${query}`, body)
-  const first = await update(plain.Version.Index, serviceBody('web', 3))
-  t.equal(first.status, 200)
-  t.same(JSON.parse(first.body), { Warnings: null })
-  const stale = await update(plain.Version.Index, serviceBody('web', 4))
-  t.equal(stale.status, 500)
-  t.equal(JSON.parse(stale.body).message, 'rpc error: code = Unknown desc = update out of sequence')
-  const now = await api.json('GET', '/services/web')
-  t.equal(now.PreviousSpec.Mode.Replicated.Replicas, 2)
-  t.equal((await update(now.Version.Index, now.Spec, '&rollback=previous')).status, 200)
-  t.equal((await api.json('GET', '/services/web')).Spec.Mode.Replicated.Replicas, 2)
-  const odd = await update(1, now.Spec, '&rollback=sideways')
-  t.same(JSON.parse(odd.body), { message: 'unrecognized rollback option sideways' })
+    const update = (version: number, body: Json, query = '') =>
+      api.ask('POST', `/services/web/update?version=${version}${query}`, body)
+    const first = await update(plain.Version.Index, serviceBody('web', 3))
+    t.equal(first.status, 200)
+    t.same(JSON.parse(first.body), { Warnings: null })
+    const stale = await update(plain.Version.Index, serviceBody('web', 4))
+    t.equal(stale.status, 500)
+    t.equal(
+      JSON.parse(stale.body).message,
+      'rpc error: code = Unknown desc = update out of sequence',
+    )
+    const now = await api.json('GET', '/services/web')
+    t.equal(now.PreviousSpec.Mode.Replicated.Replicas, 2)
+    t.equal((await update(now.Version.Index, now.Spec, '&rollback=previous')).status, 200)
+    t.equal((await api.json('GET', '/services/web')).Spec.Mode.Replicated.Replicas, 2)
+    const odd = await update(1, now.Spec, '&rollback=sideways')
+    t.same(JSON.parse(odd.body), { message: 'unrecognized rollback option sideways' })
 
-  t.equal((await api.ask('DELETE', `/services/${ID.slice(0, 8)}`)).status, 200)
-  const gone = await api.ask('GET', '/services/web')
-  t.equal(gone.status, 404)
-  t.same(JSON.parse(gone.body), { message: 'service web not found' })
-})
+    t.equal((await api.ask('DELETE', `/services/${ID.slice(0, 8)}`)).status, 200)
+    const gone = await api.ask('GET', '/services/web')
+    t.equal(gone.status, 404)
+    t.same(JSON.parse(gone.body), { message: 'service web not found' })
+  },
+)
 
 t.test('before API 1.30 the daemon itself warns of an image it cannot pin', async (t) => {
   const api = await startCluster()
@@ -278,10 +294,10 @@ t.test('before API 1.30 the daemon itself warns of an image it cannot pin', asyn
     'image web:1.0 could not be accessed on a registry to record\nits digest. Each node will access web:1.0 independently,\npossibly leading to different nodes running different\nversions of the image.\n',
   ])
   const newer = await api.json('POST', '/v1.30/services/create', serviceBody('api'))
-  t.notOk('Warnings' in newer, 'clients ask the registry themselves from then on')
+  t.notOk('Warnings' in newer, 'newer clients query the registry themselves')
 })
 
-t.test('a bad spec is refused and changes nothing', async (t) => {
+t.test('an invalid spec is rejected and changes nothing', async (t) => {
   const api = await startCluster()
   t.teardown(api.close)
   const rows = [
@@ -298,7 +314,7 @@ t.test('a bad spec is refused and changes nothing', async (t) => {
   t.same(await api.json('GET', '/services'), [])
 })
 
-t.test('tasks and nodes are found by id, name, start of an id, and filters', async (t) => {
+t.test('tasks and nodes can be found by ID, name, ID prefix and filters', async (t) => {
   const api = await startCluster()
   t.teardown(api.close)
   await api.ask('POST', '/services/create', serviceBody('web', 3))
@@ -327,7 +343,7 @@ t.test('tasks and nodes are found by id, name, start of an id, and filters', asy
   t.same(JSON.parse(escaped.body), { message: 'task a/b not found' })
 })
 
-t.test('a node is updated by the version it was read at', async (t) => {
+t.test('a node update requires the current version of the node', async (t) => {
   const api = await startCluster()
   t.teardown(api.close)
   const [node] = await api.json('GET', '/nodes')
@@ -345,7 +361,7 @@ t.test('a node is updated by the version it was read at', async (t) => {
   t.match(JSON.parse(removed.body).message, /^rpc error: code = FailedPrecondition desc = node /)
 })
 
-t.test('the log of an agent is read from its end, or followed', async (t) => {
+t.test("an agent's log can be limited with tail and since, and has a bounded size", async (t) => {
   const api = await startCluster()
   t.teardown(api.close)
   const { recentLog } = api.backend
@@ -360,11 +376,11 @@ t.test('the log of an agent is read from its end, or followed', async (t) => {
   t.equal((await api.ask('GET', `/skep/nodes/${Swarm.NodeID}/logs?tail=0`)).body, '')
   for (let atMs = 0; atMs < 20_000; atMs++) recentLog.take({ atMs, text: `at ${atMs}\n` })
   const { body } = await ask('')
-  t.ok(body.length > 100_000 && body.length <= 128 * 1024, 'it forgets the oldest lines')
+  t.ok(body.length > 100_000 && body.length <= 128 * 1024, 'the oldest lines are dropped')
   t.ok(body.endsWith('at 19999\n'))
 })
 
-t.test('logs are frames with the source of each line', async (t) => {
+t.test('service logs are sent as frames that identify the source of each line', async (t) => {
   const api = await startCluster()
   t.teardown(api.close)
   await api.ask('POST', '/services/create', serviceBody('web'))
@@ -402,32 +418,35 @@ t.test('logs are frames with the source of each line', async (t) => {
   t.equal((await api.ask('GET', '/services/no/logs?stdout=1')).status, 404)
 })
 
-t.test('followed logs show tasks that begin later, and end with the service', async (t) => {
-  const api = await startCluster()
-  t.teardown(api.close)
-  api.backend.isTalkative = true
-  await api.ask('POST', '/services/create', serviceBody('web', 1))
-  await api.ask('POST', '/services/create', serviceBody('api', 1))
-  const answer = await new Promise<IncomingMessage>((resolve) => {
-    const path = '/services/web/logs?stdout=1&follow=1&tail=0'
-    request({ socketPath: api.socket, path }, resolve).end()
-  })
-  let text = ''
-  answer.on('data', (chunk: Buffer) => {
-    text += chunk.toString()
-  })
-  const count = (): number => text.split('started').length - 1
-  const { Version } = await api.json('GET', '/services/web')
-  const path = `/services/web/update?version=${Version.Index}`
-  t.equal((await api.ask('POST', path, serviceBody('web', 3))).status, 200)
-  const within = { timeoutMs: 20_000, everyMs: 5 }
-  await waitFor({ what: 'lines of two more tasks', ...within }, () => count() >= 2)
-  await api.ask('DELETE', '/services/web')
-  await waitFor({ what: 'end of the stream', ...within }, () => answer.complete)
-  t.equal(count(), 2, 'of the new tasks from their first line, of the old one nothing')
-})
+t.test(
+  'followed logs include tasks that start later, and end when the service is removed',
+  async (t) => {
+    const api = await startCluster()
+    t.teardown(api.close)
+    api.backend.isTalkative = true
+    await api.ask('POST', '/services/create', serviceBody('web', 1))
+    await api.ask('POST', '/services/create', serviceBody('api', 1))
+    const answer = await new Promise<IncomingMessage>((resolve) => {
+      const path = '/services/web/logs?stdout=1&follow=1&tail=0'
+      request({ socketPath: api.socket, path }, resolve).end()
+    })
+    let text = ''
+    answer.on('data', (chunk: Buffer) => {
+      text += chunk.toString()
+    })
+    const count = (): number => text.split('started').length - 1
+    const { Version } = await api.json('GET', '/services/web')
+    const path = `/services/web/update?version=${Version.Index}`
+    t.equal((await api.ask('POST', path, serviceBody('web', 3))).status, 200)
+    const within = { timeoutMs: 20_000, everyMs: 5 }
+    await waitFor({ what: 'lines of two more tasks', ...within }, () => count() >= 2)
+    await api.ask('DELETE', '/services/web')
+    await waitFor({ what: 'end of the stream', ...within }, () => answer.complete)
+    t.equal(count(), 2, 'new tasks are shown from their first line, and the old task is not shown')
+  },
+)
 
-t.test('requests that are not ours say that there is no engine', async (t) => {
+t.test('requests for the engine fail with a clear error if there is no engine', async (t) => {
   const api = await startApi()
   t.teardown(api.close)
   const answer = await api.ask('GET', '/containers/json')
@@ -438,7 +457,7 @@ t.test('requests that are not ours say that there is no engine', async (t) => {
   t.same(JSON.parse(own.body), { message: 'page not found' })
 })
 
-t.test('a version outside of ours is refused, also for the engine', async (t) => {
+t.test('an unsupported API version is rejected, even in requests for the engine', async (t) => {
   const api = await startApi()
   t.teardown(api.close)
   for (const path of ['/nodes', '/containers/json']) {
@@ -449,7 +468,7 @@ t.test('a version outside of ours is refused, also for the engine', async (t) =>
   }
 })
 
-t.test('bodies over the limit and of another type are refused', async (t) => {
+t.test('a body that is too large or has the wrong content type is rejected', async (t) => {
   const api = await startCluster()
   t.teardown(api.close)
   const large = await api.ask('POST', '/services/create', 'x'.repeat(5 * 1024 * 1024))
@@ -460,3 +479,26 @@ t.test('bodies over the limit and of another type are refused', async (t) => {
     message: "unsupported Content-Type header (text/plain): must be 'application/json'",
   })
 })
+
+t.test(
+  'renamed routes are served under both their standard and their released names',
+  async (t) => {
+    const api = await startCluster()
+    t.teardown(api.close)
+    const Missed = [{ ID: 'n2', Name: 'n2', Reason: 'the node is down' }]
+    Object.assign(api.backend, {
+      usage: async () => ({ now: async () => ({ Tasks: [], Missed }) }),
+    })
+    for (const path of ['/skep/usage', '/skep/figures']) {
+      t.same(await api.json('GET', path), { Tasks: [], Missed, UnavailableNodes: Missed }, path)
+    }
+    await api.ask('POST', '/secrets/create', { Name: 'plain', Data: 'eA==' })
+    for (const path of ['/skep/alerts/plain/test', '/skep/alerts/plain/tell']) {
+      t.match(
+        await api.json('POST', path),
+        { message: /secret plain is not an alert target/ },
+        path,
+      )
+    }
+  },
+)

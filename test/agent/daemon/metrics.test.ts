@@ -6,7 +6,7 @@ import { portMetrics } from '../../../agent/daemon/metrics.ts'
 import { asId, type TaskId } from '../../../core/base/id.ts'
 import type { PortReport } from '../../../core/object/port-report.ts'
 
-t.test('a metric has its help, its type and a line for each figure', async (t) => {
+t.test('a metric has a help line, a type line and one line for each sample', async (t) => {
   const text = formatMetrics([
     {
       name: 'a_total',
@@ -56,12 +56,13 @@ const report: PortReport = {
   ],
 }
 
-t.test('each port and each task has its lines, one help for a name', async (t) => {
+t.test('each port and each task has samples, and each metric has one help line', async (t) => {
   const lines = formatMetrics(portMetrics([report])).split('\n')
   const port = 'service="web",port="8080",protocol="tcp"'
   for (const line of [
     `skep_ingress_listening{${port}} 1`,
     `skep_ingress_connections_total{${port}} 6`,
+    `skep_ingress_forwarded_connections_total{${port}} 4`,
     `skep_ingress_carried_connections_total{${port}} 4`,
     `skep_ingress_bytes_total{${port},direction="out"} 900`,
     `skep_ingress_retries_total{${port}} 2`,

@@ -4,7 +4,7 @@
 import t from 'tap'
 import { examine, type MachineFacts } from '../../../agent/doctor/examine.ts'
 import { readMachineFacts } from '../../../agent/doctor/machine-facts.ts'
-import { formatFindings } from '../../../agent/local/doctor.ts'
+import { exitCodeOf, formatFindings } from '../../../agent/local/doctor.ts'
 
 const GB = 1024 ** 3
 const disk = { path: '/var/lib', freeBytes: 9 * GB, isInMemory: false, isReadOnly: false }
@@ -27,25 +27,34 @@ const well: MachineFacts = {
   agentWarnings: [],
 }
 
-t.test('each thing that is wrong is named, with the command that helps', async (t) => {
+t.test('each problem is reported with a suggested fix', async (t) => {
   t.same(examine(well), [])
-  t.equal(formatFindings([]), 'Nothing is in the way here.\n')
+  t.equal(formatFindings([]), 'No problems found on this machine.\n')
   const cases: readonly (readonly [Partial<MachineFacts>, string])[] = [
-    [{ isRoot: false }, '! only root can look at everything here\n    sudo agent doctor'],
+    [
+      { isRoot: false },
+      'Warning: some checks require root privileges.\n  Suggested fix: sudo agent doctor',
+    ],
     [
       { kernel: '4.9.0-19-amd64' },
-      '! the kernel is 4.9.0-19-amd64; containers and networks need 4.18',
+      'Problem: the kernel is 4.9.0-19-amd64, but containers and networks require 4.18 or later',
     ],
-    [{ missingModules: ['tun'] }, '! the kernel has no module tun\n    modprobe --all tun'],
-    [{ missingModules: ['tun'], hasModules: false }, 'it was upgraded\n    reboot'],
-    [{ disk: { ...disk, freeBytes: GB / 2 } }, '- 512 MB are free on /var/lib'],
-    [{ disk: { ...disk, freeBytes: GB / 1024 } }, '! 1 MB are free on /var/lib'],
-    [{ disk: { ...disk, freeFiles: 12 } }, '! only 12 more files fit on /var/lib'],
-    [{ disk: { ...disk, isReadOnly: true } }, '! /var/lib is read-only'],
-    [{ disk: { ...disk, isInMemory: true } }, '! /var/lib is in memory'],
+    [
+      { missingModules: ['tun'] },
+      'Problem: required kernel modules are missing: tun.\n  Suggested fix: modprobe --all tun',
+    ],
+    [
+      { missingModules: ['tun'], hasModules: false },
+      'were removed by an upgrade (tun).\n  Suggested fix: reboot',
+    ],
+    [{ disk: { ...disk, freeBytes: GB / 2 } }, 'Warning: only 512 MB are free on /var/lib'],
+    [{ disk: { ...disk, freeBytes: GB / 1024 } }, 'Problem: only 1 MB are free on /var/lib'],
+    [{ disk: { ...disk, freeFiles: 12 } }, 'Problem: only 12 inodes are free on /var/lib'],
+    [{ disk: { ...disk, isReadOnly: true } }, 'Problem: /var/lib is read-only'],
+    [{ disk: { ...disk, isInMemory: true } }, 'Problem: /var/lib is stored in memory'],
     [
       { portHolder: { port: 2377, name: 'dockerd', pid: 7 } },
-      '! dockerd (process 7) listens on port 2377',
+      'Problem: dockerd (process 7) is using port 2377',
     ],
     [{ docker: 'silent' }, 'systemctl restart docker'],
     [{ agent: 'silent' }, 'systemctl restart skep'],
@@ -57,22 +66,25 @@ t.test('each thing that is wrong is named, with the command that helps', async (
       'add "cgroup_enable=memory" to /boot/firmware/cmdline.txt, and reboot',
     ],
     [{ isClockSynchronized: false }, 'timedatectl set-ntp true'],
-    [{ hasNameserver: false }, '/etc/resolv.conf names no server'],
+    [{ hasNameserver: false }, '/etc/resolv.conf lists no name server'],
     [{ hostname: 'localhost.localdomain' }, 'hostnamectl set-hostname NAME'],
-    [{ init: 'none' }, 'nothing starts the agent at boot'],
+    [{ init: 'none' }, 'the agent will not start at boot'],
     [
       {
         closedPorts: ['port 7 is closed: open it'],
         agentWarnings: ['WARNING: port 7 is closed: open it'],
       },
-      '- port 7 is closed\n    open it',
+      'Warning: port 7 is closed.\n  Suggested fix: open it',
     ],
     [
       { agentWarnings: ['Containers: no limits: turn them on'] },
-      '- Containers: no limits\n    turn them on',
+      'Warning: Containers: no limits.\n  Suggested fix: turn them on',
     ],
-    [{ closedPorts: ['port 2377 is closed: open it'] }, '- port 2377 is closed\n    open it'],
-    [{ agentWarnings: ['WARNING: No swap limit support'] }, '- No swap limit support\n'],
+    [
+      { closedPorts: ['port 2377 is closed: open it'] },
+      'Warning: port 2377 is closed.\n  Suggested fix: open it',
+    ],
+    [{ agentWarnings: ['WARNING: No swap limit support'] }, 'Warning: No swap limit support.\n'],
   ]
   for (const [facts, expected] of cases) {
     const findings = examine({ ...well, ...facts })
@@ -81,7 +93,7 @@ t.test('each thing that is wrong is named, with the command that helps', async (
   }
 })
 
-t.test('faults come before limits', async (t) => {
+t.test('problems are listed before warnings', async (t) => {
   const found = examine({ ...well, init: 'none', missingModules: ['veth'], docker: 'silent' })
   t.same(
     found.map(({ level }) => level),
@@ -89,7 +101,7 @@ t.test('faults come before limits', async (t) => {
   )
 })
 
-t.test('this machine can be read, whoever asks', async (t) => {
+t.test('the facts of this machine can be read by any user', async (t) => {
   const facts = await readMachineFacts({
     stateDirectory: '/nowhere/skep',
     agentSocket: '/nowhere/a',
@@ -98,8 +110,20 @@ t.test('this machine can be read, whoever asks', async (t) => {
     init: 'none',
     agentWarnings: [],
   })
-  t.equal(facts.disk.path, '/', 'the first folder above it that is there')
+  t.equal(facts.disk.path, '/', 'the nearest existing parent directory is used')
   t.ok(facts.disk.freeBytes > 0)
   t.same([facts.docker, facts.agent, facts.portHolder], ['absent', 'absent', undefined])
   t.match(facts.kernel, /^\d+\.\d+/)
+})
+
+t.test('the exit code is 1 for problems, but not for warnings', async (t) => {
+  const codeFor = (facts: Partial<MachineFacts>) => exitCodeOf(examine({ ...well, ...facts }))
+  t.equal(codeFor({}), 0)
+  t.equal(codeFor({ isClockSynchronized: false, isRoot: false, agentWarnings: ['No swap'] }), 0)
+  t.equal(codeFor({ isClockSynchronized: false, missingModules: ['tun'] }), 1)
+})
+
+t.test('the fix for a nearly full disk deletes nothing', async (t) => {
+  const [finding] = examine({ ...well, disk: { ...disk, freeBytes: 0 } })
+  t.equal(finding?.remedy, 'du -xh --max-depth=2 /var/lib | sort -h | tail')
 })

@@ -7,26 +7,29 @@ import t from 'tap'
 import { createMachineWatch, nextFullDisk } from '../../../agent/doctor/machine-watch.ts'
 import { scratchDirectory } from '../../support/scratch.ts'
 
-t.test('a disk is full from 90 % until below 85 %, and small moves are not told', async (t) => {
-  const table = [
-    [undefined, 89, 0, undefined],
-    [undefined, 90, 0, 90],
-    [90, 91, 60, 90],
-    [90, 95, 4, 90],
-    [90, 92, 5, 92],
-    [99, 100, 5, 100],
-    [90, 85, 0, 90],
-    [90, 84, 0, undefined],
-  ] as const
-  for (const [told, now, minutes, want] of table) {
-    const disk = (percent: number) => ({ percent, freeBytes: 0 })
-    const next = nextFullDisk(told && disk(told), disk(now), minutes * 60_000)
-    t.equal(next?.percent, want, `${told} -> ${now} after ${minutes} min`)
-  }
-})
+t.test(
+  'a disk counts as full from 90% until it is below 85%, and small changes are not reported',
+  async (t) => {
+    const table = [
+      [undefined, 89, 0, undefined],
+      [undefined, 90, 0, 90],
+      [90, 91, 60, 90],
+      [90, 95, 4, 90],
+      [90, 92, 5, 92],
+      [99, 100, 5, 100],
+      [90, 85, 0, 90],
+      [90, 84, 0, undefined],
+    ] as const
+    for (const [told, now, minutes, want] of table) {
+      const disk = (percent: number) => ({ percent, freeBytes: 0 })
+      const next = nextFullDisk(told && disk(told), disk(now), minutes * 60_000)
+      t.equal(next?.percent, want, `${told} -> ${now} after ${minutes} min`)
+    }
+  },
+)
 
 t.test(
-  'a real disk that fills and empties',
+  'a real disk is reported when it fills up, and no longer after it is emptied',
   { skip: process.getuid?.() !== 0 && 'needs root' },
   async (t) => {
     const directory = scratchDirectory(t)
@@ -42,18 +45,18 @@ t.test(
       })
       const texts = () => (watch.look().findings ?? []).map(({ text }) => text).join('\n')
       t.match(texts(), '10 MB are free')
-      t.match(texts(), 'is in memory')
+      t.match(texts(), 'is stored in memory')
       const before = watch.look()
       writeFileSync(join(directory, 'a'), Buffer.alloc(2 ** 21))
       steadyMs += 3_600_000
-      t.equal(watch.look(), before, 'other numbers are no news')
+      t.equal(watch.look(), before, 'a change in the numbers alone does not change the state')
       writeFileSync(join(directory, 'b'), Buffer.alloc(7.25 * 2 ** 20))
       const df = spawnSync('df', ['--output=pcent,avail', '-B1', directory], {
         encoding: 'utf8',
       }).stdout
       const [percent, freeBytes] = (df.match(/\d+/g) ?? []).map(Number)
       t.same(watch.look().fullDisk, { percent, freeBytes })
-      t.notMatch(texts(), 'MB are free', 'one thing, not two')
+      t.notMatch(texts(), 'MB are free', 'the full disk is reported only once')
       rmSync(join(directory, 'b'))
       t.equal(watch.look().fullDisk, undefined)
     } finally {

@@ -70,25 +70,25 @@ const [cpu, network, block] = [{ Cpu: 2.5 }, { Received: 15, Sent: 30 }, { Read:
 const all = { ...cpu, Memory: 4_000, ...network, ...block }
 
 const containers: readonly [string, Files, Amounts | undefined][] = [
-  ['version 2; what passes dm-crypt is counted at the disk', second, all],
-  ['version 1', first, all],
+  ['cgroup v2 is read, and I/O through dm-crypt is counted at the disk', second, all],
+  ['cgroup v1 is read', first, all],
   [
-    'one that has cgroups of its own is counted whole',
+    'a container with child cgroups is counted in full',
     { ...second, 'proc/9/cgroup': `0::${scope}/init.scope\n` },
     all,
   ],
   [
-    'one that has not used a disk yet',
+    'a container that has not used a disk reports zero I/O',
     { ...second, [`cg${scope}/io.stat`]: '' },
     { ...all, Read: 0, Written: 0 },
   ],
   [
-    'without controllers of memory and io these are absent',
+    'memory and I/O are absent without their controllers',
     withoutControllers,
     { ...cpu, ...network },
   ],
   [
-    'version 1 of a kernel that counts no disk',
+    'I/O is absent if cgroup v1 does not count it',
     {
       ...first,
       [`blkio/${blkioFile}`]: 'Total 0\n',
@@ -97,18 +97,22 @@ const containers: readonly [string, Files, Amounts | undefined][] = [
     { ...cpu, Memory: 4_000, ...network },
   ],
   [
-    "a controller in which it has no cgroup is somebody else's",
+    'a controller in which the container has no cgroup is ignored',
     { ...first, 'proc/9/cgroup': `1:cpu,cpuacct:/docker/${id}\n2:memory:/\n3:blkio:/\n` },
     { ...cpu, ...network },
   ],
   [
-    "the host's network is the node's",
+    'traffic on the host network is not counted for the container',
     { ...second, 'proc/9/ns/net': '-> net:[1]' },
     { ...cpu, Memory: 4_000, ...block },
   ],
-  ['one whose cgroup has just gone', { ...second, 'proc/9/cgroup': `0::/gone/${id}\n` }, {}],
   [
-    'a pid that another process has by now',
+    'a container whose cgroup was just removed has no values',
+    { ...second, 'proc/9/cgroup': `0::/gone/${id}\n` },
+    {},
+  ],
+  [
+    'a PID that another process has reused is ignored',
     { ...second, 'proc/9/cgroup': '0::/user.slice\n' },
     undefined,
   ],
@@ -122,25 +126,28 @@ for (const [name, files, want] of containers) {
   })
 }
 
-t.test('a node counts each byte where it leaves the machine, and no time of waiting', async (t) => {
-  const disk = (name: string): string => `   ${name} 5 0 10 1 6 0 20 1 0 0 0\n`
-  const kernel = kernelOf({
-    'proc/stat': 'cpu  100 20 30 9000 800 4 6 700 0 0\ncpu0 1 0\ncpu1 1 0\nintr 5\n',
-    'proc/meminfo': 'MemTotal:        8000 kB\nMemFree:  100 kB\nMemAvailable:    3000 kB\n',
-    'proc/diskstats': ['8       0 sda', '8       1 sda1', '253       0 dm-0'].map(disk).join(''),
-    'proc/self/net/dev': netDev({
-      lo: 1e3,
-      enp1s0: 7,
-      eth0: 1,
-      'eth0.5': 1e3,
-      docker0: 1e3,
-      veth1a: 1e3,
-      wg0: 1e3,
-    }),
-    'sys/class/net/enp1s0/device/vendor': '',
-  })
-  t.strictSame(kernel.readNode(['/no/such/folder']), {
-    capacity: { cpus: 2, memoryBytes: 8_192_000 },
-    amounts: { Cpu: 1.6, Memory: 5_120_000, Received: 8, Sent: 16, Read: 5_120, Written: 10_240 },
-  })
-})
+t.test(
+  'a node counts bytes only at physical devices, and does not count waiting as CPU time',
+  async (t) => {
+    const disk = (name: string): string => `   ${name} 5 0 10 1 6 0 20 1 0 0 0\n`
+    const kernel = kernelOf({
+      'proc/stat': 'cpu  100 20 30 9000 800 4 6 700 0 0\ncpu0 1 0\ncpu1 1 0\nintr 5\n',
+      'proc/meminfo': 'MemTotal:        8000 kB\nMemFree:  100 kB\nMemAvailable:    3000 kB\n',
+      'proc/diskstats': ['8       0 sda', '8       1 sda1', '253       0 dm-0'].map(disk).join(''),
+      'proc/self/net/dev': netDev({
+        lo: 1e3,
+        enp1s0: 7,
+        eth0: 1,
+        'eth0.5': 1e3,
+        docker0: 1e3,
+        veth1a: 1e3,
+        wg0: 1e3,
+      }),
+      'sys/class/net/enp1s0/device/vendor': '',
+    })
+    t.strictSame(kernel.readNode(['/no/such/folder']), {
+      capacity: { cpus: 2, memoryBytes: 8_192_000 },
+      amounts: { Cpu: 1.6, Memory: 5_120_000, Received: 8, Sent: 16, Read: 5_120, Written: 10_240 },
+    })
+  },
+)

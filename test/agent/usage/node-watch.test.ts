@@ -19,17 +19,17 @@ function watchOf(pausesMs: readonly number[], error?: Error) {
   return { clock, watch: new NodeWatch({ reports, clock, everyMs: 2_000 }) }
 }
 
-t.test('a node is waited for five seconds, also if asking it never ends', async (t) => {
+t.test('the first report times out after five seconds, even if the request hangs', async (t) => {
   const { clock, watch } = watchOf([])
   await clock.pass(4_999)
-  t.same(watch.answer, { reason: 'no answer yet' })
+  t.same(watch.answer, { reason: 'no response yet' })
   await clock.pass(1)
   await watch.settled
-  t.same(watch.answer, { reason: 'no answer for 5 s' })
+  t.same(watch.answer, { reason: 'no response for 5 seconds' })
 })
 
 t.test(
-  'figures that are five seconds old give way to the reason, until there are new ones',
+  'a report that is five seconds old is replaced by a timeout message until a new report arrives',
   async (t) => {
     const { clock, watch } = watchOf([1_000, 2_000])
     await clock.pass(7_999)
@@ -37,21 +37,25 @@ t.test(
     await clock.pass(1)
     watch.resume()
     await clock.pass(999)
-    t.same(watch.answer, { reason: 'no answer for 5 s' })
+    t.same(watch.answer, { reason: 'no response for 5 seconds' })
     await clock.pass(1)
     t.same(watch.answer, { report: 0 })
   },
 )
 
 const faults = [
-  [Array(50).fill(1), undefined, 'it sends figures faster than it was asked to'],
-  [[], new CodedError('unimplemented', 'no'), 'its agent is too old to tell figures: upgrade it'],
-  [[], new CodedError('bad-request', 'field x'), 'its answer cannot be read: field x'],
+  [Array(50).fill(1), undefined, 'the node sends usage reports faster than requested'],
+  [
+    [],
+    new CodedError('unimplemented', 'no'),
+    'its agent is too old to report resource usage: upgrade it',
+  ],
+  [[], new CodedError('bad-request', 'field x'), 'its response is invalid: field x'],
   [[], new CodedError('internal', `\x1b[2J${'x'.repeat(999)}`), ` [2J${'x'.repeat(296)}`],
 ] as const
 
 for (const [pausesMs, error, reason] of faults) {
-  t.test(`given up: ${reason.slice(0, 50)}`, async (t) => {
+  t.test(`the watch gives up with the reason: ${reason.slice(0, 50)}`, async (t) => {
     const { clock, watch } = watchOf(pausesMs, error)
     await clock.pass(100)
     t.same(watch.answer, { reason })

@@ -62,7 +62,7 @@ t.test('a node without containers has no timer', async (t) => {
   t.equal(clock.countTimers(), 0)
 })
 
-t.test('nothing is lost when tasks change places between two readings', async (t) => {
+t.test('no usage is lost when tasks are replaced between two readings', async (t) => {
   const { clock, start, stop, cpuOf, reads } = open()
   start('a')
   await clock.pass(80_000)
@@ -76,22 +76,29 @@ t.test('nothing is lost when tasks change places between two readings', async (t
   t.equal(reads.containers, 6, 'at the start, each minute, and before each stop')
 })
 
-t.test('after the last container the timer ends; the time until the next is a hole', async (t) => {
-  const { clock, start, stop, cpuOf, recorder } = open()
-  start('a')
-  await clock.pass(30_000)
-  stop('a')
-  await clock.pass(90_000)
-  t.equal(clock.countTimers(), 0)
-  await recorder.totals()
-  await clock.pass(60_000)
-  start('b')
-  await clock.pass(61_000)
-  t.same(cpuOf('web', 4), [0.5, null, null, 1])
-  t.same(cpuOf(undefined, 4), [2, null, null, 2], 'what the node has used meanwhile is in no point')
-})
+t.test(
+  'the timer stops after the last container, and the time until the next container is a gap',
+  async (t) => {
+    const { clock, start, stop, cpuOf, recorder } = open()
+    start('a')
+    await clock.pass(30_000)
+    stop('a')
+    await clock.pass(90_000)
+    t.equal(clock.countTimers(), 0)
+    await recorder.totals()
+    await clock.pass(60_000)
+    start('b')
+    await clock.pass(61_000)
+    t.same(cpuOf('web', 4), [0.5, null, null, 1])
+    t.same(
+      cpuOf(undefined, 4),
+      [2, null, null, 2],
+      "the node's usage during the gap is not recorded",
+    )
+  },
+)
 
-t.test('what was used while the agent stood still is spread over those minutes', async (t) => {
+t.test('usage during a suspension of the agent is spread over the missed minutes', async (t) => {
   const { clock, start, cpuOf } = open()
   start('a')
   await clock.pass(1_000)
@@ -100,7 +107,7 @@ t.test('what was used while the agent stood still is spread over those minutes',
   t.same(cpuOf('web', 4), [null, 1, 1, 1])
 })
 
-t.test('watchers share their readings, which end with the last of them', async (t) => {
+t.test('watchers share their readings, which stop when the last watcher leaves', async (t) => {
   const { clock, recorder, reads } = open()
   const stop = new AbortController()
   const watch = (isMetered: boolean) => Array.fromAsync(recorder.usage(isMetered, stop.signal))
@@ -114,13 +121,13 @@ t.test('watchers share their readings, which end with the last of them', async (
   t.same(
     reports.map(({ length }) => length),
     [9, 9, 9, 7, 2],
-    'who comes late gets the newest at once',
+    'a late watcher immediately receives the latest report',
   )
   t.same(reports[0]?.[0]?.node, { Cpu: 2 })
   t.equal(clock.countTimers(), 0)
 })
 
-t.test('many containers are read in several turns', async (t) => {
+t.test('many containers are read over several event loop iterations', async (t) => {
   const { clock, start, reads, recorder } = open()
   for (let at = 0; at < 100; at++) start(`t${at}`)
   await clock.pass(1_000)
@@ -131,4 +138,13 @@ t.test('many containers are read in several turns', async (t) => {
   await clock.pass(1_000)
   await totals
   t.equal(reads.containers, 100)
+})
+
+t.test("a late reading does not raise a node's recorded CPU usage above 100%", async (t) => {
+  const { clock, start, cpuOf } = open()
+  start('a')
+  await clock.pass(1_000)
+  clock.jump(79_000)
+  await clock.pass(1_000)
+  t.same(cpuOf(undefined, 1), [2])
 })

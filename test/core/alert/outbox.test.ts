@@ -49,69 +49,77 @@ function play({ seconds, at, moreCount = 0, state = 'ready', isDeaf = false }: S
 }
 
 const table: Readonly<Record<ConditionKind, readonly string[]>> = {
-  node: ['60 x is bad', '900 x is back after 10 min'],
-  leader: ['120 x is bad', '900 the leader is back after 10 min'],
-  'task-fails': ['10 x is bad', '900 x fails no more after 10 min'],
-  'task-waits': ['60 x is bad', '900 x waits no more after 10 min'],
-  update: ['10 x is bad', '900 x has no paused update any more after 10 min'],
-  disk: ['300 x is bad', '900 x has room on its disk again after 10 min'],
-  port: ['60 x is bad', '900 x serves its port again after 10 min'],
-  backup: ['10 x is bad', '900 x is fresh again after 10 min'],
-  certificate: ['10 x is bad', '900 x has a certificate that lasts after 10 min'],
-  host: ['300 x is bad', '900 x is in order again after 10 min'],
+  node: ['60 x is bad', '900 x is up again after 10 min.'],
+  leader: ['120 x is bad', '900 The leader is available again after 10 min.'],
+  'task-fails': ['10 x is bad', '900 x is no longer failing after 10 min.'],
+  'task-waits': ['60 x is bad', '900 x is no longer pending after 10 min.'],
+  update: ['10 x is bad', '900 x no longer has a paused update after 10 min.'],
+  disk: ['300 x is bad', '900 x has enough disk space again after 10 min.'],
+  port: ['60 x is bad', '900 x is listening on its port again after 10 min.'],
+  backup: ['10 x is bad', '900 x is up to date again after 10 min.'],
+  certificate: ['10 x is bad', '900 x has a current certificate again after 10 min.'],
+  host: ['300 x is bad', '900 x is working again after 10 min.'],
   managers: [],
   machine: [],
   'alert-target': [],
   agent: [],
 }
 
-t.test('each kind has its delay, and its words for the end', async (t) => {
+t.test('each kind of condition has its own delay and its own resolution text', async (t) => {
   for (const [kind, want] of Object.entries(table)) {
     const at = (second: number) => (second < 600 ? [conditionOf(kind as ConditionKind)] : [])
     t.same(play({ seconds: 1_200, at }).lines, want, kind)
   }
 })
 
-t.test('a condition whose time moves on is told all the same', async (t) => {
+t.test('a condition whose start time keeps advancing still triggers an alert', async (t) => {
   const at = (second: number) => [conditionOf('port', { sinceMs: second * 1000 })]
   t.same(play({ seconds: 200, at }).lines, ['60 x is bad'])
 })
 
-t.test('what cannot be seen is not called over', async (t) => {
+t.test('an alert is not resolved while its condition cannot be observed', async (t) => {
   const disk = conditionOf('disk', { nodeId: 'n1' } as Partial<Condition>)
   const at = (second: number) => (second < 400 ? [disk] : [])
   t.equal(play({ seconds: 900, at }).told.length, 2)
   t.equal(play({ seconds: 900, at, state: 'down' }).told.length, 1, 'its node is down')
-  t.equal(play({ seconds: 900, at, moreCount: 1 }).told.length, 1, 'it may be among the counted')
+  t.equal(
+    play({ seconds: 900, at, moreCount: 1 }).told.length,
+    1,
+    'the condition may be among those omitted from the list',
+  )
   const cause = conditionOf('machine', { follows: [disk] })
   const below = (second: number) => [second < 400 ? disk : cause]
-  t.equal(play({ seconds: 900, at: below }).told.length, 1, 'it follows from another')
-})
-
-t.test('a hundred long conditions are one message that ntfy and Discord take', async (t) => {
-  const message = '節'.repeat(2_000)
-  const all = Array.from({ length: 100 }, (_, at) =>
-    conditionOf('update', { id: `${at}`, message }),
+  t.equal(
+    play({ seconds: 900, at: below }).told.length,
+    1,
+    'the condition is a consequence of another condition',
   )
-  const { told } = play({ seconds: 60, at: () => all })
-  const text = told[0]?.[1]?.text ?? ''
-  t.equal(told.length, 1)
-  t.match(text, /^(節+\n)+and 98 more$/)
-  t.ok(encodeText(text).length <= limits.alertTextBytesMax)
 })
 
 t.test(
-  'what waits for a target that never answers is bounded, and the newest is kept',
+  'a hundred long conditions produce one message within the size limits of ntfy and Discord',
   async (t) => {
-    const at = (second: number) => {
-      const sinceMs = second * 1000
-      return [0, 10].map((ago) => conditionOf('update', { id: `${second - ago}`, sinceMs }))
-    }
-    const { alerts } = play({ seconds: 3_000, at, isDeaf: true }).outbox.told
-    t.equal(alerts.length, limits.alertsMax)
-    t.same(
-      [alerts.some(({ id }) => id === '0'), alerts.some(({ id }) => id === '2990')],
-      [false, true],
+    const message = '節'.repeat(2_000)
+    const all = Array.from({ length: 100 }, (_, at) =>
+      conditionOf('update', { id: `${at}`, message }),
     )
+    const { told } = play({ seconds: 60, at: () => all })
+    const text = told[0]?.[1]?.text ?? ''
+    t.equal(told.length, 1)
+    t.match(text, /^(節+\n)+and 98 more$/)
+    t.ok(encodeText(text).length <= limits.alertTextBytesMax)
   },
 )
+
+t.test('the backlog of an unreachable target is bounded and keeps the newest alerts', async (t) => {
+  const at = (second: number) => {
+    const sinceMs = second * 1000
+    return [0, 10].map((ago) => conditionOf('update', { id: `${second - ago}`, sinceMs }))
+  }
+  const { alerts } = play({ seconds: 3_000, at, isDeaf: true }).outbox.told
+  t.equal(alerts.length, limits.alertsMax)
+  t.same(
+    [alerts.some(({ id }) => id === '0'), alerts.some(({ id }) => id === '2990')],
+    [false, true],
+  )
+})

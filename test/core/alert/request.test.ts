@@ -28,54 +28,60 @@ function decodeHeader(value = ''): string {
   )
 }
 
+t.test('ntfy receives a title, the message, and a high priority for urgent problems', async (t) => {
+  const headers = {
+    'Content-Type': 'text/plain; charset=utf-8',
+    'X-Title': 'berlin: edge-3 is down',
+  }
+  const want = { method: 'POST', headers, body: message.text }
+  t.same(requestOf('ntfy', message), { ...want, headers: { ...headers, 'X-Priority': 'high' } })
+  t.same(requestOf('ntfy', { ...message, isUrgent: false }), want)
+})
+
 t.test(
-  'ntfy gets a title, the sentence, and a high priority where something does not run',
+  'a title with any characters is encoded as one ASCII line that ntfy can decode',
   async (t) => {
-    const headers = {
-      'Content-Type': 'text/plain; charset=utf-8',
-      'X-Title': 'berlin: edge-3 is down',
+    for (const [cluster, want = cluster] of [
+      ['Köln'],
+      ['東京'.repeat(20)],
+      ['😀'.repeat(30)],
+      ['=?UTF-8?B?YQ==?='],
+      ['a\r\nX-Actions: b', 'a  X-Actions: b'],
+    ] as const) {
+      const title = requestOf('ntfy', { ...message, cluster }).headers['X-Title'] ?? ''
+      t.match(title, /^[ -~]+$/)
+      t.ok(title.split(' ').every((word) => word.length <= 75))
+      t.equal(decodeHeader(title), `${want}: edge-3 is down`)
     }
-    const want = { method: 'POST', headers, body: message.text }
-    t.same(requestOf('ntfy', message), { ...want, headers: { ...headers, 'X-Priority': 'high' } })
-    t.same(requestOf('ntfy', { ...message, isUrgent: false }), want)
   },
 )
 
-t.test('a title of any letters is one line of ASCII that ntfy reads back', async (t) => {
-  for (const [cluster, want = cluster] of [
-    ['Köln'],
-    ['東京'.repeat(20)],
-    ['😀'.repeat(30)],
-    ['=?UTF-8?B?YQ==?='],
-    ['a\r\nX-Actions: b', 'a  X-Actions: b'],
-  ] as const) {
-    const title = requestOf('ntfy', { ...message, cluster }).headers['X-Title'] ?? ''
-    t.match(title, /^[ -~]+$/)
-    t.ok(title.split(' ').every((word) => word.length <= 75))
-    t.equal(decodeHeader(title), `${want}: edge-3 is down`)
-  }
-})
-
-t.test('a webhook gets JSON, a template what it makes, alive a GET', async (t) => {
-  t.same(JSON.parse(requestOf('webhook', message).body ?? ''), {
-    id: 'c-1',
-    state: 'begun',
-    subject: 'edge-3',
-    message: message.text,
-    cluster: 'berlin',
-    since: '1970-01-01T00:00:00Z',
-    urgent: true,
-    title: 'edge-3 is down',
-    conditions: ['node:3'],
-  })
-  t.same(requestOf('{"text":{{json .Message}}}', message), {
-    method: 'POST',
-    headers: { 'Content-Type': 'application/json' },
-    body: JSON.stringify({ text: message.text }),
-  })
-  t.match(requestOf('[{{.Cluster}}] {{if .Urgent}}!{{end}}{{.Title}}', message), {
-    headers: { 'Content-Type': /^text\/plain/ },
-    body: '[berlin] !edge-3 is down',
-  })
-  t.same(requestOf('alive', message), { method: 'GET', headers: {} })
-})
+t.test(
+  'a webhook receives JSON, a template target the rendered text, and a heartbeat target a GET',
+  async (t) => {
+    t.same(JSON.parse(requestOf('webhook', message).body ?? ''), {
+      id: 'c-1',
+      state: 'begun',
+      status: 'firing',
+      subject: 'edge-3',
+      message: message.text,
+      cluster: 'berlin',
+      since: '1970-01-01T00:00:00Z',
+      urgent: true,
+      title: 'edge-3 is down',
+      conditions: ['node:3'],
+    })
+    t.same(requestOf('{"text":{{json .Message}}}', message), {
+      method: 'POST',
+      headers: { 'Content-Type': 'application/json' },
+      body: JSON.stringify({ text: message.text }),
+    })
+    t.match(requestOf('[{{.Cluster}}] {{if .Urgent}}!{{end}}{{.Title}}', message), {
+      headers: { 'Content-Type': /^text\/plain/ },
+      body: '[berlin] !edge-3 is down',
+    })
+    const resolved = requestOf('webhook', { ...message, state: 'over' }).body ?? ''
+    t.has(JSON.parse(resolved), { state: 'over', status: 'resolved' })
+    t.same(requestOf('alive', message), { method: 'GET', headers: {} })
+  },
+)

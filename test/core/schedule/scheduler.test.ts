@@ -75,7 +75,7 @@ function schedule(nodes: readonly Node[], tasks: readonly Task[]): readonly Task
   return [...draft.all('task')].sort((a, b) => (a.id < b.id ? -1 : 1))
 }
 
-t.test('tasks are spread evenly, counting what is there', async (t) => {
+t.test('tasks are spread evenly, taking existing tasks into account', async (t) => {
   const nodes = [node('a'), node('b'), node('c')]
   const there = task('t9', {
     nodeId: asId<NodeId>('a'),
@@ -86,7 +86,7 @@ t.test('tasks are spread evenly, counting what is there', async (t) => {
   t.same(counts, [1, 1, 2])
 })
 
-t.test('each filter strikes out and explains', async (t) => {
+t.test('each filter excludes nodes and explains why', async (t) => {
   const rows: readonly {
     readonly name: string
     readonly node: Node
@@ -103,25 +103,31 @@ t.test('each filter strikes out and explains', async (t) => {
       name: 'a paused node',
       node: node('a', { spec: { labels: {}, role: 'worker', availability: 'pause' } }),
       task: {},
-      want: 'no suitable node (1 node not available for new tasks): a is pause',
+      want: 'no suitable node (1 node not available for new tasks): a is paused',
     },
     {
       name: 'too little memory',
       node: node('a'),
       task: { spec: { resources: { reservations: { memoryBytes: 9 * gib } } } },
-      want: 'no suitable node (insufficient resources on 1 node): 9216 MiB asked, a has 8192 MiB and 2 CPUs unreserved',
+      want: 'no suitable node (insufficient resources on 1 node): it reserves 9 GiB of memory, but a has only 8 GiB available. Reduce --reserve-memory or add a node',
+    },
+    {
+      name: 'too few CPUs',
+      node: node('a'),
+      task: { spec: { resources: { reservations: { memoryBytes: gib, nanoCpus: 4e9 } } } },
+      want: 'no suitable node (insufficient resources on 1 node): it reserves 4 CPUs, but a has only 2 available. Reduce --reserve-cpu or add a node',
     },
     {
       name: 'a constraint',
       node: node('a'),
       task: { spec: { placement: { constraints: ['node.labels.zone==b'] } } },
-      want: 'no suitable node (scheduling constraints not satisfied on 1 node): no node meets node.labels.zone==b',
+      want: 'no suitable node (scheduling constraints not satisfied on 1 node): no node satisfies node.labels.zone==b',
     },
     {
       name: 'another platform',
       node: node('a'),
       task: { spec: { placement: { platforms: [{ os: 'linux', architecture: 'arm64' }] } } },
-      want: 'no suitable node (unsupported platform on 1 node): the image is made for linux/arm64',
+      want: 'no suitable node (unsupported platform on 1 node): the image is available only for linux/arm64',
     },
   ]
   for (const row of rows) {
@@ -129,7 +135,7 @@ t.test('each filter strikes out and explains', async (t) => {
   }
 })
 
-t.test('a host-mode port serves one task a node', async (t) => {
+t.test('only one task on each node can use a host-mode port', async (t) => {
   const ports = [
     { protocol: 'tcp', targetPort: 80, publishedPort: 8080, publishMode: 'host' },
   ] as const
@@ -140,41 +146,44 @@ t.test('a host-mode port serves one task a node', async (t) => {
   t.same(Object.values(placed).sort(), [
     'a',
     'b',
-    'no suitable node (host-mode port already in use on 2 nodes): a host-mode port serves one task a node',
+    'no suitable node (host-mode port already in use on 2 nodes): only one task on each node can use a host-mode port',
   ])
 })
 
-t.test(
-  'the next task of a slot may have the port and the memory of the one before it',
-  async (t) => {
-    const ports = [
-      { protocol: 'tcp', targetPort: 80, publishedPort: 8080, publishMode: 'host' },
-    ] as const
-    const spec = { resources: { reservations: { memoryBytes: 6 * gib } } }
-    const running = { state: 'running', atMs: 0, message: '' } as const
-    const before = task('t1', { ports, spec, nodeId: asId<NodeId>('a'), status: running })
-    const next = task('u1', { ports, spec, desiredState: 'ready' })
-    t.equal(place([node('a')], [before, next])['u1'], 'a')
-    const other = task('t2', { ports, spec, desiredState: 'ready' })
-    t.match(place([node('a')], [before, other])['t2'], /^no suitable node/)
-  },
-)
+t.test('a replacement task can use the port and the memory of its predecessor', async (t) => {
+  const ports = [
+    { protocol: 'tcp', targetPort: 80, publishedPort: 8080, publishMode: 'host' },
+  ] as const
+  const spec = { resources: { reservations: { memoryBytes: 6 * gib } } }
+  const running = { state: 'running', atMs: 0, message: '' } as const
+  const before = task('t1', { ports, spec, nodeId: asId<NodeId>('a'), status: running })
+  const next = task('u1', { ports, spec, desiredState: 'ready' })
+  t.equal(place([node('a')], [before, next])['u1'], 'a')
+  const other = task('t2', { ports, spec, desiredState: 'ready' })
+  t.match(place([node('a')], [before, other])['t2'], /^no suitable node/)
+})
 
-t.test('max replicas per node is kept', async (t) => {
+t.test('the maximum number of replicas per node is enforced', async (t) => {
   const spec = { placement: { maxReplicas: 1 } }
   const placed = place([node('a')], [task('t1', { spec }), task('t2', { spec })])
   t.equal(placed['t1'], 'a')
-  t.equal(placed['t2'], 'no suitable node (max replicas per node limit exceed): at most 1 a node')
+  t.equal(
+    placed['t2'],
+    'no suitable node (max replicas per node limit exceed): the service allows at most 1 per node',
+  )
 })
 
-t.test('what a placed task takes is gone for the next one', async (t) => {
+t.test('the resources of a scheduled task are not available to the next task', async (t) => {
   const spec = { resources: { reservations: { memoryBytes: 5 * gib } } }
   const placed = place([node('a')], [task('t1', { spec }), task('t2', { spec })])
   t.equal(placed['t1'], 'a')
-  t.match(placed['t2'], /insufficient resources on 1 node\): 5120 MiB asked, a has 3072 MiB/)
+  t.match(
+    placed['t2'],
+    /insufficient resources on 1 node\): it reserves 5 GiB of memory, but a has only 3 GiB/,
+  )
 })
 
-t.test('generic resources are given out by number and by name', async (t) => {
+t.test('generic resources are allocated by number and by name', async (t) => {
   const generic = [
     { type: 'named', kind: 'gpu', value: 'GPU-a' },
     { type: 'named', kind: 'gpu', value: 'GPU-b' },
@@ -197,15 +206,18 @@ t.test('generic resources are given out by number and by name', async (t) => {
   )
   t.equal(
     given[2]?.status.error,
-    'no suitable node (insufficient resources on 1 node): 1 gpu asked, a has 3 ssd left',
+    'no suitable node (insufficient resources on 1 node): it reserves 1 gpu, but a has only 3 ssd available',
   )
   const ssd = { spec: wants('ssd', 2) }
   const disks = schedule([has('a'), node('b')], [task('t1', ssd), task('t2', ssd)])
   t.same(disks[0]?.genericResources, [{ type: 'discrete', kind: 'ssd', value: 2 }])
-  t.match(disks[1]?.status.error, /insufficient resources on 2 nodes\): 2 ssd asked, a has/)
+  t.match(
+    disks[1]?.status.error,
+    /insufficient resources on 2 nodes\): it reserves 2 ssd, but a has/,
+  )
 })
 
-t.test('a node on which a service fails again and again comes last', async (t) => {
+t.test('a node on which a service fails repeatedly is ranked last', async (t) => {
   const failed = (id: string, atMs: number): Task =>
     task(id, { nodeId: asId<NodeId>('a'), status: { state: 'failed', atMs, message: '' } })
   const busy = task('x1', {
@@ -217,10 +229,14 @@ t.test('a node on which a service fails again and again comes last', async (t) =
   const some = [failed('f1', 1), failed('f2', 2), busy, task('t1')]
   t.equal(place(nodes, some)['t1'], 'a')
   t.equal(place(nodes, [...some, failed('f3', 3)])['t1'], 'b')
-  t.equal(place([node('a')], [...some, failed('f3', 3)])['t1'], 'a', 'where there is no other')
+  t.equal(
+    place([node('a')], [...some, failed('f3', 3)])['t1'],
+    'a',
+    'the node is still used if there is no other node',
+  )
 })
 
-t.test('preferences spread over branches, nested ones below them', async (t) => {
+t.test('placement preferences spread tasks over branches and nested branches', async (t) => {
   const at = (id: string, labels: Record<string, string>): Node =>
     node(id, { spec: { labels, role: 'worker', availability: 'active' } })
   const nodes = [
@@ -243,7 +259,7 @@ t.test('preferences spread over branches, nested ones below them', async (t) => 
   t.same(counts(['node.labels.zone', 'node.labels.rack']), { a1: 1, a2: 1, a3: 2, b1: 4 })
 })
 
-t.test('of tasks that are alike each is told the same, and others go on', async (t) => {
+t.test('equivalent tasks get the same error and do not block other tasks', async (t) => {
   const big = { resources: { reservations: { memoryBytes: 3 * gib } } }
   const alike = Array.from({ length: 6 }, (_, index) => task(`t${index + 1}`, { spec: big }))
   const small = task('u1', { serviceId: asId<ServiceId>('u') })
@@ -254,7 +270,7 @@ t.test('of tasks that are alike each is told the same, and others go on', async 
   t.match(placed['u1'], /^[ab]$/)
 })
 
-t.test('a task that waited gets its node as soon as one could have it', async (t) => {
+t.test('a pending task is scheduled as soon as a node becomes suitable', async (t) => {
   const store = new Store()
   let index = 0
   const reserve = (memoryBytes: number) => ({ resources: { reservations: { memoryBytes } } })
@@ -282,9 +298,9 @@ t.test('a task that waited gets its node as soon as one could have it', async (t
   }
   put(node('a'), full, ...waiting)
   t.same(pass(), [undefined, undefined])
-  t.same(pass(), [undefined, undefined], 'and is not asked about again')
+  t.same(pass(), [undefined, undefined], 'a second pass changes nothing')
   store.apply(++index, [{ type: 'remove', kind: 'task', id: full.id }])
-  t.same(pass(), ['a', undefined], 'another task has ended')
+  t.same(pass(), ['a', undefined], 'another task has released its memory')
   put(node('a', { spec: { labels: { zone: 'new' }, role: 'worker', availability: 'active' } }))
   t.same(pass(), ['a', 'a'], 'the node has the label')
 })

@@ -131,194 +131,199 @@ function placeOf(store: Store, id: string): string {
   return found?.nodeId ?? found?.status.error ?? 'no task'
 }
 
-t.test('a task goes where its volumes are, or waits and says for what', async (t) => {
-  const away = { status: { state: 'down' } } as const
-  const drained = { spec: { labels: {}, role: 'worker', availability: 'drain' } } as const
-  const rows: readonly {
-    readonly name: string
-    readonly nodes?: readonly Node[]
-    readonly volumes: readonly Volume[]
-    readonly task: Task
-    readonly want: string
-  }[] = [
-    {
-      name: 'its own place comes before others',
-      volumes: [volume('data', { b: ['web.1'], c: ['pg.1'] })],
-      task: task([named('data')]),
-      want: 'c',
-    },
-    {
-      name: 'a volume in use comes before one that is left over',
-      volumes: [volume('data', { b: [], c: ['web.1'] })],
-      task: task([named('data')]),
-      want: 'c',
-    },
-    {
-      name: 'who only reads it follows who writes',
-      volumes: [volume('data', { c: ['web.1'] })],
-      task: task([named('data', { readOnly: true })]),
-      want: 'c',
-    },
-    {
-      name: 'each replica has its own',
-      volumes: [volume('data-1', { b: ['pg.1'] }), volume('data-2', { c: ['pg.2'] })],
-      task: task([named('data-{{.Task.Slot}}')], { slot: 2 }),
-      want: 'c',
-    },
-    {
-      name: 'a constraint that excludes its own place is a word for another one',
-      volumes: [volume('data', { b: ['pg.1'], c: [] })],
-      task: task([named('data')], { constraints: ['node.hostname!=b'] }),
-      want: 'c',
-    },
-    {
-      name: 'one that the cluster does not know is made anywhere',
-      volumes: [volume('other', { c: ['pg.1'] })],
-      task: task([named('data')]),
-      want: 'a',
-    },
-    {
-      name: 'a global service has one on each node',
-      volumes: [volume('data', { c: ['pg.node:c'] })],
-      task: task([named('data')], { slot: 0, nodeId: 'b' }),
-      want: 'b',
-    },
-    {
-      name: 'its node is down',
-      nodes: [node('a'), node('b'), node('c', away)],
-      volumes: [volume('data', { c: ['pg.1'] })],
-      task: task([named('data')]),
-      want: 'waits for c (down), which has volume data; "agent volume rm -f data" gives it up and starts empty',
-    },
-    {
-      name: 'two volumes of a node that is down',
-      nodes: [node('a'), node('b'), node('c', away)],
-      volumes: [volume('data', { c: ['pg.1'] }), volume('log', { c: ['pg.1'] })],
-      task: task([named('data'), named('log')]),
-      want: 'waits for c (down), which has volumes data, log; "agent volume rm -f data log" gives them up and starts empty',
-    },
-    {
-      name: 'its node is drained',
-      nodes: [node('a'), node('b'), node('c', drained)],
-      volumes: [volume('data', { c: ['pg.1'] })],
-      task: task([named('data')]),
-      want: 'waits for c (drain), which has volume data; "agent node update --availability active c" lets it start there',
-    },
-    {
-      name: 'its node has left the cluster',
-      volumes: [volume('data', { x: ['pg.1'] })],
-      task: task([named('data')]),
-      want: 'waits for node x (removed), which has volume data; "agent volume rm -f data" gives it up and starts empty',
-    },
-    {
-      name: 'its node is excluded',
-      volumes: [volume('data', { c: ['pg.1'] })],
-      task: task([named('data')], { constraints: ['node.platform.os==linux', 'node.hostname==b'] }),
-      want: 'waits for c, which has volume data and is excluded by node.hostname==b; "agent volume rm -f data" gives it up and starts empty',
-    },
-    {
-      name: 'its node has no room',
-      volumes: [volume('data', { c: ['pg.1'] })],
-      task: task([named('data')], { memoryBytes: 9 * 2 ** 30 }),
-      want: 'no suitable node (volumes are not on 2 nodes; insufficient resources on 1 node): c has volume data; 9216 MiB asked, c has 8192 MiB and 2 CPUs unreserved',
-    },
-    {
-      name: 'its volumes are on two nodes',
-      volumes: [volume('data', { b: ['pg.1'] }), volume('log', { c: ['pg.1'] })],
-      task: task([named('data'), named('log')]),
-      want: 'no suitable node (volumes are not on 3 nodes): b has volume data, c has volume log; "agent volume rm -f" gives one of them up, and it starts empty',
-    },
-    {
-      name: 'one that somebody has made draws it there',
-      volumes: [byHand('data', 'c')],
-      task: task([named('data')]),
-      want: 'c',
-    },
-    {
-      name: 'one that a task has had comes before one that somebody has made',
-      volumes: [
-        {
-          ...byHand('data', 'b'),
-          places: [...byHand('data', 'b').places, ...volume('data', { c: [] }).places],
-        },
-      ],
-      task: task([named('data')]),
-      want: 'c',
-    },
-    {
-      name: 'what somebody has made holds nobody who is told to go elsewhere',
-      volumes: [byHand('data', 'c')],
-      task: task([named('data')], { constraints: ['node.hostname==b'] }),
-      want: 'b',
-    },
-    {
-      name: 'its node is down, and no task has had it',
-      nodes: [node('a'), node('b'), node('c', away)],
-      volumes: [byHand('data', 'c')],
-      task: task([named('data')]),
-      want: 'waits for c (down), which has volume data; "agent volume rm -f data" gives it up and starts empty',
-    },
-    {
-      name: 'several nodes have one that no task has had',
-      volumes: [byHand('data', 'b', 'c')],
-      task: task([named('data')]),
-      want: 'waits for a choice: b and c have a volume data that no task has had; "agent service update --constraint-add node.hostname==b pg" takes that of b',
-    },
-    {
-      name: 'a constraint chooses',
-      volumes: [byHand('data', 'b', 'c')],
-      task: task([named('data')], { constraints: ['node.hostname==c'] }),
-      want: 'c',
-    },
-    {
-      name: 'another volume chooses',
-      volumes: [byHand('data', 'b', 'c'), volume('log', { c: ['pg.1'] })],
-      task: task([named('data'), named('log')]),
-      want: 'c',
-    },
-    {
-      name: 'a global service has no choice to make',
-      volumes: [byHand('data', 'b', 'c')],
-      task: task([named('data')], { slot: 0, nodeId: 'a' }),
-      want: 'a',
-    },
-    {
-      name: 'its node is down, and another one has a volume of that name',
-      nodes: [node('a'), node('b'), node('c', away)],
-      volumes: [
-        {
-          ...volume('data', {}),
-          places: [...volume('data', { c: ['pg.1'] }).places, ...byHand('data', 'b').places],
-        },
-      ],
-      task: task([named('data')]),
-      want: 'waits for c (down), which has volume data; "agent volume rm -f --node c data" gives it up there and goes on with what b has',
-    },
-    {
-      name: 'its machine has joined anew without a good-bye',
-      nodes: [
-        node('a'),
-        node('b', { createdAtMs: 100_000 }),
-        node('c', { status: { state: 'down', downAtMs: 90_000 } }),
-      ],
-      volumes: [ofOneDisk(volume('data', { c: ['pg.1'] }), byHand('data', 'b'))],
-      task: task([named('data')]),
-      want: 'waits for c (down), which has volume data; its disk is on b now, which has joined anew: "agent node rm c" lets it start there',
-    },
-    {
-      name: 'a copy of its machine was there before',
-      nodes: [node('a'), node('b'), node('c', { status: { state: 'down', downAtMs: 90_000 } })],
-      volumes: [ofOneDisk(volume('data', { c: ['pg.1'] }), byHand('data', 'b'))],
-      task: task([named('data')]),
-      want: 'waits for c (down), which has volume data; "agent volume rm -f --node c data" gives it up there and goes on with what b has',
-    },
-  ]
-  for (const { name, nodes = [node('a'), node('b'), node('c')], volumes, task, want } of rows) {
-    t.equal(placeOf(scheduled([...nodes, ...volumes, task]), task.id), want, name)
-  }
-})
+t.test(
+  'a task is scheduled on the node of its volumes, or is pending with an explanation',
+  async (t) => {
+    const away = { status: { state: 'down' } } as const
+    const drained = { spec: { labels: {}, role: 'worker', availability: 'drain' } } as const
+    const rows: readonly {
+      readonly name: string
+      readonly nodes?: readonly Node[]
+      readonly volumes: readonly Volume[]
+      readonly task: Task
+      readonly want: string
+    }[] = [
+      {
+        name: "the slot's own location is preferred",
+        volumes: [volume('data', { b: ['web.1'], c: ['pg.1'] })],
+        task: task([named('data')]),
+        want: 'c',
+      },
+      {
+        name: 'a volume in use is preferred to an unused volume',
+        volumes: [volume('data', { b: [], c: ['web.1'] })],
+        task: task([named('data')]),
+        want: 'c',
+      },
+      {
+        name: 'a task that only reads the volume runs with the task that writes it',
+        volumes: [volume('data', { c: ['web.1'] })],
+        task: task([named('data', { readOnly: true })]),
+        want: 'c',
+      },
+      {
+        name: 'each replica has its own volume',
+        volumes: [volume('data-1', { b: ['pg.1'] }), volume('data-2', { c: ['pg.2'] })],
+        task: task([named('data-{{.Task.Slot}}')], { slot: 2 }),
+        want: 'c',
+      },
+      {
+        name: "a constraint that excludes the slot's own location selects another location",
+        volumes: [volume('data', { b: ['pg.1'], c: [] })],
+        task: task([named('data')], { constraints: ['node.hostname!=b'] }),
+        want: 'c',
+      },
+      {
+        name: 'a new volume can be created on any node',
+        volumes: [volume('other', { c: ['pg.1'] })],
+        task: task([named('data')]),
+        want: 'a',
+      },
+      {
+        name: 'a global service has a volume on each node',
+        volumes: [volume('data', { c: ['pg.node:c'] })],
+        task: task([named('data')], { slot: 0, nodeId: 'b' }),
+        want: 'b',
+      },
+      {
+        name: "the volume's node is down",
+        nodes: [node('a'), node('b'), node('c', away)],
+        volumes: [volume('data', { c: ['pg.1'] })],
+        task: task([named('data')]),
+        want: 'waits for c (down), which stores its volume data. The task starts automatically when c rejoins. If c is permanently lost, you can start the task WITHOUT THE EXISTING DATA by running "agent volume rm -f data".',
+      },
+      {
+        name: 'two volumes of a node that is down',
+        nodes: [node('a'), node('b'), node('c', away)],
+        volumes: [volume('data', { c: ['pg.1'] }), volume('log', { c: ['pg.1'] })],
+        task: task([named('data'), named('log')]),
+        want: 'waits for c (down), which stores its volumes data, log. The task starts automatically when c rejoins. If c is permanently lost, you can start the task WITHOUT THE EXISTING DATA by running "agent volume rm -f data log".',
+      },
+      {
+        name: "the volume's node is drained",
+        nodes: [node('a'), node('b'), node('c', drained)],
+        volumes: [volume('data', { c: ['pg.1'] })],
+        task: task([named('data')]),
+        want: 'waits for c (drain), which stores its volume data. To start the task, run "agent node update --availability active c".',
+      },
+      {
+        name: "the volume's node has left the cluster",
+        volumes: [volume('data', { x: ['pg.1'] })],
+        task: task([named('data')]),
+        want: 'waits for node x (removed), which stores its volume data. To keep the data, join that machine to the cluster again. If the machine is permanently lost, you can start the task WITHOUT THE EXISTING DATA by running "agent volume rm -f data".',
+      },
+      {
+        name: "the volume's node is excluded by a constraint",
+        volumes: [volume('data', { c: ['pg.1'] })],
+        task: task([named('data')], {
+          constraints: ['node.platform.os==linux', 'node.hostname==b'],
+        }),
+        want: 'waits for c, which stores its volume data but is excluded by node.hostname==b. To keep the data, change the constraints to allow c. If you no longer need the data on c, you can start the task WITHOUT THE EXISTING DATA by running "agent volume rm -f data".',
+      },
+      {
+        name: "the volume's node has too little memory",
+        volumes: [volume('data', { c: ['pg.1'] })],
+        task: task([named('data')], { memoryBytes: 9 * 2 ** 30 }),
+        want: 'no suitable node (volumes are not on 2 nodes; insufficient resources on 1 node): c has volume data; it reserves 9 GiB of memory, but c has only 8 GiB available. Reduce --reserve-memory or add a node',
+      },
+      {
+        name: "the task's volumes are on two different nodes",
+        volumes: [volume('data', { b: ['pg.1'] }), volume('log', { c: ['pg.1'] })],
+        task: task([named('data'), named('log')]),
+        want: 'no suitable node (volumes are not on 3 nodes): b has volume data, c has volume log. Copy the data so that all of these volumes are on one node. If you no longer need one of them, you can start WITHOUT ITS EXISTING DATA by removing it with "agent volume rm -f"',
+      },
+      {
+        name: 'a volume that the user created determines the node',
+        volumes: [byHand('data', 'c')],
+        task: task([named('data')]),
+        want: 'c',
+      },
+      {
+        name: 'a volume that a task has used is preferred to one that the user created',
+        volumes: [
+          {
+            ...byHand('data', 'b'),
+            places: [...byHand('data', 'b').places, ...volume('data', { c: [] }).places],
+          },
+        ],
+        task: task([named('data')]),
+        want: 'c',
+      },
+      {
+        name: 'an unused volume does not block a task that is constrained to another node',
+        volumes: [byHand('data', 'c')],
+        task: task([named('data')], { constraints: ['node.hostname==b'] }),
+        want: 'b',
+      },
+      {
+        name: 'the node of an unused volume is down',
+        nodes: [node('a'), node('b'), node('c', away)],
+        volumes: [byHand('data', 'c')],
+        task: task([named('data')]),
+        want: 'waits for c (down), which stores its volume data. The task starts automatically when c rejoins. If c is permanently lost, you can start the task WITHOUT THE EXISTING DATA by running "agent volume rm -f data".',
+      },
+      {
+        name: 'several nodes have an unused volume of that name',
+        volumes: [byHand('data', 'b', 'c')],
+        task: task([named('data')]),
+        want: 'waits for you to choose a node: b and c each have a volume data that no task has used. To use the volume on b, run "agent service update --constraint-add node.hostname==b pg".',
+      },
+      {
+        name: 'a constraint selects one of the unused volumes',
+        volumes: [byHand('data', 'b', 'c')],
+        task: task([named('data')], { constraints: ['node.hostname==c'] }),
+        want: 'c',
+      },
+      {
+        name: "the task's other volume selects one of the unused volumes",
+        volumes: [byHand('data', 'b', 'c'), volume('log', { c: ['pg.1'] })],
+        task: task([named('data'), named('log')]),
+        want: 'c',
+      },
+      {
+        name: 'a global service does not have to choose between volumes',
+        volumes: [byHand('data', 'b', 'c')],
+        task: task([named('data')], { slot: 0, nodeId: 'a' }),
+        want: 'a',
+      },
+      {
+        name: "the volume's node is down, and another node has a volume of that name",
+        nodes: [node('a'), node('b'), node('c', away)],
+        volumes: [
+          {
+            ...volume('data', {}),
+            places: [...volume('data', { c: ['pg.1'] }).places, ...byHand('data', 'b').places],
+          },
+        ],
+        task: task([named('data')]),
+        want: 'waits for c (down), which stores its volume data. The task starts automatically when c rejoins. If c is permanently lost, you can start the task WITHOUT THE EXISTING DATA, using the separate volume on b, by running "agent volume rm -f --node c data".',
+      },
+      {
+        name: "the volume's machine has rejoined as a new node without leaving first",
+        nodes: [
+          node('a'),
+          node('b', { createdAtMs: 100_000 }),
+          node('c', { status: { state: 'down', downAtMs: 90_000 } }),
+        ],
+        volumes: [ofOneDisk(volume('data', { c: ['pg.1'] }), byHand('data', 'b'))],
+        task: task([named('data')]),
+        want: 'waits for c (down), which stores its volume data. That machine has rejoined as b with the same disk. To start the task there with its data, run "agent node rm c".',
+      },
+      {
+        name: "a clone of the volume's machine was already in the cluster",
+        nodes: [node('a'), node('b'), node('c', { status: { state: 'down', downAtMs: 90_000 } })],
+        volumes: [ofOneDisk(volume('data', { c: ['pg.1'] }), byHand('data', 'b'))],
+        task: task([named('data')]),
+        want: 'waits for c (down), which stores its volume data. The task starts automatically when c rejoins. If c is permanently lost, you can start the task WITHOUT THE EXISTING DATA, using the separate volume on b, by running "agent volume rm -f --node c data".',
+      },
+    ]
+    for (const { name, nodes = [node('a'), node('b'), node('c')], volumes, task, want } of rows) {
+      t.equal(placeOf(scheduled([...nodes, ...volumes, task]), task.id), want, name)
+    }
+  },
+)
 
-t.test('a volume is written down with the task that makes it', async (t) => {
+t.test('a volume is recorded when the task that creates it is scheduled', async (t) => {
   const mounts = [named('data'), named('conf', { readOnly: true })]
   const store = scheduled([node('a'), task(mounts)])
   t.match(store.committed.get('volume', 'data'), { places: [{ nodeId: 'a', slots: ['pg.1'] }] })
@@ -329,22 +334,29 @@ t.test('a volume is written down with the task that makes it', async (t) => {
   ])
   const again = scheduled([node('a'), volume('data', { a: ['pg.1'] }), task([named('data')])])
   t.same(again.committed.get('task', 'pg-1')?.volumes, [{ name: 'data', isNew: false }])
-  t.equal(again.committed.get('volume', 'data')?.version, 1, 'nothing new is not written')
+  t.equal(
+    again.committed.get('volume', 'data')?.version,
+    1,
+    'an unchanged volume is not written again',
+  )
 })
 
-t.test('tasks that share a volume meet, also those that are placed together', async (t) => {
-  const nodes = [node('a'), node('b'), node('c')]
-  const pg = [1, 2, 3].map((slot) => task([named('data')], { slot }))
-  const web = task([named('data', { readOnly: true })], { service: 'web' })
-  const store = scheduled([...nodes, ...pg, web])
-  const places = [...pg, web].map(({ id }) => placeOf(store, id))
-  t.equal(new Set(places).size, 1, places.join())
-  const own = [1, 2, 3].map((slot) => task([named('data-{{.Task.Slot}}')], { slot }))
-  const spread = scheduled([...nodes, ...own])
-  t.equal(new Set(own.map(({ id }) => placeOf(spread, id))).size, 3)
-})
+t.test(
+  'tasks that share a volume run on the same node, even if they are scheduled together',
+  async (t) => {
+    const nodes = [node('a'), node('b'), node('c')]
+    const pg = [1, 2, 3].map((slot) => task([named('data')], { slot }))
+    const web = task([named('data', { readOnly: true })], { service: 'web' })
+    const store = scheduled([...nodes, ...pg, web])
+    const places = [...pg, web].map(({ id }) => placeOf(store, id))
+    t.equal(new Set(places).size, 1, places.join())
+    const own = [1, 2, 3].map((slot) => task([named('data-{{.Task.Slot}}')], { slot }))
+    const spread = scheduled([...nodes, ...own])
+    t.equal(new Set(own.map(({ id }) => placeOf(spread, id))).size, 3)
+  },
+)
 
-t.test('who waits for a volume is asked again when something has changed', async (t) => {
+t.test('a task that waits for a volume is reconsidered only after something changes', async (t) => {
   const store = scheduled([
     ...[node('a'), node('b')],
     ...[volume('data', { gone: ['pg.1'] }), task([named('data')])],
@@ -368,7 +380,7 @@ t.test('who waits for a volume is asked again when something has changed', async
   t.equal(placeOf(store, 'pg-1'), 'b')
 })
 
-t.test('what is no folder of one node binds no task', async (t) => {
+t.test('a mount that is not a persistent local volume does not tie a task to a node', async (t) => {
   const driver = (
     name: string,
     options: Readonly<Record<string, string>> = {},
@@ -395,11 +407,11 @@ t.test('what is no folder of one node binds no task', async (t) => {
   t.equal(
     scheduled([node('a'), task([bound])]).committed.count('volume'),
     1,
-    'a folder of the node',
+    'a volume that is bound to a local directory is tracked',
   )
 })
 
-t.test('a task that comes to a volume makes it its own', async (t) => {
+t.test('a task claims an unused volume for its slot', async (t) => {
   const store = scheduled([node('a'), node('c'), byHand('data', 'c'), task([named('data')])])
   t.same(store.committed.get('volume', 'data')?.places, [
     { nodeId: 'c', slots: ['pg.1'], isMade: true, createdAtMs: 1 },
@@ -407,14 +419,14 @@ t.test('a task that comes to a volume makes it its own', async (t) => {
   t.same(store.committed.get('task', 'pg-1')?.volumes, [{ name: 'data', isNew: true }])
 })
 
-t.test('before all managers know of volumes none is written', async (t) => {
+t.test('no volume is recorded until all managers support volume tracking', async (t) => {
   const store = scheduled([node('a'), task([named('data')])], 1)
   t.equal(placeOf(store, 'pg-1'), 'a')
   t.equal(store.committed.get('task', 'pg-1')?.volumes, undefined)
   t.same(store.committed.all('volume'), [])
 })
 
-t.test('a node with a thousand volumes forgets the oldest that nobody uses', async (t) => {
+t.test('a node with a thousand volumes drops the record of the oldest unused volume', async (t) => {
   const names = Array.from({ length: 1_000 }, (_, at) => `old-${String(at).padStart(3, '0')}`)
   const old = names.map((name, at) => ({
     ...volume(name, { a: [] }),

@@ -32,7 +32,7 @@ const web = service('web')
 const once = service('once', { restart: { condition: 'none' } })
 const exit1 = { state: 'failed', error: 'task: non-zero exit (1)' } as const
 const failed = (failures: number) => ({ restarts: { count: failures, failures } })
-const noRoom = 'no suitable node (insufficient resources on 1 node): 512 MiB asked, n1 has 9 MiB'
+const noRoom = 'no suitable node (insufficient resources on 1 node): it reserves 512 MiB of memory'
 const three = [manager('n1'), manager('n2')]
 const drained = { spec: { availability: 'drain' } } as const
 
@@ -42,30 +42,34 @@ const table: readonly {
   readonly circumstances?: Partial<Circumstances>
   readonly want: readonly string[]
 }[] = [
-  { name: 'all runs', given: [manager('n1'), web, task(web, {})], want: [] },
   {
-    name: 'the night of the manual',
+    name: 'a healthy cluster has no conditions',
+    given: [manager('n1'), web, task(web, {})],
+    want: [],
+  },
+  {
+    name: "the manual's example produces the documented messages",
     given: berlin(),
     want: [
-      '! edge-3 is down since 02:58',
-      '  shop_report.1 waits for it: no node meets node.labels.printer==yes',
-      '  2 of 3 managers are left: one more loss, and nothing can be changed',
-      '! iot_collector.1 has failed 6 times: out of memory, limit 128 MiB',
+      '! edge-3 has been down since 02:58.',
+      '  shop_report.1 is pending until edge-3 returns: no node satisfies node.labels.printer==yes.',
+      '  2 of 3 managers are reachable. If one more manager fails, the cluster loses quorum and you cannot make changes.',
+      '! iot_collector.1 has failed 6 times: out of memory, limit 128 MiB.',
       '  $ agent service update --limit-memory 256M iot_collector',
-      '- edge-4 has a disk 93 % full, 1.9 GB are left',
-      '  $ agent --host ssh://root@edge-4 image prune --all',
+      '- edge-4 is running out of disk space: the disk is 93% full, with 1.9 GB free.',
+      '  $ agent --host ssh://root@edge-4 image ls',
     ],
   },
   {
-    name: 'a node that is drained, or has left, may be down',
+    name: 'a node that is drained or has left is not reported as down',
     given: [worker('a', { ...downFor(5), ...drained }), worker('b', downFor(5, 'node left'))],
     want: [],
   },
   {
-    name: 'a node that was switched off is missed, by local time',
+    name: 'a node that was shut down is reported, in local time',
     given: [worker('a', downFor(5, 'machine was shut down'))],
     circumstances: { utcOffsetMs: 3_600_000 },
-    want: ['! a is down since 04:07: machine was shut down'],
+    want: ['! a has been down since 04:07: machine was shut down.'],
   },
   {
     name: 'a manager without its engine still votes',
@@ -73,69 +77,102 @@ const table: readonly {
       ...three,
       manager('n3', { status: { state: 'down', message: 'no engine' }, updatedAtMs: nowMs }),
     ],
-    want: ['! n3 is down since 03:12: no engine', '  $ agent --host ssh://root@n3 info'],
+    want: ['! n3 has been down since 03:12: no engine.', '  $ agent --host ssh://root@n3 info'],
   },
   {
-    name: 'a drained manager that is down leaves too few',
+    name: 'a drained manager that is down still reduces fault tolerance',
     given: [...three, manager('n3', { ...downFor(5), ...drained })],
-    want: ['- 2 of 3 managers are left: one more loss, and nothing can be changed'],
+    want: [
+      '- 2 of 3 managers are reachable. If one more manager fails, the cluster loses quorum and you cannot make changes.',
+    ],
   },
   {
-    name: 'of five managers another may be lost',
+    name: 'with one of five managers down, one more failure is tolerated',
     given: [...three, manager('n3'), manager('n4'), manager('n5', downFor(0))],
-    want: ['! n5 is down since 03:12', '  4 of 5 managers are left: 1 more may be lost'],
+    want: [
+      '! n5 has been down since 03:12.',
+      '  4 of 5 managers are reachable. The cluster can tolerate 1 more manager failure.',
+    ],
   },
   {
-    name: 'a manager that is ready and has no vote, as a locked one',
+    name: 'a manager that is ready but unreachable, such as a locked manager, is reported',
     given: [...three, manager('n3')],
     circumstances: { silentManagers: new Map([[asId<NodeId>('n3'), nowMs]]) },
     want: [
-      '- n3 does not answer as a manager',
-      '  2 of 3 managers are left: one more loss, and nothing can be changed',
+      '- n3 is unreachable as a manager.',
+      '  2 of 3 managers are reachable. If one more manager fails, the cluster loses quorum and you cannot make changes.',
       '  $ agent --host ssh://root@n3 status',
     ],
   },
   {
-    name: 'that nobody leads comes first',
+    name: 'the loss of the leader is listed first',
     given: [...three, manager('n3', downFor(14))],
     circumstances: { leaderlessSinceMs: minutesAgo(1) },
     want: [
-      '! no manager leads since 03:11: what runs goes on, and nothing can be changed',
+      '! The cluster has had no leader since 03:11. Containers keep running, but you cannot make changes.',
       '  $ agent recover --dry-run',
-      '! n3 is down since 02:58',
+      '! n3 has been down since 02:58.',
     ],
   },
   {
-    name: 'two failures are what restarts are for',
+    name: 'after quorum is lost, the unreachable managers are named and the others are counted',
+    given: [...three, manager('n3')],
+    circumstances: {
+      leaderlessSinceMs: minutesAgo(1),
+      silentManagers: new Map(['n3', 'n2'].map((id) => [asId<NodeId>(id), nowMs])),
+    },
+    want: [
+      '! The cluster has had no leader since 03:11 (quorum lost: 1 of 3 managers reachable; n2 and n3 are unreachable). Containers keep running, but you cannot make changes.',
+      '  $ agent recover --dry-run',
+    ],
+  },
+  {
+    name: 'a missing leader is not called a loss of quorum if enough managers are reachable',
+    given: three,
+    circumstances: { leaderlessSinceMs: minutesAgo(1), silentManagers: new Map() },
+    want: [
+      '! The cluster has had no leader since 03:11 (2 of 2 managers reachable). Containers keep running, but you cannot make changes.',
+      '  $ agent recover --dry-run',
+    ],
+  },
+  {
+    name: 'two consecutive failures are not reported',
     given: [web, task(web, exit1), task(web, { state: 'ready' }, failed(2))],
     want: [],
   },
   {
-    name: 'a task that fails stays so while its next try runs',
+    name: 'a failing task is still reported just after it has been restarted',
     given: [web, task(web, exit1), task(web, { runningSinceMs: nowMs - 29_000 }, failed(3))],
-    want: ['! web.1 has failed 3 times: non-zero exit (1)', '  $ agent service logs --tail 20 web'],
+    want: [
+      '! web.1 has failed 3 times: non-zero exit (1).',
+      '  $ agent service logs --tail 20 web',
+    ],
   },
   {
-    name: 'and is well once that has run for half a minute',
+    name: 'a failing task is no longer reported after it has run for 30 seconds',
     given: [web, task(web, exit1), task(web, { runningSinceMs: nowMs - 30_000 }, failed(3))],
     want: [],
   },
   {
-    name: 'a task that is moved has not failed, whatever its slot once did',
+    name: 'a moved task is not reported because of earlier failures in its slot',
     given: [web, task(web, { state: 'shutdown' }), task(web, { state: 'starting' }, failed(5))],
     want: [],
   },
   {
-    name: 'one failure is enough where nobody restarts',
+    name: 'a single failure is reported if the task will not be restarted',
     given: [once, task(once, { state: 'rejected', error: 'No such image:\nonce:1' })],
     want: [
-      '! once.1 has failed and is not restarted: No such image: once:1',
+      '! once.1 has failed and will not be restarted: No such image: once:1.',
       '  $ agent service ps --no-trunc once',
     ],
   },
-  { name: 'what was to run once has', given: [once, task(once, { state: 'complete' })], want: [] },
   {
-    name: 'tasks of one service are one thing, and a node that would not help is no cause',
+    name: 'a completed task without a restart policy is not reported',
+    given: [once, task(once, { state: 'complete' })],
+    want: [],
+  },
+  {
+    name: 'the tasks of a service are one problem, and a down node that is too small is not its cause',
     given: [
       worker('small', {
         ...downFor(1),
@@ -151,13 +188,13 @@ const table: readonly {
       ),
     ],
     want: [
-      '! web.1 waits: 512 MiB asked, n1 has 9 MiB',
-      '  2 more tasks of web wait',
-      '! small is down since 03:11',
+      '! web.1 is pending: it reserves 512 MiB of memory.',
+      '  2 more tasks of web are pending.',
+      '! small has been down since 03:11.',
     ],
   },
   {
-    name: 'a port, and a fault of the machine; its limits are no conditions',
+    name: "a blocked port and a system problem are conditions, but the doctor's warnings are not",
     given: [
       ...[cluster(), web, manager('n1')],
       worker('n2', {
@@ -171,27 +208,34 @@ const table: readonly {
         },
       }),
     ],
-    want: ['- n2 does not serve port 80/tcp of web: nginx has it', '- n2: /var is read-only'],
+    want: ['- n2 cannot listen on port 80/tcp of web: nginx has it.', '- n2: /var is read-only.'],
   },
   {
-    name: 'a name that a shell would read otherwise comes into no command',
+    name: 'a host name with shell metacharacters is not used in a command',
     given: [worker('a', { says: { hostname: 'a; ls', fullDisk: { percent: 100, freeBytes: 0 } } })],
     want: [
-      '- a; ls has a disk 100 % full, 0 kB are left',
-      '  $ agent --host ssh://root@10.0.0.9 image prune --all',
+      '- a; ls is running out of disk space: the disk is 100% full, with 0 kB free.',
+      '  $ agent --host ssh://root@10.0.0.9 image ls',
     ],
   },
-  { name: 'a backup of 29 days', given: [cluster({ lastBackupMs: nowMs - 29 * dayMs })], want: [] },
   {
-    name: 'a backup of 34 days',
-    given: [cluster({ lastBackupMs: nowMs - 34.5 * dayMs })],
-    want: ['- the last backup is 34 days old', '  $ agent backup cluster.backup'],
+    name: 'a backup that is 29 days old is not reported',
+    given: [cluster({ lastBackupMs: nowMs - 29 * dayMs })],
+    want: [],
   },
   {
-    name: 'an agent that is locked',
+    name: 'a backup that is 34 days old is reported',
+    given: [cluster({ lastBackupMs: nowMs - 34.5 * dayMs })],
+    want: ['- The last backup is 34 days old.', '  $ agent backup cluster-2026-11-12.backup'],
+  },
+  {
+    name: 'a locked agent suggests agent unlock',
     given: [manager('n1')],
     circumstances: { alone: { type: 'locked', sinceMs: nowMs } },
-    want: ['! n1 is locked: it does not manage', '  $ agent unlock'],
+    want: [
+      '! n1 is locked and cannot act as a manager until you enter the unlock key.',
+      '  $ agent unlock',
+    ],
   },
 ]
 
@@ -199,14 +243,14 @@ for (const { name, given, circumstances, want } of table) {
   t.test(name, async (t) => {
     const all = { nowMs, ...circumstances }
     t.same(linesOf(viewOf(given), all), want)
-    t.same(linesOf(viewOf(given.toReversed()), all), want, 'whatever the order of the store')
+    t.same(linesOf(viewOf(given.toReversed()), all), want, 'the order of the store does not matter')
     for (const each of conditionsOf(viewOf(given), all).conditions) {
       for (const { message, subject } of [each, ...each.follows]) t.ok(message.startsWith(subject))
     }
   })
 }
 
-t.test('beyond a hundred conditions, and ten consequences, they are counted', async (t) => {
+t.test('conditions beyond a hundred and consequences beyond ten are only counted', async (t) => {
   const nodes = Array.from({ length: 130 }, (_, at) => worker(`n${at}`, downFor(200 - at)))
   const services = Array.from({ length: 15 }, (_, at) => service(`s${at}`))
   const tasks = services.map((each) => task(each, { state: 'pending', error: 'no suitable node' }))
@@ -214,26 +258,29 @@ t.test('beyond a hundred conditions, and ten consequences, they are counted', as
     nowMs,
   })
   t.same([conditions.length, moreCount, conditions[0]?.follows.length], [100, 30, 10])
-  t.equal(conditions[0]?.follows.at(-1)?.message, '6 more things follow from it')
+  t.equal(conditions[0]?.follows.at(-1)?.message, '6 more problems have the same cause.')
 })
 
 const wrongIn = ({ view, nowMs }: Pick<SmallCluster, 'view' | 'nowMs'>) => linesOf(view, { nowMs })
 
-t.test('a crash loop is one condition from the third failure on, with one beginning', async (t) => {
-  const small = open()
-  create(small, spec('crash:2000'))
-  const seen = new Set<string>()
-  for (let step = 0; step < 1_200; step++) {
-    small.advance(500)
-    const [first] = conditionsOf(small.view, { nowMs: small.nowMs }).conditions
-    if (first !== undefined || seen.size > 0) seen.add(`${first?.id} ${first?.sinceMs}`)
-  }
-  t.equal(seen.size, 1)
-  t.match(wrongIn(small)[0], /^! web\.1 has failed \d\d times: non-zero exit \(1\)$/)
-})
+t.test(
+  'a crash loop is one condition with a stable start time from the third failure on',
+  async (t) => {
+    const small = open()
+    create(small, spec('crash:2000'))
+    const seen = new Set<string>()
+    for (let step = 0; step < 1_200; step++) {
+      small.advance(500)
+      const [first] = conditionsOf(small.view, { nowMs: small.nowMs }).conditions
+      if (first !== undefined || seen.size > 0) seen.add(`${first?.id} ${first?.sinceMs}`)
+    }
+    t.equal(seen.size, 1)
+    t.match(wrongIn(small)[0], /^! web\.1 has failed \d\d times: non-zero exit \(1\)\.$/)
+  },
+)
 
 t.test(
-  'a task waits for the node that is down, and by itself once that is back without its label',
+  'a pending task is listed under its down node, and separately if the node returns without its label',
   async (t) => {
     const small = open('n2')
     labelNode(small, 'n2', { printer: 'yes' })
@@ -242,17 +289,17 @@ t.test(
     small.cut('n2')
     small.advance(20_000)
     t.same(wrongIn(small), [
-      '! n2 is down since 00:16',
-      '  web.1 waits for it: no node meets node.labels.printer==yes',
+      '! n2 has been down since 00:16.',
+      '  web.1 is pending until n2 returns: no node satisfies node.labels.printer==yes.',
     ])
     labelNode(small, 'n2', {})
     small.repair('n2')
     small.advance(5_000)
-    t.same(wrongIn(small), ['! web.1 waits: no node meets node.labels.printer==yes'])
+    t.same(wrongIn(small), ['! web.1 is pending: no node satisfies node.labels.printer==yes.'])
   },
 )
 
-t.test('a paused update has the failures of its new tasks below it', async (t) => {
+t.test('the failures of updated tasks are listed under the paused update', async (t) => {
   const small = open()
   const five = { mode: { type: 'replicated', replicas: 5 } } as const
   const id = create(small, spec('good', {}, five))
@@ -260,25 +307,25 @@ t.test('a paused update has the failures of its new tasks below it', async (t) =
   update(small, id, spec('broken', {}, five))
   small.advance(60_000)
   const lines = wrongIn(small)
-  t.match(lines[0], /^- web: update paused due to failure .*, 0 of 5 tasks are new$/)
+  t.match(lines[0], /^- web: update paused due to failure .*\. 0 of 5 tasks were updated\.$/)
   t.equal(lines.at(-1), '  $ agent service rollback web')
   t.equal(lines.filter((line) => !line.startsWith(' ')).length, 1)
 })
 
-t.test('who waits for a service that fails follows from that', async (t) => {
+t.test('a task that waits for a failing service is listed as its consequence', async (t) => {
   const small = open()
   create(small, spec('broken', {}, { name: 'db' }))
   create(small, spec('good', {}, { labels: { 'skep.depends-on': 'db:healthy' } }))
   small.advance(60_000)
   t.match(wrongIn(small), [
     /^! db\.1 has failed \d+ times: /,
-    /^ {2}web\.1 waits for db to be healthy/,
+    /^ {2}web\.1 is waiting for db to be healthy/,
     /\$/,
   ])
 })
 
 t.test(
-  'a global service names the node, and nothing is wrong with it where that is away',
+  "a global service's failure names the node, and is not reported after that node leaves",
   async (t) => {
     const small = open('n2')
     create(
@@ -298,7 +345,7 @@ t.test(
 )
 
 t.test(
-  "a disk is full since the leader first heard so, and a backup's time is noted",
+  "a full disk keeps the time of its first report, and a backup's time is recorded",
   async (t) => {
     const small = open()
     const says = (more: Partial<NodeDescription>): void => {
@@ -315,19 +362,19 @@ t.test(
     small.advance(60_000)
     says({ fullDisk: { percent: 95, freeBytes: 1e9 } })
     t.match(conditionsOf(small.view, { nowMs: small.nowMs }).conditions, [
-      { sinceMs: firstMs, message: /95 %/ },
+      { sinceMs: firstMs, message: /95%/ },
     ])
     says({})
     t.equal(small.view.get('node', 'n1')?.troublesSinceMs, undefined)
     small.submit({ type: 'cluster.backedUp' })
     t.same(
       linesOf(small.view, { nowMs: small.nowMs + 30 * dayMs })[0],
-      '- the last backup is 30 days old',
+      '- The last backup is 30 days old.',
     )
   },
 )
 
-t.test('a name whose task listens nowhere is given a minute', async (t) => {
+t.test('a host name whose task is not listening is reported only after a minute', async (t) => {
   const small = open()
   small.listen('good', [], [3000])
   create(small, named('shop.lan', { options: { https: 'off' } }))
@@ -337,22 +384,25 @@ t.test('a name whose task listens nowhere is given a minute', async (t) => {
   t.match(wrongIn(small), [/^! shop\.lan: web listens on 3000 only at localhost/])
 })
 
-t.test('a certificate that does not come is told in the words of host ls', async (t) => {
-  const world = new CertificateWorld()
-  world.authority.isUp = false
-  world.serve('shop.example')
-  world.run(60_000)
-  const found = conditionsOf(world.view, { nowMs: world.nowMs }).conditions.find(
-    ({ kind }) => kind === 'host',
-  )
-  t.match(found, {
-    subject: 'shop.example',
-    isUrgent: true,
-    message: world.status('shop.example').trouble,
-  })
-})
+t.test(
+  'a certificate that cannot be obtained is reported with the message of host ls',
+  async (t) => {
+    const world = new CertificateWorld()
+    world.authority.isUp = false
+    world.serve('shop.example')
+    world.run(60_000)
+    const found = conditionsOf(world.view, { nowMs: world.nowMs }).conditions.find(
+      ({ kind }) => kind === 'host',
+    )
+    t.match(found, {
+      subject: 'shop.example',
+      isUrgent: true,
+      message: world.status('shop.example').trouble,
+    })
+  },
+)
 
-t.test('a certificate of a secret is told ten days before its end', async (t) => {
+t.test('a certificate from a secret is reported ten days before it expires', async (t) => {
   const world = new CertificateWorld()
   const pair = { chain: pemOf('CERTIFICATE', 'own'), key: pemOf('PRIVATE KEY', 'own') }
   const finding = {
@@ -378,9 +428,39 @@ t.test('a certificate of a secret is told ten days before its end', async (t) =>
     {
       kind: 'certificate',
       isUrgent: false,
-      message: 'its certificate ends on 2027-01-19',
+      message: 'its certificate expires on 2027-01-19',
       sinceMs: world.nowMs - dayMs,
     },
   ])
   t.match(on(31), [{ kind: 'certificate', isUrgent: true, message: 'ended on 2027-01-19' }])
+})
+
+t.test('a paused update counts updated tasks even if they are all failing', async (t) => {
+  const small = open()
+  const two = { mode: { type: 'replicated', replicas: 2 }, update: { parallelism: 2 } } as const
+  const id = create(small, spec('good', {}, two))
+  small.advance(20_000)
+  update(small, id, spec('crash:500', {}, two))
+  small.advance(60_000)
+  while (small.view.all('task').some(({ status }) => status.state === 'running')) small.advance(100)
+  t.match(wrongIn(small)[0], /\. 2 of 2 tasks were updated \(0 running\)\.$/)
+})
+
+t.test('problems of equal urgency are ordered by impact before age', async (t) => {
+  const pendingOn = (node: string, name: string) => {
+    const pinned = service(name, { placement: { constraints: [`node.hostname==${node}`] } })
+    return [pinned, task(pinned, { state: 'pending', error: 'no suitable node' })]
+  }
+  const given = [
+    ...[...three, manager('n3', downFor(1)), ...pendingOn('n3', 'db')],
+    ...[worker('busy', downFor(2)), ...pendingOn('busy', 'a'), ...pendingOn('busy', 'b')],
+    ...[worker('single', downFor(3)), ...pendingOn('single', 'c')],
+    ...[web, task(web, exit1), task(web, { state: 'ready' }, failed(3))],
+    worker('idle', downFor(60)),
+  ]
+  const { conditions } = conditionsOf(viewOf(given), { nowMs })
+  t.same(
+    conditions.map(({ subject }) => subject),
+    ['n3', 'busy', 'single', 'web.1', 'idle'],
+  )
 })

@@ -147,7 +147,7 @@ export function berlin(): readonly ClusterObject[] {
     resources: { limits: { memoryBytes: 128 * 2 ** 20 } },
   })
   const waits =
-    'no suitable node (scheduling constraints not satisfied on 3 nodes; 1 node not available for new tasks): no node meets node.labels.printer==yes; edge-3 is down'
+    'no suitable node (scheduling constraints not satisfied on 3 nodes; 1 node not available for new tasks): no node satisfies node.labels.printer==yes; edge-3 is down'
   const error = 'task: non-zero exit (137): out of memory: killed by the kernel'
   const restarts = { count: 6, failures: 6, failingSinceMs: minutesAgo(9) }
   return [

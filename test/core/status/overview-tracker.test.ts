@@ -12,7 +12,7 @@ import { Store } from '../../../core/store/store.ts'
 import { labelNode } from '../machine/support/host-story.ts'
 import { create, open, setNode, spec, update } from '../machine/support/one-service.ts'
 import type { SmallCluster } from '../machine/support/small-cluster.ts'
-import { berlin, minutesAgo, nowMs, service, task, viewOf, worker } from './objects.ts'
+import { berlin, manager, minutesAgo, nowMs, service, task, viewOf, worker } from './objects.ts'
 import { objectsOf } from './small-store.ts'
 
 const sent = (line: OverviewChange): OverviewChange => JSON.parse(JSON.stringify(line))
@@ -23,7 +23,7 @@ function fresh(input: OverviewInput): Overview {
   return applyChange(undefined, sent(tracker.whole()))
 }
 
-t.test('rows have what a page shows: the failure between two tries, and who waits', async (t) => {
+t.test('the rows show a failed task during its restart delay, and pending tasks', async (t) => {
   const overview = fresh({
     view: viewOf(berlin()),
     nowMs,
@@ -54,7 +54,7 @@ t.test('rows have what a page shows: the failure between two tries, and who wait
   t.equal(overview.Services[0]?.Tasks.length, 1)
 })
 
-t.test('without a leader it says how old it is', async (t) => {
+t.test('without a leader, the overview reports how old its state is', async (t) => {
   const input = {
     view: viewOf(berlin()),
     nowMs,
@@ -63,11 +63,11 @@ t.test('without a leader it says how old it is', async (t) => {
   }
   t.match(fresh(input).Cluster, {
     IsStale: true,
-    Notice: 'no manager leads for 2 s: this is what edge-1 knows',
+    Notice: 'The cluster has had no leader for 2 s. Showing the last state known to edge-1.',
   })
 })
 
-t.test('a node that is cut off makes services of its tasks', async (t) => {
+t.test('a disconnected node reconstructs services from its tasks', async (t) => {
   const [web, gone] = [service('web'), service('gone')]
   const tasks = [
     task(web, {}),
@@ -80,13 +80,15 @@ t.test('a node that is cut off makes services of its tasks', async (t) => {
     Name: 'n4',
     Scope: 'node',
     IsStale: true,
-    Notice: 'this is n4 alone',
+    Notice: 'Showing only n4.',
   })
   t.same(
     overview.Services.map(({ Name, Running, Desired }) => [Name, Running, Desired]),
     [['web', 1, 2]],
   )
-  t.match(overview.Conditions, [{ Message: /^n4 reaches no manager that leads since 03:10/ }])
+  t.match(overview.Conditions, [
+    { Message: /^n4 cannot reach a leader \(disconnected since 03:10/ },
+  ])
 })
 
 t.test('an update counts its slots, and old tasks have their image', async (t) => {
@@ -104,7 +106,7 @@ t.test('an update counts its slots, and old tasks have their image', async (t) =
     Image: 'slow:100',
     PreviousImage: 'good',
     PreviousReplicas: 3,
-    Update: { State: 'updating', Done: 1, Total: 3 },
+    Update: { State: 'updating', Done: 1, Total: 3, Updated: 1 },
   })
   t.same(
     row?.Tasks.map(({ OldImage }) => OldImage),
@@ -113,7 +115,7 @@ t.test('an update counts its slots, and old tasks have their image', async (t) =
 })
 
 t.test(
-  'conditions are made once a second at most, and nothing is sent while nothing changes',
+  'conditions are computed at most once a second, and nothing is sent while nothing changes',
   async (t) => {
     const store = new Store()
     store.restore(1, [worker('n1')])
@@ -197,49 +199,85 @@ const deed: fc.Arbitrary<Deed> = fc.oneof(
   }),
 )
 
-t.test('changes laid over an overview equal a fresh overview', async (t) => {
-  const fields = new Set<string>()
-  const story = fc.array(fc.tuple(deed, fc.nat(12)), { minLength: 5, maxLength: 12 })
-  fc.assert(
-    fc.property(story, (steps) => {
-      const small = open('n2', 'n3')
-      const store = new Store()
-      const tracker = new OverviewTracker()
-      let overview: Overview | undefined
-      for (const [act, looks] of steps) {
-        try {
-          act(small)
-        } catch (error) {
-          // A service cannot change its mode.
-          if (!(error instanceof CodedError)) throw error
+t.test(
+  'applying the changes to an overview gives the same result as a fresh overview',
+  async (t) => {
+    const fields = new Set<string>()
+    const story = fc.array(fc.tuple(deed, fc.nat(12)), { minLength: 5, maxLength: 12 })
+    fc.assert(
+      fc.property(story, (steps) => {
+        const small = open('n2', 'n3')
+        const store = new Store()
+        const tracker = new OverviewTracker()
+        let overview: Overview | undefined
+        for (const [act, looks] of steps) {
+          try {
+            act(small)
+          } catch (error) {
+            // A service cannot change its mode.
+            if (!(error instanceof CodedError)) throw error
+          }
+          for (let look = 0; look <= looks; look++) {
+            small.advance(look % 2 === 0 ? 300 : 2_000)
+            tracker.note(store.restore(small.entryCount, objectsOf(small)))
+            const input = { view: store.committed, nowMs: small.nowMs, ownName: 'n1' }
+            // The clock is accelerated, so that the conditions are recomputed on every call.
+            const change = tracker.look(input, small.nowMs * 100) ?? { NowMs: small.nowMs }
+            if (overview !== undefined) for (const field of Object.keys(change)) fields.add(field)
+            overview = applyChange(
+              overview,
+              sent(overview === undefined ? tracker.whole() : change),
+            )
+            deepStrictEqual(overview, fresh(input))
+          }
         }
-        for (let look = 0; look <= looks; look++) {
-          small.advance(look % 2 === 0 ? 300 : 2_000)
-          tracker.note(store.restore(small.entryCount, objectsOf(small)))
-          const input = { view: store.committed, nowMs: small.nowMs, ownName: 'n1' }
-          // The clock is accelerated, so that the conditions are recomputed on every call.
-          const change = tracker.look(input, small.nowMs * 100) ?? { NowMs: small.nowMs }
-          if (overview !== undefined) for (const field of Object.keys(change)) fields.add(field)
-          overview = applyChange(overview, sent(overview === undefined ? tracker.whole() : change))
-          deepStrictEqual(overview, fresh(input))
-        }
-      }
-    }),
-    { numRuns: 60, seed: Number(process.env['SEED'] || 1) },
-  )
-  const all = [
-    'Conditions',
-    'GoneNodes',
-    'GoneServices',
-    'GoneTasks',
-    'Nodes',
-    'Services',
-    'Tasks',
-    'Texts',
-  ]
+      }),
+      { numRuns: 60, seed: Number(process.env['SEED'] || 1) },
+    )
+    const all = [
+      'Conditions',
+      'GoneNodes',
+      'GoneServices',
+      'GoneTasks',
+      'Nodes',
+      'Services',
+      'Tasks',
+      'Texts',
+    ]
+    t.same(
+      all.filter((field) => !fields.has(field)),
+      [],
+      'every kind of change has occurred',
+    )
+  },
+)
+
+t.test('without a leader, an unreachable manager has a name and is shown as down', async (t) => {
+  const { description: _unknown, ...joining } = manager('n3')
+  const managers = [manager('n1'), manager('n2'), joining]
+  const silentManagers = new Map(managers.slice(1).map(({ id }) => [id, minutesAgo(1)]))
+  const input = { view: viewOf(managers), nowMs, ownName: 'n1', silentManagers }
+  const { Nodes } = fresh({ ...input, leaderlessSinceMs: minutesAgo(1) })
   t.same(
-    all.filter((field) => !fields.has(field)),
-    [],
-    'each kind of change has come up',
+    Nodes.map(({ Name, State, DownSinceMs }) => [Name, State, DownSinceMs]),
+    [
+      ['n1', 'ready', undefined],
+      ['n2', 'down', minutesAgo(1)],
+      ['node at 10.0.0.9', 'down', minutesAgo(1)],
+    ],
   )
+  t.equal(fresh(input).Nodes[1]?.State, 'ready', 'with a leader, the stored state is shown')
+})
+
+t.test('the rows have the standard field names beside the released names', async (t) => {
+  const findings = [{ level: 'limit', text: 'no NTP', remedy: 'enable it' }] as const
+  const view = viewOf([...berlin(), worker('a', { says: { findings } })])
+  const {
+    Conditions: [first],
+    Nodes,
+  } = fresh({ view, nowMs, ownName: 'edge-1' })
+  t.match(first, { Follows: [{ Kind: 'task-waits' }, { Kind: 'managers' }], Help: /rejoins/ })
+  t.same([first?.Consequences, first?.Advice], [first?.Follows, first?.Help])
+  const warnings = [{ Text: 'no NTP', Remedy: 'enable it' }]
+  t.has(Nodes[0], { Limits: warnings, Warnings: warnings })
 })

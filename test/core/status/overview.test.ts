@@ -15,33 +15,33 @@ const whole: OverviewChange = {
   Tasks: { a: [['t1', 1, 'n1', 5]], b: [['t2', 1, 'n1', 6]] },
 }
 
+t.test('a change replaces its rows and preserves the identity of the other rows', async (t) => {
+  const before = applyChange(undefined, whole)
+  const after = applyChange(before, {
+    NowMs: 10_000,
+    GoneTasks: { a: ['t1'] },
+    Texts: ['no suitable node'],
+    Tasks: { a: [['t3', 1, '', 10, { State: 'pending', Error: 0 }]] },
+  })
+  t.same(after.Services[0]?.Tasks, [
+    {
+      ID: 't3',
+      Slot: 1,
+      NodeID: '',
+      SinceMs: 10_000,
+      State: 'pending',
+      Error: 'no suitable node',
+    },
+  ])
+  t.equal(after.Services[1], before.Services[1])
+  t.equal(after.NowMs, 10_000)
+})
+
 t.test(
-  'a change takes the place of its rows, and leaves the others the same objects',
+  'a line with the full state replaces everything, and the first line must be such a line',
   async (t) => {
-    const before = applyChange(undefined, whole)
-    const after = applyChange(before, {
-      NowMs: 10_000,
-      GoneTasks: { a: ['t1'] },
-      Texts: ['no suitable node'],
-      Tasks: { a: [['t3', 1, '', 10, { State: 'pending', Error: 0 }]] },
-    })
-    t.same(after.Services[0]?.Tasks, [
-      {
-        ID: 't3',
-        Slot: 1,
-        NodeID: '',
-        SinceMs: 10_000,
-        State: 'pending',
-        Error: 'no suitable node',
-      },
-    ])
-    t.equal(after.Services[1], before.Services[1])
-    t.equal(after.NowMs, 10_000)
+    const { Services: _services, Tasks: _tasks, ...empty } = whole
+    t.same(applyChange(applyChange(undefined, whole), empty).Services, [])
+    t.throws(() => applyChange(undefined, { NowMs: 1 }), /does not contain the full state/)
   },
 )
-
-t.test('a whole line voids what was known, and must come first', async (t) => {
-  const { Services: _services, Tasks: _tasks, ...empty } = whole
-  t.same(applyChange(applyChange(undefined, whole), empty).Services, [])
-  t.throws(() => applyChange(undefined, { NowMs: 1 }), /not whole/)
-})

@@ -36,29 +36,29 @@ t.test('a task starts, is lost with its node, and moves', async (t) => {
   const { pass, lines } = record(small)
   const id = create(small, spec('shop:2.4', { placement: { constraints: ['node.hostname!=n1'] } }))
   pass(5_000)
-  t.same(lines(), ['start: web.1 runs 2.4 on n2'])
+  t.same(lines(), ['start: web.1 started on n2 (image shop:2.4)'])
   small.cut(running(small, id)[0]?.nodeId ?? '')
   pass(20_000)
   t.same(lines(), [
-    'start: web.1 runs 2.4 on n2',
-    'lose: web.1 is lost with n2',
-    'move: web.1 runs 2.4 on n3, moved from n2',
+    'start: web.1 started on n2 (image shop:2.4)',
+    'lose: web.1 was lost because n2 is down',
+    'move: web.1 started on n3 (image shop:2.4), moved from n2',
   ])
 })
 
-t.test('a crash loop is two lines, however long it goes on', async (t) => {
+t.test('a crash loop produces only two events, however long it lasts', async (t) => {
   const small = open()
   const { pass, lines, series } = record(small)
   create(small, spec('crash:1500'))
   pass(200_000)
   t.match(lines().toSorted(), [
     /^fail: web\.1 failed on n1, \d times since 00:16: non-zero exit \(1\)$/,
-    /^start: web\.1 runs 1500 on n1, started \d times since 00:16$/,
+    /^start: web\.1 started on n1 \(image crash:1500\), \d times since 00:16$/,
   ])
   t.same([lines().length, series.size], [2, 2])
 })
 
-t.test('who waits says so once, and only so many lines are kept', async (t) => {
+t.test('a pending task produces one event, and the number of kept events is limited', async (t) => {
   const small = open()
   const { pass, lines } = record(small, 2)
   const mode = { type: 'replicated', replicas: 3 } as const
@@ -68,5 +68,5 @@ t.test('who waits says so once, and only so many lines are kept', async (t) => {
   pass(2_000)
   t.equal(lines().length, 2)
   for (const line of lines())
-    t.match(line, /^wait: web\.\d waits: no node meets node\.labels\.a==b$/)
+    t.match(line, /^wait: web\.\d is pending: no node satisfies node\.labels\.a==b$/)
 })

@@ -18,13 +18,16 @@ t.test('a size never has four digits before its unit', async (t) => {
   t.same(sizes.map(formatBytes), ['0 kB', '999 kB', '1 MB', '412 MB', '1.0 GB', '1.9 GB', '10 GB'])
 })
 
-t.test('a time of day is local, and has its day once it could be mistaken', async (t) => {
-  const atMs = Date.UTC(2026, 10, 11, 23, 58)
-  t.equal(formatClock(atMs, { nowMs: atMs + 60_000 }), '23:58')
-  t.equal(formatClock(atMs, { nowMs: atMs, utcOffsetMs: 3_600_000 }), '00:58')
-  t.equal(formatClock(atMs, { nowMs: atMs + 864e5, utcOffsetMs: 3_600_000 }), '2026-11-12 00:58')
-})
+t.test(
+  "a time of day is local, and includes its date if it could be mistaken for today's",
+  async (t) => {
+    const atMs = Date.UTC(2026, 10, 11, 23, 58)
+    t.equal(formatClock(atMs, { nowMs: atMs + 60_000 }), '23:58')
+    t.equal(formatClock(atMs, { nowMs: atMs, utcOffsetMs: 3_600_000 }), '00:58')
+    t.equal(formatClock(atMs, { nowMs: atMs + 864e5, utcOffsetMs: 3_600_000 }), '2026-11-12 00:58')
+  },
+)
 
-t.test('the headline counts', async (t) => {
-  t.same([0, 1, 3].map(formatHeadline), ['All is well', '1 thing is wrong', '3 things are wrong'])
+t.test('the headline counts the problems', async (t) => {
+  t.same([0, 1, 3].map(formatHeadline), ['No problems', '1 problem', '3 problems'])
 })

@@ -39,27 +39,27 @@ const cases: readonly {
   want: Amounts
 }[] = [
   {
-    name: 'a task that takes the place of another adds all that it has counted',
+    name: "a replacement task's usage is added in full",
     readings: [[task('a', { Cpu: 50 })], [task('a', { Cpu: 60 })], [task('b', { Cpu: 3 })]],
     want: { Cpu: 63 },
   },
   {
-    name: 'so does a container that is started again',
+    name: "a restarted container's usage is added in full",
     readings: [[task('a', { Cpu: 50 })], [task('a', { Cpu: 2 }, { pid: 8 })]],
     want: { Cpu: 52 },
   },
   {
-    name: 'what one has counted before this agent has found it is of no known time',
+    name: 'usage from before this agent discovered a container is not counted',
     readings: [500, 504].map((Cpu) => [task('a', { Cpu }, { isFresh: false })]),
     want: { Cpu: 4 },
   },
   {
-    name: 'a counter that cannot be read once is not counted again from 0',
+    name: 'a counter that is unreadable once is not counted again from 0',
     readings: [{ Cpu: 50 }, {}, { Cpu: 51 }].map((amounts) => [task('a', amounts)]),
     want: { Cpu: 51 },
   },
   {
-    name: 'a sum that falls, as when an interface goes, takes nothing away',
+    name: 'a sum that decreases, as when an interface is removed, subtracts nothing',
     readings: [100, 40, 45].map((Sent) => [task('a', { Sent })]),
     want: { Sent: 105 },
   },
@@ -79,12 +79,12 @@ for (const { name, readings, want } of cases) {
     const ledger = new Ledger()
     for (const tasks of readings) take(ledger, reading(tasks))
     t.same([...ledger.collect().services], [['web', want]])
-    t.same([...ledger.collect().services], [], 'it is collected once')
+    t.same([...ledger.collect().services], [], 'the usage is collected only once')
   })
 }
 
 t.test(
-  'a slot has one total for all its tasks, which stays for some minutes after the last',
+  'a slot has one total for all its tasks, which is kept for some minutes after the last task',
   async (t) => {
     const ledger = new Ledger()
     const slotsAfter = (all: Reading) => ledger.totals(take(ledger, all)).slots
@@ -110,7 +110,7 @@ t.test(
   },
 )
 
-t.test('rates are by the second, and a new task has none yet', async (t) => {
+t.test('rates are per second, and a new task has no rates yet', async (t) => {
   const before = reading([task('a', { Cpu: 1, Memory: 1 })], { Sent: 100 }, 1_000)
   const now = reading(
     [task('a', { Cpu: 2, Memory: 5 }), task('b', { Cpu: 9, Memory: 7 })],
@@ -125,4 +125,9 @@ t.test('rates are by the second, and a new task has none yet', async (t) => {
       { id: 'b', usage: { Memory: 7 } },
     ],
   })
+})
+
+t.test("a node's CPU usage never exceeds its number of processors", async (t) => {
+  const [before, now] = [reading([], { Cpu: 10 }, 0), reading([], { Cpu: 14.36 }, 1_000)]
+  t.same(reportBetween(before, now).node, { Cpu: 4 })
 })

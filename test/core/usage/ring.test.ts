@@ -25,7 +25,7 @@ function record(ring: Ring, minute: number, services: Readonly<Record<string, Am
 }
 
 t.test(
-  'a figure in 16 bits is 0.025 % off at most; nothing, 0 and too much stay apart',
+  'the 16-bit encoding has an error of at most 0.025%, and distinguishes absent, zero and overflow',
   async (t) => {
     const amounts = fc.double({ min: 0, max: 7, noNaN: true }).map((power) => 10 ** power * 64)
     fc.assert(
@@ -76,7 +76,7 @@ function isClose(got: Points | undefined, want: Points = []): boolean {
 }
 
 t.test(
-  'whatever is recorded, with holes and late, the curves are those of a plain list',
+  'the series match a plain list for any input, including gaps and late records',
   async (t) => {
     const amount = fc.oneof(fc.constant(0), fc.integer({ min: 4_096, max: 2 ** 31 - 1 }))
     const amounts = fc.record({ Sent: amount, Memory: amount }, { requiredKeys: [] })
@@ -130,7 +130,7 @@ t.test(
   },
 )
 
-t.test('curves say since when they are, until they are a day old', async (t) => {
+t.test('a history reports its start time until it is a day old', async (t) => {
   const ring = new Ring()
   t.same(show(ring.excerpt(0)), {
     AtMs: atMs,
@@ -146,13 +146,13 @@ t.test('curves say since when they are, until they are a day old', async (t) => 
       .Hour.Cpu?.at(-1)
       ?.toFixed(2),
     '0.50',
-    'a late minute is no hole',
+    'a late minute is not a gap',
   )
   record(ring, 1_540, { web: { Cpu: 30 } })
   t.equal(show(ring.excerpt(1_540 * minuteMs, 'web')).SinceMs, undefined)
 })
 
-t.test('points of nodes with other clocks are added by their age', async (t) => {
+t.test('points from nodes with different clocks are added by their age', async (t) => {
   const [one, other] = [new Ring(), new Ring()]
   for (const minute of [1, 2, 3]) record(one, minute, { web: { Cpu: 60 } })
   for (const minute of [9_000, 9_001]) record(other, minute, { web: { Cpu: 30 } })
@@ -171,17 +171,34 @@ t.test('a trend has the mean of each half hour', async (t) => {
   t.ok(isClose(trend, [...Array(46).fill(null), 1, 1.5]), JSON.stringify(trend))
 })
 
-t.test('of too many services the longest silent gives way, and never one that runs', async (t) => {
+t.test(
+  'at the limit, the longest idle service is evicted, but a running service never is',
+  async (t) => {
+    const ring = new Ring()
+    const names = Array.from({ length: limits.historyServicesMax }, (_, at) => `s${at}`)
+    const running = (all: readonly string[]) =>
+      Object.fromEntries(all.map((name) => [name, { Cpu: 6 }]))
+    record(ring, 1, running(names))
+    record(ring, 2, running(['new', ...names]))
+    t.same(ring.services(), names)
+    record(ring, 3, running(names.filter((name) => name !== 's7')))
+    record(ring, 4, running(['new', ...names.slice(8)]))
+    t.same(ring.services().toSorted(), ['new', ...names.filter((name) => name !== 's7')].toSorted())
+    record(ring, 4 + 1_440, running(['s9']))
+    t.same(ring.services(), ['s9'], 'services are dropped after a day without data')
+  },
+)
+
+t.test("a node's CPU series never exceeds its number of processors", async (t) => {
   const ring = new Ring()
-  const names = Array.from({ length: limits.historyServicesMax }, (_, at) => `s${at}`)
-  const running = (all: readonly string[]) =>
-    Object.fromEntries(all.map((name) => [name, { Cpu: 6 }]))
-  record(ring, 1, running(names))
-  record(ring, 2, running(['new', ...names]))
-  t.same(ring.services(), names)
-  record(ring, 3, running(names.filter((name) => name !== 's7')))
-  record(ring, 4, running(['new', ...names.slice(8)]))
-  t.same(ring.services().toSorted(), ['new', ...names.filter((name) => name !== 's7')].toSorted())
-  record(ring, 4 + 1_440, running(['s9']))
-  t.same(ring.services(), ['s9'], 'after a day of silence they are forgotten')
+  ring.record({ atMs: minuteMs, minutes: 1, node: { Cpu: 131 }, services: new Map() })
+  const excerpts = [ring.excerpt(minuteMs) ?? []].flat()
+  const { Hour, Day } = historyOf(excerpts, { atMs, missed: [], cpus: 2 })
+  t.same(
+    [Hour.Cpu?.slice(-2), Day.Cpu?.slice(-2)],
+    [
+      [null, 2],
+      [null, 2],
+    ],
+  )
 })

@@ -10,7 +10,7 @@ const node = (name: string) => ({ id: asId<NodeId>(name.padEnd(25, '0')), name }
 const used = (id: string, Cpu: number) => ({ id: asId<TaskId>(id), usage: { Cpu, Memory: 100 } })
 
 t.test(
-  "a service is the sum of its tasks; a task that is another's, unknown or told twice is not in it",
+  "a service's usage is the sum of its tasks, excluding unknown, duplicate and other nodes' tasks",
   async (t) => {
     const places: Record<string, string> = { a: 'n1', b: 'n2' }
     const taskOf = (id: string): Task | undefined =>
@@ -44,7 +44,7 @@ t.test(
 )
 
 t.test(
-  'counters have one row for a slot on a node, and none of a service that there is not',
+  'counters have one row for each slot on a node, and none for a service that does not exist',
   async (t) => {
     const slots = ['web', 'web', 'made-up'].map((service) => ({
       service,
@@ -60,3 +60,8 @@ t.test(
     })
   },
 )
+
+t.test('CPU usage above 100% in the report of an older node is limited', async (t) => {
+  const answered = [{ node: node('n1'), report: { capacity, node: { Cpu: 2.18 }, tasks: [] } }]
+  t.equal(snapshotOf({ answered, missed: [] }, () => undefined).Nodes[0]?.Cpu, 2)
+})

@@ -25,7 +25,7 @@ await mustDocker({ host, input: `${url}/s3cr3t-hook\n` }, ...create('hook', 'web
 const killedAtMs = Date.now()
 await worker.kill()
 
-t.test('what is no target is refused, by docker too and in a stack file', async (t) => {
+t.test("an invalid target is rejected, also from Docker's CLI and from a stack file", async (t) => {
   const bad = await docker({ host, input: 'ntfy.sh/s3cr3t' }, ...create('bad', 'ntfy'))
   t.match(bad, { code: 1, stderr: /secret bad has the label skep.alert, so it must hold one URL/ })
   const template = await manager.cliWith(`${url}/s3cr3t`, ...create('bad', '{{.Text}}'))
@@ -47,27 +47,40 @@ function deploy(content: string) {
   return manager.cli('stack', 'deploy', '--detach', '--resolve-image', 'never', '-c', path, 'ops')
 }
 
-t.test('targets of each kind are made, and status --tell tries them', async (t) => {
-  t.match(await deploy(`${url}/s3cr3t-chat`), { code: 0 })
-  await mustDocker({ host, input: `${url}/s3cr3t-phone` }, ...create('phone', 'ntfy'))
-  await mustDocker({ host, input: `${url}/s3cr3t-watch` }, ...create('watch', 'alive'))
-  await mustDocker({ host, input: `${url}/gone/s3cr3t` }, ...create('gone', 'webhook'))
-  await mustDocker({ host, input: 'password' }, 'secret', 'create', 'plain', '-')
-  t.match(await awaitRequest('/s3cr3t-watch'), { method: 'GET', body: '' })
-  t.match(await manager.cli('status', '--tell', 'phone'), { code: 0, stdout: /^phone was told/ })
-  t.match(received('/s3cr3t-phone')[0], { method: 'POST', body: /All is well|n2 is down/ })
-  const gone = await manager.cli('status', '--tell', 'gone')
-  t.match(gone, { code: 1, stderr: /gone was not told: it answers 404/ })
-  t.match(await manager.cli('status', '--tell', 'plain'), { code: 1, stderr: /is no target/ })
-})
+t.test(
+  'targets of each kind can be created, and status --tell sends them a test alert',
+  async (t) => {
+    t.match(await deploy(`${url}/s3cr3t-chat`), { code: 0 })
+    await mustDocker({ host, input: `${url}/s3cr3t-phone` }, ...create('phone', 'ntfy'))
+    await mustDocker({ host, input: `${url}/s3cr3t-watch` }, ...create('watch', 'alive'))
+    await mustDocker({ host, input: `${url}/gone/s3cr3t` }, ...create('gone', 'webhook'))
+    await mustDocker({ host, input: 'password' }, 'secret', 'create', 'plain', '-')
+    t.match(await awaitRequest('/s3cr3t-watch'), { method: 'GET', body: '' })
+    t.match(await manager.cli('status', '--tell', 'phone'), {
+      code: 0,
+      stdout: /^Sent a test alert to phone\./,
+    })
+    t.match(received('/s3cr3t-phone')[0], { method: 'POST', body: /No problems|n2 has been down/ })
+    const gone = await manager.cli('status', '--tell', 'gone')
+    t.match(gone, {
+      code: 1,
+      stderr: /cannot deliver the test alert to gone: the server responded with HTTP 404/,
+    })
+    t.match(await manager.cli('status', '--tell', 'plain'), {
+      code: 1,
+      stderr: /is not an alert target/,
+    })
+  },
+)
 
-t.test("a killed node's message arrives at each target, once", async (t) => {
+t.test('the alert for a killed node arrives once at each target', async (t) => {
   const hook = await awaitRequest('/s3cr3t-hook')
   t.comment(`from the kill to the message: ${((hook.atMs - killedAtMs) / 1000).toFixed(1)} s`)
-  const message = /^n2 is down since \d\d:\d\d$/
+  const message = /^n2 has been down since \d\d:\d\d\.$/
   t.match(JSON.parse(hook.body), {
     id: String,
     state: 'begun',
+    status: 'firing',
     subject: 'n2',
     message,
     since: String,
@@ -80,13 +93,16 @@ t.test("a killed node's message arrives at each target, once", async (t) => {
   )
   t.match(phone, { body: message, headers: { 'x-priority': 'high', 'x-title': /^=\?UTF-8\?B\?/ } })
   await awaitRequest('/gone/s3cr3t', 2)
-  t.equal(received('/s3cr3t-hook').length, 1, 'who is asked again is asked alone')
+  t.equal(received('/s3cr3t-hook').length, 1, 'a retry goes only to the target that failed')
 })
 
-t.test('status names the target that refuses, and nothing shows a URL', async (t) => {
+t.test('status names a target that rejects alerts, and no output shows its URL', async (t) => {
   const { stdout } = await manager.cli('status')
   t.match(stdout, /^Köln: /)
-  t.match(stdout, /gone refuses alerts since \d\d:\d\d: it answers 404/)
+  t.match(
+    stdout,
+    /gone is rejecting alerts \(since \d\d:\d\d\): the server responded with HTTP 404/,
+  )
   const until = Math.ceil(Date.now() / 1000)
   const paths = [
     '/swarm',

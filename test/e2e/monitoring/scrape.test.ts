@@ -56,30 +56,35 @@ function awaitSeries(query: string): Promise<readonly Record<string, string>[]> 
   })
 }
 
-t.test('only the leader tells of the cluster, what all nodes use too', async (t) => {
-  await awaitSeries('sum(up) == 3 and sum(skep_node_figures_up) == 3')
-  await awaitSeries('skep_service_replicas_running{service="web"} == 1')
-  t.match(await awaitSeries('skep_slot_memory_bytes > 0'), [
-    { service: 'web', slot: '1', node: 'n3' },
-  ])
-  const texts = await Promise.all(targets.map((target) => curl(`http://${target}/metrics`)))
-  t.same(
-    texts.map((text) => text.includes('skep_node_up')),
-    [true, false, false],
-  )
-  for (const text of texts) {
-    t.equal(lintMetrics(text), '')
-    t.same(
-      Object.keys(servedMetrics(text)).filter((name) => !(name in documentedMetrics())),
-      [],
+t.test(
+  'only the leader exports the cluster metrics, including the usage of all nodes',
+  async (t) => {
+    await awaitSeries(
+      'sum(up) == 3 and sum(skep_node_usage_up) == 3 and sum(skep_node_figures_up) == 3',
     )
-  }
-  const { body } = await first.request({ path: '/skep/metrics?scope=cluster' })
-  t.same(servedMetrics(body), servedMetrics(texts[0]))
-  t.notMatch((await first.request({ path: '/skep/metrics' })).body, 'skep_node_up')
-})
+    await awaitSeries('skep_service_replicas_running{service="web"} == 1')
+    t.match(await awaitSeries('skep_slot_memory_bytes > 0'), [
+      { service: 'web', slot: '1', node: 'n3' },
+    ])
+    const texts = await Promise.all(targets.map((target) => curl(`http://${target}/metrics`)))
+    t.same(
+      texts.map((text) => text.includes('skep_node_up')),
+      [true, false, false],
+    )
+    for (const text of texts) {
+      t.equal(lintMetrics(text), '')
+      t.same(
+        Object.keys(servedMetrics(text)).filter((name) => !(name in documentedMetrics())),
+        [],
+      )
+    }
+    const { body } = await first.request({ path: '/skep/metrics?scope=cluster' })
+    t.same(servedMetrics(body), servedMetrics(texts[0]))
+    t.notMatch((await first.request({ path: '/skep/metrics' })).body, 'skep_node_up')
+  },
+)
 
-t.test('when the leader dies the same series go on, and so does the page', async (t) => {
+t.test('the same series and the web UI continue after the leader fails', async (t) => {
   const ui = await startUi(second.url)
   t.teardown(() => ui.stop())
   const page = await openPage(ui.link)
@@ -101,7 +106,7 @@ t.test('when the leader dies the same series go on, and so does the page', async
   await look.next('new overview', (line) => line.type === 'overview' && line.value.IsWhole === true)
 })
 
-t.test('a taken address is refused before an agent starts', async (t) => {
+t.test('a metrics address that is in use is rejected before the agent starts', async (t) => {
   const own = [
     '--state-dir',
     join(lab.directory, 'other'),

@@ -29,16 +29,19 @@ function create(name: string, node: string, ...rest: readonly string[]): Promise
 }
 
 t.test(
-  'a cluster that is well says so, and a worker says that it shows itself alone',
+  'a healthy cluster reports no problems, and a worker reports that it shows only itself',
   async (t) => {
     await cluster.must(0, 'node', 'update', '--label-add', 'printer=yes', 'n3')
     await create('report', 'node.labels.printer==yes', shell, 'sleep', '3600')
     await create('edge', 'node.hostname==n4', shell, 'sleep', '3600')
     await cluster.awaitRunning('report', 1)
     await cluster.awaitRunning('edge', 1)
-    t.equal((await awaitStatus(1, /^n1: all is well\n/)).code, 0)
-    const alone = await awaitStatus(3, /^n4: all is well\n/)
-    t.match(alone.stdout, '(this is n4 alone, a worker: a manager shows the cluster)')
+    t.equal((await awaitStatus(1, /^n1: no problems\n/)).code, 0)
+    const alone = await awaitStatus(3, /^n4: no problems\n/)
+    t.match(
+      alone.stdout,
+      'Showing only n4, which is a worker. Connect to a manager to see the whole cluster.',
+    )
     const line = (await cluster.agent(3).json({ path: '/skep/overview' })) as OverviewChange
     t.match(applyChange(undefined, line), {
       Cluster: { Scope: 'node' },
@@ -48,57 +51,72 @@ t.test(
   },
 )
 
-t.test('a backup is noted', async (t) => {
+t.test('the time of a backup is recorded', async (t) => {
   await cluster.must(1, 'backup', `${cluster.lab.host(1).directory}/cluster.backup`)
   const line = (await cluster.agent(0).json({ path: '/skep/overview' })) as OverviewChange
   t.type(line.Cluster?.LastBackupMs, 'number')
 })
 
-t.test('a dead node is the cause of what waits for it, beside a task that fails', async (t) => {
-  await create(
-    'collector',
-    'node.hostname==n2',
-    '--restart-delay',
-    '2s',
-    shell,
-    'sh',
-    '-c',
-    'exit 3',
-  )
-  await cluster.agent(2).kill()
-  const { stdout, code } = await awaitStatus(1, /(?=.*has failed)(?=.*waits for it)/s)
-  t.equal(code, 1)
-  t.match(stdout, /^n1: 2 things are wrong\n\n/)
-  t.match(
-    stdout,
-    /^n3 is down since \d\d:\d\d\n {2}report\.1 waits for it: no node meets node\.labels\.printer==yes\n {2}2 of 3 managers are left: one more loss, and nothing can be changed\n/m,
-  )
-  const failing =
-    /collector\.1 has failed \d+ times: non-zero exit \(3\)\n {2}agent service logs --tail 20 collector\n/
-  t.match(stdout, failing)
-  t.match((await cluster.cli(0, 'service', 'ps', 'collector')).stderr, failing)
+t.test(
+  'a task that waits for a dead node is listed under that node, and a failing task separately',
+  async (t) => {
+    await create(
+      'collector',
+      'node.hostname==n2',
+      '--restart-delay',
+      '2s',
+      shell,
+      'sh',
+      '-c',
+      'exit 3',
+    )
+    await cluster.agent(2).kill()
+    const { stdout, code } = await awaitStatus(1, /(?=.*has failed)(?=.*is pending until)/s)
+    t.equal(code, 1)
+    t.match(stdout, /^n1: 2 problems\n\n/)
+    t.match(
+      stdout,
+      /^n3 has been down since \d\d:\d\d\.\n {2}n3 rejoins automatically .*\n {2}report\.1 is pending until n3 returns: no node satisfies node\.labels\.printer==yes\.\n {2}2 of 3 managers are reachable\. If one more manager fails, the cluster loses quorum and you cannot make changes\.\n/m,
+    )
+    const failing =
+      /collector\.1 has failed \d+ times: non-zero exit \(3\)\.\n {2}agent service logs --tail 20 collector\n/
+    t.match(stdout, failing)
+    t.match((await cluster.cli(0, 'service', 'ps', 'collector')).stderr, failing)
 
-  const window = ['--since', '1h', '--until', '0s', '--filter', 'type=task', '--format', 'json']
-  const events = (await cluster.must(0, 'events', '--tasks', ...window))
-    .split('\n')
-    .map((line) => (JSON.parse(line) as TaskEventJson).Actor.Attributes.message)
-  t.equal(
-    events.filter((text) => /^collector\.1 failed on n2, \d+ times since /.test(text)).length,
-    1,
-  )
-  t.ok(events.includes('report.1 is lost with n3'))
-})
+    const window = ['--since', '1h', '--until', '0s', '--filter', 'type=task', '--format', 'json']
+    const events = (await cluster.must(0, 'events', '--tasks', ...window))
+      .split('\n')
+      .map((line) => (JSON.parse(line) as TaskEventJson).Actor.Attributes.message)
+    t.equal(
+      events.filter((text) => /^collector\.1 failed on n2, \d+ times since /.test(text)).length,
+      1,
+    )
+    t.ok(events.includes('report.1 was lost because n3 is down'))
+  },
+)
 
 t.test(
-  'without a majority a manager tells what it knows, and a worker that it is cut off',
+  'without quorum, a manager names the unreachable managers and a worker reports its disconnection',
   async (t) => {
     await cluster.agent(0).kill()
-    const { stdout, code } = await awaitStatus(1, /\n\nno manager leads since \d\d:\d\d: /)
+    const { stdout, code } = await awaitStatus(
+      1,
+      /\n\nThe cluster has had no leader since \d\d:\d\d /,
+    )
     t.equal(code, 1)
-    t.match(stdout, 'n3 is down since')
-    t.equal((await awaitStatus(3, /n4 reaches no manager that leads since \d\d:\d\d/)).code, 1)
+    t.match(stdout, '(quorum lost: 1 of 3 managers reachable; n1 and n3 are unreachable)')
+    t.match(stdout, 'n3 has been down since')
+    const line = (await cluster.agent(1).json({ path: '/skep/overview' })) as OverviewChange
+    t.same(
+      applyChange(undefined, line).Nodes.map(({ Name, State }) => `${Name} ${State}`),
+      ['n1 down', 'n2 ready', 'n3 down', 'n4 ready'],
+    )
+    t.equal(
+      (await awaitStatus(3, /n4 cannot reach a leader \(disconnected since \d\d:\d\d/)).code,
+      1,
+    )
     const gone = await cluster.cli(0, 'status')
     t.equal(gone.code, 1)
-    t.match(gone.stdout, 'an agent is installed, and does not answer')
+    t.match(gone.stdout, 'Problem: the agent is installed but is not responding.')
   },
 )

@@ -53,10 +53,12 @@ async function scrape(): Promise<readonly string[]> {
   return lines.map((line) => line.replace(new RegExp(`instance="${view().cluster()?.id}",?`), ''))
 }
 
-t.test('nodes, services, slots and certificates have their lines', async (t) => {
+t.test('nodes, services, slots and certificates have metrics', async (t) => {
   const lines = await scrape()
   for (const line of [
     `skep_node_up{node="${name}"} 1`,
+    `skep_node_usage_up{node="${name}"} 1`,
+    `skep_node_figures_up{node="${name}"} 1`,
     `skep_node_info{node="${name}",role="manager",availability="active"} 1`,
     'skep_service_replicas_desired{service="web"} 1',
     'skep_service_replicas_running{service="dns"} 1',
@@ -66,7 +68,11 @@ t.test('nodes, services, slots and certificates have their lines', async (t) => 
   ]) {
     t.ok(lines.includes(line), line)
   }
-  t.notMatch(lines.join('\n'), 'skep_slot_memory_bytes{service="dns"', 'what is not counted')
+  t.notMatch(
+    lines.join('\n'),
+    'skep_slot_memory_bytes{service="dns"',
+    'an untracked value is omitted',
+  )
   t.same(
     lines.filter((line) => line.startsWith('skep_certificate')),
     [
@@ -75,7 +81,7 @@ t.test('nodes, services, slots and certificates have their lines', async (t) => 
   )
 })
 
-t.test('a restart is counted, and makes no new series', async (t) => {
+t.test('a restart is counted and does not create a new series', async (t) => {
   const series = (lines: readonly string[]) => lines.map((line) => line.replace(/ \S+$/, ''))
   const before = await scrape()
   const { id, status } = view()
@@ -88,7 +94,7 @@ t.test('a restart is counted, and makes no new series', async (t) => {
   t.same(series(after).sort(), series(before).sort())
 })
 
-t.test('only a leader that a majority confirms tells them', async (t) => {
+t.test('only a leader that is confirmed by a quorum exports the cluster metrics', async (t) => {
   backend.failure = new CodedError('no-leader', 'no leader')
   t.match(await api.ask('GET', '/skep/metrics?scope=cluster'), { status: 200, body: /^$/ })
   backend.failure = undefined
@@ -126,13 +132,17 @@ t.test('the manual lists every metric with its type and labels, and no other', a
   t.strictSame(documentedMetrics(), servedMetrics(allMetrics()))
 })
 
-t.test('no series is there twice', async (t) => {
+t.test('no series is exported twice', async (t) => {
   const series = allMetrics().match(/^\w.*(?= \S+$)/gm) ?? []
   t.equal(new Set(series).size, series.length)
   t.equal(series.filter((one) => one.startsWith('skep_node_up')).length, 2)
 })
 
-t.test('promtool finds nothing wrong', { skip: !hasPromtool && 'no promtool' }, async (t) => {
+t.test('promtool accepts all metrics', { skip: !hasPromtool && 'no promtool' }, async (t) => {
   t.equal(lintMetrics(allMetrics()), '')
-  t.match(lintMetrics('# HELP a A.\n# TYPE a counter\na 1\n'), /_total/, 'as it can')
+  t.match(
+    lintMetrics('# HELP a A.\n# TYPE a counter\na 1\n'),
+    /_total/,
+    'promtool does detect an invalid metric',
+  )
 })

@@ -26,33 +26,39 @@ async function startVolumes(t: Test): Promise<{ api: TestApi; engine: TestEngine
   return { api, engine, id }
 }
 
-t.test('a volume that managers know and the engine has not is missing', async (t) => {
-  const { api, engine } = await startVolumes(t)
-  await engine.ask('POST', '/volumes/create', { Name: 'other' })
-  const { Volumes, Missed } = await api.json('GET', '/skep/volumes')
-  const shown = Volumes.map((each: { Name: string; State: string; Tasks: string[] }) => [
-    ...[each.Name, each.State, each.Tasks.join()],
-  ])
-  t.same(shown, [
-    ['other', 'unused', ''],
-    ['db-data', 'missing', 'db.1'],
-  ])
-  t.same(Missed, [])
-  t.match(await api.ask('GET', '/skep/volumes?filters={"bogus":["1"]}'), { status: 400 })
-  t.match(await api.ask('GET', '/skep/volumes/db-data'), { status: 404, body: /no such volume/ })
-  const refused = await api.ask('DELETE', '/skep/volumes/db-data')
-  t.match(refused, { status: 409, body: /n1 had it and has it no more/ })
-  t.same(api.backend.givenUp, [])
-})
+t.test(
+  'a volume that the managers have recorded but the engine lacks is listed as missing',
+  async (t) => {
+    const { api, engine } = await startVolumes(t)
+    await engine.ask('POST', '/volumes/create', { Name: 'other' })
+    const { Volumes, Missed, UnavailableNodes } = await api.json('GET', '/skep/volumes')
+    const shown = Volumes.map((each: { Name: string; State: string; Tasks: string[] }) => [
+      ...[each.Name, each.State, each.Tasks.join()],
+    ])
+    t.same(shown, [
+      ['other', 'unused', ''],
+      ['db-data', 'missing', 'db.1'],
+    ])
+    t.strictSame([Missed, UnavailableNodes], [[], []])
+    t.match(await api.ask('GET', '/skep/volumes?filters={"bogus":["1"]}'), { status: 400 })
+    t.match(await api.ask('GET', '/skep/volumes/db-data'), { status: 404, body: /no such volume/ })
+    const refused = await api.ask('DELETE', '/skep/volumes/db-data')
+    t.match(refused, {
+      status: 409,
+      body: /n1 previously had this volume, but it is missing there now/,
+    })
+    t.same(api.backend.givenUp, [])
+  },
+)
 
-t.test('a node that is not reached is named with the reason', async (t) => {
+t.test('the error for an unreachable node includes its name and the reason', async (t) => {
   const connect = () => Promise.reject(new CodedError('unavailable', 'no manager knows it'))
   await t.rejects(new EngineProxy({ name: 'node n2', connect }).requireFacts(), {
     message: 'Cannot reach the agent of node n2: no manager knows it',
   })
 })
 
-t.test('prune leaves what a service comes back to', async (t) => {
+t.test('prune keeps the volumes of existing services', async (t) => {
   const { api, engine } = await startVolumes(t)
   for (const Name of ['db-data', 'left']) await engine.ask('POST', '/volumes/create', { Name })
   const unnamed = (await engine.ask('POST', '/volumes/create', {})).body
@@ -68,7 +74,7 @@ t.test('prune leaves what a service comes back to', async (t) => {
   )
 })
 
-t.test('who removes a volume gives it up', async (t) => {
+t.test('removing a volume also removes its record from the cluster', async (t) => {
   const { api, engine, id } = await startVolumes(t)
   await engine.ask('POST', '/volumes/create', { Name: 'db-data' })
   t.match(await api.ask('DELETE', '/volumes/nix'), { status: 404 })
@@ -77,12 +83,16 @@ t.test('who removes a volume gives it up', async (t) => {
   await engine.ask('POST', '/volumes/create', { Name: 'db-data' })
   await api.ask('DELETE', '/services/db')
   t.match(await api.ask('DELETE', '/skep/volumes/db-data'), { status: 204 })
-  t.equal(api.backend.stale().view.get('volume', 'db-data'), undefined, 'by the managers, too')
+  t.equal(
+    api.backend.stale().view.get('volume', 'db-data'),
+    undefined,
+    'the managers no longer have a record of the volume',
+  )
   t.match(await api.ask('DELETE', `/skep/volumes/nix?node=${id}`), { status: 404 })
   t.match(await api.ask('DELETE', '/skep/volumes/nix?force=1'), { status: 204 })
 })
 
-t.test('what is lost on one node is given up there alone', async (t) => {
+t.test('a volume that is lost on one node can be removed from that node only', async (t) => {
   const { api, engine, id } = await startVolumes(t)
   await engine.ask('POST', '/volumes/create', { Name: 'db-data' })
   const { backend } = api
@@ -93,7 +103,9 @@ t.test('what is lost on one node is given up there alone', async (t) => {
   const present = [{ name: 'db-data' }]
   await backend.submit({ type: 'volumes.report', nodeId: other, names: ['db-data'], present })
   const refused = await api.ask('DELETE', '/skep/volumes/db-data')
-  const help = new RegExp(`agent volume rm -f --node ${other} db-data.*leaves the one of n1`)
+  const help = new RegExp(
+    `agent volume rm -f --node ${other} db-data.*ABANDON ITS DATA and keep the copy on n1`,
+  )
   t.match(refused, { status: 409, body: help })
   t.match(await api.ask('DELETE', `/skep/volumes/db-data?force=1&node=${other}`), { status: 204 })
   const { places = [] } = backend.stale().view.get('volume', 'db-data') ?? {}
@@ -101,5 +113,5 @@ t.test('what is lost on one node is given up there alone', async (t) => {
     places.map(({ nodeId }) => nodeId),
     [id],
   )
-  t.equal(engine.volumes.list().length, 1, 'and the files are there')
+  t.equal(engine.volumes.list().length, 1, 'the local copy still exists')
 })

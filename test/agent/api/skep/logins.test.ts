@@ -46,11 +46,11 @@ async function start(
 }
 
 t.test(
-  'a login that its registry takes is kept, listed without its password, removed',
+  'accepted credentials are stored, listed without the password, and can be removed',
   async (t) => {
     const { api } = await start(t)
     const wrong = await api.ask('POST', '/skep/logins/create', { ...honey, password: 'wax' })
-    t.match(wrong, { status: 401, body: /reg\.example:5000 refuses the login of bee/ })
+    t.match(wrong, { status: 401, body: /reg\.example:5000 rejected the credentials of bee/ })
     t.same(await api.json('GET', '/skep/logins'), [])
     const made = await api.ask('POST', '/skep/logins/create', honey)
     t.match(made, { status: 201, body: /"Registry":"reg\.example:5000"/ })
@@ -62,28 +62,31 @@ t.test(
   },
 )
 
-t.test('pulls and look-ups have it, unless the client has sent one', async (t) => {
-  const { api, upstream } = await start(t)
-  await api.ask('POST', '/skep/logins/create', honey)
-  const sentFor = async (method: string, path: string, login?: string): Promise<string> => {
-    const headers = login === undefined ? {} : { 'X-Registry-Auth': login }
-    await api.ask(method, path, undefined, headers)
-    const { rawHeaders = [] } = upstream.seen.at(-1) ?? {}
-    const at = rawHeaders.findIndex((name) => name.toLowerCase() === 'x-registry-auth')
-    const text = at < 0 ? '{}' : Buffer.from(rawHeaders[at + 1] ?? '', 'base64').toString()
-    return JSON.parse(text).username ?? ''
-  }
-  const own = { user: 'eve', password: 'x', identityToken: '', registryToken: '' }
-  const pull = '/images/create?fromImage=reg.example:5000/web&tag=1'
-  t.equal(await sentFor('POST', pull), 'bee')
-  t.equal(await sentFor('POST', `/v1.41${pull}`, formatRegistryAuth(undefined)), 'bee')
-  t.equal(await sentFor('POST', pull, formatRegistryAuth(own)), 'eve')
-  t.equal(await sentFor('GET', '/distribution/reg.example:5000/web:1/json'), 'bee')
-  t.equal(await sentFor('GET', '/distribution/other.example/web:1/json'), '')
-  t.equal(await sentFor('GET', '/images/json'), '')
-})
+t.test(
+  "pulls and image lookups get the cluster's credentials unless the client sent its own",
+  async (t) => {
+    const { api, upstream } = await start(t)
+    await api.ask('POST', '/skep/logins/create', honey)
+    const sentFor = async (method: string, path: string, login?: string): Promise<string> => {
+      const headers = login === undefined ? {} : { 'X-Registry-Auth': login }
+      await api.ask(method, path, undefined, headers)
+      const { rawHeaders = [] } = upstream.seen.at(-1) ?? {}
+      const at = rawHeaders.findIndex((name) => name.toLowerCase() === 'x-registry-auth')
+      const text = at < 0 ? '{}' : Buffer.from(rawHeaders[at + 1] ?? '', 'base64').toString()
+      return JSON.parse(text).username ?? ''
+    }
+    const own = { user: 'eve', password: 'x', identityToken: '', registryToken: '' }
+    const pull = '/images/create?fromImage=reg.example:5000/web&tag=1'
+    t.equal(await sentFor('POST', pull), 'bee')
+    t.equal(await sentFor('POST', `/v1.41${pull}`, formatRegistryAuth(undefined)), 'bee')
+    t.equal(await sentFor('POST', pull, formatRegistryAuth(own)), 'eve')
+    t.equal(await sentFor('GET', '/distribution/reg.example:5000/web:1/json'), 'bee')
+    t.equal(await sentFor('GET', '/distribution/other.example/web:1/json'), '')
+    t.equal(await sentFor('GET', '/images/json'), '')
+  },
+)
 
-t.test('a pull that an engine may read as one from another registry has none', async (t) => {
+t.test('a pull that the engine might send to another registry gets no credentials', async (t) => {
   const { api, upstream } = await start(t)
   await api.ask('POST', '/skep/logins/create', { ...honey, serveraddress: 'docker.io' })
   const hasLogin = async (query: string, headers = {}, body = ''): Promise<boolean> => {
@@ -91,24 +94,24 @@ t.test('a pull that an engine may read as one from another registry has none', a
     return /x-registry-auth/i.test(String(upstream.seen.at(-1)?.rawHeaders))
   }
   t.ok(await hasLogin('fromImage=web&tag=1'))
-  t.notOk(await hasLogin('fromImage=other.example&tag=5000/web'), 'split at the colon of its port')
+  t.notOk(
+    await hasLogin('fromImage=other.example&tag=5000/web'),
+    'the image name was split at the colon of a registry port',
+  )
   const form = { 'Content-Type': 'application/x-www-form-urlencoded' }
   t.ok(await hasLogin('fromImage=web', form), 'an empty form')
   t.notOk(await hasLogin('fromImage=web', form, 'fromImage=other.example/web'), 'a form')
 })
 
-t.test(
-  'a registry that is not reached is no reason to take a login, nor to lose one',
-  async (t) => {
-    const message =
-      'Get "https://reg.example:5000/v2/": dial tcp 10.0.0.1:5000: connect: connection refused'
-    const { api } = await start(t, { status: 500, message })
-    const { status, body } = await api.ask('POST', '/skep/logins/create', honey)
-    t.equal(status, 503)
-    t.match(body, 'reg.example:5000 refuses connections: check that it runs')
-    t.same(await api.json('GET', '/skep/logins'), [])
-    const bad = await api.ask('POST', '/skep/logins/create', { ...honey, serveraddress: 'a b' })
-    t.match(bad, { status: 400, body: /names no registry/ })
-    t.equal((await api.ask('POST', '/skep/logins/create', {})).status, 400)
-  },
-)
+t.test('credentials are not stored if the registry is unreachable or invalid', async (t) => {
+  const message =
+    'Get "https://reg.example:5000/v2/": dial tcp 10.0.0.1:5000: connect: connection refused'
+  const { api } = await start(t, { status: 500, message })
+  const { status, body } = await api.ask('POST', '/skep/logins/create', honey)
+  t.equal(status, 503)
+  t.match(body, 'reg.example:5000 refuses connections: check that it runs')
+  t.same(await api.json('GET', '/skep/logins'), [])
+  const bad = await api.ask('POST', '/skep/logins/create', { ...honey, serveraddress: 'a b' })
+  t.match(bad, { status: 400, body: /names no registry/ })
+  t.equal((await api.ask('POST', '/skep/logins/create', {})).status, 400)
+})

@@ -14,7 +14,7 @@ const directory = mkdtempSync(join(tmpdir(), 'skep-metrics-'))
 t.teardown(() => rmSync(directory, { recursive: true }))
 const log = (): void => undefined
 
-t.test('it serves /metrics once the agent has started, and nothing else', async (t) => {
+t.test('the server serves only /metrics, and only after the agent has started', async (t) => {
   const socket = join(directory, 'new', 'a.sock')
   const server = await openMetricsServer(socket, log)
   t.teardown(server.close)
@@ -32,7 +32,7 @@ t.test('it serves /metrics once the agent has started, and nothing else', async 
   t.equal((await request({ socket, path: '/metrics', method: 'POST' })).status, 405)
 })
 
-t.test('who asks at the same time gets the same text; one that failed is made anew', async (t) => {
+t.test('concurrent requests share one scrape, and a failed scrape is retried later', async (t) => {
   const socket = join(directory, 'b.sock')
   const server = await openMetricsServer(socket, log)
   t.teardown(server.close)
@@ -49,7 +49,7 @@ t.test('who asks at the same time gets the same text; one that failed is made an
   await waitFor({ what: 'a new text', timeoutMs: 60_000 }, isNew)
 })
 
-t.test('connections have a limit', async (t) => {
+t.test('the number of connections is limited', async (t) => {
   const socket = join(directory, 'c.sock')
   t.teardown((await openMetricsServer(socket, log)).close)
   const held = Array.from({ length: 32 }, () => connect(socket).on('error', () => undefined))
@@ -57,7 +57,7 @@ t.test('connections have a limit', async (t) => {
   await t.rejects(request({ socket, path: '/metrics' }))
 })
 
-t.test('an address that is taken is refused with the flag', async (t) => {
+t.test('the error for an address that is in use names the flag', async (t) => {
   const other = createServer().listen(0, '127.0.0.1')
   await once(other, 'listening')
   t.teardown(() => other.close())

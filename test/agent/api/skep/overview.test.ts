@@ -9,6 +9,7 @@ import {
   type Overview,
   type OverviewChange,
 } from '../../../../core/status/overview.ts'
+import { cluster, manager, viewOf } from '../../../core/status/objects.ts'
 import { waitFor } from '../../../support/wait.ts'
 import { serviceBody, startApi, startCluster, type TestApi } from '../api.ts'
 
@@ -43,50 +44,56 @@ function read(answer: IncomingMessage) {
 
 const follow = '/skep/overview?follow=true'
 
-t.test('the overview has rows, and nothing of a spec that may be secret', async (t) => {
-  const api = await open(t)
-  const TaskTemplate = { ContainerSpec: { Image: 'web:1.0', Env: ['PASSWORD=hunter2'] } }
-  const EndpointSpec = { Ports: [{ TargetPort: 8080, PublishedPort: 81 }] }
-  await api.ask('POST', '/services/create', {
-    ...serviceBody('web', 2),
-    TaskTemplate,
-    EndpointSpec,
-  })
-  const { body } = await api.ask('GET', '/skep/overview')
-  t.notMatch(body, 'hunter2')
-  t.match(applyChange(undefined, JSON.parse(body)), {
-    Cluster: { Name: 'n1', Scope: 'cluster' },
-    Nodes: [{ Name: 'n1', Role: 'leader', CPUs: 2 }],
-    Services: [
-      { Running: 2, Ports: [{ Published: 81, Target: 8080 }], Tasks: [{ Slot: 1 }, { Slot: 2 }] },
-    ],
-  })
-  t.same((await api.json('GET', '/skep/overview?services=false')).Services, [])
-  t.equal((await api.ask('GET', '/skep/overview?follow=perhaps')).status, 400)
-})
+t.test(
+  'the overview lists nodes and services without exposing secrets from their specs',
+  async (t) => {
+    const api = await open(t)
+    const TaskTemplate = { ContainerSpec: { Image: 'web:1.0', Env: ['PASSWORD=hunter2'] } }
+    const EndpointSpec = { Ports: [{ TargetPort: 8080, PublishedPort: 81 }] }
+    await api.ask('POST', '/services/create', {
+      ...serviceBody('web', 2),
+      TaskTemplate,
+      EndpointSpec,
+    })
+    const { body } = await api.ask('GET', '/skep/overview')
+    t.notMatch(body, 'hunter2')
+    t.match(applyChange(undefined, JSON.parse(body)), {
+      Cluster: { Name: 'n1', Scope: 'cluster' },
+      Nodes: [{ Name: 'n1', Role: 'leader', CPUs: 2 }],
+      Services: [
+        { Running: 2, Ports: [{ Published: 81, Target: 8080 }], Tasks: [{ Slot: 1 }, { Slot: 2 }] },
+      ],
+    })
+    t.same((await api.json('GET', '/skep/overview?services=false')).Services, [])
+    t.equal((await api.ask('GET', '/skep/overview?follow=perhaps')).status, 400)
+  },
+)
 
-t.test('a thousand tasks take a tenth of the bytes of the three lists', async (t) => {
-  const api = await open(t)
-  for (let at = 0; at < 50; at++)
-    await api.ask('POST', '/services/create', serviceBody(`web${at}`, 20))
-  const sizeOf = async (path: string): Promise<number> => (await api.ask('GET', path)).body.length
-  const lists =
-    (await sizeOf('/nodes')) + (await sizeOf('/services?status=true')) + (await sizeOf('/tasks'))
-  const size = await sizeOf('/skep/overview')
-  t.ok(size > 30_000 && size < lists / 10, `${size} of ${lists}`)
-})
+t.test(
+  'with a thousand tasks, the overview is less than a tenth of the size of the three lists',
+  async (t) => {
+    const api = await open(t)
+    for (let at = 0; at < 50; at++)
+      await api.ask('POST', '/services/create', serviceBody(`web${at}`, 20))
+    const sizeOf = async (path: string): Promise<number> => (await api.ask('GET', path)).body.length
+    const lists =
+      (await sizeOf('/nodes')) + (await sizeOf('/services?status=true')) + (await sizeOf('/tasks'))
+    const size = await sizeOf('/skep/overview')
+    t.ok(size > 30_000 && size < lists / 10, `${size} of ${lists}`)
+  },
+)
 
-t.test('an agent in no cluster shows itself, and says what would help', async (t) => {
+t.test('an agent outside a cluster shows its own node and suggests init or join', async (t) => {
   const api = await startApi()
   t.teardown(() => api.close())
   t.match(await api.json('GET', '/skep/overview'), {
     Cluster: { Scope: 'node' },
-    Conditions: [{ Kind: 'agent', Message: /is in no cluster$/, Help: /agent init/ }],
+    Conditions: [{ Kind: 'agent', Message: /is not part of a cluster\.$/, Help: /agent init/ }],
   })
 })
 
 t.test(
-  'who follows gets the rows that change, hears of a lost leader, and leaves nothing behind',
+  'a following client receives changed rows and the loss of the leader, and is cleaned up afterwards',
   async (t) => {
     const api = await open(t)
     const { backend } = api
@@ -104,7 +111,7 @@ t.test(
     })
     await api.ask('POST', '/services/create', serviceBody('old', 3))
     const answers = [await ask(api, follow), await ask(api, follow)] as const
-    t.equal(watchers, 1, 'readers share the work')
+    t.equal(watchers, 1, 'the clients share one watch')
     const { lines, until } = read(answers[0])
     await until(() => true)
     await api.ask('POST', '/services/create', serviceBody('new'))
@@ -118,7 +125,10 @@ t.test(
     backend.failure = new CodedError('no-leader', 'no leader')
     Object.assign(backend, { stale: () => ({ view, ageMs: 2_000 }) })
     const stale = await until(({ Cluster }) => Cluster.IsStale === true)
-    t.match(stale.Cluster.Notice, /^no manager leads for \d+ s: this is what n1 knows$/)
+    t.match(
+      stale.Cluster.Notice,
+      /^The cluster has had no leader for \d+ s\. Showing the last state known to n1\.$/,
+    )
     t.equal(stale.Services.length, 2)
     t.equal((await api.ask('GET', '/skep/overview')).headers['skep-stale'], '2000')
     backend.failure = undefined
@@ -130,7 +140,7 @@ t.test(
   },
 )
 
-t.test('a reader that stalls misses lines, and then gets all anew', async (t) => {
+t.test('a stalled client skips lines and then receives the full state', async (t) => {
   const api = await open(t)
   const [slow, quick] = [await ask(api, follow), await ask(api, follow)]
   const reader = read(quick)
@@ -154,18 +164,22 @@ t.test('a reader that stalls misses lines, and then gets all anew', async (t) =>
   const late = read(slow)
   await late.until(({ Services }) => Services.length === 3 * rounds)
   t.equal(late.lines.at(-1)?.IsWhole, true)
-  t.equal(reader.lines.filter(({ IsWhole }) => IsWhole).length, 1, 'nobody else is held up')
+  t.equal(
+    reader.lines.filter(({ IsWhole }) => IsWhole).length,
+    1,
+    'the other client is not affected',
+  )
   for (const answer of [slow, quick]) answer.destroy()
 })
 
-t.test('only so many may follow', async (t) => {
+t.test('at most 64 clients can follow the overview', async (t) => {
   const api = await open(t)
   const answers = await Promise.all(Array.from({ length: 64 }, () => ask(api, follow)))
-  t.match((await api.json('GET', follow)).message, /^64 clients follow the overview/)
+  t.match((await api.json('GET', follow)).message, /^64 clients are already following the overview/)
   for (const answer of answers) answer.destroy()
 })
 
-t.test('events of tasks come only to who asks for them, past and new', async (t) => {
+t.test('past and new task events are sent only to clients that request them', async (t) => {
   const api = await open(t)
   await api.ask('POST', '/services/create', serviceBody('web'))
   const past = async (query: string): Promise<readonly string[]> => {
@@ -176,7 +190,9 @@ t.test('events of tasks come only to who asks for them, past and new', async (t)
   const only = (filters: object): string =>
     `&tasks=true&filters=${encodeURIComponent(JSON.stringify(filters))}`
   t.same(await past(''), [])
-  t.same(await past(only({ node: ['n1'], service: ['web'] })), ['web.1 runs 1.0 on n1'])
+  t.same(await past(only({ node: ['n1'], service: ['web'] })), [
+    'web.1 started on n1 (image web:1.0)',
+  ])
   t.same(await past(only({ service: ['we'] })), [])
   const answer = await ask(api, `/events?${only({ type: ['task'] })}`)
   await api.ask('POST', '/services/create', serviceBody('db'))
@@ -187,3 +203,20 @@ t.test('events of tasks come only to who asks for them, past and new', async (t)
   })
   answer.destroy()
 })
+
+t.test(
+  'without a leader, the other managers are contacted to see which are reachable',
+  async (t) => {
+    const api = await open(t)
+    const nodeId = api.backend.state().nodeId ?? ''
+    const own = manager(nodeId, { says: { hostname: 'n1' } })
+    const view = viewOf([cluster(), own, ...['n2', 'n3', 'n4'].map((name) => manager(name))])
+    api.backend.failure = new CodedError('no-leader', 'no leader')
+    Object.assign(api.backend, {
+      stale: () => ({ view, ageMs: 2_000 }),
+      usage: async () => ({ isReachable: async (id: string) => id === 'n3' }),
+    })
+    const { Conditions } = await api.json('GET', '/skep/overview')
+    t.match(Conditions[0].Message, '2 of 4 managers reachable; n2 and n4 are unreachable')
+  },
+)

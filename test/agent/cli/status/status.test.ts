@@ -26,20 +26,22 @@ async function openAgent(t: Test, objects: readonly ClusterObject[]) {
     run(['-H', `unix://${api.socket}`, ...args], {}, localCommands)
 }
 
-t.test('the night of the manual', async (t) => {
+t.test("status prints the manual's example, in every output format", async (t) => {
   const agent = await openAgent(t, berlin())
   t.same(await agent('status'), {
     exitCode: 1,
     err: '',
-    out: `berlin: 3 things are wrong
+    out: `berlin: 3 problems
 
-edge-3 is down since 02:58
-  shop_report.1 waits for it: no node meets node.labels.printer==yes
-  2 of 3 managers are left: one more loss, and nothing can be changed
-iot_collector.1 has failed 6 times: out of memory, limit 128 MiB
+edge-3 has been down since 02:58.
+  edge-3 rejoins automatically when it has power and a network connection.
+  shop_report.1 is pending until edge-3 returns: no node satisfies node.labels.printer==yes.
+  2 of 3 managers are reachable. If one more manager fails, the cluster loses quorum and you cannot make changes.
+iot_collector.1 has failed 6 times: out of memory, limit 128 MiB.
   agent service update --limit-memory 256M iot_collector
-edge-4 has a disk 93 % full, 1.9 GB are left
-  agent --host ssh://root@edge-4 image prune --all
+edge-4 is running out of disk space: the disk is 93% full, with 1.9 GB free.
+  Free up space on edge-4, or enlarge its disk. If its images can be pulled or imported again, you can DELETE ALL UNUSED IMAGES there with "agent image prune --all".
+  agent --host ssh://root@edge-4 image ls
 `,
   })
   t.same(await agent('status', '-q'), { exitCode: 1, out: '', err: '' })
@@ -51,31 +53,37 @@ edge-4 has a disk 93 % full, 1.9 GB are left
   const [first = ''] = (await agent('status', '--format', 'json')).out.split('\n')
   t.match(JSON.parse(first), {
     Since: '2026-11-12T02:58:40Z',
-    Follows: [/waits for it/, /managers/],
+    Follows: [/is pending until/, /managers/],
+    Consequences: [/is pending until/, /managers/],
+    Help: /rejoins automatically/,
+    Advice: /rejoins automatically/,
   })
   t.equal(
     (await agent('service', 'ps', 'shop_report')).err,
-    'WARNING: edge-3 is down since 02:58\n  shop_report.1 waits for it: no node meets node.labels.printer==yes\n',
+    'WARNING: edge-3 has been down since 02:58.\n  edge-3 rejoins automatically when it has power and a network connection.\n  shop_report.1 is pending until edge-3 returns: no node satisfies node.labels.printer==yes.\n',
   )
 })
 
-t.test('limits of machines are shown once and are not wrong; names stay text', async (t) => {
-  const findings = [
-    { level: 'limit', text: 'nobody sets the clock', remedy: 'timedatectl set-ntp true' },
-  ] as const
-  const nodes = [
-    manager('n1', { says: { findings } }),
-    worker('n2', { says: { findings, hostname: 'n2\x1b[2J' } }),
-  ]
-  const agent = await openAgent(t, [cluster(), ...nodes])
-  t.same(await agent('status'), {
-    exitCode: 0,
-    err: '',
-    out: 'n1: all is well\n\nNot wrong, but a limit:\n  n1, n2 [2J: nobody sets the clock\n    timedatectl set-ntp true\n',
-  })
-})
+t.test(
+  'warnings are summarized in one line and do not count, and control characters are removed',
+  async (t) => {
+    const findings = [
+      { level: 'limit', text: 'nobody sets the clock', remedy: 'timedatectl set-ntp true' },
+    ] as const
+    const nodes = [
+      manager('n1', { says: { findings } }),
+      worker('n2', { says: { findings, hostname: 'n2\x1b[2J' } }),
+    ]
+    const agent = await openAgent(t, [cluster(), ...nodes])
+    t.same(await agent('status'), {
+      exitCode: 0,
+      err: '',
+      out: 'n1: no problems\n\nThere are warnings on n1, n2 [2J. Run "agent doctor" there to see them.\n',
+    })
+  },
+)
 
-t.test('it is wrong, too, that no agent answers, or an older one', async (t) => {
+t.test('status fails if the agent is unreachable or too old', async (t) => {
   const api = await startApi()
   await api.close()
   const gone = await run(['-H', `unix://${api.socket}`, 'status'], {}, localCommands)
@@ -84,6 +92,6 @@ t.test('it is wrong, too, that no agent answers, or an older one', async (t) => 
   t.teardown(() => old.close())
   t.match(await run(['-H', old.host, 'status'], {}, localCommands), {
     exitCode: 1,
-    err: 'is an older agent, or Docker',
+    err: 'is an older agent or Docker',
   })
 })

@@ -37,13 +37,13 @@ const waits = {
   Kind: 'task-waits',
   ServiceID: 'shop_report',
   Subject: 'shop_report.1',
-  Message: 'shop_report.1 waits for it: no printer',
+  Message: 'shop_report.1 is pending until edge-3 returns.',
 }
 const fails = {
   Kind: 'task-fails',
   ServiceID: 'iot_collector',
   Subject: 'iot_collector.1',
-  Message: 'iot_collector.1 has failed 6 times: out of memory',
+  Message: 'iot_collector.1 has failed 6 times: out of memory.',
 }
 
 const night = {
@@ -106,11 +106,11 @@ const textOf = (scene: Scene, frame: Partial<Frame> = {}): string =>
     .map(({ text }) => text)
     .join('\n')}`
 
-t.test('trouble comes first, in the words of agent status', async (t) => {
+t.test('services with problems come first, with the messages of agent status', async (t) => {
   t.equal(
     textOf(night),
     `
-berlin: 3 of 4 nodes, 5 services, 3 things are wrong                        03:12:40
+berlin: 3 of 4 nodes, 5 services, 3 problems                                03:12:40
 
 NODE       STATUS   CPU   MEMORY         DISK   NET IN / OUT      TASKS
 edge-1 *   Ready    31%   4.9 / 8.2 GB   41%    1.2 / 3.8 MB/s    5
@@ -120,16 +120,16 @@ edge-4     Drain    31%   4.9 / 8.2 GB   93%!   1.2 / 3.8 MB/s    5
 
 SERVICE        RUNNING   CPU    MEMORY   CONN/S
 iot_collector  0/1       -      -        -        failed 6 times: out of memory
-shop_report    0/1       -      -        -        waits for edge-3: no printer
+shop_report    0/1       -      -        -        pending until edge-3 returns
 shop_web       4/5       46%    412 MB   38       updating, 2 of 5 done
 iot_camera     1/1       112%   1.1 GB   0.5
 shop_db        1/1       21%    1.3 GB   -`,
   )
 })
 
-t.test('a small terminal keeps what is wrong', async (t) => {
+t.test('a small terminal still shows the problems', async (t) => {
   const text = textOf(night, { columns: 46, rows: 12 })
-  t.match(text, /^\nberlin: 3 things are wrong +03:12:40\n/)
+  t.match(text, /^\nberlin: 3 of 4 nodes, 5 services, 3 problems\n/)
   t.match(text, /\nedge-2 .*\nedge-3 +Down .*\n\(2 more nodes\)\n/)
   t.match(text, /\nSERVICE +RUNNING +CPU\niot_collector +0\/1 +- +failed 6 time…\n/)
 })
@@ -171,27 +171,34 @@ const crowded = {
   },
 } as unknown as Scene
 
-t.test('--no-trunc cuts nothing', async (t) => {
+t.test('--no-trunc truncates nothing', async (t) => {
   t.match(textOf(crowded), '…')
   t.notMatch(textOf(crowded, { isWhole: true }), '…')
 })
 
-t.test('whatever the size, all fits, names are text, and the chosen row is seen', async (t) => {
-  const frame = fc.record({
-    columns: fc.integer({ min: 2, max: 200 }),
-    rows: fc.integer({ min: 1, max: 90 }),
-    selected: fc.nat(39),
-    first: fc.nat(60),
-    isWhole: fc.boolean(),
-  })
-  const property = fc.property(frame, (one) => {
-    const lines = screenOf(crowded, one)
-    const mustShow = one.isWhole ? one.rows >= 20 && one.columns >= 40 : one.rows >= 4
-    return (
-      lines.length <= one.rows &&
-      lines.every(({ text }) => displayWidth(text) <= one.columns && !/\p{Cc}/u.test(text)) &&
-      (!mustShow || lines.some(({ isSelected }) => isSelected))
-    )
-  })
-  t.doesNotThrow(() => fc.assert(property, { numRuns: 150 }))
+t.test(
+  'at every size the output fits, has no control characters and shows the selected row',
+  async (t) => {
+    const frame = fc.record({
+      columns: fc.integer({ min: 2, max: 200 }),
+      rows: fc.integer({ min: 1, max: 90 }),
+      selected: fc.nat(39),
+      first: fc.nat(60),
+      isWhole: fc.boolean(),
+    })
+    const property = fc.property(frame, (one) => {
+      const lines = screenOf(crowded, one)
+      const mustShow = one.isWhole ? one.rows >= 20 && one.columns >= 40 : one.rows >= 4
+      return (
+        lines.length <= one.rows &&
+        lines.every(({ text }) => displayWidth(text) <= one.columns && !/\p{Cc}/u.test(text)) &&
+        (!mustShow || lines.some(({ isSelected }) => isSelected))
+      )
+    })
+    t.doesNotThrow(() => fc.assert(property, { numRuns: 150 }))
+  },
+)
+
+t.test('a very narrow title keeps only the number of problems and the time', async (t) => {
+  t.match(textOf(night, { columns: 40 }), /^\nberlin: 3 problems +03:12:40\n/)
 })
