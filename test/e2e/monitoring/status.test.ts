@@ -84,9 +84,13 @@ t.test(
     t.match((await cluster.cli(0, 'service', 'ps', 'collector')).stderr, failing)
 
     const window = ['--since', '1h', '--until', '0s', '--filter', 'type=task', '--format', 'json']
-    const events = (await cluster.must(0, 'events', '--tasks', ...window))
-      .split('\n')
-      .map((line) => (JSON.parse(line) as TaskEventJson).Actor.Attributes.message)
+    // `--until 0s` is rounded down to a second, which can exclude the latest failure.
+    const events = await waitFor({ what: 'a failure event', timeoutMs: 30_000 }, async () => {
+      const messages = (await cluster.must(0, 'events', '--tasks', ...window))
+        .split('\n')
+        .map((line) => (JSON.parse(line) as TaskEventJson).Actor.Attributes.message)
+      return messages.some((text) => text.startsWith('collector.1 failed')) && messages
+    })
     t.equal(
       events.filter((text) => /^collector\.1 failed on n2, \d+ times since /.test(text)).length,
       1,
