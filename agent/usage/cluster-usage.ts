@@ -1,5 +1,6 @@
-// Cluster figures: those of all nodes, as one answer. A manager asks the others, all at once, and names those that are
-// down, slow or too old; any other node tells of itself alone. Nothing is asked while nobody looks.
+// Collects the resource usage of all nodes into one response. A manager queries the other nodes
+// concurrently and lists those that are down, slow or too old. Any other node reports only itself.
+// Nodes are queried only while a client is waiting.
 
 import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
@@ -32,35 +33,37 @@ import type { NodeStreams } from '../peers/node-streams.ts'
 import { type NodeAnswer, NodeWatch, noAnswerYet } from './node-watch.ts'
 import { type Recorder, type RecorderOptions, reportEveryMs } from './recorder.ts'
 import { SharedFeed } from './shared-feed.ts'
-import { requestUsage } from './usage-streams.ts'
+import { requestUsage, tooOldReason } from './usage-streams.ts'
 
 export interface ClusterUsageOptions extends Pick<RecorderOptions, 'running' | 'clock'> {
   readonly ownId: NodeId
   readonly hostname: () => string
-  /** While this node is a manager, and open. */
+  /** Returns the cluster state if this node is an unlocked manager. */
   readonly view: () => View | undefined
   readonly streams: Pick<NodeStreams, 'open'>
 }
 
 interface KnownNode extends NamedNode {
   readonly isDown: boolean
+  /** The number of processors, or 0 if it is not known. */
+  readonly cpus: number
 }
 
-/** One question, and how this node and others answer it. */
+/** A request, with the functions that obtain its response from this node and from other nodes. */
 interface Inquiry<Report> {
   readonly question: UsageRequest
   readonly own: (signal: AbortSignal) => AsyncIterable<Report>
-  /** Makes what checks the messages of one stream. */
+  /** Creates a function that validates the messages of one stream. */
   readonly reader: () => (message: unknown) => Report
 }
 
 interface Round {
   readonly usage: UsageSnapshot
-  /** No node is still waited for. */
+  /** True when every node has responded or timed out. */
   readonly isSettled: boolean
 }
 
-/** Those who follow see the nodes that have answered by then. */
+/** After this time, streaming clients receive a first snapshot of the nodes that have responded. */
 const firstRoundMsMax = 2_000
 const down = { reason: 'the node is down' }
 
@@ -75,21 +78,31 @@ export class ClusterUsage {
     this.#recorder = recorder
   }
 
-  /** With all tasks, after one to five seconds. Throws unavailable when the signal aborts. */
+  /**
+   * Returns a snapshot that includes all tasks, after one to five seconds. Throws unavailable if
+   * the signal aborts.
+   */
   async now(signal: AbortSignal): Promise<UsageSnapshot> {
     for await (const round of this.#rounds(signal)) if (round.isSettled) return round.usage
-    throw new CodedError('unavailable', 'the figures were given up before they had come')
+    throw new CodedError(
+      'unavailable',
+      'the request was canceled before the resource usage arrived',
+    )
   }
 
-  /** The same again and again, until the signal aborts or this node leaves. */
+  /** Yields snapshots until the signal aborts or this node leaves the cluster. */
   async *follow(signal: AbortSignal): AsyncGenerator<UsageSnapshot, void, void> {
     for await (const round of this.#rounds(signal)) yield round.usage
   }
 
-  /** Throws not-found, bad-request (ambiguous). */
+  /**
+   * Returns the history of a service. Throws not-found, or bad-request if the reference is
+   * ambiguous.
+   */
   async serviceHistory(reference: string, signal: AbortSignal): Promise<History> {
     const view = this.#view()
-    // Alone, nobody knows which services there are: a name without a history has empty curves.
+    // Without the cluster state the name cannot be verified, so an unknown service gets an empty
+    // history.
     const service =
       view === undefined
         ? (this.#ownTask(reference)?.serviceName ?? reference)
@@ -97,7 +110,9 @@ export class ClusterUsage {
     return this.#history({ nodes: this.#nodes(), service, signal })
   }
 
-  /** Throws not-found, bad-request (ambiguous). */
+  /**
+   * Returns the history of a node. Throws not-found, or bad-request if the reference is ambiguous.
+   */
   async nodeHistory(reference: string, signal: AbortSignal): Promise<History> {
     const view = this.#view()
     const meant = reference === 'self' ? this.#options.ownId : reference
@@ -106,7 +121,7 @@ export class ClusterUsage {
         ? this.#nodes().filter(({ id, name }) => [id, shortId(id), name].includes(meant))
         : [this.#known(findNode(view, meant))]
     if (nodes.length > 0) return this.#history({ nodes, signal })
-    const text = `node ${reference} not found: this node is no manager, and knows of itself alone`
+    const text = `node ${reference} not found: this node is not a manager and knows only its own usage`
     throw new CodedError('not-found', text)
   }
 
@@ -119,7 +134,10 @@ export class ClusterUsage {
     return trendsOf(answers, { services: this.#services(), atMs: this.#options.clock.nowMs() })
   }
 
-  /** For a scrape. Within five seconds; nodes that do not answer are in `missed`. */
+  /**
+   * Returns the counters for a scrape within five seconds. Nodes that do not respond are listed in
+   * `missed`.
+   */
   async counters(signal: AbortSignal): Promise<ClusterCounters> {
     const answers = await this.#askOnce(this.#nodes(), signal, {
       question: { type: 'totals' },
@@ -129,11 +147,28 @@ export class ClusterUsage {
     return countersOf(answers, this.#services())
   }
 
-  /** The id of a service as figures have it, by its name, id or the start of that. Throws not-found, bad-request (ambiguous). */
+  /**
+   * Resolves a service name, ID or ID prefix to a short ID. Throws not-found, or bad-request if the
+   * reference is ambiguous.
+   */
   serviceId(reference: string): string {
     const view = this.#view()
     if (view !== undefined) return shortId(findService(view, reference).id)
     return shortId(this.#ownTask(reference)?.serviceId ?? reference)
+  }
+
+  /**
+   * Reports whether a node responds before the signal aborts. This needs no leader, and it also
+   * tries a node that is marked as down.
+   */
+  async isReachable(id: NodeId, signal: AbortSignal): Promise<boolean> {
+    const { missed } = await this.#askOnce([{ id, name: id, isDown: false, cpus: 0 }], signal, {
+      // No service has this name, so the response is almost empty.
+      question: { type: 'history', service: '-' },
+      reader: () => () => true,
+      own: () => once(true),
+    })
+    return missed.every(({ Reason }) => Reason === tooOldReason)
   }
 
   close(): void {
@@ -168,7 +203,10 @@ export class ClusterUsage {
     }
   }
 
-  /** One watch for each node that is not down. Resolves when all have answered once, or are given up. */
+  /**
+   * Keeps one watch for each node that is not down. Resolves when every node has responded once or
+   * timed out.
+   */
   async #watchNodes(
     watches: Map<NodeId, NodeWatch<UsageReport>>,
     isMetered: boolean,
@@ -215,7 +253,8 @@ export class ClusterUsage {
       own: () => once(this.#recorder.excerpt(service)),
     })
     const excerpts = answered.flatMap(({ report }) => report ?? [])
-    return historyOf(excerpts, { atMs: this.#options.clock.nowMs(), missed })
+    const cpus = (service === undefined && nodes[0]?.cpus) || Infinity
+    return historyOf(excerpts, { atMs: this.#options.clock.nowMs(), missed, cpus })
   }
 
   async #askOnce<Report>(
@@ -248,7 +287,9 @@ export class ClusterUsage {
     })
   }
 
-  /** A manager that has not read its log yet knows no more than a worker. */
+  /**
+   * Returns the cluster state. A manager that has not loaded its log yet is treated like a worker.
+   */
   #view(): View | undefined {
     const view = this.#options.view()
     return view?.get('node', this.#options.ownId) === undefined ? undefined : view
@@ -257,17 +298,22 @@ export class ClusterUsage {
   #nodes(): readonly KnownNode[] {
     const { ownId, hostname } = this.#options
     const all = this.#view()?.all('node')
-    if (all === undefined) return [{ id: ownId, name: hostname(), isDown: false }]
-    // Nobody misses one that has said good-bye.
+    if (all === undefined) return [{ id: ownId, name: hostname(), isDown: false, cpus: 0 }]
+    // A node that has left the cluster is not reported as missing.
     return all.filter((node) => !hasLeft(node)).map((node) => this.#known(node))
   }
 
   #known({ id, description, status }: Node): KnownNode {
     const isDown = status.state === 'down' && id !== this.#options.ownId
-    return { id, name: description?.hostname ?? id, isDown }
+    return {
+      id,
+      name: description?.hostname ?? id,
+      isDown,
+      cpus: (description?.resources.nanoCpus ?? 0) / 1e9,
+    }
   }
 
-  /** Name -> id. */
+  /** Maps service names to IDs. */
   #services(): ReadonlyMap<string, string> {
     const all = this.#view()?.all('service')
     if (all !== undefined) return new Map(all.map(({ id, spec }) => [spec.name, id]))

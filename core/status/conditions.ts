@@ -1,11 +1,13 @@
-// Conditions: all that is wrong with a cluster, in the sentences that `agent status`, `service ps`, the page and
-// alerts share. Each finder looks at one matter; what follows from another's condition goes below that one.
+// Finds all problems of a cluster, in the sentences that `agent status`, `service ps`, the web UI
+// and alerts share. Each finder checks one area. A problem that is caused by another problem is
+// listed under its cause.
 //
-// A condition is there from its first moment: how long to wait before somebody is woken is not decided here.
+// A condition is reported as soon as it begins. The delay before an alert is sent is decided in
+// core/alert.
 
 import { defined } from '../base/defined.ts'
 import { limits } from '../base/limits.ts'
-import { dayMs } from '../base/time.ts'
+import { dayMs, formatDay } from '../base/time.ts'
 import type { View } from '../store/view.ts'
 import { findAgentConditions } from './agent-conditions.ts'
 import type { Circumstances, Condition, Conditions, Consequence, Found } from './condition.ts'
@@ -14,6 +16,7 @@ import { findMachineConditions } from './machine-conditions.ts'
 import { findNodeConditions } from './node-conditions.ts'
 import { findServiceConditions } from './service-conditions.ts'
 import { findTargetConditions } from './target-conditions.ts'
+import { asSentence } from './wording.ts'
 
 type Finder = (view: View, circumstances: Circumstances) => readonly Found[]
 
@@ -27,7 +30,10 @@ const finders: readonly Finder[] = [
   findTargetConditions,
 ]
 
-/** Takes time by the number of tasks. Some conditions begin and end by the clock alone, without a change of the view. */
+/**
+ * Returns the current conditions, in time proportional to the number of tasks. Some conditions
+ * begin or end only because time passes, without any change to the view.
+ */
 export function conditionsOf(view: View, circumstances: Circumstances): Conditions {
   const all = underCauses(finders.flatMap((find) => find(view, circumstances))).sort(byWeight)
   return {
@@ -36,7 +42,7 @@ export function conditionsOf(view: View, circumstances: Circumstances): Conditio
   }
 }
 
-/** Those without a cause, each with all that follows from it, however indirectly. */
+/** Returns the root causes, each with all of its direct and indirect consequences. */
 function underCauses(found: readonly Found[]): Condition[] {
   const byId = new Map(found.map((each) => [each.id, each]))
   const follows = Map.groupBy(found, (each) => rootOf(each, byId))
@@ -48,11 +54,14 @@ function underCauses(found: readonly Found[]): Condition[] {
       ...others.flatMap((each) => [consequenceOf(each), ...each.follows]),
     ]
     const isUrgent = members.some((each) => each.isUrgent)
-    return { ...condition, isUrgent, follows: bounded(root, all) }
+    return { ...punctuated(condition), isUrgent, follows: bounded(root, all).map(punctuated) }
   })
 }
 
-/** Of causes that go in a circle each is its own. */
+/**
+ * Returns the root cause of a condition. If causes form a cycle, each of those conditions is its
+ * own root.
+ */
 function rootOf(found: Found, byId: ReadonlyMap<string, Found>): Found {
   const seen = new Set<Found>()
   for (let at = found; !seen.has(at); ) {
@@ -62,6 +71,11 @@ function rootOf(found: Found, byId: ReadonlyMap<string, Found>): Found {
     at = cause
   }
   return found
+}
+
+/** Many messages end with an error from another component, which has no final period. */
+function punctuated<Row extends Consequence>(row: Row): Row {
+  return { ...row, message: asSentence(row.message) }
 }
 
 function consequenceOf(found: Found): Consequence {
@@ -75,41 +89,64 @@ function consequenceOf(found: Found): Consequence {
   }
 }
 
-/** What is left of the managers is never cut. */
+/** Limits the number of consequences. The line about the remaining managers is always kept. */
 function bounded({ id, kind }: Found, follows: readonly Consequence[]): readonly Consequence[] {
   const last = follows.filter((each) => each.kind === 'managers')
   const rest = follows.filter((each) => each.kind !== 'managers')
   if (rest.length <= limits.consequencesMax) return [...rest, ...last]
-  const subject = `${rest.length - limits.consequencesMax + 1} more things`
-  const count = { id: `${id}:rest`, kind, subject, message: `${subject} follow from it` }
+  const subject = `${rest.length - limits.consequencesMax + 1} more problems`
+  const count = { id: `${id}:rest`, kind, subject, message: `${subject} have the same cause.` }
   return [...rest.slice(0, limits.consequencesMax - 1), count, ...last]
 }
 
-/** While nobody leads all else may be old, so that comes first. */
+/**
+ * Orders conditions by importance. A missing leader comes first, because all other information may
+ * then be out of date.
+ */
 function byWeight(a: Condition, b: Condition): number {
   const rank = ({ kind, isUrgent }: Condition): number =>
     kind === 'leader' || kind === 'agent' ? 0 : isUrgent ? 1 : 2
-  return rank(a) - rank(b) || a.sinceMs - b.sinceMs || (a.id < b.id ? -1 : 1)
+  return (
+    rank(a) - rank(b) ||
+    impactOf(b) - impactOf(a) ||
+    a.sinceMs - b.sinceMs ||
+    (a.id < b.id ? -1 : 1)
+  )
+}
+
+/**
+ * Scores a condition together with its consequences. A threat to quorum outweighs any number of
+ * affected services. A failed node breaks a tie between equal numbers of services.
+ */
+function impactOf(condition: Condition): number {
+  const all = [condition, ...condition.follows]
+  const serviceCount = new Set(all.flatMap(({ serviceId }) => serviceId ?? [])).size
+  const isQuorumAtRisk = all.some(({ kind }) => kind === 'managers')
+  return (isQuorumAtRisk ? 1_000 : 0) + 2 * serviceCount + (condition.kind === 'node' ? 1 : 0)
 }
 
 const backupDaysMax = 30
 
-/** Who has never made one has other ways. */
+/**
+ * Reports an old backup. A cluster without any backup is not reported, because its operator may use
+ * another method.
+ */
 function findOldBackup(view: View, { nowMs }: Circumstances): readonly Found[] {
   const atMs = view.cluster()?.lastBackupMs
   if (atMs === undefined || nowMs - atMs < backupDaysMax * dayMs) return []
-  const subject = 'the last backup'
+  const subject = 'The last backup'
   return [
     {
       id: 'backup',
       kind: 'backup',
       subject,
-      title: `${subject} is old`,
-      message: `${subject} is ${Math.floor((nowMs - atMs) / dayMs)} days old`,
+      title: `${subject} is out of date`,
+      message: `${subject} is ${Math.floor((nowMs - atMs) / dayMs)} days old.`,
       sinceMs: atMs + backupDaysMax * dayMs,
       isUrgent: false,
       follows: [],
-      command: 'agent backup cluster.backup',
+      // The date keeps the command from overwriting the previous backup.
+      command: `agent backup cluster-${formatDay(nowMs)}.backup`,
     },
   ]
 }

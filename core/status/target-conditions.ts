@@ -1,11 +1,12 @@
-// Target conditions: secrets of alerts that nothing reaches. They are named by the secret: its URL is never shown.
+// Finds alert targets to which alerts cannot be delivered. A target is identified by the name of
+// its secret, because its URL must never be shown.
 
 import { minuteMs } from '../base/time.ts'
 import type { View } from '../store/view.ts'
 import type { Circumstances, Found } from './condition.ts'
 import { formatClock } from './wording.ts'
 
-/** A server or a line that is away for a moment is what retries are for. */
+/** How long a target must be unreachable before it is reported. Retries handle shorter outages. */
 const unreachedMsMin = 5 * minuteMs
 
 export function findTargetConditions(view: View, circumstances: Circumstances): readonly Found[] {
@@ -14,18 +15,18 @@ export function findTargetConditions(view: View, circumstances: Circumstances): 
     if (subject === undefined || fault === undefined) return []
     const { reason, isRefusal, sinceMs } = fault
     if (!isRefusal && circumstances.nowMs - sinceMs < unreachedMsMin) return []
-    const title = `${subject} ${isRefusal ? 'refuses alerts' : 'gets no alerts'}`
+    const title = `${subject} ${isRefusal ? 'is rejecting alerts' : 'is not receiving alerts'}`
     return {
       id: `alert-target:${id}`,
       kind: 'alert-target',
       subject,
       title,
       sinceMs,
-      message: `${title} since ${formatClock(sinceMs, circumstances)}: ${reason}`,
+      message: `${title} (since ${formatClock(sinceMs, circumstances)}): ${reason}`,
       isUrgent: false,
       follows: [],
-      help: 'The leader goes on trying. If the URL is wrong, remove the secret and make it anew. To try it now:',
-      command: `agent status --tell ${subject}`,
+      help: 'The leader keeps retrying. If the URL is incorrect, remove the secret and create it again. To send a test alert, run:',
+      command: `agent status --test-alert ${subject}`,
     }
   })
 }

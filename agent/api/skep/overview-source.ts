@@ -1,5 +1,5 @@
-// Overview sight: what this agent knows now. A manager knows the cluster, with or without a leader; any other agent
-// knows its own node, and why it knows no more.
+// Collects the input of the overview from this agent's current state. A manager knows the whole
+// cluster, even without a leader. Any other agent knows only its own node and the reason for that.
 
 import { CodedError } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
@@ -12,17 +12,24 @@ import { localOffsetMs } from '../../base/time-zones.ts'
 import type { ControlApi, OwnNode } from '../backend.ts'
 
 export interface ViewSource {
-  /** Asks the leader how far the log is, what time it has and who answers it. Resolves also if there is none. */
+  /**
+   * Queries the leader for its log position, its time and the reachable managers. It also resolves
+   * if there is no leader.
+   */
   readonly catchUp: () => Promise<void>
-  /** Asks nobody. */
+  /** Returns the current input without any network request. */
   readonly now: () => OverviewInput
-  /** The same, with all that the doctor finds on this machine at this moment. */
+  /** Works like `now`, but first runs the doctor's checks on this machine. */
   readonly examined: () => OverviewInput
 }
 
-/** Times that must not move between two looks are remembered here. */
+/**
+ * Creates a source that remembers when each state was first seen, so that start times stay stable
+ * between calls.
+ */
 export function createViewSource(backend: ControlApi): ViewSource {
   let isLeaderHeard = true
+  let unreachable: ReadonlySet<NodeId> | undefined
   let firstSeen = new Map<string, number>()
   const inputOf = (isExamined: boolean): OverviewInput => {
     const seen = new Map<string, number>()
@@ -34,7 +41,7 @@ export function createViewSource(backend: ControlApi): ViewSource {
     const input =
       known === undefined
         ? nodeOverviewInput(backend, { own: backend.own({ isExamined }), since })
-        : clusterOverviewInput(backend, { ...known, isLeaderHeard, isExamined, since })
+        : clusterOverviewInput(backend, { ...known, isLeaderHeard, unreachable, isExamined, since })
     firstSeen = seen
     return input
   }
@@ -47,15 +54,42 @@ export function createViewSource(backend: ControlApi): ViewSource {
         if (!(error instanceof CodedError)) throw error
         isLeaderHeard = error.code !== 'no-leader' && error.code !== 'timeout'
       }
+      unreachable = isLeaderHeard ? undefined : await probeManagers(backend)
     },
     now: () => inputOf(false),
     examined: () => inputOf(true),
   }
 }
 
+/** A manager that does not respond within this time is reported as unreachable. */
+const probeMsMax = 3_000
+
+/**
+ * Returns the other managers that do not respond to this one. Normally the leader tracks that, so
+ * without a leader each manager has to be contacted directly.
+ */
+async function probeManagers(backend: ControlApi): Promise<ReadonlySet<NodeId> | undefined> {
+  const others = knownCluster(backend)
+    ?.view.all('node')
+    .filter(({ id, memberId }) => memberId !== undefined && id !== backend.state().nodeId)
+  if (others === undefined || others.length === 0) return undefined
+  try {
+    const usage = await backend.usage()
+    const signal = AbortSignal.timeout(probeMsMax)
+    const results = await Promise.all(others.map(({ id }) => usage.isReachable(id, signal)))
+    return new Set(others.filter((_, at) => !results[at]).map(({ id }) => id))
+  } catch (error) {
+    // The node has left its cluster in the meantime.
+    if (error instanceof CodedError) return undefined
+    throw error
+  }
+}
+
 type Since = (what: string, atMs: number) => number
 
-/** Undefined on all but a manager that has read its log. */
+/**
+ * Returns the cluster state, or undefined unless this node is a manager that has loaded its log.
+ */
 function knownCluster(backend: ControlApi): ReturnType<ControlApi['stale']> | undefined {
   const { state, isManager } = backend.state()
   if (state !== 'active' || !isManager) return undefined
@@ -67,25 +101,28 @@ function clusterOverviewInput(
   backend: ControlApi,
   known: ReturnType<ControlApi['stale']> & {
     readonly isLeaderHeard: boolean
+    /** The result of `probeManagers`, if it has run since the leader was lost. */
+    readonly unreachable: ReadonlySet<NodeId> | undefined
     readonly isExamined: boolean
     readonly since: Since
   },
 ): OverviewInput {
-  const { view, ageMs, isLeaderHeard, isExamined, since } = known
+  const { view, ageMs, isLeaderHeard, unreachable, isExamined, since } = known
   const { nowMs, wallMs } = backend.leaderTime()
   const own = view.get('node', backend.state().nodeId ?? '')
   const silentManagers = new Map<NodeId, number>()
+  const isLed = ageMs === 0 && isLeaderHeard
   let leaderId: NodeId | undefined
   for (const { id, memberId } of view.all('node')) {
     const status = memberId === undefined ? undefined : backend.managerStatus(id)
     if (status?.isLeader === true) leaderId = id
-    if (status?.reachability === 'unreachable') silentManagers.set(id, since(id, nowMs))
+    const isSilent = isLed ? status?.reachability === 'unreachable' : unreachable?.has(id) === true
+    if (isSilent) silentManagers.set(id, since(id, nowMs - ageMs))
   }
-  const isLed = ageMs === 0 && isLeaderHeard
   return {
     view: isExamined && own !== undefined ? withOwnMachine(view, own, backend) : view,
     ownName: own === undefined ? '' : nodeName(own),
-    silentManagers,
+    ...(isLed || unreachable !== undefined ? { silentManagers } : {}),
     nowMs,
     wallMs,
     utcOffsetMs: localOffsetMs(nowMs),
@@ -94,7 +131,10 @@ function clusterOverviewInput(
   }
 }
 
-/** What the log has of this machine may be minutes old, and who has just mended it wants to see that. */
+/**
+ * Overlays fresh findings for this machine. The stored findings may be minutes old, and a user who
+ * has just fixed a problem expects to see the result.
+ */
 function withOwnMachine(view: View, own: Node, backend: ControlApi): View {
   if (own.description === undefined) return view
   const { fullDisk: _disk, findings: _findings, ...lasting } = own.description
