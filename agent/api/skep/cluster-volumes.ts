@@ -343,8 +343,8 @@ export async function removeClusterVolume(call: ClusterRequestContext): Promise<
   const isForced = isOn(call, 'force')
   const { all, removed, view } = await membersOf(call)
   const path = `/volumes/${encodeURIComponent(name)}`
-  const places = new Set(view?.get('volume', name)?.places.map(({ nodeId }) => nodeId))
-  const isKnownOn = ({ id }: Member): boolean => id !== undefined && places.has(id)
+  const places = view?.get('volume', name)?.places ?? []
+  const isKnownOn = ({ id }: Member): boolean => places.some(({ nodeId }) => nodeId === id)
   const { answers, missed } = await askAll({ call, members: all }, async (member) => {
     const { status } = await askAny(call, member, {
       method: 'GET',
@@ -354,9 +354,13 @@ export async function removeClusterVolume(call: ClusterRequestContext): Promise<
     return status === 200
   })
   const here = all.filter((member) => answers.get(member) === true)
-  const lost = [...all, ...removed].filter(
-    (member) => answers.get(member) !== true && isKnownOn(member),
-  )
+  // The scheduler records a place before the first task creates the volume. If the node responds and
+  // has never reported the volume, no data has been lost.
+  const isOnlyPlanned = (member: Member): boolean =>
+    answers.has(member) && !places.some(({ nodeId, isMade }) => nodeId === member.id && isMade)
+  const lost = [...all, ...removed]
+    .filter((member) => answers.get(member) !== true && isKnownOn(member))
+    .filter((member) => isForced || !isOnlyPlanned(member))
   if (!isForced) refuseLost(name, { here, lost, removed, missed })
   for (const member of [...here, ...lost.filter((each) => answers.has(each))]) {
     const question = { method: 'DELETE', path: `${path}?force=${isForced ? 1 : 0}` } as const

@@ -115,3 +115,19 @@ t.test('a volume that is lost on one node can be removed from that node only', a
   )
   t.equal(engine.volumes.list().length, 1, 'the local copy still exists')
 })
+
+t.test('a volume that its first task has not created yet is not reported as lost', async (t) => {
+  const engine = await startEngine(t)
+  const api = await startCluster({ engineSocket: engine.socketPath })
+  t.teardown(() => api.close())
+  await learnLevel(api, 2)
+  const Mounts = [{ Type: 'volume', Source: 'db-data', Target: '/data' }]
+  const TaskTemplate = { ContainerSpec: { Image: 'db:1', Mounts } }
+  await api.ask('POST', '/services/create', { Name: 'db', TaskTemplate })
+  const places = () => api.backend.stale().view.get('volume', 'db-data')?.places
+  const before = places()
+  t.match(before, [{ slots: ['db.1'], isMade: undefined }], 'the volume is only planned')
+  const refused = await api.ask('DELETE', '/skep/volumes/db-data')
+  t.match(refused, { status: 404, body: /no such volume/ })
+  t.same(places(), before)
+})
