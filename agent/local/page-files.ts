@@ -1,8 +1,8 @@
-// The files of the page, for `agent ui` to serve.
+// Provides the static files of the web UI for `agent ui` to serve.
 //
-//   in the executable   three files, minified and gzipped by scripts/build/bundle.ts
-//   from source, npm    there is no bundler: each module that the script reaches is a file of its own, without
-//                       its types, and the browser links them
+// The executable embeds three files, which scripts/build/bundle.ts has minified and gzipped. When
+// the agent runs from source or from npm, no bundler is available. Each imported module is then
+// served as a separate file with its types stripped, and the browser resolves the imports.
 
 import { dirname, join } from 'node:path'
 import { isExecutable, readAsset, readPackedAsset } from '../../net/base/assets.ts'
@@ -13,7 +13,7 @@ const html = { path: paths.page, source: 'agent/ui/page.html', type: 'text/html'
 const style = { path: paths.style, source: 'agent/ui/page.css', type: 'text/css' }
 const script = { path: paths.script, source: 'agent/ui/page.ts', type: 'text/javascript' }
 
-/** All that is served without a key, by the path of its URL. */
+/** Returns the files that are served without a key, keyed by URL path. */
 export function pageFiles(): ReadonlyMap<string, PageFile> {
   if (isExecutable()) {
     return new Map(
@@ -36,7 +36,7 @@ export function pageFiles(): ReadonlyMap<string, PageFile> {
   ])
 }
 
-/** The JavaScript of a source and of all that it imports, by their paths. */
+/** Returns the JavaScript of a module and of all its transitive imports, keyed by source path. */
 function modulesOf(entry: string): ReadonlyMap<string, string> {
   const { stripTypeScriptTypes } = process.getBuiltinModule('node:module')
   const modules = new Map<string, string>()

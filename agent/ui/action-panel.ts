@@ -1,4 +1,5 @@
-// The buttons of actions, and the panel below them: a tap shows the command line, another one runs it.
+// Renders the action buttons and the panel below them. The first click previews the command line,
+// and a second click on Run executes it.
 
 import { formatShellWords } from '../base/shell.ts'
 import { judge } from './actions.ts'
@@ -16,7 +17,10 @@ export function actionButton(view: View, name: string, action: Action): Tree {
   return h('button', { key: name, onclick, 'aria-expanded': String(isOpen) }, name)
 }
 
-/** Each tap counts on from the line that is shown. */
+/**
+ * Renders the minus and plus buttons. Each click adjusts the replica count of the command that is
+ * being previewed.
+ */
 export function scaleButtons(view: View, service: string, replicas: number): Tree {
   const { action, output } = view.local.panel ?? {}
   const shown = action?.type === 'scale' && output === undefined ? action.replicas : replicas
@@ -58,7 +62,10 @@ export function actionPanel(view: View): Content {
   )
 }
 
-/** What the page's one live region says. */
+/**
+ * Returns the text of the ARIA live region, which announces the state of the panel to screen
+ * readers.
+ */
 export function announcement(view: View): string {
   const { panel } = view.local
   if (panel === undefined) return ''
@@ -107,7 +114,8 @@ function outcome(view: View, { output, result, undo }: Panel): Content {
     h(
       'div',
       { class: 'keys' },
-      // Also while it runs: a command that waits for tasks which cannot start never ends.
+      // Undo is also offered while the command runs, because a command that waits for tasks that
+      // cannot start never finishes.
       undo &&
         output !== '' &&
         result !== 'failed' &&
@@ -121,7 +129,10 @@ function closeButton(view: View, name: string): Tree {
   return h('button', { key: 'close', onclick: single(() => view.set({ panel: undefined })) }, name)
 }
 
-/** The second click of a double one would land on whatever the first has put there. */
+/**
+ * Wraps a click handler so that it ignores the second click of a double click, which would hit the
+ * button that the first click revealed.
+ */
 function single(work: () => void): (event: MouseEvent) => void {
   return ({ detail }) => {
     if (detail < 2) work()

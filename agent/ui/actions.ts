@@ -1,5 +1,5 @@
-// Actions: what each would do, when the page leaves it to the keyboard, and what takes it back. All is judged by the
-// newest overview, also while the command line is being looked at.
+// Determines the effect of each action, whether it is too risky to run from the web UI, and how to
+// undo it. The result is recomputed from the latest overview while the user previews the command.
 
 import { formatCount } from '../../core/status/wording.ts'
 import type { Action } from './protocol.ts'
@@ -12,9 +12,9 @@ import {
 } from './status.ts'
 
 export interface Verdict {
-  /** What would come of it. */
+  /** A description of what the action would do. */
   readonly effect: string
-  /** The page shows the line, and has no Run. */
+  /** True if the web UI shows the command without a Run button. */
   readonly isRefused?: true
   readonly undo?: Action | undefined
 }
@@ -83,7 +83,8 @@ function judgeRollback({ row }: ServiceStatus): Verdict {
 
 function judgeDrain(node: NodeStatus, { nodes }: Statuses): Verdict {
   const alive = node.tasks.filter(({ row }) => row.State !== 'complete' && row.State !== 'shutdown')
-  // The tasks of global services stay behind with their volumes: each node has its own.
+  // Tasks of global services (slot 0) do not move, because every node has its own task and its own
+  // volumes.
   const moving = alive.filter(({ row }) => row.Slot !== 0)
   const held = moving.find(({ service }) => service.HasVolume)
   if (held !== undefined) {

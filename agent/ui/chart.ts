@@ -1,5 +1,5 @@
-// Charts of a day, or of an hour: what bent the curve stands at the curve. Each says its present and its highest value
-// in words.
+// Renders charts of the last hour or day, with markers for the events that may have affected the
+// values. Each chart also states its current and peak values as text.
 
 import { hourMs, minuteMs } from '../../core/base/time.ts'
 import type { Points } from '../../core/usage/usage.ts'
@@ -12,9 +12,9 @@ export interface Chart {
   readonly name: string
   readonly points: Points
   readonly stepMs: number
-  /** When the last point was. */
+  /** The time of the last point. */
   readonly endMs: number
-  /** The live figure; undefined where there is none. */
+  /** The current value, or undefined if it is not available. */
   readonly now: number | undefined
   readonly format: (value: number) => string
   readonly limit?: number | undefined
@@ -29,7 +29,10 @@ export interface Bend {
 
 const plane = { viewBox: '0 0 100 100', preserveAspectRatio: 'none', 'aria-hidden': 'true' }
 const bendsMax = 12
-/** In percent of the width: labels that are nearer would lie on each other on a phone. */
+/**
+ * The minimum distance between event labels, in percent of the chart's width. Closer labels would
+ * overlap on a phone.
+ */
 const labelsApart = 30
 
 export function chart(view: View, plan: Chart): Tree {
@@ -39,7 +42,8 @@ export function chart(view: View, plan: Chart): Tree {
     formatTimeOfDay(endMs - (last - index) * stepMs, view.clock, 'minutes')
   const highest = Math.max(0, ...points.map((point) => point ?? 0))
   const most = Math.max(highest, now ?? 0)
-  // A limit far above would press the curve flat.
+  // A limit far above the data is left out of the scale, because including it would flatten the
+  // line.
   const top = Math.max(most, limit !== undefined && limit < most * 3 ? limit : 0) * 1.12 || 1
   const limitAt = limit !== undefined && limit < top ? 100 - (limit / top) * 100 : undefined
   const { pointed } = view.local
@@ -100,16 +104,20 @@ export function chart(view: View, plan: Chart): Tree {
   )
 }
 
-/** A small curve without words, for a row of a table. */
+/** Renders a sparkline, a small chart without labels, for a table row. */
 export function spark(points: Points): Tree {
   const values = points.filter((point) => point !== null)
   const mean = values.reduce((sum, value) => sum + value, 0) / values.length
-  // What is even lies in the middle, not at the top.
+  // The scale is at least twice the mean, so that a constant value is drawn in the middle instead
+  // of at the top.
   const top = Math.max(...values, 2 * mean) * 1.1 || 1
   return h('svg', { class: 'spark', ...plane }, h('path', { d: linePath(points, top) }))
 }
 
-/** In a plane of 100 by 100. It breaks at holes; a point between two of them is a dot. */
+/**
+ * Returns the SVG path of a time series in a 100 by 100 box. The line is interrupted at missing
+ * values, and an isolated point becomes a dot.
+ */
 export function linePath(points: Points, top: number): string {
   return stretchesOf(points, top)
     .map((stretch) => `M${stretch.join('L')}${stretch.length === 1 ? 'h0' : ''}`)
@@ -134,12 +142,15 @@ function stretchesOf(points: Points, top: number): (readonly [x: number, y: numb
 }
 
 interface PlacedBend extends Bend {
-  /** In percent of the width. */
+  /** The horizontal position, in percent of the chart's width. */
   readonly at: number
   readonly hasRoom: boolean
 }
 
-/** Those within the chart. Where labels would meet, the worse one has the room, then the later one. */
+/**
+ * Positions the event markers that fall within the chart's time range. If labels would overlap, the
+ * more severe event keeps its label, or the later event if both are equally severe.
+ */
 export function placeBends({
   bends,
   points,
@@ -168,7 +179,7 @@ function bendLabel({ at, atMs, tone, text, hasRoom }: PlacedBend, clock: Clock):
   )
 }
 
-/** Round times of the day, where they are. */
+/** Renders the labels of the time axis at round times of day. */
 function ticks({ points, stepMs, endMs }: Chart, clock: Clock): Content {
   const spanMs = (points.length - 1) * stepMs
   const everyMs = spanMs > hourMs ? 6 * hourMs : 15 * minuteMs

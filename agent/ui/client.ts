@@ -1,8 +1,10 @@
-// Requests to `agent ui` (protocol.ts), and the key that they need.
+// Sends requests to `agent ui` (see protocol.ts), and stores the key that authenticates them.
 
 import { type KeyAnswer, type KeyRequest, keyHeader, paths, type Refusal } from './protocol.ts'
 
-/** `agent ui` has answered, and said no. Any other error means that it was not reached. */
+/**
+ * An error response from `agent ui`. Any other error means that the server could not be reached.
+ */
 export class Refused extends Error {
   readonly status: number
 
@@ -14,15 +16,15 @@ export class Refused extends Error {
 
 export interface Ask {
   readonly query?: Readonly<Record<string, string>>
-  /** With one it is a POST. */
+  /** If a body is given, the request uses POST. */
   readonly body?: object
   readonly signal?: AbortSignal
 }
 
-/** The key of a browser that is set to store nothing. */
+/** Holds the key if the browser has disabled localStorage. */
 let unstoredKey: string | undefined
 
-/** Spends the secret of a link. All tabs of this browser have the key then. */
+/** Exchanges the secret of a link for a key, which all tabs of this browser then share. */
 export async function buyKey(secret: string): Promise<void> {
   const { key } = await askJson<KeyAnswer>(paths.key, { body: { secret } satisfies KeyRequest })
   try {
@@ -44,7 +46,7 @@ export async function askJson<T>(path: string, ask: Ask): Promise<T> {
   return (await request(path, ask)).json()
 }
 
-/** The lines of JSON of an answer, as they come. */
+/** Yields the JSON lines of a response as they arrive. */
 export async function* askLines<T>(path: string, ask: Ask): AsyncGenerator<T> {
   const reader = (await request(path, ask)).body?.pipeThrough(new TextDecoderStream()).getReader()
   let rest = ''
@@ -73,7 +75,7 @@ async function request(path: string, { query, body, signal }: Ask): Promise<Resp
   throw new Refused(response.status, refusal.message ?? `the answer was ${response.status}`)
 }
 
-/** In words for people. */
+/** Returns a message for the user that explains why a request failed. */
 export function whyFailed(error: unknown): string {
   return error instanceof Refused ? error.message : 'agent ui does not answer'
 }

@@ -1,4 +1,5 @@
-// The first screen: what is wrong, the nodes with their tasks, the services, what has happened lately.
+// Renders the home screen: the cluster's problems, the nodes with their tasks, the services and
+// recent events.
 
 import { formatAge, formatCount, formatHeadline } from '../../core/status/wording.ts'
 import { isFolded, nodeRows, smallMap } from './node-map.ts'
@@ -47,7 +48,10 @@ export function clusterScreen(view: View): Content {
   ]
 }
 
-/** A node that sees only itself, or only the past, cannot say that all is well. */
+/**
+ * Returns the screen's title. A node that knows only its own state, or only stale state, must not
+ * claim that the whole cluster is healthy.
+ */
 function headline({ overview }: View): string {
   const { Cluster, Conditions, MoreConditions } = overview
   const count = Conditions.length + MoreConditions

@@ -1,5 +1,6 @@
-// Lays a tree over the document, and touches only what differs from the tree before. This is the one file that
-// makes elements, and it stands for a framework. Every text passes `visibleText` here, so no view can forget it.
+// Applies a virtual DOM tree to the document, changing only the parts that differ from the previous
+// tree. This file takes the place of a framework, and no other file creates elements. All text
+// passes through `visibleText` here, so a screen cannot forget to escape control characters.
 
 import { visibleText } from './foreign-text.ts'
 import { type Content, flatten, type Tree } from './tree.ts'
@@ -7,11 +8,11 @@ import { type Content, flatten, type Tree } from './tree.ts'
 const svgNamespace = 'http://www.w3.org/2000/svg'
 const drawn = new WeakMap<Node, Tree>()
 
-/** Makes the children of `parent` show the content. */
+/** Updates the children of `parent` to match the content. */
 export function draw(parent: Element, content: Content): void {
   const focused = document.activeElement
   drawChildren(parent, flatten(content))
-  // An element that changes its place loses the focus.
+  // Restore the focus, which an element loses when it is moved.
   if (focused instanceof HTMLElement && focused.isConnected && focused !== document.activeElement) {
     focused.focus({ preventScroll: true })
   }
@@ -37,7 +38,10 @@ function drawChildren(parent: Element, children: Tree['children']): void {
   }
 }
 
-/** Removes the elements whose keys are gone, first, or all behind them would have to move. Returns the others. */
+/**
+ * Removes the elements whose keys are no longer present, and returns the remaining keyed elements.
+ * Removing them first avoids moving every element that follows them.
+ */
 function keepKeyed(parent: Element, children: Tree['children']): Map<unknown, ChildNode> {
   const keyed = new Map<unknown, ChildNode>()
   let wanted: ReadonlySet<unknown> | undefined
@@ -84,7 +88,7 @@ function update(element: HTMLElement, tree: Tree): void {
 
 function setProp(element: HTMLElement, name: string, value: Tree['props'][string]): void {
   if (name.startsWith('on')) Reflect.set(element, name, value ?? null)
-  // The policy allows no attribute `style`, but this.
+  // The Content-Security-Policy forbids the `style` attribute, but allows `style.setProperty`.
   else if (name.startsWith('--')) element.style.setProperty(name, String(value ?? ''))
   else if (value === undefined || value === false) element.removeAttribute(name)
   else element.setAttribute(name, value === true ? '' : visibleText(String(value)))

@@ -1,4 +1,5 @@
-// Events of the cluster as sentences. Those of tasks bring their own; Docker's have only attributes.
+// Converts cluster events into sentences. Task events already contain a message, whereas Docker's
+// event types have only attributes.
 
 import { formatCount } from '../../core/status/wording.ts'
 import type { Tone } from './marks.ts'
@@ -6,17 +7,20 @@ import type { EventJson } from './protocol.ts'
 import { shortImage, versionOf } from './words.ts'
 
 export interface Happening {
-  /** A later one with the same key takes its place. */
+  /** A later event with the same key replaces this event. */
   readonly key: string
   readonly atMs: number
   readonly tone: Tone
   readonly subject: string
-  /** Begins with the subject. */
+  /** The sentence to display, which begins with `subject`. */
   readonly message: string
-  /** Names of those whom it concerns. */
+  /** The names of the service and the node that the event concerns. */
   readonly service?: string | undefined
   readonly node?: string | undefined
-  /** What it is called at their curves, if it may have bent them. */
+  /**
+   * The label of the event's marker in charts. It is set only for events that can affect resource
+   * usage.
+   */
   readonly bend?: string | undefined
 }
 
@@ -42,9 +46,12 @@ const availabilities: Readonly<Record<string, Said>> = {
   active: ['well', 'is used again', 'used again'],
 }
 
-/** Undefined for an event that tells people nothing, as when a node describes itself anew. */
+/**
+ * Converts an API event for display. Returns undefined for an event that is of no interest to the
+ * user, such as a node refreshing its description.
+ */
 export function happeningOf(event: EventJson): Happening | undefined {
-  // An engine's events have the labels of containers among their attributes.
+  // Events from a container engine are skipped, because their attributes include container labels.
   if ('scope' in event && event.scope !== 'swarm') return undefined
   const [type, attributes] = [event.Type, event.Actor.Attributes]
   const { name = '', message, series, service, node } = attributes
@@ -56,7 +63,7 @@ export function happeningOf(event: EventJson): Happening | undefined {
     return { key, atMs, tone, subject: name, message, service, bend }
   }
   const said = saidOf(type, event.Action, attributes)
-  // A node that joins has no name yet: it is told of when it is ready.
+  // A joining node has no name yet, so it is first mentioned when it becomes ready.
   if (said === undefined || name === '') return undefined
   const [tone, predicate, bend] = said
   const isOwnKind = type === 'service' || type === 'node'
@@ -65,7 +72,10 @@ export function happeningOf(event: EventJson): Happening | undefined {
   return { key, atMs, tone, subject, message: `${subject} ${predicate}`, bend, ...whom }
 }
 
-/** That an update begins is told twice: by the change of its image, and then, more vaguely, by the change of its state. */
+/**
+ * Reports whether an event only repeats an earlier event. The start of an update produces two
+ * events: one for the image change, and a less specific one for the state change.
+ */
 export function isEcho(event: Happening, earlier: Happening): boolean {
   return (
     event.tone === 'move' &&

@@ -1,5 +1,5 @@
-// What a visible tab keeps asking: the one stream, and for some screens curves and the counters of ports. Each goes on
-// until its signal says otherwise.
+// Keeps the data of a visible tab up to date. It follows the main stream, and polls for the
+// additional data that some screens need. Each loop runs until its signal is aborted.
 
 import { minuteMs } from '../../core/base/time.ts'
 import type { History, ServiceTrends } from '../../core/usage/usage.ts'
@@ -16,7 +16,7 @@ import {
 import type { Asked, Local } from './view.ts'
 
 const retryMs = { min: 1_000, max: 15_000 }
-/** The small curves gain a point each half hour. */
+/** The polling interval for sparklines, which gain one point every half hour. */
 const trendsEveryMs = 10 * minuteMs
 
 export function streamQueryOf(place: Place): StreamQuery {
@@ -25,7 +25,10 @@ export function streamQueryOf(place: Place): StreamQuery {
   return place.type === 'service' ? { service: place.name } : {}
 }
 
-/** A stream that breaks ends with a line `end` too, and is opened anew: ssh may come back. */
+/**
+ * Follows the main stream. If the stream breaks, this function reports an `end` line and
+ * reconnects, because an ssh tunnel may recover.
+ */
 export async function followStream(
   query: StreamQuery,
   take: (line: StreamLine) => void,
@@ -58,7 +61,7 @@ export async function followStream(
     }
     if (signal.aborted) return
     take({ type: 'end', message: refused?.message ?? '' })
-    // Only a new link helps.
+    // Retrying is pointless after a 401, because the user needs a new link.
     if (refused?.status === 401) return
     await pause(waitMs)
     waitMs = Math.min(2 * waitMs, retryMs.max)
@@ -67,12 +70,15 @@ export async function followStream(
 
 export interface Poller {
   readonly set: (change: Local) => void
-  /** Of the place's service: how often to read its ports, or undefined while it has none in the mesh. */
+  /**
+   * Returns the polling interval for the port counters of the displayed service, or undefined if
+   * the service has no port in the routing mesh.
+   */
   readonly portsEveryMs: () => number | undefined
   readonly signal: AbortSignal
 }
 
-/** Asks again and again what the screen of that place shows besides the stream. */
+/** Starts polling for the data that a screen needs in addition to the main stream. */
 export function pollFor(place: Place, poller: Poller): void {
   const { set } = poller
   if (place.type === 'cluster' || place.type === 'services') {

@@ -1,10 +1,16 @@
-// Text that others have written: names, errors, lines of logs. Colours of terminals (SGR, ECMA-48 8.3.117) become
-// classes; what else would steer a terminal, or turn the direction of writing round, is shown as its code.
+// Makes untrusted text, such as names, errors and log lines, safe to display. Terminal colours
+// (SGR, ECMA-48 8.3.117) become CSS classes. Other control characters, and characters that change
+// the text direction, are shown as escape codes.
 
-/** Control characters but tab and newline, Unicode's for direction, and its separators of lines. */
+/**
+ * Matches control characters other than tab and newline, Unicode's bidirectional controls, and its
+ * line and paragraph separators.
+ */
 const unseen = /[^\P{Cc}\t\n]|[\p{Bidi_Control}\u2028\u2029]/gu
 
-/** The text with each control and direction character as its code: `\x1b`, `\u202e`. */
+/**
+ * Replaces each control or bidirectional character with an escape code such as `\x1b` or `\u202e`.
+ */
 export function visibleText(text: string): string {
   return text.replace(unseen, (character) => {
     const code = character.charCodeAt(0).toString(16)
@@ -12,7 +18,10 @@ export function visibleText(text: string): string {
   })
 }
 
-/** A piece of a line in one style. `style` holds classes of page.css, or is empty. */
+/**
+ * A part of a line that has a single style. `style` contains class names from page.css, or is
+ * empty.
+ */
 export interface Span {
   readonly text: string
   readonly style: string
@@ -23,15 +32,21 @@ interface Rendition {
   readonly isBold?: boolean
 }
 
-/** Black and white would vanish in one theme each: they are grey and plain. */
+/**
+ * The eight terminal colours. Black becomes grey and white becomes the default colour, because each
+ * would be invisible in one theme.
+ */
 const colours = ['grey', 'red', 'green', 'yellow', 'blue', 'magenta', 'cyan', undefined]
 
-/** Splits a line where its colour changes. Backgrounds, blinking and hiding are dropped: all stays readable. */
+/**
+ * Splits a line wherever its colour changes. Background colours, blinking and concealment are
+ * ignored, so that all text stays readable.
+ */
 export function parseColours(line: string): readonly Span[] {
   const spans: Span[] = []
   let rendition: Rendition = {}
-  // The second sequence, "erase to the end of the line", follows each colour of grep's and gcc's.
-  // biome-ignore lint/suspicious/noControlCharactersInRegex: these sequences begin with one
+  // The optional second sequence, "erase to the end of the line", is printed by grep and gcc after each colour.
+  // biome-ignore lint/suspicious/noControlCharactersInRegex: escape sequences begin with a control character
   line.split(/\x1b\[([\d;:]*)m(?:\x1b\[K)?/).forEach((part, index) => {
     if (index % 2 === 1) rendition = applyCodes(rendition, part)
     else if (part !== '') spans.push({ text: part, style: styleOf(rendition) })
@@ -46,7 +61,7 @@ function applyCodes(before: Rendition, parameters: string): Rendition {
     if (code === 0) now = {}
     else if (code === 1 || code === 22) now = { ...now, isBold: code === 1 }
     else if (code === 38 || code === 48 || code === 58) {
-      // One of 256 colours (5;N), of which the first 16 are the named ones, or red, green and blue (2;R;G;B).
+      // An extended colour is either a palette index (5;N), where the first 16 are the named colours, or RGB (2;R;G;B).
       const [kind, number = 0] = parameters.includes(':')
         ? []
         : codes.splice(0, codes[0] === 5 ? 2 : 4)

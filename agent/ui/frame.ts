@@ -1,5 +1,5 @@
-// The frame around all screens: the bar with the ways, why the page is not live or not whole, and which screen a
-// place has.
+// Renders the frame that all screens share: the navigation bar, and a notice if the data is stale
+// or incomplete. It also selects the screen for the current URL.
 
 import { formatAge } from '../../core/status/wording.ts'
 import { announcement } from './action-panel.ts'
@@ -28,7 +28,9 @@ const ways: readonly {
   { name: 'Events', href: '#/events', has: ['events'] },
 ]
 
-/** `silentMs`: how long ago the overview was last known to be true. */
+/**
+ * Renders the whole web UI. `silentMs` is the time since the overview was last known to be current.
+ */
 export function frame(view: View, place: Place, silentMs: number): Content {
   const { clock, overview } = view
   const grey = whyGrey(view.known)
@@ -37,7 +39,7 @@ export function frame(view: View, place: Place, silentMs: number): Content {
       ? overview.Cluster.Notice
       : `${grey.replace(/\.$/, '')}. This is what was known ${formatAge(silentMs)} ago.`
   const skip = (event: Event): void => {
-    // To follow the link would change the place.
+    // Following the link would change the URL fragment, which selects the screen.
     event.preventDefault()
     document.getElementById('main')?.focus()
   }
@@ -72,7 +74,7 @@ export function frame(view: View, place: Place, silentMs: number): Content {
   ]
 }
 
-/** All there is before the first overview. */
+/** Renders the placeholder that is shown until the first overview arrives. */
 export function emptyFrame(known: Known): Content {
   const why = whyGrey(known)
   return h(
@@ -87,7 +89,10 @@ export function emptyFrame(known: Known): Content {
   )
 }
 
-/** "(3) shop_web · berlin": a tab that is too narrow for more still shows the count. */
+/**
+ * Returns the title of the tab, such as "(3) shop_web · berlin". The number of problems comes
+ * first, so that it is visible even in a narrow tab.
+ */
 export function titleOf({ overview }: View, place: Place): string {
   const count = overview.Conditions.length + overview.MoreConditions
   const way = ways.find(({ has }) => has[0] === place.type)?.name

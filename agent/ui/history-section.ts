@@ -1,4 +1,5 @@
-// The curves of a service or of a node, with what is missing from them and since when they are kept.
+// Renders the charts of a service or node, with the time at which recording began and the nodes
+// whose data is missing.
 
 import { hourMs } from '../../core/base/time.ts'
 import { formatClock } from '../../core/status/wording.ts'
@@ -9,7 +10,7 @@ import { type Content, h, type Tree } from './tree.ts'
 import type { View } from './view.ts'
 
 export interface ChartPlan extends Pick<Chart, 'name' | 'now' | 'format' | 'limit'> {
-  /** Undefined: no such chart. */
+  /** Selects the chart's time series. The chart is omitted if this returns undefined. */
   readonly pointsOf: (curves: UsageSeries) => Points | undefined
 }
 
@@ -30,7 +31,8 @@ export function historySection(view: View, plan: HistoryPlan): Tree {
 
 function seriesOf(view: View, history: History, { charts, bends, aside }: HistoryPlan): Content {
   const { nowMs } = view.clock
-  // By its age: the clock of the node that answers may not be the leader's.
+  // The start of the history is converted to an age, because the clock of the responding node may
+  // differ from the leader's clock.
   const keptMs = history.SinceMs === undefined ? Infinity : history.AtMs - history.SinceMs
   const isYoung = keptMs < hourMs
   const curves = isYoung ? history.Hour : history.Day
@@ -56,7 +58,10 @@ function seriesOf(view: View, history: History, { charts, bends, aside }: Histor
   ]
 }
 
-/** Those events of a service, or of a node, that may have bent its curves. */
+/**
+ * Returns chart markers for the events that may have affected the resource usage of a service or
+ * node.
+ */
 export function bendsOf({ known }: View, kind: 'service' | 'node', name: string): readonly Bend[] {
   return known.events.flatMap(({ atMs, tone, bend, [kind]: whom }) =>
     bend === undefined || whom !== name ? [] : [{ atMs, tone, text: bend }],

@@ -1,4 +1,4 @@
-// All that the stream of `agent ui` has told, and what one more line makes of it.
+// Holds the state received on the stream from `agent ui`, and applies each new line to that state.
 
 import { applyChange, type Overview } from '../../core/status/overview.ts'
 import type { UsageSnapshot } from '../../core/usage/usage.ts'
@@ -8,28 +8,31 @@ import { type Hello, type LogLine, logLinesMax, type Source, type StreamLine } f
 export interface Known {
   readonly hello?: Hello
   readonly overview?: Overview
-  /** How far the leader's clock is ahead of the browser's. */
+  /** How far the leader's clock is ahead of the browser's clock. */
   readonly leaderAheadMs: number
-  /** When the overview was last known to be true, by the browser's clock. */
+  /** The time, on the browser's clock, at which the overview was last known to be current. */
   readonly heardAtMs: number
   readonly usage?: UsageSnapshot | undefined
-  /** The newest first. */
+  /** The cluster's events, newest first. */
   readonly events: readonly Happening[]
-  /** Of the service that the stream was opened for, the newest last. */
+  /** The log of the service that the stream was opened for, oldest line first. */
   readonly log: readonly NumberedLine[]
   readonly logLinesTaken: number
-  /** Why a source tells nothing now. */
+  /** The error message of each source that is currently failing. */
   readonly broken: Readonly<Partial<Record<Source, string | undefined>>>
-  /** Why there is no stream. */
+  /** The reason why the stream has closed, if it has. */
   readonly ended?: string | undefined
 }
 
-/** Two lines may be alike in all else. */
+/** A log line with a sequence number, which distinguishes otherwise identical lines. */
 export interface NumberedLine extends LogLine {
   readonly number: number
 }
 
-/** As many as a manager keeps of Docker's events, and of those of tasks. */
+/**
+ * The number of events to keep. It equals the number of Docker events plus task events that a
+ * manager keeps.
+ */
 const eventsMax = 512
 
 export const nothingKnown: Known = {
@@ -41,16 +44,20 @@ export const nothingKnown: Known = {
   broken: {},
 }
 
-/** `atMs`: when the line came, by the browser's clock. */
+/**
+ * Returns the state after applying a stream line. `atMs` is the line's arrival time on the
+ * browser's clock.
+ */
 export function takeLine(before: Known, line: StreamLine, atMs: number): Known {
-  // An end may be noticed long after it was, as by a tab that was hidden.
+  // An `end` or `broken` line does not prove that the data was current until now, because a hidden
+  // tab may notice the disconnect much later.
   const isLive = whyGrey(before) === undefined && line.type !== 'end' && line.type !== 'broken'
   const known = isLive ? { ...before, heardAtMs: atMs } : before
   switch (line.type) {
     case 'hello':
       return { ...before, hello: line, broken: { overview: before.broken.overview } }
     case 'begun':
-      // What is grey stays so until there is a new overview.
+      // Stale data stays greyed out until a new overview arrives.
       if (line.source === 'overview') return before
       return {
         ...known,
@@ -102,7 +109,7 @@ function withEvent(
   return [event, ...others].sort((a, b) => b.atMs - a.atMs).slice(0, eventsMax)
 }
 
-/** Why what is shown is of the past; undefined while it is live. */
+/** Returns the reason why the displayed data is stale, or undefined while the data is live. */
 export function whyGrey(known: Known): string | undefined {
   return known.ended ?? known.broken.overview
 }

@@ -1,5 +1,6 @@
-// The logs of all tasks of a service in order of time, with what happened to it between the lines. Scrolling decides:
-// at the end the log follows, anywhere else it stands still.
+// Renders the logs of all tasks of a service in time order, interleaved with the service's events.
+// The log follows new lines while it is scrolled to the bottom, and pauses when the user scrolls
+// up.
 
 import type { Happening } from './events.ts'
 import { parseColours, type Span } from './foreign-text.ts'
@@ -12,9 +13,16 @@ import { type Content, classes, h, type Tree } from './tree.ts'
 import type { View } from './view.ts'
 import { formatTimeOfDay } from './words.ts'
 
-/** Room for rounding only: a busy log is put back to its end each frame, and would swallow the start of a scroll. */
+/**
+ * The distance from the bottom that still counts as the bottom. It only allows for rounding,
+ * because a busy log scrolls to the bottom on every frame and a larger value would cancel the start
+ * of the user's scroll.
+ */
 const endPixels = 3
-/** A task is known to run a moment after its first line; what led to it is a little older. */
+/**
+ * Events up to this long before the first log line are shown too, because the events that led to a
+ * task's start slightly precede its first line.
+ */
 const eventsBeforeMs = 10_000
 
 export function logsScreen(view: View, name: string): Content {
@@ -105,7 +113,10 @@ function sourceOf({ task, node }: NumberedLine): string {
   return `${task} ${node}`
 }
 
-/** The lines that have the filter's text, in any case, and the service's events from the time of the first line on. */
+/**
+ * Returns the log lines that contain the filter text, ignoring case, merged with the service's
+ * events since the first line.
+ */
 export function logEntries(
   { log, events }: Pick<Known, 'log' | 'events'>,
   { service, filter }: { readonly service: string; readonly filter: string },
@@ -128,7 +139,8 @@ function patternOf(filter: string): RegExp {
 
 function marked(spans: readonly Span[], filter: string): Content {
   return spans.map(({ text, style }) => {
-    // The first few are enough to find it, and a line of one letter must not become thousands of elements.
+    // Only the first few matches are highlighted, so that a line of one repeated letter does not
+    // create thousands of elements.
     const parts = filter === '' ? [] : text.split(patternOf(filter), 8)
     const content = [
       parts.map((part, index) => (index % 2 === 1 ? h('mark', {}, part) : part)),

@@ -1,8 +1,13 @@
-// Tones, and the marks that go with them: no colour without a mark or a word.
+// Defines the severity levels (tones) and their icons. Colour is always accompanied by an icon or a
+// word.
 
 import { h, type Tree } from './tree.ts'
 
-/** `bad`: something that should run does not. `warn`, `wait`: that will come. `move`: it changes. The rest is grey. */
+/**
+ * The severity of a status. `bad` means that something should be running but is not, `warn` and
+ * `wait` mean that it needs attention or is pending, and `move` means that it is changing. `well`
+ * (healthy) and `told` (an alert was sent) have no colour.
+ */
 export type Tone = 'bad' | 'warn' | 'wait' | 'move' | 'well' | 'told'
 
 const shapes: Readonly<Record<Tone, string>> = {
@@ -14,7 +19,10 @@ const shapes: Readonly<Record<Tone, string>> = {
   told: 'M1.5 3h9v6.5h-9zM1.5 3L6 6.5 10.5 3',
 }
 
-/** Screen readers pass it over: the words beside it say the same. */
+/**
+ * Renders the icon of a tone. It is hidden from screen readers, because the adjacent text has the
+ * same meaning.
+ */
 export function mark(tone: Tone): Tree {
   const props = {
     class: `mark ${colourOf(tone) ?? ''}`,
@@ -24,18 +32,18 @@ export function mark(tone: Tone): Tree {
   return h('svg', props, h('path', { d: shapes[tone] }))
 }
 
-/** The class of text in that tone. */
+/** Returns the CSS class for text in the given tone. */
 export function colourOf(tone: Tone): 'bad' | 'warn' | 'move' | undefined {
   if (tone === 'well' || tone === 'told') return undefined
   return tone === 'wait' ? 'warn' : tone
 }
 
-/** The class of a box in that tone. */
+/** Returns the CSS class for a box in the given tone. */
 export function boxOf(tone: Tone): string | undefined {
   return colourOf(tone) && `is-${colourOf(tone)}`
 }
 
-/** For sorting: the worst first. */
+/** Returns a sort key that puts the most severe tone first. */
 export function rankOf(tone: Tone): number {
   return Object.keys(shapes).indexOf(tone)
 }

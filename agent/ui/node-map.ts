@@ -1,5 +1,6 @@
-// The map of the cluster, twice: rows, each a node with the names of its tasks; and small, for a thumb, a box for a
-// node and a square for a task. From 13 nodes on only those in trouble keep a row.
+// Renders two views of the nodes: a list with one row of task names for each node, and a compact
+// map with a box for each node and a square for each task. With 13 or more nodes, only nodes that
+// have problems get a row.
 
 import type { NodeRow, TaskRow } from '../../core/status/overview.ts'
 import { formatAge, formatBytes, formatCount } from '../../core/status/wording.ts'
@@ -13,7 +14,9 @@ import type { View } from './view.ts'
 import { formatPercent } from './words.ts'
 
 const unfoldedNodesMax = 12
-/** So many fit into a box; more are counted. */
+/**
+ * The number of squares that fit into a node's box. A node with more tasks shows a count instead.
+ */
 const squaresMax = 12
 
 export function isFolded({ statuses }: View): boolean {
@@ -73,7 +76,10 @@ function downFor({ clock }: View, { HasLeft, DownSinceMs }: NodeRow): string {
   return DownSinceMs === undefined ? 'down' : `down for ${formatAge(clock.nowMs - DownSinceMs)}`
 }
 
-/** `figures` may be the reason why there are none. */
+/**
+ * Renders the CPU, memory and disk usage of a node. If `usage` is a string, it explains why no data
+ * is available.
+ */
 function uses(view: View, { row }: NodeStatus, usage: NodeUsage | string | undefined): Tree {
   if (typeof usage !== 'object') return h('div', { class: 'dim' }, usage)
   const { Cpu, Cpus, Memory, MemoryTotal, Disk, DiskTotal } = usage
@@ -96,7 +102,7 @@ function uses(view: View, { row }: NodeStatus, usage: NodeUsage | string | undef
   )
 }
 
-/** Who points at a task sees the others of its service. */
+/** Renders a list of task names. Hovering over a task highlights the other tasks of its service. */
 export function taskList(view: View, tasks: readonly TaskStatus[], label: string): Tree {
   const enter = ({ target }: Event & { readonly target: Element }): void => {
     view.set({ kin: target.closest('a')?.getAttribute('data-service') ?? undefined })
@@ -109,7 +115,10 @@ export function taskList(view: View, tasks: readonly TaskStatus[], label: string
   )
 }
 
-/** There may be thousands, and few change: a tree that is the same as before is not even compared. */
+/**
+ * Caches the tree of each task. There can be thousands of tasks and few of them change, and draw.ts
+ * skips a tree that is the same object as before.
+ */
 const chips = new WeakMap<TaskRow, { readonly look: string; readonly tree: Tree }>()
 
 function chip({ row, name, service, tone, word }: TaskStatus, isKin: boolean): Tree {
@@ -132,7 +141,10 @@ function chip({ row, name, service, tone, word }: TaskStatus, isKin: boolean): T
   return tree
 }
 
-/** Beside the rows it says nothing new, and keyboards and screen readers pass it over. */
+/**
+ * Renders the compact map. When all nodes also have rows, the map is redundant, so it is hidden
+ * from keyboard navigation and screen readers.
+ */
 export function smallMap(view: View): Tree {
   const { nodes, unplaced, services } = view.statuses
   const isAlone = isFolded(view)

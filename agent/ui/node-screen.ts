@@ -1,4 +1,4 @@
-// One node: what it is, its actions, what is wrong with it, its tasks, its curves.
+// Renders the screen of one node: its details, actions, problems, tasks and charts.
 
 import type { NodeRow } from '../../core/status/overview.ts'
 import { formatBytes, formatClock, formatCount } from '../../core/status/wording.ts'

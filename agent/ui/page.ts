@@ -1,5 +1,6 @@
-// The page's entry, and all of it that changes: what is known, where the person is and what they do there. Each change
-// leads to one drawing of the whole, before the browser's next frame. A hidden tab asks nothing and draws nothing.
+// The entry point of the web UI. It holds all mutable state: the data from the server, the current
+// screen and the user's input. Any change causes one redraw before the browser's next frame. A
+// hidden tab neither sends requests nor draws.
 
 import { buyKey, whyFailed } from './client.ts'
 import { draw } from './draw.ts'
@@ -18,18 +19,21 @@ let statuses: Statuses | undefined
 let place: Place = parsePlace(location.hash)
 let local: Local = {}
 
-/** What is being asked, by what for; each is ended when that changes. */
+/**
+ * The running request loops. `what` identifies the data that a loop fetches, and the loop is
+ * stopped when other data is needed.
+ */
 const asking = new Map<
   'stream' | 'polls',
   { readonly what: string; readonly stop: AbortController }
 >()
 let running: AbortController | undefined
-/** Why the link that was opened has bought no key. */
+/** The reason why the opened link could not be exchanged for a key. */
 let linkFailure: string | undefined
 let isBuyingKey = false
 let isDrawingDue = false
 let tick: ReturnType<typeof setTimeout> | undefined
-/** What had the focus before the panel opened. */
+/** The element that had the focus before the action panel opened. */
 let opener: Element | null = null
 
 function take(line: StreamLine): void {
@@ -53,7 +57,7 @@ function set(change: Local): void {
 }
 
 function run(panel: Panel): void {
-  // Two presses within one frame.
+  // Ignore a second click on Run that arrives before the next redraw.
   if (local.panel?.output !== undefined) return
   running = new AbortController()
   const show = (now: Panel): void => {
@@ -77,7 +81,7 @@ function drawNow(): void {
   statuses ??= statusesOf(overview)
   chooseLogs(statuses)
   const isGrey = whyGrey(known) !== undefined
-  // What is grey stands still, its ages too.
+  // The clock stops while the data is stale, so that the displayed ages stop too.
   const nowMs = (isGrey ? known.heardAtMs : Date.now()) + known.leaderAheadMs
   const clock = { nowMs, utcOffsetMs: overview.Cluster.UtcOffsetMs }
   const view: View = { known, overview, statuses, clock, local, set, run }
@@ -93,7 +97,10 @@ function drawNow(): void {
   ask()
 }
 
-/** The way "Logs" leads to those of the service that is worst off, and stays with that one. */
+/**
+ * Selects the service with the most severe status if the Logs screen was opened without a service.
+ * The choice is stored in the URL, so that it does not change later.
+ */
 function chooseLogs({ services }: Statuses): void {
   const [worst] = services.values()
   if (place.type !== 'logs' || place.name !== '' || worst === undefined) return
@@ -101,14 +108,17 @@ function chooseLogs({ services }: Statuses): void {
   history.replaceState(null, '', formatPlace(place))
 }
 
-/** What had the focus is gone. It goes to the panel, never to a button in it: a key that is held would press that. */
+/**
+ * Moves the focus after the focused element was removed. The panel itself is focused instead of one
+ * of its buttons, because a key that is held down would press the button.
+ */
 function refocus(): void {
   const back = opener instanceof HTMLElement && opener.isConnected ? opener : undefined
   const next = document.getElementById('panel') ?? back ?? document.getElementById('main')
   next?.focus({ preventScroll: true })
 }
 
-/** Makes what is being asked fit the place, and whether anybody looks. */
+/** Starts and stops request loops to match the current screen and the visibility of the tab. */
 function ask(): void {
   const isLooking = !document.hidden && !isBuyingKey
   const query = streamQueryOf(place)
@@ -157,7 +167,7 @@ function portsEveryMs(): number | undefined {
     : undefined
 }
 
-/** With a key that may be another one. */
+/** Reopens the stream, because the key may have changed. */
 function askAnew(): void {
   stopAsking('stream')
   ask()
@@ -173,18 +183,23 @@ async function arrive(): Promise<void> {
   local = {}
   opener = null
   known = { ...known, log: [] }
-  // Another address may name the same place: what was just forgotten is asked for again all the same.
+  // Polling restarts even if the new URL names the same screen, because the polled data was just
+  // discarded.
   stopAsking('polls')
   if (next.type === 'logs') stopAsking('stream')
   drawNow()
   ask()
-  // Who goes through the list of services with the arrow keys stays in it.
+  // The focus stays in the service selector, so that the user can step through it with the arrow
+  // keys.
   if (isOtherLog) return
   scrollTo(0, 0)
   document.getElementById('main')?.focus({ preventScroll: true })
 }
 
-/** The secret leaves the address at once. If it is spent, a key from before may still hold. */
+/**
+ * Exchanges a link's secret for a key, after removing the secret from the address bar. If the link
+ * was already used, an earlier key may still be valid.
+ */
 async function openLink(secret: string): Promise<void> {
   history.replaceState(null, '', formatPlace(place))
   isBuyingKey = true
@@ -193,7 +208,10 @@ async function openLink(secret: string): Promise<void> {
   askAnew()
 }
 
-/** What a tab knew when it was hidden long ago must not pass for news while the answer is on its way. */
+/**
+ * Handles a change of the tab's visibility. After a long time in the background, the old data is
+ * marked as stale until the server responds.
+ */
 function changeVisibility(): void {
   const isOld = known.overview !== undefined && Date.now() - known.heardAtMs > 2 * beatEveryMs
   if (!document.hidden && isOld)

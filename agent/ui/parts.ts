@@ -1,4 +1,5 @@
-// Small parts that several screens have: headings, tables, bars, sentences, the lists of conditions and of events.
+// Renders the components that several screens share: headings, tables, bars, and the lists of
+// problems and events.
 
 import { formatDay } from '../../core/base/time.ts'
 import { type ConditionRow, type ConsequenceRow, shortId } from '../../core/status/overview.ts'
@@ -24,7 +25,7 @@ export function note(...content: readonly Content[]): Tree {
 
 export interface Column<Row> {
   readonly title: string
-  /** `num`: to the right. `wide`: not on a phone. */
+  /** CSS classes of the column. `num` aligns it to the right, and `wide` hides it on a phone. */
   readonly class?: string
   readonly cell: (row: Row) => Content
 }
@@ -55,7 +56,7 @@ export function table<Row extends { readonly row: { readonly ID: string } }>(
   )
 }
 
-/** A bar that is filled to this part of 1. */
+/** Renders a bar that is filled to the given fraction, from 0 to 1. */
 export function track(part: number): Tree {
   return h(
     'div',
@@ -64,19 +65,19 @@ export function track(part: number): Tree {
   )
 }
 
-/** Rows of figures by the ids that the overview has. */
+/** Indexes rows by the short IDs that the overview uses. */
 export function byId<Row extends { readonly ID: string }>(
   rows: readonly Row[] = [],
 ): ReadonlyMap<string, Row> {
   return new Map(rows.map((row) => [shortId(row.ID), row]))
 }
 
-/** The figure in words, or nothing. */
+/** Formats a usage value, or renders nothing if the value is missing. */
 export function usageValue(value: number | undefined, format: (value: number) => string): Content {
   return value !== undefined && format(value)
 }
 
-/** The sentence with its subject in bold. */
+/** Renders a sentence with its subject in bold. */
 function sentence(subject: string, message: string, href?: string): Content {
   if (!message.startsWith(subject)) return message
   const bold = h('b', {}, subject)
@@ -86,14 +87,17 @@ function sentence(subject: string, message: string, href?: string): Content {
   ]
 }
 
-/** Browsers would end a line within "edge-3". */
+/** Prevents the browser from breaking a line inside a short hyphenated name such as "edge-3". */
 export function unbroken(text: string): Content {
   return text
     .split(/\b(\w{1,12}-\w{1,6})\b/)
     .map((part, index) => (index % 2 === 1 ? h('span', { class: 'one' }, part) : part))
 }
 
-/** Causes first, what follows from them indented below, then what helps. */
+/**
+ * Renders a list of problems. Each entry shows the cause, its consequences indented below, and the
+ * suggested fix.
+ */
 export function conditionList(view: View, conditions: readonly ConditionRow[]): Content {
   const { nodes, services } = view.statuses
   const said = ({ Subject, Message, NodeID = '', ServiceID = '' }: ConsequenceRow): Content => {

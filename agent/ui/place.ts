@@ -1,11 +1,11 @@
-// Place: which screen is shown, as it stands behind the # of the address.
+// Parses and formats the URL fragment, which selects the screen to show.
 
 export type Place =
   | { readonly type: 'cluster' | 'services' | 'events' }
-  /** Logs without a name are those of the service that is worst off. */
+  /** For `logs`, an empty name selects the service with the most severe status. */
   | { readonly type: 'service' | 'node' | 'logs'; readonly name: string }
 
-/** What names no screen is the cluster's. */
+/** Parses a URL fragment. An unknown fragment selects the cluster screen. */
 export function parsePlace(hash: string): Place {
   const [, type, name = ''] = hash.split('/')
   if (type === 'services' || type === 'events') return { type }
@@ -23,7 +23,10 @@ export function formatPlace(place: Place): string {
   return name === '' ? `#/${place.type}` : `#/${place.type}/${name}`
 }
 
-/** True for what `agent ui` takes for a name. Those of services all are; a node names itself. */
+/**
+ * Reports whether `agent ui` accepts the string as a name. Service names are always accepted, but a
+ * node can report any host name.
+ */
 export function isPlainName(name: string): boolean {
   return /^[a-z0-9][\w.-]{0,252}$/i.test(name)
 }

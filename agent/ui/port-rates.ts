@@ -1,14 +1,17 @@
-// Rates of published ports, from two readings of their counters.
+// Computes the connection rates of published ports from two readings of their counters.
 
 import type { PortCounts, PortStats } from './protocol.ts'
 
 export interface PortRates {
-  /** "80/tcp". */
+  /** The port and protocol, such as "80/tcp". */
   readonly port: string
   readonly perSecond: number
-  /** Since the agents started. */
+  /** The number of failed connections since the agents started. */
   readonly failures: number
-  /** By which node clients came in, and which task answered them: connections a second, by id. */
+  /**
+   * Connections per second, by the ID of the node that accepted them and by the ID of the task that
+   * served them.
+   */
   readonly nodes: ReadonlyMap<string, number>
   readonly tasks: ReadonlyMap<string, number>
 }
@@ -18,7 +21,10 @@ export interface PortReading {
   readonly usage: PortStats
 }
 
-/** Who is not in both readings has the rate 0, and so has a counter that began anew with its agent. */
+/**
+ * Returns the rates between two readings. The rate is 0 for a node or task that is missing from the
+ * first reading, and for a counter that was reset by an agent restart.
+ */
 export function portRatesOf(before: PortReading, after: PortReading): readonly PortRates[] {
   const seconds = Math.max(after.atMs - before.atMs, 1) / 1000
   const ratesOf = <Row extends PortCounts>(

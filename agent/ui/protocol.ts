@@ -1,18 +1,20 @@
-// What the page and `agent ui` say to each other. Both import this file: it names nothing of Node or of a browser.
+// Defines the protocol between the web UI and `agent ui`. Both sides import this file, so it must
+// not use Node or browser APIs.
 //
-//   GET  /  /page.css  /page.js    the page, to anybody; the script is a module (<script type="module">)
-//   POST /key      KeyRequest      the secret behind the link's # buys a key, once
-//   GET  /stream   StreamQuery     lines of JSON (StreamLine), for as long as a tab is visible
-//   GET  /history  ?service=NAME or ?node=NAME: History; without either: ServiceTrends (core/usage/usage.ts)
-//   GET  /ports    ?service=NAME: PortFigures
-//   POST /run      RunRequest      lines of JSON (RunLine), until the command has ended
+//   GET  /  /page.css  /page.js    the static files; the script is a module (<script type="module">)
+//   POST /key      KeyRequest      exchanges the secret in a link's fragment for a key, once
+//   GET  /stream   StreamQuery     JSON lines (StreamLine), for as long as the tab is visible
+//   GET  /history  ?service=NAME or ?node=NAME: History; with neither: ServiceTrends (core/usage/usage.ts)
+//   GET  /ports    ?service=NAME: PortStats
+//   POST /run      RunRequest      JSON lines (RunLine), until the command exits
 //
-// The last four want the key in the header `keyHeader`. The page keeps it in localStorage, which belongs to one
-// port, where a cookie would go to all of them. What is refused has a Refusal as its body:
+// All routes except the static files and /key require the key in the `keyHeader` header. The web UI
+// keeps the key in localStorage, which is specific to one port, whereas a cookie would be sent to
+// every port of the host. An error response has a Refusal as its body, and one of these statuses:
 //
-//   400 the request is wrong       403 no actions here      421 another Host
-//   401 no key or link that holds  404 no such thing        429 too many browsers, streams or commands
-//   503 the agent does not answer
+//   400 invalid request        403 the web UI is read-only    421 wrong Host header
+//   401 invalid key or link    404 not found                  429 too many browsers, streams or commands
+//   503 the agent is not responding
 
 import type { OverviewChange } from '../../core/status/overview.ts'
 import type { UsageSnapshot } from '../../core/usage/usage.ts'
@@ -30,10 +32,13 @@ export const paths = {
 
 export const keyHeader = 'skep-key'
 
-/** What stands behind the # of a link: 96 bits. The page's own places begin with a slash. */
+/**
+ * Matches the 96-bit secret in a link's fragment. Fragments that select a screen begin with a
+ * slash, so they never match.
+ */
 export const secretPattern = /^[\w-]{16}$/
 
-/** A sentence for people. */
+/** The body of an error response, with a message for the user. */
 export interface Refusal {
   readonly message: string
 }
@@ -42,31 +47,41 @@ export interface KeyRequest {
   readonly secret: string
 }
 
-/** The key holds until `agent ui` ends. */
+/** The response to POST /key. The key is valid until `agent ui` exits. */
 export interface KeyAnswer {
   readonly key: string
 }
 
-/** To change it, the page ends its stream and opens another. */
+/**
+ * The parameters of a stream. To change them, the web UI closes its stream and opens a new stream.
+ */
 export interface StreamQuery {
-  /** The name of a service: its last `logLinesMax` lines, then those that come. */
+  /**
+   * The name of a service whose log is sent: the last `logLinesMax` lines, followed by new lines.
+   */
   readonly logs?: string
-  /** The name of a service: the figures have its `Tasks`. */
+  /**
+   * The name of a service whose individual tasks are included in the resource usage, as `Tasks`.
+   */
   readonly service?: string
 }
 
 export const logLinesMax = 400
 
-/** A stream is never silent for longer: after twice this time the page may take it for broken. */
+/**
+ * The interval between heartbeat lines. The web UI treats a stream as broken after two intervals
+ * without any line.
+ */
 export const beatEveryMs = 20_000
 
-/** What a stream is joined from. */
+/** The sources that are merged into a stream. */
 export type Source = 'overview' | 'usage' | 'events' | 'logs'
 
 /**
- * `hello` is the first line. Each source then says `begun`, and its lines follow, from its start: the whole overview,
- * the events that are kept, the last lines of the log. So at `begun` the page forgets the events or the log that it
- * has. A source that breaks says `broken`, and is asked again until it has `begun` anew; the others go on.
+ * One line of the stream. The first line is `hello`. Each source then sends `begun`, followed by
+ * its initial data: the whole overview, the stored events or the last log lines. The web UI
+ * therefore discards its events or log when it receives `begun`. A source that fails sends `broken`
+ * and is retried until it sends `begun` again, while the other sources continue.
  */
 export type StreamLine =
   | Hello
@@ -76,63 +91,80 @@ export type StreamLine =
   | { readonly type: 'overview'; readonly value: OverviewChange }
   /** A line of GET /skep/figures?follow=true. */
   | { readonly type: 'usage'; readonly value: UsageSnapshot }
-  /** A line of GET /events?tasks=true: of the cluster, not of one engine. */
+  /**
+   * A line of GET /events?tasks=true. Only cluster events are requested, not the events of a
+   * container engine.
+   */
   | { readonly type: 'event'; readonly value: EventJson }
   | { readonly type: 'log'; readonly lines: readonly LogLine[] }
   | { readonly type: 'beat' }
-  /** The last line, where `agent ui` ends in good order: "agent ui has ended on edge-1: run it again there". */
+  /** The last line, which is sent when `agent ui` shuts down cleanly. */
   | { readonly type: 'end'; readonly message: string }
 
 export interface Hello {
   readonly type: 'hello'
   /** The host name of the machine where `agent ui` runs. */
   readonly machine: string
-  /** False with --listen-addr: the page shows command lines, and no Run. */
+  /** False with --listen-addr, in which case the web UI shows commands without a Run button. */
   readonly canRun: boolean
 }
 
-/** As `docker events` has them (agent/api/event-log.ts); those of tasks are described in core/status/task-event.ts. */
+/**
+ * An event in the format of `docker events` (agent/api/event-log.ts). Task events are described in
+ * core/status/task-event.ts.
+ */
 export interface EventJson {
   readonly Type: 'service' | 'node' | 'network' | 'secret' | 'config' | 'task'
   readonly Action: string
-  /** `name`, and of an update pairs as `image.old` and `image.new`. */
+  /**
+   * The attributes include `name` and, for an update, pairs such as `image.old` and `image.new`.
+   */
   readonly Actor: { readonly ID: string; readonly Attributes: Readonly<Record<string, string>> }
   /** Seconds since 1970. */
   readonly time: number
   readonly timeNano: number
 }
 
-/** Those of several tasks come nearly in order of time: the page sorts them. */
+/**
+ * One line of a service's log. Lines from different tasks can arrive slightly out of order, so the
+ * web UI sorts them.
+ */
 export interface LogLine {
   readonly atMs: number
-  /** "shop_web.3"; of a global service "base_dns". */
+  /** The task's name, such as "shop_web.3", or just the service name for a global service. */
   readonly task: string
-  /** Its host name. */
+  /** The host name of the task's node. */
   readonly node: string
-  /** As it was written, without its end of line: any characters. Cut, with "…", at `logLineCharactersMax`. */
+  /**
+   * The raw text without its line ending, which may contain any character. It is truncated with "…"
+   * at `logLineCharactersMax`.
+   */
   readonly text: string
   readonly isStderr?: true
 }
 
 export const logLineCharactersMax = 4096
 
-/** What all nodes have counted since they started; a rate is the difference of two answers. */
+/**
+ * The port counters of all nodes since their agents started. Rates are computed from the difference
+ * between two responses.
+ */
 export interface PortStats {
-  /** Empty for a service without a port in the mesh. */
+  /** Empty if the service has no port in the routing mesh. */
   readonly Ports: readonly (PortCounts & {
     readonly PublishedPort: number
     readonly TargetPort: number
     readonly Protocol: string
-    /** By which node clients came in. */
+    /** The counters of each node that accepted connections. */
     readonly Nodes: readonly (PortCounts & { readonly NodeID: string; readonly Hostname: string })[]
-    /** Which task answered them. */
+    /** The counters of each task that served connections. */
     readonly Tasks: readonly (PortCounts & {
       readonly ID: string
       readonly Slot: number
       readonly NodeID: string
     })[]
   })[]
-  /** Nodes whose counts are not in the sums. */
+  /** The nodes whose counters are missing from the totals. */
   readonly Missed?: readonly { readonly Hostname: string; readonly Reason: string }[]
 }
 
@@ -144,14 +176,17 @@ export interface PortCounts {
   readonly Failures: number
 }
 
-/** All that a page can have done. */
+/** The actions that the web UI can run. */
 export type Action =
   | { readonly type: 'scale'; readonly service: string; readonly replicas: number }
   | { readonly type: 'restart' | 'rollback'; readonly service: string }
-  /** `node`: its host name, or its id where two have the same. */
+  /** `node` is the node's host name, or its ID if the host name is ambiguous. */
   | { readonly type: 'drain' | 'activate'; readonly node: string }
 
-/** The command of an action. The page shows `agent` and these words, and sends the same. */
+/**
+ * Returns the command-line arguments of an action. The web UI previews and sends exactly these
+ * arguments.
+ */
 export function wordsOf(action: Action): readonly string[] {
   switch (action.type) {
     case 'scale':
@@ -167,14 +202,18 @@ export function wordsOf(action: Action): readonly string[] {
   }
 }
 
-/** Words that `wordsOf` makes of no action are refused. */
+/**
+ * A request to run a command. The server rejects any arguments that `wordsOf` could not have
+ * produced.
+ */
 export interface RunRequest {
   readonly words: readonly string[]
 }
 
 /**
- * What the command writes, to either output and as to a file, then its exit code. Who hangs up before ends the
- * wait for the service, as Ctrl-C does, and not the change.
+ * One line of the response to POST /run: the command's combined output, formatted as for a file,
+ * and finally its exit code. Disconnecting early stops waiting for the service, as Ctrl-C does, but
+ * does not cancel the change.
  */
 export type RunLine =
   | { readonly type: 'output'; readonly text: string }

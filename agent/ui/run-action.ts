@@ -1,15 +1,18 @@
-// Runs the action of a panel in `agent ui`, and shows what the command writes.
+// Asks `agent ui` to run the panel's action, and shows the command's output.
 
 import { askLines, Refused } from './client.ts'
 import { paths, type RunLine, type RunRequest, wordsOf } from './protocol.ts'
 import type { Panel } from './view.ts'
 
-/** A roll-out of many tasks writes a line for each step of each. */
+/**
+ * The number of output lines to keep. A rolling update prints a line for every step of every task.
+ */
 const outputLinesMax = 12
 
 /**
- * `show` is given the panel as it changes. Once `closed` says that nobody looks, the wait is ended, but not before the
- * command has written something: only then is the change surely made.
+ * Runs the action, and calls `show` whenever the panel changes. After `closed` is aborted, the
+ * request is cancelled as soon as the command has printed something, because only then is the
+ * change certain to have been submitted.
  */
 export async function runAction(
   panel: Panel,
@@ -39,7 +42,10 @@ export async function runAction(
   tell({ result: 'failed' })
 }
 
-/** As a terminal would have it: a line of progress takes the place of the one before with the same head. */
+/**
+ * Condenses the output as a terminal would show it: a progress line replaces the earlier line with
+ * the same prefix.
+ */
 export function condensed(output: string): string {
   const lines = new Map<string | number, string>()
   const all = output.split('\n')

@@ -1,4 +1,5 @@
-// One service: its roll-out, its actions, what is wrong with it, its tasks, who comes to its ports, its curves.
+// Renders the screen of one service: its update status, actions, problems, tasks, port traffic and
+// charts.
 
 import { type PortRow, shortId, type UpdateRow } from '../../core/status/overview.ts'
 import { formatAge, formatBytes } from '../../core/status/wording.ts'
@@ -14,7 +15,10 @@ import { type Content, h, type Tree } from './tree.ts'
 import type { View } from './view.ts'
 import { formatByteRate, formatPercent, formatRate, versionOf } from './words.ts'
 
-/** Of more tasks the table has those in trouble first, and counts the rest. */
+/**
+ * The maximum number of rows in the task table. If there are more tasks, the table lists tasks with
+ * problems first and counts the rest.
+ */
 const taskRowsMax = 200
 const slotSquaresMax = 40
 const barsMax = 12
@@ -203,7 +207,10 @@ function portSections(view: View, service: ServiceStatus): Content {
   return ports.value.map(section)
 }
 
-/** Of many, the busiest. */
+/**
+ * Renders a bar chart of connection rates. If there are more than `barsMax` entries, only the
+ * busiest are shown.
+ */
 function bars(
   title: string,
   rates: ReadonlyMap<string, number>,
@@ -242,7 +249,8 @@ function curves(view: View, { row }: ServiceStatus): Tree {
   const now = byId(view.known.usage?.Services).get(row.ID)
   const limit = row.MemoryLimitBytes && row.MemoryLimitBytes * Math.max(1, row.Desired)
   const told = bendsOf(view, 'service', row.Name)
-  // Events are forgotten, and begin anew with their agent; the last update is not.
+  // The last update gets a marker even without an event, because events expire and are lost when
+  // the agent restarts.
   const atMs = row.Update?.StartedMs
   const isTold = told.some((bend) => Math.abs(bend.atMs - (atMs ?? 0)) < 10_000)
   const update: readonly Bend[] =

@@ -1,4 +1,5 @@
-// The tables of all services, the worst first, and of their published ports.
+// Renders the table of services, with the most severe status first, and the table of published
+// ports.
 
 import type { PortRow } from '../../core/status/overview.ts'
 import { formatBytes } from '../../core/status/wording.ts'
@@ -76,7 +77,10 @@ function shortPort({ Published, IsHostMode }: PortRow): string {
   return `${IsHostMode ? 'host' : '*'}:${Published || 'any'}`
 }
 
-/** The busiest first. Undefined where no service has a port on every node. */
+/**
+ * Renders the published ports, busiest first. Returns undefined if no service has a port in the
+ * routing mesh.
+ */
 export function portTable(view: View): Content {
   const usage = byId(view.known.usage?.Services)
   const rateOf = ({ row }: ServiceStatus): number | undefined => usage.get(row.ID)?.Connections
@@ -84,7 +88,8 @@ export function portTable(view: View): Content {
     (row.Ports ?? [])
       .filter(({ IsHostMode }) => !IsHostMode)
       .map(({ Published, Protocol }) => `${Published}/${Protocol}`)
-  // By tens, or rows would change places under the finger.
+  // Rows are sorted by the order of magnitude of their rate, so that they rarely move while the
+  // user is about to click.
   const classOf = (service: ServiceStatus): number =>
     Math.floor(Math.log10(1 + (rateOf(service) ?? 0)))
   const open = [...view.statuses.services.values()].filter((service) => portsOf(service).length > 0)

@@ -1,5 +1,5 @@
-// Standing: how each task, service and node of an overview is doing, as a tone and a word, and which task is where.
-// The worst task gives a service its tone.
+// Derives a status, consisting of a tone and a short label, for each task, service and node of an
+// overview. It also groups the tasks by node. A service takes the tone of its most severe task.
 
 import type { ConditionKind } from '../../core/status/condition.ts'
 import type {
@@ -20,7 +20,7 @@ export interface Status {
 
 export interface TaskStatus extends Status {
   readonly row: TaskRow
-  /** "shop_web.3"; of a global service "base_dns". */
+  /** The task's name, such as "shop_web.3", or just the service name for a global service. */
   readonly name: string
   readonly service: ServiceWithTasks
 }
@@ -33,19 +33,24 @@ export interface ServiceStatus extends Status {
 
 export interface NodeStatus {
   readonly row: NodeRow
-  /** What addresses and commands call it: its name, or its id where that is odd or another node's too. */
+  /**
+   * The identifier used in URLs and commands. It is the node's name, or its ID if the name is
+   * ambiguous or contains unusual characters.
+   */
   readonly reference: string
   readonly href: string
-  /** Of the machine, whatever its tasks do. */
+  /** The tone of the node itself, regardless of the state of its tasks. */
   readonly tone: Tone
   readonly tasks: readonly TaskStatus[]
 }
 
 export interface Statuses {
-  /** By id; services with the worst first. */
+  /**
+   * The nodes and services, keyed by ID. Services are ordered with the most severe status first.
+   */
   readonly nodes: ReadonlyMap<string, NodeStatus>
   readonly services: ReadonlyMap<string, ServiceStatus>
-  /** Tasks without a node. */
+  /** The tasks that have not been assigned to a node. */
   readonly unplaced: readonly TaskStatus[]
 }
 
@@ -105,7 +110,10 @@ export function statusesOf({ Nodes, Services, Conditions }: Overview): Statuses 
   }
 }
 
-/** Down, and nobody has meant it so. */
+/**
+ * Reports whether a node is down unexpectedly, meaning that it was not drained and has not left the
+ * cluster.
+ */
 function isMissed({ State, Availability, HasLeft }: NodeRow): boolean {
   return State === 'down' && Availability !== 'drain' && HasLeft !== true
 }
@@ -120,7 +128,8 @@ function taskStatus(
   if (State === 'failed' || State === 'rejected' || State === 'orphaned')
     return { tone: 'bad', word: State }
   if (error === undefined) return { tone: 'move', word: State }
-  // Between two tries it waits too, but not for anything that would help.
+  // A task in a crash loop also waits between restarts, but it counts as failed because waiting
+  // will not fix it.
   return { tone: keepsFailing && NodeID !== '' ? 'bad' : 'wait', word: State }
 }
 
@@ -150,12 +159,12 @@ function serviceStatus(
   return worstFirst([...told, ...seen.filter((each) => typeof each === 'object')])[0] ?? well
 }
 
-/** The cause, and what follows from it. */
+/** Returns a condition followed by its consequences. */
 export function partsOf(condition: ConditionRow): readonly ConsequenceRow[] {
   return [condition, ...condition.Follows]
 }
 
-/** Those of one tone keep their order. */
+/** Sorts items with the most severe tone first. Items with the same tone keep their order. */
 export function worstFirst<T extends { readonly tone: Tone }>(all: readonly T[]): readonly T[] {
   const byTone = [...Map.groupBy(all, ({ tone }) => tone)]
   return byTone.sort(([a], [b]) => rankOf(a) - rankOf(b)).flatMap(([, some]) => some)

@@ -1,5 +1,6 @@
-// A tree of plain objects that says what the page is to show (a virtual DOM). Making one needs no browser;
-// draw.ts lays it over the document. Text in it only ever becomes a text node.
+// Defines the virtual DOM, a tree of plain objects that describes what to show. Building a tree
+// does not require a browser, and draw.ts applies the tree to the document. Strings in a tree
+// always become text nodes, never markup.
 
 export interface Tree {
   readonly tag: string
@@ -8,14 +9,18 @@ export interface Tree {
 }
 
 /**
- * Attributes by their names in HTML. Besides: `key` tells siblings apart, so that each keeps its element, and with
- * it focus and selection; `on...` takes a function; `--...` is a custom property of CSS.
+ * The HTML attributes of an element, with three extensions. `key` identifies an element among its
+ * siblings, so that it keeps its focus and selection across redraws. Names that start with `on` are
+ * event handlers, and names that start with `--` are CSS custom properties.
  */
 export type Props = Readonly<
   Record<string, string | number | boolean | undefined | ((event: never) => void)>
 >
 
-/** `false`, `undefined` and the empty text show nothing, so that `isSo && h(...)` reads well. */
+/**
+ * The content of an element. `false`, `undefined` and the empty string render nothing, which allows
+ * `condition && h(...)`.
+ */
 export type Content = Tree | string | false | undefined | readonly Content[]
 
 export function h(tag: string, props: Props = {}, ...content: readonly Content[]): Tree {
@@ -29,7 +34,7 @@ export function flatten(content: Content, into: (Tree | string)[] = []): (Tree |
   return into
 }
 
-/** The value of `class`, of those names that apply. */
+/** Joins class names into a `class` attribute, skipping values that are false or undefined. */
 export function classes(...names: readonly (string | false | undefined)[]): string | undefined {
   return names.filter(Boolean).join(' ') || undefined
 }

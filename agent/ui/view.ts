@@ -1,4 +1,5 @@
-// View: all that a screen is made of. A screen is a function from this to a tree.
+// Defines the View, which holds everything needed to render a screen. Each screen is a function
+// from a View to a tree.
 
 import type { Overview } from '../../core/status/overview.ts'
 import type { History, ServiceTrends } from '../../core/usage/usage.ts'
@@ -14,33 +15,39 @@ export interface View {
   readonly statuses: Statuses
   readonly clock: Clock
   readonly local: Local
-  /** Changes what is local, and draws anew. */
+  /** Updates the screen's local state and schedules a redraw. */
   readonly set: (change: Local) => void
   /** Runs the panel's action. */
   readonly run: (panel: Panel) => void
 }
 
-/** What belongs to one visit of one screen: what it has asked for, and what the person does there. */
+/**
+ * The state that lasts for one visit to a screen: the data polled for that screen, and the user's
+ * input.
+ */
 export interface Local {
   readonly history?: Asked<History>
   readonly trends?: Asked<ServiceTrends>
   readonly ports?: Asked<readonly PortRates[]>
-  /** The service whose tasks stand out, since one of them is pointed at. */
+  /** The ID of the service whose tasks are highlighted because the pointer is over one of them. */
   readonly kin?: string | undefined
-  /** A chart by its name, and where on it, from 0 to 1. */
+  /** The name of the chart under the pointer, and the pointer's horizontal position from 0 to 1. */
   readonly pointed?: { readonly chart: string; readonly at: number } | undefined
   readonly filter?: string
-  /** The log as it was when somebody scrolled up: it stands still for them. */
+  /**
+   * A snapshot taken when the user scrolled up in the log, so that the lines do not move while they
+   * are being read.
+   */
   readonly held?: Known | undefined
   readonly panel?: Panel | undefined
 }
 
 export type Asked<T> = { readonly value: T } | { readonly failure: string }
 
-/** The command line of an action: first shown, then run. */
+/** The state of the action panel, which first previews a command and then runs it. */
 export interface Panel {
   readonly action: Action
-  /** From Run on. */
+  /** The command's output. It is undefined until the user clicks Run. */
   readonly output?: string
   readonly result?: 'done' | 'failed'
   readonly undo?: Action | undefined

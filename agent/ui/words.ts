@@ -1,9 +1,13 @@
-// How the page writes figures, times and images, besides what it shares with the commands (core/status/wording.ts).
+// Formats numbers, times and image names for the web UI. Formats that are shared with the CLI are
+// in core/status/wording.ts.
 
 import { formatTime } from '../../core/base/time.ts'
 import { formatBytes } from '../../core/status/wording.ts'
 
-/** The time, and how far the cluster's local time is ahead of UTC. The browser's own clock and zone count for nothing. */
+/**
+ * The cluster's current time and its offset from UTC. The browser's own clock and time zone are not
+ * used for display.
+ */
 export interface Clock {
   readonly nowMs: number
   readonly utcOffsetMs: number
@@ -11,7 +15,7 @@ export interface Clock {
 
 const timeLengths = { minutes: 5, seconds: 8, milliseconds: 12 } as const
 
-/** "03:12", "03:12:40", "03:12:40.530". */
+/** Formats a time of day as "03:12", "03:12:40" or "03:12:40.530". */
 export function formatTimeOfDay(
   atMs: number,
   clock: Clock,
@@ -21,12 +25,15 @@ export function formatTimeOfDay(
   return (time.includes('.') ? time : `${time}.`).padEnd(12, '0').slice(0, timeLengths[unit])
 }
 
-/** "46 %" of 0.46; below one percent "0.3 %", or a small curve would have only zeros. */
+/**
+ * Formats 0.46 as "46 %". Values below one percent get a decimal ("0.3 %"), so that a chart of
+ * small values does not show only zeros.
+ */
 export function formatPercent(part: number): string {
   return `${part >= 0.0005 && part < 0.0095 ? (part * 100).toFixed(1) : Math.round(part * 100)} %`
 }
 
-/** "0/s", "4.2/s", "38/s". */
+/** Formats a rate as "0/s", "4.2/s" or "38/s". */
 export function formatRate(perSecond: number): string {
   return `${perSecond < 9.95 ? Math.round(perSecond * 10) / 10 : Math.round(perSecond)}/s`
 }
@@ -35,7 +42,9 @@ export function formatByteRate(bytes: number): string {
   return `${bytes < 999.5 ? `${Math.round(bytes)} B` : formatBytes(bytes)}/s`
 }
 
-/** "2.4.0" of "registry.local:5000/shop/web:2.4.0@sha256:...". */
+/**
+ * Returns the tag of an image, such as "2.4.0" for "registry.local:5000/shop/web:2.4.0@sha256:...".
+ */
 export function versionOf(image: string): string {
   const [name = '', digest] = image.split('@')
   return (
@@ -45,7 +54,7 @@ export function versionOf(image: string): string {
   )
 }
 
-/** The image without its registry: "shop/web:2.4.0". */
+/** Returns an image name without its registry, such as "shop/web:2.4.0". */
 export function shortImage(image: string): string {
   return image.replace(/^(localhost|[^/]*[.:][^/]*)\//, '')
 }

@@ -1,17 +1,27 @@
-// Who may look: links, and the keys that they buy.
+// Controls access to the web UI. A browser exchanges the secret of a one-time link for a key, and
+// then sends the key with every request.
 //
-//   makeLink --secret--> the terminal --> a browser --buyKey, once, within 10 minutes--> key --enter, each request
+//   makeLink --secret--> terminal --> browser --buyKey (once, within 10 minutes)--> key --> enter (on every request)
 
 import { CodedError } from '../../../core/base/error.ts'
 import { limits } from '../../../core/base/limits.ts'
 import type { Clock } from '../../base/clock.ts'
 
 export interface Access {
-  /** The secret of a new link. With `userId` it holds only for a browser of that user of this machine. */
+  /**
+   * Returns the secret of a new link. If `userId` is given, only a browser run by that local user
+   * can use the link.
+   */
   readonly makeLink: (userId?: number) => string
-  /** Spends the link. Throws unauthenticated, or resource-exhausted, and then the link still holds. */
+  /**
+   * Exchanges the secret of a link for a key. Throws unauthenticated for an invalid link. Throws
+   * resource-exhausted if too many browsers are connected, in which case the link remains valid.
+   */
   readonly buyKey: (secret: string, askUserId: () => Promise<number | undefined>) => Promise<string>
-  /** A request begins; returns what to call at its end. Throws unauthenticated. */
+  /**
+   * Registers the start of a request, and returns a function to call when the request finishes.
+   * Throws unauthenticated for an unknown key.
+   */
   readonly enter: (key: string) => () => void
 }
 
@@ -29,17 +39,23 @@ interface Browser {
 const secretBytes = 12
 const keyBytes = 32
 
-/** `remedy` ends each refusal: how to come by a new link. */
+/**
+ * Creates the access control. `remedy` explains how to get a new link, and is appended to every
+ * authentication error.
+ */
 export function createAccess(clock: Pick<Clock, 'bootMs' | 'randomBytes'>, remedy: string): Access {
   let links: readonly Link[] = []
-  /** The one that was seen last is the last. */
+  /** The browsers that have a key, ordered from the least to the most recently active. */
   let browsers: readonly Browser[] = []
   const draw = (count: number): string =>
     Buffer.from(clock.randomBytes(count)).toString('base64url')
   const findLink = (secret: string): Link | undefined =>
     links.find((link) => isSame(link.secret, secret) && clock.bootMs() < link.endMs)
 
-  /** Nobody says when a browser is closed: the one that has not asked for longest gives way. */
+  /**
+   * Evicts the browser that has been idle the longest if the limit is reached, because the server
+   * cannot tell when a browser was closed.
+   */
   const makeRoom = (): void => {
     if (browsers.length < limits.uiBrowsersMax) return
     const idle = browsers.find(({ requests }) => requests === 0)
@@ -58,7 +74,7 @@ export function createAccess(clock: Pick<Clock, 'bootMs' | 'randomBytes'>, remed
     },
     buyKey: async (secret, askUserId) => {
       const userId = findLink(secret)?.userId === undefined ? undefined : await askUserId()
-      // Looked for again: another request may have spent it meanwhile.
+      // Look up the link again, because another request may have used it during the await.
       const link = findLink(secret)
       if (link === undefined || link.userId !== userId) {
         const why = `this link was used before, or is over ${limits.uiLinkMs / 60_000} minutes old`
@@ -84,7 +100,10 @@ export function createAccess(clock: Pick<Clock, 'bootMs' | 'randomBytes'>, remed
   }
 }
 
-/** In a time that does not tell how much of a guess was right. */
+/**
+ * Compares two secrets in constant time, so that the timing does not reveal how much of a guess was
+ * correct.
+ */
 function isSame(known: string, given: string): boolean {
   let difference = known.length ^ given.length
   for (let at = 0; at < known.length; at++) {

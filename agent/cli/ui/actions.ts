@@ -1,4 +1,5 @@
-// What a page may have done: five commands, run in this process as if they were typed.
+// Validates and runs the five commands that the web UI may request. They run in this process, as if
+// the user had typed them.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { type Action, type RunLine, wordsOf } from '../../ui/protocol.ts'
@@ -6,10 +7,16 @@ import { runCliAt } from '../cli.ts'
 import type { CliIo, CliOutput } from '../cli-io.ts'
 import type { AgentLine } from './agent-line.ts'
 
-/** Of a service or node, or its id. It cannot be taken for a flag, nor for more than one part of a path. */
+/**
+ * Matches the name or ID of a service or node. A matching string cannot be mistaken for a flag or
+ * for several segments of a URL path.
+ */
 export const namePattern = /^[A-Za-z0-9][\w.-]{0,252}$/
 
-/** The words, if they are those of an action, to the letter. Throws bad-request. */
+/**
+ * Returns the command's arguments if they exactly match an allowed action. Throws bad-request
+ * otherwise.
+ */
 export function checkWords(words: unknown): readonly string[] {
   const last: unknown = Array.isArray(words) ? words.at(-1) : undefined
   const found = actionsOn(typeof last === 'string' ? last : '')
@@ -22,7 +29,7 @@ export function checkWords(words: unknown): readonly string[] {
   )
 }
 
-/** All actions that end in this word. */
+/** Returns every action whose command line has `word` as its last argument. */
 function actionsOn(word: string): readonly Action[] {
   const [, service = '', replicas] = /^(.*)=(\d{1,9})$/.exec(word) ?? []
   if (namePattern.test(service)) return [{ type: 'scale', service, replicas: Number(replicas) }]
@@ -37,11 +44,13 @@ export interface RunOptions {
   readonly io: CliIo
   readonly line: AgentLine
   readonly send: (line: RunLine) => Promise<void>
-  /** Is the command's Ctrl-C. */
+  /** Aborting this signal interrupts the command, as Ctrl-C would. */
   readonly signal: AbortSignal
 }
 
-/** Runs checked words, and sends what they write and how they end. */
+/**
+ * Runs a command that `checkWords` has accepted, and sends its output and exit code to the browser.
+ */
 export async function runAction(words: readonly string[], options: RunOptions): Promise<void> {
   const { line, send, signal } = options
   let sent = Promise.resolve()

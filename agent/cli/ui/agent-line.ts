@@ -1,5 +1,6 @@
-// The way to the agent, for a command that holds many connections. Over ssh all of them share one login
-// (ControlMaster of ssh_config(5)), whose socket lies in a folder that only this user can open.
+// Manages the connections from `agent ui` to the agent. Over ssh, all connections share one session
+// (ControlMaster in ssh_config(5)), whose control socket is in a directory that only the current
+// user can open.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -12,19 +13,22 @@ import { ApiClient, daemonPrefix } from '../api.ts'
 import { parseHost } from '../daemon-host.ts'
 
 export interface AgentLine {
-  /** For short requests: it keeps its connections. */
+  /** The client for short requests, which reuses its connections. */
   readonly shared: ApiClient
-  /** A client of its own; `close` it. */
+  /** Creates a separate client, which the caller must close. */
   readonly connect: () => ApiClient
   /**
-   * Resolves when the agent answers; to be awaited before a client is used. All who wait share one try: after a lost
-   * login each of them would else log in by itself.
+   * Resolves when the agent responds to a ping. Await this before using a client. Concurrent
+   * callers share one attempt, because otherwise each of them would open its own ssh session after
+   * a disconnect.
    */
   readonly reached: () => Promise<void>
   readonly close: () => Promise<void>
 }
 
-/** Throws invalid-argument for a wrong --host. */
+/**
+ * Prepares connections to the agent at `host`. Throws invalid-argument for an invalid --host value.
+ */
 export function openAgentLine(host: string): AgentLine {
   const target = parseHost(host)
   const login = target.type === 'program' ? sharedLogin(target.words) : undefined
@@ -54,16 +58,20 @@ export function openAgentLine(host: string): AgentLine {
 
 type Words = readonly [string, ...string[]]
 
-/** A socket's path has at most 107 bytes, and ssh adds 17 to ours while it makes it. */
+/**
+ * Matches a directory that is short enough for the control socket. A socket path is limited to 107
+ * bytes, and ssh appends 17 bytes while it creates the socket.
+ */
 const plainDirectory = /^[\w./-]{1,60}$/
 
 function sharedLogin([ssh, ...rest]: Words): { words: Words; close: () => Promise<void> } {
   const directory = mkdtempSync(join(plainDirectory.test(tmpdir()) ? tmpdir() : '/tmp', 'skep-ui-'))
   const options = [
     ...['ControlMaster=auto', `ControlPath=${directory}/ssh`],
-    // It outlasts the time without a page, and ends by itself if this process is killed.
+    // The ssh session outlives the idle timeout of `agent ui`, and exits automatically if this
+    // process is killed.
     `ControlPersist=${limits.uiUnseenMs / 1000 + 60}`,
-    // A line that is cut says nothing.
+    // Keepalive messages detect a broken connection, which would otherwise produce no error.
     ...['ServerAliveInterval=10', 'ServerAliveCountMax=3'],
   ].flatMap((option) => ['-o', option])
   return {
@@ -76,7 +84,10 @@ function sharedLogin([ssh, ...rest]: Words): { words: Words; close: () => Promis
   }
 }
 
-/** What has gone wrong with a request to the agent, without the words that are for a terminal. */
+/**
+ * Returns the message of a failed request to the agent, without the prefixes that are meant for a
+ * terminal.
+ */
 export function sentenceOf(error: CodedError): string {
   return error.message
     .replace(daemonPrefix, '')

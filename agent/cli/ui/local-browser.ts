@@ -1,24 +1,32 @@
-// The browser of this machine. Its link stands in a command line, which every user here can read: so that link holds
-// only for a connection that the kernel says is this user's.
+// Opens the web UI in a browser on this machine. The link is passed on a command line, which every
+// local user can read. The link is therefore valid only on a connection that the kernel attributes
+// to the current user.
 
 import { readFile } from 'node:fs/promises'
 import type { Socket } from 'node:net'
 import { startDetached } from '../../base/child.ts'
 import type { CliIo } from '../cli-io.ts'
 
-/** False over ssh, where the screen is another machine's, and under sudo, where the browser would be root's. */
+/**
+ * Reports whether a local browser can be opened. Returns false over ssh, where the display belongs
+ * to another machine, and under sudo, where the browser would run as root.
+ */
 export function hasBrowser({ env }: Pick<CliIo, 'env'>): boolean {
   const isSet = (name: string): boolean => (env[name] ?? '') !== ''
   return ['DISPLAY', 'WAYLAND_DISPLAY'].some(isSet) && !['SSH_CONNECTION', 'SUDO_USER'].some(isSet)
 }
 
-/** Where that fails, the link in the terminal is left. */
+/**
+ * Opens the link in the default browser. Failures are ignored, because the user can still use the
+ * link printed in the terminal.
+ */
 export function openBrowser(link: string): void {
   startDetached(['xdg-open', link])
 }
 
 /**
- * Who has the other end of a connection to 127.0.0.1, by proc(5):
+ * Returns the ID of the user who owns the client side of a connection to 127.0.0.1. It is read from
+ * /proc/net/tcp (see proc(5)):
  *
  *   sl  local_address rem_address   st tx_queue:rx_queue tr:tm->when retrnsmt   uid
  *    3: 0100007F:D2A4 0100007F:1CD1 01 00000000:00000000 00:00000000 00000000  1000
@@ -32,7 +40,8 @@ export async function userIdOf({
   const end = (port: number): string =>
     `0100007F:${port.toString(16).toUpperCase().padStart(4, '0')}`
   const table = await readFile('/proc/net/tcp', 'latin1').catch(() => '')
-  // State 01, established: a socket that was closed is listed as root's.
+  // Only state 01 (established) is accepted, because the kernel lists a closed socket as owned by
+  // root.
   const row = new RegExp(` ${end(remotePort)} ${end(localPort)} 01(?: +\\S+){3} +(\\d+) `)
   const userId = row.exec(table)?.[1]
   return userId === undefined ? undefined : Number(userId)

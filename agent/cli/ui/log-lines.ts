@@ -1,6 +1,7 @@
-// The log of a service as the page shows it: lines with their time, and the names of their task and node.
+// Converts the log of a service into lines for the web UI, each with a timestamp, a task name and a
+// node name.
 //
-//   an entry of the agent:   2026-11-12T03:12:40.123456789Z com.docker.swarm.node.id=..,..task.id=.. text
+//   Input from the agent:   2026-11-12T03:12:40.123456789Z com.docker.swarm.node.id=..,..task.id=.. text
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { FrameDecoder, type LogFrame } from '../../base/log-frames.ts'
@@ -14,15 +15,24 @@ import type { ApiClient } from '../api.ts'
 import type { ServiceJson, TaskJson } from '../api-json.ts'
 import { nameResolver } from '../tasks/task-list.ts'
 
-/** Tasks whose names are remembered: a service that keeps failing makes new ones without end. */
+/**
+ * The maximum number of cached task names. A limit is needed because a service in a crash loop
+ * keeps creating tasks.
+ */
 const namesMax = 4_096
 
-/** Of an entry no more is looked at: its time and ids, and four bytes for each character. */
+/**
+ * The maximum number of bytes read from a log entry: space for the timestamp and IDs, plus four
+ * bytes for each character.
+ */
 const entryBytesMax = 4_096 + 4 * logLineCharactersMax
 
 const entryPattern = /^(\d{4}-\S+) \S*com\.docker\.swarm\.task\.id=(\w+)\S* /
 
-/** Resolves when the agent has answered. Throws not-found for no such service. */
+/**
+ * Starts following the log of a service, and resolves when the agent has responded. Throws
+ * not-found if the service does not exist.
+ */
 export async function openLog(
   api: ApiClient,
   { name, signal }: { readonly name: string; readonly signal: AbortSignal },
@@ -43,7 +53,7 @@ export async function openLog(
 }
 
 type Writer = Pick<LogLine, 'task' | 'node'>
-/** The entries that end in a chunk. */
+/** Returns the log entries that the given chunk completes. */
 type Cut = (chunk: Uint8Array) => Iterable<LogFrame>
 
 async function* linesOf(
@@ -77,7 +87,10 @@ function framedEntries(): Cut {
   return (chunk) => decoder.push(chunk)
 }
 
-/** With a terminal there are no frames: an entry ends with its line. */
+/**
+ * Splits the log of a service with a TTY into entries at each newline, because such a log has no
+ * frames.
+ */
 function terminalEntries(): Cut {
   let begun = Buffer.alloc(0)
   return function* (chunk) {
@@ -98,7 +111,7 @@ function writerNames(api: ApiClient, service: string): (taskId: string) => Promi
       const { Slot = 0, NodeID = '' } = await api.get<TaskJson>(`/tasks/${taskId}`)
       return { task: Slot === 0 ? service : `${service}.${Slot}`, node: await nodes.node(NodeID) }
     } catch (error) {
-      // Its last lines may come when it is removed already.
+      // The last lines of a task can arrive after the task has been removed.
       if (hasCode(error, 'not-found')) return { task: service, node: '' }
       throw error
     }

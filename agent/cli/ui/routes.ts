@@ -1,4 +1,5 @@
-// The routes of agent/ui/protocol.ts. Each asks the agent for one known thing: there is no way through to its API.
+// Implements the routes defined in agent/ui/protocol.ts. Each route makes fixed requests to the
+// agent, so a browser has no general access to the agent's API.
 
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
@@ -28,11 +29,13 @@ export interface RouteOptions {
   readonly access: Access
   readonly machine: string
   readonly canRun: boolean
-  /** A page has become visible; returns what to call when it is no more. */
+  /**
+   * Called when a tab becomes visible. Returns a function to call when the tab is hidden or closed.
+   */
   readonly onSeen: () => () => void
 }
 
-/** By method and path. */
+/** Returns the allowed routes, keyed by method and path. */
 export function pageRoutes(options: RouteOptions): ReadonlyMap<string, PageRoute> {
   const { uiStreamsMax, uiCommandsMax, uiRequestsMax } = limits
   const route = (handle: typeof sellKey, atOnceMax: number): PageRoute => {
@@ -80,7 +83,8 @@ async function history(call: PageCall, { line }: RouteOptions): Promise<void> {
 async function ports(call: PageCall, { line }: RouteOptions): Promise<void> {
   const service = nameIn(call, 'service')
   if (service === undefined) throw new CodedError('bad-request', 'service: a name is needed')
-  // The rest of the answer is the spec, with its environment: it stays here.
+  // Only the port counters are forwarded, because the rest of the response includes the service's
+  // environment variables.
   const { Ingress = { Ports: [] } } = await ask<{ readonly Ingress?: PortStats }>(call, line, {
     path: `/services/${service}`,
     query: { ingress: 'true' },
@@ -108,7 +112,10 @@ function ask<T>(
   return line.reached().then(() => line.shared.get<T>(path, { query, signal }))
 }
 
-/** Throws bad-request for what is no name of a service or node, nor an id. */
+/**
+ * Returns the value of a query parameter. Throws bad-request if it is not a valid name or ID of a
+ * service or node.
+ */
 function nameIn({ query }: PageCall, field: string): string | undefined {
   const name = query.get(field) ?? undefined
   if (name === undefined || namePattern.test(name)) return name

@@ -1,6 +1,6 @@
-// The HTTP server of `agent ui`: what every request has to pass, and how it is answered.
+// The HTTP server of `agent ui`. It applies these checks to every request, in order:
 //
-//   another Host? 421 -> a file of the page? -> no such route? 404 -> no key? 401 -> too many? 429 -> its route
+//   wrong Host? 421 -> static file? send it -> unknown route? 404 -> no key? 401 -> too many? 429 -> run the route
 
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
@@ -20,36 +20,39 @@ export interface PageFile {
 }
 
 export interface PageRoute {
-  /** It wants no key. */
+  /** True if the route does not require a key. */
   readonly isOpen?: boolean
   readonly atOnceMax: number
-  /** Throws CodedError to refuse. */
+  /** Handles the request. Throws a CodedError to reject it. */
   readonly handle: (call: PageCall) => Promise<void>
 }
 
 export interface PageCall {
   readonly query: URLSearchParams
   readonly socket: Socket
-  /** Aborts when the browser has gone, or the server closes. */
+  /** Aborted when the browser disconnects or the server closes. */
   readonly signal: AbortSignal
-  /** The body, an object. Throws bad-request, too-large. */
+  /** Reads the request body as a JSON object. Throws bad-request or too-large. */
   readonly readJson: () => Promise<Readonly<Record<string, unknown>>>
   readonly sendJson: (value: unknown) => void
-  /** Begins lines of JSON; sending one resolves when the browser wants more. `last` is sent if the server closes. */
+  /**
+   * Starts a response of JSON lines, and returns a function that sends one line and resolves when
+   * the browser can accept more. `last` is sent if the server closes.
+   */
   readonly beginLines: <Line>(last?: Line) => (line: Line) => Promise<void>
 }
 
 export interface PageServerOptions {
   readonly address: HostPort
-  /** By their paths. */
+  /** The static files, keyed by URL path. */
   readonly files: ReadonlyMap<string, PageFile>
-  /** By "METHOD /path". */
+  /** The routes, keyed by "METHOD /path". */
   readonly routes: ReadonlyMap<string, PageRoute>
   readonly access: Access
 }
 
 export interface PageServer {
-  /** Where 0 was asked for, the one that the kernel has chosen. */
+  /** The listening port. If port 0 was requested, this is the port that the kernel chose. */
   readonly port: number
   readonly close: () => Promise<void>
 }
@@ -69,12 +72,15 @@ const headersOfAll = new Map([
 ])
 
 const bodyBytesMax = 4_096
-/** For head and body to arrive. */
+/** The time limit for receiving the headers and body of a request. */
 const requestMsMax = 30_000
-/** For the last lines to leave. */
+/** How long a closing server waits for the last lines of its responses to be sent. */
 const closeGraceMs = 500
 
-/** Resolves when browsers can connect; rejects with the system's error. */
+/**
+ * Starts the server, and resolves when browsers can connect. Rejects with the system error if it
+ * cannot listen.
+ */
 export async function startPageServer(options: PageServerOptions): Promise<PageServer> {
   const server = createServer({ headersTimeout: requestMsMax, requestTimeout: requestMsMax })
   server.maxConnections = limits.uiConnectionsMax
@@ -84,7 +90,8 @@ export async function startPageServer(options: PageServerOptions): Promise<PageS
     void answer(state, { request, response })
   })
   await new Promise<void>((resolve, reject) => {
-    // It stays: later errors are connections that the kernel could not accept.
+    // The error listener stays registered in order to ignore later errors, which only mean that a
+    // connection could not be accepted.
     server.on('error', reject).listen(options.address, resolve)
   })
   const bound = server.address()
@@ -102,7 +109,7 @@ export async function startPageServer(options: PageServerOptions): Promise<PageS
 
 interface ServerState extends PageServerOptions {
   readonly running: Map<PageRoute, number>
-  /** What ends each answer that is under way. */
+  /** One function for each response in progress, which finishes that response. */
   readonly closing: Set<() => void>
 }
 
@@ -111,7 +118,7 @@ interface Exchange {
   readonly response: ServerResponse
 }
 
-/** Rejects for a bug alone, which ends the process. */
+/** Handles one request. The promise rejects only because of a bug, which terminates the process. */
 async function answer(state: ServerState, exchange: Exchange): Promise<void> {
   const { request, response } = exchange
   response.setHeaders(headersOfAll)
@@ -134,8 +141,8 @@ async function answer(state: ServerState, exchange: Exchange): Promise<void> {
 }
 
 /**
- * A name of somebody else's that leads here (DNS rebinding) is not. The port may be any: `ssh -L` gives the page
- * another one.
+ * Reports whether the Host header names this server. Other domain names are rejected to prevent DNS
+ * rebinding. Any port is accepted, because `ssh -L` can forward from a different port.
  */
 function isOurs(header: string, { host }: HostPort): boolean {
   const name = header.replace(/:\d{1,5}$/, '').toLowerCase()
@@ -210,7 +217,7 @@ async function readJson(request: IncomingMessage): Promise<Readonly<Record<strin
 }
 
 function beginLines(response: ServerResponse): (line: unknown) => Promise<void> {
-  // Nothing is asked over it afterwards, and a server that closes need not wait for it.
+  // The connection is not reused, so a closing server does not have to wait for it to become idle.
   response.writeHead(200, { 'Content-Type': 'application/x-ndjson', Connection: 'close' })
   let waiting: Promise<void> | undefined
   return async (line) => {
@@ -234,9 +241,10 @@ function sendJson(response: ServerResponse, status: number, value: unknown): voi
 }
 
 function refuse({ request, response }: Exchange, error: CodedError): void {
-  // Half an answer must not look like a whole one.
+  // Destroy the connection, so that the browser does not mistake a partial response for a complete
+  // response.
   if (response.headersSent) return void response.destroy()
-  // What is left of a body is not read.
+  // The connection cannot be reused, because the rest of the request body is not read.
   if (request.method !== 'GET' && !request.complete) response.setHeader('Connection', 'close')
   const refusal: Refusal = { message: sentenceOf(error) }
   const status = error.code === 'resource-exhausted' ? 429 : errorCodes[error.code].status

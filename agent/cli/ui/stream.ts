@@ -1,8 +1,10 @@
-// The one stream of a visible tab, joined from up to four of the agent: a browser has six connections to a server.
+// Merges up to four streams from the agent into a single stream for each visible tab, because a
+// browser opens at most six connections to a server. Each source follows this cycle:
 //
-//   asking --answers--> begun --lines--> ends or breaks --says why, waits--> asking
+//   connecting --response--> begun --lines--> closed or failed --report the reason, wait--> connecting
 //
-// Nothing is queued here: a source reads on only when the browser has taken what it wrote (backpressure).
+// Nothing is queued here. A source is read only after the browser has accepted its previous line
+// (backpressure).
 
 import { CodedError } from '../../../core/base/error.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -16,22 +18,25 @@ export interface StreamOptions {
   readonly line: AgentLine
   readonly clock: Pick<Clock, 'sleep' | 'after'>
   readonly query: StreamQuery
-  /** Resolves when the browser wants more. */
+  /** Sends a line, and resolves when the browser can accept more. */
   readonly send: (line: StreamLine) => Promise<void>
-  /** The browser has gone. */
+  /** Aborted when the browser disconnects. */
   readonly signal: AbortSignal
 }
 
-/** Resolves when the agent has answered, with what then comes. */
+/** Opens a source, and resolves with its lines once the agent has responded. */
 type Open = (api: ApiClient, signal: AbortSignal) => Promise<AsyncIterable<StreamLine>>
 
-/** After a break; the last one is repeated. */
+/** The delays between attempts to reconnect a source. The last delay is repeated. */
 const pausesMs = [250, 500, 1_000, 2_000]
 
-/** The overview has a line also when nothing changes, more than twice in this time. */
+/**
+ * The timeout for the overview stream. Even when nothing changes, the agent sends more than two
+ * lines in this time.
+ */
 const silenceMsMax = 45_000
 
-/** Sends until the signal ends it. */
+/** Sends the merged stream to the browser until the signal is aborted. */
 export async function sendStream(options: StreamOptions): Promise<void> {
   const { logs, service } = options.query
   const sources: Readonly<Partial<Record<Source, Open>>> = {
@@ -61,7 +66,8 @@ function jsonLines(
   { path, query }: { readonly path: string; readonly query: Query },
 ): Open {
   async function* wrapped(body: AsyncIterable<Uint8Array>): AsyncGenerator<StreamLine> {
-    // The agent is trusted to speak its own API: which type a value has is the page's affair.
+    // Values are forwarded without validation, because the agent is trusted to follow its own API
+    // and only the browser interprets them.
     for await (const { value } of readJsonLines<never>(body)) yield { type, value }
   }
   return async (api, signal) => wrapped((await api.stream('GET', path, { query, signal })).body)
@@ -88,7 +94,10 @@ async function follow(
   for (let tries = 0; !signal.aborted; tries++) {
     const api = line.connect()
     let failure: string | undefined
-    /** An agent that hangs closes nothing, and the page would go on showing the past as the present. */
+    /**
+     * Starts a timeout for the overview stream. A hung agent does not close its connections, so the
+     * web UI would otherwise show old data as current.
+     */
     const watchSilence = (): (() => void) => {
       if (source !== 'overview') return () => undefined
       return clock.after(silenceMsMax, () => {
@@ -106,7 +115,7 @@ async function follow(
       await send({ type: 'begun', source })
       for await (const one of lines) {
         tries = 0
-        // The time that the browser takes is not the agent's.
+        // Time spent waiting for the browser does not count towards the agent's timeout.
         unwatch()
         await send(one)
         unwatch = watchSilence()

@@ -1,5 +1,6 @@
-// agent ui: serves the page of the cluster to browsers that have a link, until its terminal ends or nobody has looked
-// for an hour. It is a client of the agent like the other commands: the daemon gets no port, no session and no page.
+// Implements `agent ui`, which serves the web UI to browsers that have a link. It runs until its
+// terminal closes or no tab has been visible for an hour. It is an API client like the other
+// commands, so the daemon needs no web port, sessions or static files.
 
 import { hostname } from 'node:os'
 import { Writable } from 'node:stream'
@@ -30,7 +31,7 @@ export interface UiTools {
   readonly clock: Clock
 }
 
-/** agent ui */
+/** Runs `agent ui`. */
 export async function runUi(context: CommandContext, tools: UiTools): Promise<undefined> {
   const address = readAddress(context.flags)
   const line = openAgentLine(context.api.host)
@@ -46,13 +47,16 @@ export async function runUi(context: CommandContext, tools: UiTools): Promise<un
   return undefined
 }
 
-/** RFC 1918, 6598 (which Tailscale uses) and 4193, and this machine itself. */
+/**
+ * The private ranges of RFC 1918, RFC 6598 (used by Tailscale) and RFC 4193, followed by the
+ * loopback ranges.
+ */
 const privateSubnets = [
   ...['10.0.0.0/8', '172.16.0.0/12', '192.168.0.0/16', '100.64.0.0/10', 'fc00::/7'],
   ...['127.0.0.0/8', '::1/128'],
 ]
 
-/** Throws for an address that the Internet may reach. */
+/** Returns the address to listen on. Throws if the address might be reachable from the Internet. */
 export function readAddress(flags: Pick<FlagValues, 'text' | 'isSet'>): HostPort {
   const wrong = (flag: string, why: string): CodedError =>
     exitError(`invalid argument "${flags.text(flag)}" for "--${flag}" flag: ${why}`, 125)
@@ -69,7 +73,10 @@ export function readAddress(flags: Pick<FlagValues, 'text' | 'isSet'>): HostPort
   )
 }
 
-/** What is wrong from the start is said in the terminal. */
+/**
+ * Checks that the agent is reachable and supports the web UI, so that these errors appear in the
+ * terminal at startup.
+ */
 async function checkAgent(line: AgentLine): Promise<void> {
   try {
     await line.shared.get('/skep/overview')
@@ -136,7 +143,7 @@ function aborted(signal: AbortSignal): Promise<void> {
   })
 }
 
-/** Calls back when no page has been visible for too long. */
+/** Calls `onOver` when no tab has been visible for `limits.uiUnseenMs`. */
 function watchUnseen(
   clock: Clock,
   onOver: () => void,
@@ -182,7 +189,8 @@ function greeting(
   const { link, machine, port, isLocal } = page
   const begin = `This page is open until Ctrl-C:\n\n    ${link}\n\nThe link opens one browser; Enter makes another one.`
   if (!isLocal) return `${begin} It is only to look at, and not encrypted.\n`
-  // The client's address and port, then ours (ssh(1)).
+  // SSH_CONNECTION contains the client's address and port, followed by the server's address and
+  // port (see ssh(1)).
   const [, , host, sshPort = '22'] = (env['SSH_CONNECTION'] ?? '').split(' ')
   if (host === undefined) return `${begin}\n`
   const user = env['SUDO_USER'] ?? env['USER'] ?? env['LOGNAME']
@@ -193,7 +201,10 @@ function greeting(
   return `${begin} You are on ${machine} by ssh, so run this first on\nthe machine with the browser:\n\n    ${words.join(' ')}\n\n`
 }
 
-/** Returns what stops it. */
+/**
+ * Watches standard input for the Enter key and for end of file. Returns a function that stops
+ * watching.
+ */
 function readTerminal(
   { stdin, env }: CliIo,
   { onEnter, onEnd }: { readonly onEnter: () => void; readonly onEnd: () => void },
@@ -204,7 +215,8 @@ function readTerminal(
       done()
     },
   })
-  // `ssh HOST agent ui` has no terminal to send a signal: that its input ends is all that tells of ssh's end.
+  // `ssh HOST agent ui` has no terminal that could send a signal, so end of input is the only sign
+  // that ssh has exited.
   const isSshCommand = env['SSH_CONNECTION'] !== undefined && env['SSH_TTY'] === undefined
   if (stdin.isTty || isSshCommand) typed.on('finish', onEnd)
   return stdin.pipe(typed)

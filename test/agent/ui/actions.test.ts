@@ -1,4 +1,4 @@
-// When an action has a Run, what it is said to do, and what takes it back.
+// Tests when an action has a Run button, how its effect is described, and how it is undone.
 
 import t from 'tap'
 import { judge } from '../../../agent/ui/actions.ts'

@@ -1,4 +1,4 @@
-// Curves with holes, and the labels of what has bent them.
+// Tests the lines and labels of charts.
 
 import t from 'tap'
 import { linePath, placeBends } from '../../../agent/ui/chart.ts'

@@ -1,4 +1,5 @@
-// Others' text: colours by ECMA-48 (8.3.117) and xterm's ctlseqs, and what is shown as a code.
+// Tests the display of untrusted text: terminal colours (ECMA-48 8.3.117 and xterm's ctlseqs) and
+// escaped control characters.
 
 import fc from 'fast-check'
 import t from 'tap'

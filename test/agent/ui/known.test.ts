@@ -1,4 +1,4 @@
-// What the lines of a stream come to: the clock, grey, events as sentences, the log with events between its lines.
+// Tests how stream lines change the state of the web UI: the clock, staleness, events and the log.
 
 import t from 'tap'
 import { type Known, nothingKnown, takeLine, whyGrey } from '../../../agent/ui/known.ts'
@@ -9,7 +9,7 @@ const Cluster = { Name: 'berlin', Scope: 'cluster', AnsweredBy: 'n1', UtcOffsetM
 const whole: StreamLine = { type: 'overview', value: { NowMs: 5000, IsWhole: true, Cluster } }
 const hello: StreamLine = { type: 'hello', machine: 'n1', canRun: true }
 
-/** Line n comes at the time n. */
+/** Returns the state after the given lines. The line at index n arrives at time n. */
 function after(...lines: readonly StreamLine[]): Known {
   return lines.reduce((known, line, at) => takeLine(known, line, at), nothingKnown)
 }

@@ -1,4 +1,5 @@
-// Small overviews for the tests of the page: a test names only what matters to it.
+// Builds small overviews for the web UI tests, so that each test specifies only the fields that it
+// cares about.
 
 import { type Statuses, statusesOf } from '../../../agent/ui/status.ts'
 import type {
@@ -9,11 +10,11 @@ import type {
 } from '../../../core/status/overview.ts'
 
 export interface Plan {
-  /** Over those of n1 and n2. */
+  /** Overrides for the nodes n1 and n2. */
   readonly nodes?: readonly Partial<NodeRow>[]
-  /** Over those of `web`. */
+  /** Overrides for the service `web`. */
   readonly service?: Partial<ServiceWithTasks>
-  /** Over those of tasks that run on n1. */
+  /** Overrides for the tasks, which run on n1 by default. */
   readonly tasks?: readonly Partial<TaskRow>[]
   readonly conditions?: readonly Partial<ConditionRow>[]
 }

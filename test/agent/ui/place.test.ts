@@ -1,4 +1,4 @@
-// Places, as they stand in addresses.
+// Tests the URL fragments that select a screen.
 
 import t from 'tap'
 import { formatPlace, parsePlace } from '../../../agent/ui/place.ts'

@@ -1,4 +1,4 @@
-// Rates of a port from two readings of its counters.
+// Tests the computation of a port's connection rates from two readings of its counters.
 
 import t from 'tap'
 import { type PortReading, portRatesOf } from '../../../agent/ui/port-rates.ts'

@@ -1,4 +1,4 @@
-// The output of a command, as the panel shows it.
+// Tests how the action panel condenses the output of a command.
 
 import t from 'tap'
 import { condensed } from '../../../agent/ui/run-action.ts'

@@ -1,4 +1,4 @@
-// Which tone and word a service has, and what a node is called in addresses and commands.
+// Tests the tone and label of services, tasks and nodes, and how URLs and commands refer to a node.
 
 import t from 'tap'
 import { type Plan, statusesFor } from './overviews.ts'

@@ -1,4 +1,4 @@
-// Figures, times and images in words.
+// Tests the formatting of numbers, times and image names.
 
 import t from 'tap'
 import {

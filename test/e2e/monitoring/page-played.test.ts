@@ -1,5 +1,6 @@
-// The page in Chromium, served by the built `agent ui`, where the cluster is played: what needs many nodes, a whole
-// day, or the same words in each run. `REWRITE=1` writes page-accessibility.txt anew: read the diff.
+// Tests the web UI in Chromium, served by the built `agent ui`, against a fake agent. These tests
+// need many nodes, a full day of history, or identical text on every run. `REWRITE=1` regenerates
+// page-accessibility.txt; review the diff afterwards.
 
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -36,7 +37,7 @@ t.test('a screen reader is given headings, lists, tables, and each curve in word
     trees.push(await tab.accessibilityTree())
     t.same(await lookOver(tab, `played-${hash.split('/')[1]}`), [])
   }
-  // The clock goes on meanwhile.
+  // Times are masked, because the clock advances during the test.
   const tree = trees
     .join('\n')
     .replace(/"03:\d\d:\d\d"/g, '"CLOCK"')

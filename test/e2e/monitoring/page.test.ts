@@ -1,6 +1,8 @@
-// The page in Chromium against three built agents, through a day and a bad night: every screen in both themes and three
-// widths, actions by keyboard, hostile text, seven tabs, a leader killed while looked at. An error of the console, and so
-// any violation of the Content-Security-Policy, fails. `REWRITE=1` writes the manual's screenshots anew.
+// Tests the web UI in Chromium against three built agents, first in normal operation and then
+// during failures. It covers every screen in both themes and three widths, keyboard actions,
+// hostile text, seven tabs and the loss of the leader. Any console error fails the test, which
+// includes violations of the Content-Security-Policy. `REWRITE=1` regenerates the screenshots in
+// the manual.
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -33,7 +35,7 @@ async function startNode(place: number, name: string): Promise<Agent> {
   return agent
 }
 
-// The page is served by the second: the others will die.
+// The web UI connects to the second agent, because the tests kill the other two.
 const [first, agent, third] = await Promise.all([
   startNode(0, 'edge-1'),
   startNode(1, 'edge-2'),
@@ -79,7 +81,10 @@ function streamsOf({ requests }: Tab): number {
   return [...requests.values()].filter((url) => url.includes('/stream')).length
 }
 
-/** Once agents die, a request that is under way may be refused, and the browser notes that. */
+/**
+ * True once the tests start stopping agents. From then on, a request may fail with 503 or 504,
+ * which the browser logs as an error.
+ */
 let isNight = false
 
 function scene(name: string, play: (t: Test) => Promise<void>): void {
@@ -315,7 +320,7 @@ scene('the page is grey while its agent is away, and live again afterwards', asy
   isNight = true
   await agent.stop()
   await tab.awaitText(/This is what was known/, '.is-grey .notice')
-  // It does not lead when it is back.
+  // This write waits for another manager to be the leader, so edge-2 returns as a follower.
   await first.mustCli('node', 'update', '--label-add', 'away=yes', 'edge-2')
   await agent.start()
   await tab.awaitText(/^$/, '.notice')

@@ -1,12 +1,12 @@
-// Debian's Chromium without a window, spoken to as its own developer tools do: the DevTools protocol, JSON over a
-// WebSocket.
+// Starts Debian's Chromium in headless mode and controls it through the DevTools protocol (JSON
+// over a WebSocket).
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 
 export type Fields = Readonly<Record<string, unknown>>
 
-/** What the browser says unasked. `sessionId` names the tab. */
+/** An event sent by the browser. `sessionId` identifies the tab. */
 export interface ToolsEvent {
   readonly method: string
   readonly sessionId: string
@@ -19,7 +19,10 @@ interface Message extends Partial<ToolsEvent> {
   readonly error?: { readonly message: string }
 }
 
-/** Starts a browser. The folder is its home: it trusts the roots of .pki/nssdb there. */
+/**
+ * Starts a browser with `profile` as its home directory. The browser trusts the root certificates
+ * in .pki/nssdb under that directory.
+ */
 export async function openBrowser(profile: string, more: readonly string[] = []): Promise<Browser> {
   const flags = [
     ...['--headless', '--disable-gpu', '--disable-quic', '--no-first-run'],
@@ -38,7 +41,7 @@ export async function openBrowser(profile: string, more: readonly string[] = [])
   return new Browser(child, socket)
 }
 
-/** The address of its tools, which it prints once it is there. */
+/** Resolves with the DevTools URL, which the browser prints when it is ready. */
 function toolsOf(browser: ChildProcess): Promise<string> {
   let text = ''
   return new Promise((resolve, reject) => {
@@ -77,7 +80,10 @@ export class Browser {
     this.#listeners.push(listener)
   }
 
-  /** An empty tab that tells the events of these domains; returns its session's id. */
+  /**
+   * Opens an empty tab, enables the events of the given DevTools domains, and returns the tab's
+   * session ID.
+   */
   async openTab(
     domains: readonly string[],
     options: { newWindow?: boolean } = {},

@@ -1,8 +1,9 @@
-// What makes a page hard to read. The function runs in the browser (`tab.run`), so all that it needs is inside it.
+// Finds readability problems on a web page. The function runs in the browser through `tab.run`, so
+// it must be self-contained.
 
 /**
- * Each text with less contrast than 4.5:1 (WCAG 2.2, 1.4.3, by its formula of relative luminance), and what makes
- * the page or a box in it scroll sideways (1.4.10).
+ * Lists each text with a contrast ratio below 4.5:1 (WCAG 2.2, 1.4.3), and each element that
+ * scrolls horizontally (1.4.10).
  */
 export function findIllegible(): readonly string[] {
   const { document, getComputedStyle } = globalThis

@@ -1,4 +1,4 @@
-// `agent ui` of the built agent, and a Chromium that finds nothing but this machine's loopback.
+// Runs the built `agent ui` together with a Chromium that can resolve only the loopback address.
 
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -11,16 +11,16 @@ import { openTab, type Tab } from './tab.ts'
 
 export interface OpenPage {
   readonly ui: Daemon
-  /** As it was printed; it is spent. */
+  /** The link that `agent ui` printed. The tab has already used it. */
   readonly link: string
   readonly tab: Tab
 }
 
 export interface Desk {
   readonly browser: Browser
-  /** For files of the test; it goes with the desk. */
+  /** A directory for the test's files, which `close` removes. */
   readonly directory: string
-  /** Runs `agent ui` for the agent at that address, and opens its link in a new tab. */
+  /** Runs `agent ui` against the agent at `host`, and opens its link in a new tab. */
   readonly open: (host: string, ...flags: readonly string[]) => Promise<OpenPage>
   readonly close: () => Promise<void>
 }
@@ -56,7 +56,10 @@ export async function openDesk(command: readonly string[]): Promise<Desk> {
   }
 }
 
-/** What is hard to read on the screen that the tab shows, in both themes and three widths. SHOTS=FOLDER keeps pictures. */
+/**
+ * Returns the readability problems of the tab's current screen, in both themes and three widths.
+ * `SHOTS=DIRECTORY` also saves screenshots.
+ */
 export async function lookOver(tab: Tab, name: string): Promise<readonly string[]> {
   const found: string[] = []
   const directory = process.env['SHOTS']

@@ -1,5 +1,5 @@
-// A socket that tells `agent ui` of a cluster that no test can have: fifty nodes, 5,000 tasks, a day of curves. Its
-// clock is years from the browser's.
+// A fake agent that shows `agent ui` a cluster too large for a real test: up to fifty nodes, 5,000
+// tasks and a day of history. Its clock differs from the browser's clock by years.
 
 import { once } from 'node:events'
 import { createServer, type ServerResponse } from 'node:http'
@@ -13,7 +13,7 @@ import type {
 
 export interface PlayedAgent {
   readonly url: string
-  /** Sends a line of the overview to all who follow it. */
+  /** Sends an overview change to every client that follows the overview. */
   readonly change: (change: Omit<OverviewChange, 'NowMs'>) => void
   readonly close: () => void
 }
@@ -24,7 +24,7 @@ export interface Size {
   readonly replicas: number
 }
 
-/** 03:12:40 where the cluster is. */
+/** The fake agent's current time, which is 03:12:40 in the cluster's time zone. */
 export const playedNowMs = Date.UTC(2020, 10, 12, 2, 12, 40)
 const [minuteMs, hourMs] = [60_000, 3_600_000]
 
@@ -62,7 +62,10 @@ function numbers(count: number): readonly number[] {
   return Array.from({ length: count }, (_, index) => index + 1)
 }
 
-/** Node n is `n<n>` and edge-<n>, service n is `s<n>` and app<n>. edge-3 is down, and app1 is being updated. */
+/**
+ * Returns the initial overview. Node N has the ID `nN` and the name edge-N, and service N has the
+ * ID `sN` and the name appN. edge-3 is down, and app1 is being updated.
+ */
 export function overviewOf({ nodes, services, replicas }: Size): OverviewChange {
   const up = numbers(nodes).filter((node) => node !== 3)
   const DownSinceMs = playedNowMs - 14 * minuteMs
@@ -160,7 +163,7 @@ function snapshotOf({ nodes, services, replicas }: Size): UsageSnapshot {
   }
 }
 
-/** Highest at two thirds of the time, with a hole before. */
+/** Returns time series that have a gap near the start and a peak at two thirds of their length. */
 function seriesOf(count: number, StepMs: number): UsageSeries {
   const hill = (top: number): (number | null)[] =>
     numbers(count).map((at) =>

@@ -1,5 +1,5 @@
-// A tab of Chromium as a person uses it: looks, presses keys, has a screen of some width and a theme. It notes each
-// error of the console and each violation of the Content-Security-Policy.
+// Drives a Chromium tab as a user would: it reads text, presses keys, and sets the screen size and
+// theme. It records every console error and every violation of the Content-Security-Policy.
 
 import { waitFor } from '../../support/wait.ts'
 import type { Browser, Fields } from './devtools.ts'
@@ -29,9 +29,9 @@ export async function openTab(browser: Browser, url: string): Promise<Tab> {
 }
 
 export class Tab {
-  /** What the console has shown as an error or a warning. */
+  /** The errors and warnings that the console has shown. */
   readonly errors: string[] = []
-  /** The URLs of requests whose answers have not ended, by their ids. */
+  /** The URLs of the requests that are still in progress, keyed by request ID. */
   readonly requests = new Map<unknown, string>()
   readonly #browser: Browser
   readonly #session: string
@@ -48,7 +48,10 @@ export class Tab {
     return this.#browser.call(method, params, this.#session)
   }
 
-  /** Runs the function in the page, which sees nothing of the test but the values that it is given. */
+  /**
+   * Runs a function in the page. The function can use only its arguments, not the variables of the
+   * test.
+   */
   async run<T, Values extends unknown[]>(
     work: (...values: Values) => T,
     ...values: Values
@@ -60,11 +63,14 @@ export class Tab {
     return (result as { readonly value: Awaited<T> }).value
   }
 
-  /** The text that is seen in these elements, with single spaces. */
+  /**
+   * Returns the visible text of the matching elements, one element on each line, with whitespace
+   * collapsed.
+   */
   text(selector = 'body'): Promise<string> {
     return this.run((selector) => {
       const all = [...globalThis.document.querySelectorAll<HTMLElement>(selector)]
-      // biome-ignore lint/performance/useDomNodeTextContent: it is about what is seen
+      // biome-ignore lint/performance/useDomNodeTextContent: only the visible text is wanted
       return all.map(({ innerText }) => innerText.replace(/\s+/g, ' ').trim()).join('\n')
     }, selector)
   }
@@ -77,7 +83,7 @@ export class Tab {
     })
   }
 
-  /** Goes to another address of the page, and waits until that shows this. */
+  /** Navigates to a URL fragment, and waits until the main content matches the pattern. */
   async go(hash: string, pattern: RegExp): Promise<void> {
     await this.run((hash) => {
       if (globalThis.location.hash === hash) return undefined
@@ -97,7 +103,7 @@ export class Tab {
     await this.call('Emulation.setEmulatedMedia', { features })
   }
 
-  /** A PNG of the screen. */
+  /** Returns a screenshot in PNG format. */
   async screenshot(): Promise<Buffer> {
     const { data } = await this.call('Page.captureScreenshot')
     return Buffer.from(String(data), 'base64')
@@ -110,7 +116,7 @@ export class Tab {
     await this.call('Input.dispatchKeyEvent', { type: 'keyUp', ...event })
   }
 
-  /** The name of what has the focus. */
+  /** Returns the label or text of the focused element. */
   focused(): Promise<string> {
     return this.run(() => {
       const element = globalThis.document.activeElement
@@ -118,7 +124,7 @@ export class Tab {
     })
   }
 
-  /** Presses Tab until what has this name has the focus. */
+  /** Presses Tab until the element with the given name has the focus. */
   async tabTo(name: string): Promise<void> {
     for (let presses = 0; (await this.focused()) !== name; presses++) {
       if (presses === 100)
@@ -127,13 +133,16 @@ export class Tab {
     }
   }
 
-  /** The same, and then Enter. */
+  /** Moves the focus to the element with the given name, and presses Enter. */
   async choose(name: string): Promise<void> {
     await this.tabTo(name)
     await this.press('Enter')
   }
 
-  /** What a screen reader is given: roles and names, indented; texts that follow each other on one line. */
+  /**
+   * Returns the accessibility tree as indented roles and names. Adjacent texts are joined on one
+   * line.
+   */
   async accessibilityTree(): Promise<string> {
     const nodes = (await this.call('Accessibility.getFullAXTree'))['nodes'] as AccessibleNode[]
     const byId = new Map(nodes.map((node) => [node.nodeId, node]))

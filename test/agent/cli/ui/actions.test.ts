@@ -1,4 +1,4 @@
-// What a page may have done, and nothing else.
+// Tests that the web UI can run its five actions and no other commands.
 
 import t from 'tap'
 import { checkWords } from '../../../../agent/cli/ui/actions.ts'

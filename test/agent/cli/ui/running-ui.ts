@@ -1,4 +1,5 @@
-// `agent ui` in the test's process, with a clock in the test's hands, before the real API of a cluster in memory.
+// Runs `agent ui` inside the test process, with a manual clock, against the real API of an
+// in-memory cluster.
 
 import { once } from 'node:events'
 import type { Writable } from 'node:stream'
@@ -20,9 +21,9 @@ export interface RunningUi {
   readonly link: string
   readonly written: { readonly out: string; readonly err: string }
   readonly pressEnter: () => string
-  /** Lets so much time pass for links and for the wait for a page. */
+  /** Advances the clock that controls link expiry and the idle timeout. */
   readonly pass: (ms: number) => void
-  /** True when it has just begun to wait for a page to become visible. */
+  /** Reports whether the idle timeout was started at the current time of the manual clock. */
   readonly isWaiting: () => boolean
   readonly exitCode: Promise<number>
   readonly stop: () => Promise<number>
@@ -30,7 +31,10 @@ export interface RunningUi {
 
 export const script = 'export {}\n'
 
-/** With a service `web` of two tasks. Ended in a teardown. */
+/**
+ * Starts `agent ui` for a cluster that has a service `web` with two tasks. Both are stopped in the
+ * test's teardown.
+ */
 export async function runningUi(
   t: Test,
   options: { readonly flags?: readonly string[]; readonly env?: Record<string, string> } = {},
@@ -39,7 +43,7 @@ export async function runningUi(
   const spec = { ...serviceBody('web', 2), UpdateConfig: { Monitor: 1_000_000 } }
   spec.TaskTemplate.ContainerSpec.Env = ['PASSWORD=hunter2']
   await api.ask('POST', '/services/create', spec)
-  // Nothing runs in it that a kernel could count.
+  // Resource usage is faked, because the in-memory cluster runs no real processes.
   api.backend.usage = async () => ({
     follow: async function* (signal: AbortSignal) {
       yield { AtMs: 0, EveryMs: 2_000, Nodes: [], Services: [], Tasks: [], Missed: [] }

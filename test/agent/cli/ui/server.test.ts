@@ -1,4 +1,5 @@
-// Who gets what of `agent ui`: links, keys, the Host, the policy, the list of routes, the limits.
+// Tests the access control of `agent ui`: links, keys, the Host check, the Content-Security-Policy,
+// the allowed routes and the limits.
 
 import t from 'tap'
 import { askPage, openAnswer, openPage, spendLink } from '../../../support/ui.ts'

@@ -1,4 +1,5 @@
-// The one stream of a tab: what it is joined from, a slow browser, an agent that goes and comes.
+// Tests the merged stream of a tab: its sources, backpressure from a slow browser, and reconnection
+// to the agent.
 
 import { mkdirSync } from 'node:fs'
 import t from 'tap'

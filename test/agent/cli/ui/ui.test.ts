@@ -1,4 +1,5 @@
-// The command `agent ui`: what it says, what it refuses, when it ends; as a process also its files, ssh and the browser.
+// Tests the output, errors and exit conditions of `agent ui`. The tests that run it as a process
+// also cover its static files, ssh and the local browser.
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
