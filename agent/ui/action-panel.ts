@@ -33,14 +33,14 @@ export function scaleButtons(view: View, service: string, replicas: number): Tre
   return h(
     'span',
     { class: 'step', key: 'scale' },
-    h('button', { onclick: step(-1), 'aria-label': 'One task fewer' }, '\u2212'),
+    h('button', { onclick: step(-1), 'aria-label': 'Scale down' }, '\u2212'),
     h(
       'span',
       {},
       String(replicas),
       h('span', { class: 'wide' }, replicas === 1 ? '\u00a0task' : '\u00a0tasks'),
     ),
-    h('button', { onclick: step(1), 'aria-label': 'One task more' }, '+'),
+    h('button', { onclick: step(1), 'aria-label': 'Scale up' }, '+'),
   )
 }
 
@@ -75,7 +75,7 @@ export function announcement(view: View): string {
       judge(panel.action, view.statuses).effect,
       whyNoRun(view) ?? '',
     ].join(' ')
-  if (panel.result === undefined) return 'It runs.'
+  if (panel.result === undefined) return 'The command is running.'
   return `${panel.result === 'done' ? 'Done' : 'Failed'}: ${panel.output.trim().split('\n').at(-1)}`
 }
 
@@ -109,8 +109,13 @@ function outcome(view: View, { output, result, undo }: Panel): Content {
   return [
     h('pre', {}, output?.trimEnd()),
     result === undefined &&
-      h('p', { class: 'move' }, mark('move'), ' It runs, and goes on if you close this.'),
-    result === 'failed' && h('p', { class: 'bad' }, mark('bad'), ' It has failed.'),
+      h(
+        'p',
+        { class: 'move' },
+        mark('move'),
+        ' The command is running. The change continues if you close this panel.',
+      ),
+    result === 'failed' && h('p', { class: 'bad' }, mark('bad'), ' The command failed.'),
     h(
       'div',
       { class: 'keys' },
@@ -119,7 +124,7 @@ function outcome(view: View, { output, result, undo }: Panel): Content {
       undo &&
         output !== '' &&
         result !== 'failed' &&
-        h('button', { key: 'undo', onclick: takeBack }, 'Take back'),
+        h('button', { key: 'undo', onclick: takeBack }, 'Undo'),
       closeButton(view, 'Close'),
     ),
   ]
@@ -141,7 +146,10 @@ function single(work: () => void): (event: MouseEvent) => void {
 
 function whyNoRun({ known, overview }: View): string | undefined {
   if (known.hello?.canRun !== true)
-    return 'This page is for looking only: type the line on a manager.'
-  if (whyGrey(known) !== undefined) return 'Nothing can be run while this page is not live.'
-  return overview.Cluster.IsStale ? 'Nothing can be changed until a manager leads.' : undefined
+    return 'The web UI is read-only. Run the command in a terminal on a manager.'
+  if (whyGrey(known) !== undefined)
+    return 'You cannot run commands while the web UI is disconnected.'
+  return overview.Cluster.IsStale
+    ? 'You cannot make changes until the cluster has a leader.'
+    : undefined
 }

@@ -19,19 +19,19 @@ export interface Verdict {
   readonly undo?: Action | undefined
 }
 
-const leftToYou = 'So this page leaves it to you:'
+const useTerminal = 'run this command in a terminal.'
 
 export function judge(action: Action, statuses: Statuses): Verdict {
   if ('node' in action) {
     const node = findNode(statuses, action.node)
-    if (node === undefined) return refuse(`There is no node ${action.node} any more.`)
+    if (node === undefined) return refuse(`Node ${action.node} no longer exists.`)
     if (action.type === 'drain') return judgeDrain(node, statuses)
     const undo =
       node.row.Availability === 'drain' ? ({ ...action, type: 'drain' } as const) : undefined
-    return { effect: 'New tasks may come here again.', undo }
+    return { effect: 'New tasks can be scheduled on this node again.', undo }
   }
   const service = findService(statuses, action.service)
-  if (service === undefined) return refuse(`There is no service ${action.service} any more.`)
+  if (service === undefined) return refuse(`Service ${action.service} no longer exists.`)
   if (action.type === 'scale') return judgeScale(service, action.replicas)
   return action.type === 'restart' ? judgeRestart(service) : judgeRollback(service)
 }
@@ -42,43 +42,52 @@ function refuse(effect: string): Verdict {
 
 function judgeScale({ row }: ServiceStatus, replicas: number): Verdict {
   const more = replicas - row.Desired
-  if (more === 0) return refuse(`${row.Name} has ${formatCount(replicas, 'task')} already.`)
+  if (more === 0) return refuse(`${row.Name} already has ${formatCount(replicas, 'task')}.`)
   const loss = lossByScaling(row, replicas)
   if (loss !== undefined) return loss
   const undo = { type: 'scale', service: row.Name, replicas: row.Desired } as const
-  if (more === 1) return { effect: 'One more task starts where the fewest are.', undo }
-  if (more > 1) return { effect: `${more} more tasks start where the fewest are.`, undo }
-  if (more === -1) return { effect: 'One task ends when its connections have ended.', undo }
-  return { effect: `${-more} tasks end when their connections have ended.`, undo }
+  if (more === 1) return { effect: 'One more task starts on the node with the fewest tasks.', undo }
+  if (more > 1)
+    return { effect: `${more} more tasks start on the nodes with the fewest tasks.`, undo }
+  if (more === -1) return { effect: 'One task stops after its connections have closed.', undo }
+  return { effect: `${-more} tasks stop after their connections have closed.`, undo }
 }
 
 function lossByScaling(row: ServiceStatus['row'], replicas: number): Verdict | undefined {
   if (replicas >= row.Desired) return undefined
   if (replicas === 0) {
-    return refuse(`The last task would end, and ${row.Name} with it. ${leftToYou} type the line.`)
+    return refuse(
+      `This stops the last task, so ${row.Name} becomes unavailable. To stop it anyway, ${useTerminal}`,
+    )
   }
   if (row.HasVolume !== true) return undefined
   return refuse(
-    `A task that ends leaves its volume behind. ${leftToYou} see to the data first, then type the line.`,
+    `The volume of a removed task stays on its node, so the service loses access to that data. To scale down anyway, ${useTerminal}`,
   )
 }
 
 function judgeRestart({ row }: ServiceStatus): Verdict {
-  if (row.Mode.endsWith('-job')) return { effect: 'The job runs again, with all of its tasks.' }
+  if (row.Mode.endsWith('-job')) return { effect: 'All tasks of the job run again.' }
   if (row.Desired === 1)
-    return { effect: 'It may be away for the seconds between the old task and the new one.' }
-  return { effect: 'New tasks take the place of the old ones, as in an update.' }
+    return {
+      effect: 'The service may be unavailable for a few seconds while its only task is replaced.',
+    }
+  return { effect: 'All tasks are replaced in a rolling update.' }
 }
 
 function judgeRollback({ row }: ServiceStatus): Verdict {
-  if (row.PreviousImage === undefined) return refuse(`${row.Name} has nothing to go back to.`)
+  if (row.PreviousImage === undefined)
+    return refuse(`${row.Name} has no previous version to roll back to.`)
   const loss = lossByScaling(row, row.PreviousReplicas ?? row.Desired)
   if (loss !== undefined) return loss
   const goal =
     row.PreviousImage === row.Image
-      ? 'the settings and the number of tasks before the last change, with the same image'
+      ? 'its previous settings and replica count, with the same image'
       : row.PreviousImage
-  return { effect: `Back to ${goal}.`, undo: { type: 'rollback', service: row.Name } }
+  return {
+    effect: `The service is rolled back to ${goal}.`,
+    undo: { type: 'rollback', service: row.Name },
+  }
 }
 
 function judgeDrain(node: NodeStatus, { nodes }: Statuses): Verdict {
@@ -89,7 +98,7 @@ function judgeDrain(node: NodeStatus, { nodes }: Statuses): Verdict {
   const held = moving.find(({ service }) => service.HasVolume)
   if (held !== undefined) {
     return refuse(
-      `${held.name} has its volume here and would not run until this node is used again. ${leftToYou} move the data first, then type the line.`,
+      `Draining this node stops ${held.name}, because its volume is stored here. To drain the node anyway, ${useTerminal}`,
     )
   }
   const hasOther = [...nodes.values()].some(
@@ -100,15 +109,15 @@ function judgeDrain(node: NodeStatus, { nodes }: Statuses): Verdict {
     : alive[0]
   if (last !== undefined) {
     return refuse(
-      `No other node takes ${last.name}: the last task of its service would end. ${leftToYou} type the line.`,
+      `Draining this node stops ${last.name} and makes its service unavailable, because no other node can take over. To drain the node anyway, ${useTerminal}`,
     )
   }
   const moves =
     moving.length === 1
-      ? '1 task moves to another node, if one may take it.'
-      : `${moving.length} tasks move to other nodes, where these may take them.`
+      ? '1 task moves to another node, if a suitable node is available.'
+      : `${moving.length} tasks move to other nodes, if suitable nodes are available.`
   return {
-    effect: `${moving.length === 0 ? 'No task has to move.' : moves} While a node is drained, nobody is told that it is down.`,
+    effect: `${moving.length === 0 ? 'No tasks need to move.' : moves} No alert is sent if a drained node goes down.`,
     undo:
       node.row.Availability === 'active' ? { type: 'activate', node: node.reference } : undefined,
   }

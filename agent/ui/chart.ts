@@ -67,12 +67,12 @@ export function chart(view: View, plan: Chart): Tree {
       h(
         'span',
         { class: 'now' },
-        `${index === undefined ? 'now' : timeOf(index)} ${typeof value === 'number' ? format(value) : 'no figure'}`,
+        `${index === undefined ? 'Now' : timeOf(index)}: ${typeof value === 'number' ? format(value) : 'No data'}`,
       ),
       h(
         'span',
         { class: 'dim' },
-        `most ${format(most)} at ${timeOf(most > highest ? last : points.lastIndexOf(highest))}`,
+        `Peak ${format(most)} at ${timeOf(most > highest ? last : points.lastIndexOf(highest))}`,
       ),
     ),
     h(

@@ -72,10 +72,13 @@ async function request(path: string, { query, body, signal }: Ask): Promise<Resp
   )
   if (response.ok) return response
   const refusal: Partial<Refusal> = await response.json().catch(() => ({}))
-  throw new Refused(response.status, refusal.message ?? `the answer was ${response.status}`)
+  throw new Refused(
+    response.status,
+    refusal.message ?? `the server responded with status ${response.status}`,
+  )
 }
 
 /** Returns a message for the user that explains why a request failed. */
 export function whyFailed(error: unknown): string {
-  return error instanceof Refused ? error.message : 'agent ui does not answer'
+  return error instanceof Refused ? error.message : 'agent ui is not responding'
 }

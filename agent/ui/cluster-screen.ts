@@ -8,7 +8,7 @@ import { portTable, serviceTable } from './service-table.ts'
 import { type Content, h } from './tree.ts'
 import type { View } from './view.ts'
 
-const latelyMax = 8
+const recentEventsMax = 8
 
 export function clusterScreen(view: View): Content {
   const { Cluster, Services, Conditions, MoreConditions } = view.overview
@@ -28,7 +28,7 @@ export function clusterScreen(view: View): Content {
     h(
       'section',
       { key: 'nodes' },
-      heading('Nodes and their tasks', `${running} running`),
+      heading('Nodes and tasks', `${running} running`),
       nodeRows(view),
       isFolded(view) && smallMap(view),
     ),
@@ -40,8 +40,8 @@ export function clusterScreen(view: View): Content {
         h(
           'section',
           {},
-          heading('Lately', h('a', { href: '#/events' }, 'All events')),
-          eventList(view, view.known.events.slice(0, latelyMax)),
+          heading('Recent events', h('a', { href: '#/events' }, 'All events')),
+          eventList(view, view.known.events.slice(0, recentEventsMax)),
           ports && h('div', { key: 'ports', class: 'below' }, heading('Published ports'), ports),
         ),
       ),
@@ -57,7 +57,7 @@ function headline({ overview }: View): string {
   const count = Conditions.length + MoreConditions
   const isPartial = Cluster.Scope === 'node' || Cluster.IsStale
   return count === 0 && isPartial
-    ? `${Cluster.AnsweredBy} knows of nothing wrong`
+    ? `No problems known to ${Cluster.AnsweredBy}`
     : formatHeadline(count)
 }
 
@@ -71,6 +71,6 @@ function summary({ overview, clock }: View, running: number): string {
   const backup =
     Cluster.LastBackupMs === undefined
       ? ''
-      : ` Last backup ${formatAge(clock.nowMs - Cluster.LastBackupMs)} ago.`
+      : ` The last backup was ${formatAge(clock.nowMs - Cluster.LastBackupMs)} ago.`
   return `${counts.join(', ')}.${backup}`
 }

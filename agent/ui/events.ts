@@ -32,18 +32,18 @@ const echoMs = 10_000
 const taskTones: Readonly<Record<string, Tone>> = { fail: 'bad', lose: 'bad', wait: 'wait' }
 
 const updateStates: Readonly<Record<string, Said>> = {
-  updating: ['move', 'is updated', 'update'],
-  paused: ['warn', 'has paused its update'],
-  completed: ['well', 'is new everywhere: update completed'],
-  rollback_started: ['move', 'is rolled back', 'rollback'],
-  rollback_paused: ['warn', 'has paused its rollback'],
-  rollback_completed: ['well', 'is as before everywhere: rollback completed'],
+  updating: ['move', 'started updating', 'update'],
+  paused: ['warn', 'paused its update'],
+  completed: ['well', 'finished updating'],
+  rollback_started: ['move', 'started rolling back', 'rollback'],
+  rollback_paused: ['warn', 'paused its rollback'],
+  rollback_completed: ['well', 'finished rolling back'],
 }
 
 const availabilities: Readonly<Record<string, Said>> = {
-  drain: ['move', 'is drained', 'drained'],
-  pause: ['move', 'takes no new tasks'],
-  active: ['well', 'is used again', 'used again'],
+  drain: ['move', 'was drained', 'drained'],
+  pause: ['move', 'was paused and accepts no new tasks'],
+  active: ['well', 'was activated', 'activated'],
 }
 
 /**
@@ -85,7 +85,7 @@ export function isEcho(event: Happening, earlier: Happening): boolean {
 }
 
 function saidOf(type: string, action: string, attributes: Attributes): Said | undefined {
-  if (action === 'create') return ['well', type === 'node' ? 'has joined' : 'was created']
+  if (action === 'create') return ['well', type === 'node' ? 'joined the cluster' : 'was created']
   if (action === 'remove') return ['well', 'was removed']
   if (type === 'service') return serviceChange(attributes)
   return type === 'node' ? nodeChange(attributes) : ['well', 'was changed']
@@ -99,20 +99,24 @@ function serviceChange(attributes: Attributes): Said | undefined {
       versionOf(oldImage) === versionOf(image)
         ? shortImage(each).replace(/(@sha256:.{12}).*/, '$1')
         : versionOf(each)
-    const verb = state === 'rollback_started' ? 'rolled back' : 'updated'
-    return ['move', `is ${verb} from ${nameOf(oldImage)} to ${nameOf(image)}`, versionOf(image)]
+    const verb = state === 'rollback_started' ? 'rolling back' : 'updating'
+    return [
+      'move',
+      `started ${verb} from ${nameOf(oldImage)} to ${nameOf(image)}`,
+      versionOf(image),
+    ]
   }
   if (oldReplicas !== undefined && replicas !== undefined) {
     const tasks = formatCount(Number(replicas), 'task')
-    return ['move', `is scaled from ${oldReplicas} to ${tasks}`, tasks]
+    return ['move', `was scaled from ${oldReplicas} to ${tasks}`, tasks]
   }
   return updateStates[state]
 }
 
 function nodeChange(attributes: Attributes): Said | undefined {
   const { 'state.new': state, 'role.new': role, 'availability.new': availability = '' } = attributes
-  if (state === 'down') return ['bad', 'is down', 'down']
+  if (state === 'down') return ['bad', 'went down', 'down']
   if (state === 'ready')
-    return ['well', attributes['state.old'] === 'down' ? 'is back' : 'is ready']
-  return role === undefined ? availabilities[availability] : ['move', `is a ${role} now`]
+    return ['well', attributes['state.old'] === 'down' ? 'is ready again' : 'is ready']
+  return role === undefined ? availabilities[availability] : ['move', `became a ${role}`]
 }

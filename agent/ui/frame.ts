@@ -1,7 +1,7 @@
 // Renders the frame that all screens share: the navigation bar, and a notice if the data is stale
 // or incomplete. It also selects the screen for the current URL.
 
-import { formatAge } from '../../core/status/wording.ts'
+import { formatAge, formatCount } from '../../core/status/wording.ts'
 import { announcement } from './action-panel.ts'
 import { clusterScreen } from './cluster-screen.ts'
 import { type Known, whyGrey } from './known.ts'
@@ -15,7 +15,7 @@ import { serviceTable } from './service-table.ts'
 import { findNode, findService } from './status.ts'
 import { type Content, h, type Tree } from './tree.ts'
 import type { View } from './view.ts'
-import { formatTimeOfDay } from './words.ts'
+import { asSentence, formatTimeOfDay } from './words.ts'
 
 const ways: readonly {
   readonly name: string
@@ -37,14 +37,14 @@ export function frame(view: View, place: Place, silentMs: number): Content {
   const notice =
     grey === undefined
       ? overview.Cluster.Notice
-      : `${grey.replace(/\.$/, '')}. This is what was known ${formatAge(silentMs)} ago.`
+      : `${asSentence(grey)} This data is ${formatAge(silentMs)} old.`
   const skip = (event: Event): void => {
     // Following the link would change the URL fragment, which selects the screen.
     event.preventDefault()
     document.getElementById('main')?.focus()
   }
   return [
-    h('a', { class: 'hide skip', href: formatPlace(place), onclick: skip }, 'To the content'),
+    h('a', { class: 'hide skip', href: formatPlace(place), onclick: skip }, 'Skip to content'),
     h(
       'header',
       {},
@@ -83,8 +83,12 @@ export function emptyFrame(known: Known): Content {
     h(
       'section',
       {},
-      h('h1', { class: 'head' }, why === undefined ? 'Asking the cluster ...' : 'Nothing to show'),
-      why && h('p', {}, why),
+      h(
+        'h1',
+        { class: 'head' },
+        why === undefined ? 'Connecting to the cluster...' : 'Not connected',
+      ),
+      why && h('p', {}, asSentence(why)),
     ),
   )
 }
@@ -105,13 +109,13 @@ function state({ overview }: View): Content {
   const { Cluster, Conditions, MoreConditions } = overview
   const props = { key: 'state', class: 'state', href: '#/' }
   if (Conditions.length === 0)
-    return Cluster.Notice === undefined && h('a', props, mark('well'), 'well')
+    return Cluster.Notice === undefined && h('a', props, mark('well'), 'Healthy')
   const tone = Conditions.some(({ Urgent }) => Urgent) ? 'bad' : 'warn'
   return h(
     'a',
     props,
     mark(tone),
-    h('span', { class: tone }, `${Conditions.length + MoreConditions} wrong`),
+    h('span', { class: tone }, formatCount(Conditions.length + MoreConditions, 'problem')),
   )
 }
 
@@ -129,13 +133,13 @@ function screen(view: View, place: Place): Content {
       )
     case 'node': {
       const node = findNode(view.statuses, place.name)
-      return node ? nodeScreen(view, node) : titled(place.name, note('There is no such node.'))
+      return node ? nodeScreen(view, node) : titled(place.name, note('This node does not exist.'))
     }
     case 'service':
     case 'logs': {
-      if (place.name === '') return titled('Logs', note('There is no service.'))
+      if (place.name === '') return titled('Logs', note('There are no services.'))
       const service = findService(view.statuses, place.name)
-      if (service === undefined) return titled(place.name, note('There is no such service.'))
+      if (service === undefined) return titled(place.name, note('This service does not exist.'))
       return place.type === 'logs' ? logsScreen(view, place.name) : serviceScreen(view, service)
     }
   }

@@ -25,7 +25,7 @@ export function historySection(view: View, plan: HistoryPlan): Tree {
   const content =
     history !== undefined && 'value' in history
       ? seriesOf(view, history.value, plan)
-      : [heading('The last 24 hours'), history && note(`No curves: ${history.failure}`)]
+      : [heading('Last 24 hours'), history && note(`Cannot load the charts: ${history.failure}`)]
   return h('section', { key: 'history' }, content)
 }
 
@@ -42,18 +42,19 @@ function seriesOf(view: View, history: History, { charts, bends, aside }: Histor
       ? []
       : [chart(view, { ...rest, points, stepMs: curves.StepMs, endMs: nowMs, bends })]
   })
-  const since = Number.isFinite(keptMs) && `kept since ${formatClock(nowMs - keptMs, view.clock)}`
+  const since =
+    Number.isFinite(keptMs) && `recorded since ${formatClock(nowMs - keptMs, view.clock)}`
   return [
     heading(
-      isYoung ? 'The last hour' : 'The last 24 hours',
+      isYoung ? 'Last hour' : 'Last 24 hours',
       drawn.length > 0 && [aside, since].filter(Boolean).join(', '),
     ),
     drawn.length > 0
       ? h('div', { class: 'charts' }, drawn)
-      : note('No curves yet: they begin a minute after a container has started.'),
+      : note('No data yet. Charts appear one minute after a container starts.'),
     history.Missed.length > 0 &&
       note(
-        `Without ${history.Missed.map(({ Name, Reason }) => `${Name} (${Reason})`).join(', ')}.`,
+        `Data is missing from ${history.Missed.map(({ Name, Reason }) => `${Name} (${Reason})`).join(', ')}.`,
       ),
   ]
 }

@@ -76,14 +76,14 @@ export function logsScreen(view: View, name: string): Content {
       h('input', {
         key: name,
         type: 'search',
-        placeholder: 'Only lines with ...',
-        'aria-label': 'Only lines with',
+        placeholder: 'Filter',
+        'aria-label': 'Filter',
         oninput,
       }),
       h(
         'button',
         { key: 'follow', class: 'on', onclick: () => view.set({ held: undefined }) },
-        held ? 'To the newest' : 'Following',
+        held ? 'Jump to latest' : 'Following',
       ),
     ),
     h(
@@ -93,17 +93,19 @@ export function logsScreen(view: View, name: string): Content {
         id: 'log',
         class: 'log',
         tabindex: 0,
-        'aria-label': 'Log, the newest last',
+        'aria-label': 'Log, oldest line first',
         '--source': `${Math.min(40, sourceWidth)}ch`,
         onscroll,
       },
       entries.map(item),
     ),
     known.broken.logs
-      ? note(`No new lines: ${known.broken.logs}`)
+      ? note(`Cannot load new log lines: ${known.broken.logs}`)
       : !hasLines &&
           note(
-            filter === '' ? 'No lines so far.' : `None of the last ${logLinesMax} lines has that.`,
+            filter === ''
+              ? 'There are no log lines yet.'
+              : `None of the last ${logLinesMax} lines matches the filter.`,
           ),
     note(h('code', {}, `agent service logs --follow --tail ${logLinesMax} ${name}`)),
   )

@@ -44,7 +44,7 @@ export function nodeRows(view: View): Tree {
         ? h('div', { class: colour ?? 'dim' }, downFor(view, node.row))
         : uses(view, node, usage.get(ID) ?? missed.get(ID)?.Reason ?? view.known.broken.usage),
       State === 'down' && node.tasks.length === 0
-        ? h('div', { class: 'dim' }, 'No task is left there.')
+        ? h('div', { class: 'dim' }, 'No tasks remain on this node.')
         : taskList(view, node.tasks, `Tasks on ${Name}`),
     )
   }
@@ -56,8 +56,8 @@ export function nodeRows(view: View): Tree {
       h(
         'li',
         { key: 'unplaced' },
-        h('div', { class: 'name' }, h('b', {}, 'No node yet')),
-        h('div', { class: 'warn wide' }, 'waits'),
+        h('div', { class: 'name' }, h('b', {}, 'Unscheduled')),
+        h('div', { class: 'warn wide' }, 'pending'),
         taskList(view, unplaced, 'Tasks without a node'),
       ),
   )
@@ -72,7 +72,7 @@ function roleOf({ Availability, Role }: NodeRow): string {
 }
 
 function downFor({ clock }: View, { HasLeft, DownSinceMs }: NodeRow): string {
-  if (HasLeft) return 'has left'
+  if (HasLeft) return 'left the cluster'
   return DownSinceMs === undefined ? 'down' : `down for ${formatAge(clock.nowMs - DownSinceMs)}`
 }
 
@@ -180,7 +180,7 @@ export function smallMap(view: View): Tree {
           'a',
           { href: waiting.href, tabindex, class: 'is-none' },
           squares(unplaced),
-          h('span', {}, 'waits'),
+          h('span', {}, 'pending'),
         ),
       ),
   )

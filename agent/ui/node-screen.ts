@@ -35,7 +35,7 @@ export function nodeScreen(view: View, node: NodeStatus): Content {
           row.Availability !== 'drain' &&
             actionButton(view, 'Drain', { type: 'drain', node: reference }),
           row.Availability !== 'active' &&
-            actionButton(view, 'Use again', { type: 'activate', node: reference }),
+            actionButton(view, 'Activate', { type: 'activate', node: reference }),
         ),
       actionPanel(view),
     ),
@@ -60,7 +60,7 @@ function facts({ clock }: View, { row, tone }: NodeStatus): Tree {
     h(
       'span',
       { class: State === 'down' && colourOf(tone) },
-      HasLeft ? 'has left' : `${State}${since}`,
+      HasLeft ? 'left the cluster' : `${State}${since}`,
     ),
     Availability !== 'active' && h('span', {}, Availability === 'drain' ? 'drained' : 'paused'),
     h('span', {}, row.Role),
@@ -98,7 +98,7 @@ function curves(view: View, row: NodeRow): Tree {
         limit: now?.DiskTotal,
       },
       {
-        name: 'Network, in and out',
+        name: 'Network (in and out)',
         pointsOf: ({ Received, Sent }) =>
           Received?.map((bytes, at) => (bytes === null ? null : bytes + (Sent?.[at] ?? 0))),
         now: now?.Received === undefined ? undefined : now.Received + (now.Sent ?? 0),

@@ -38,7 +38,7 @@ let opener: Element | null = null
 
 function take(line: StreamLine): void {
   const machine = known.hello === undefined ? '' : ` on ${known.hello.machine}`
-  const ended = `agent ui has ended${machine}: run it again there`
+  const ended = `agent ui has stopped${machine}; start it again there to reconnect`
   if (line.type === 'hello') linkFailure = undefined
   const told =
     line.type === 'end' ? { ...line, message: linkFailure ?? (line.message || ended) } : line
@@ -215,7 +215,7 @@ async function openLink(secret: string): Promise<void> {
 function changeVisibility(): void {
   const isOld = known.overview !== undefined && Date.now() - known.heardAtMs > 2 * beatEveryMs
   if (!document.hidden && isOld)
-    known = { ...known, ended: known.ended ?? 'Asking the cluster anew' }
+    known = { ...known, ended: known.ended ?? 'Reconnecting to the cluster' }
   ask()
 }
 

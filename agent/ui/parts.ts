@@ -147,9 +147,9 @@ export function eventList({ clock, known }: View, events: readonly Happening[]):
     )
   const { events: trouble } = known.broken
   return [
-    trouble && note(`No new events: ${trouble}`),
+    trouble && note(`Cannot load new events: ${trouble}`),
     events.length > 0
       ? h('ul', { class: 'events' }, events.map(item))
-      : !trouble && note('Nothing has happened since this agent started.'),
+      : !trouble && note('There have been no events since this agent started.'),
   ]
 }

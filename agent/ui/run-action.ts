@@ -27,7 +27,8 @@ export async function runAction(
   }
   closed.addEventListener('abort', () => tell())
   tell()
-  let why = 'agent ui has not told the end: look whether the change was made'
+  let why =
+    'The connection closed before the command finished. Check whether the change was applied.'
   try {
     const body: RunRequest = { words: wordsOf(panel.action) }
     for await (const line of askLines<RunLine>(paths.run, { body, signal: stop.signal })) {

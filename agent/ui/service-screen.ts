@@ -24,9 +24,9 @@ const slotSquaresMax = 40
 const barsMax = 12
 
 const onFailure: Readonly<Record<UpdateRow['OnFailure'], string>> = {
-  pause: 'If a new task fails, it pauses, and the old ones run on.',
-  rollback: 'If a new task fails, all go back.',
-  continue: 'It goes on even if a new task fails.',
+  pause: 'If a new task fails, the update pauses.',
+  rollback: 'If a new task fails, the service is rolled back.',
+  continue: 'The update continues even if a new task fails.',
 }
 
 export function serviceScreen(view: View, service: ServiceStatus): Content {
@@ -71,7 +71,7 @@ function facts({ row, tone }: ServiceStatus): Tree {
       {},
       'port ',
       h('b', {}, `${Published || 'any'} to ${Target}/${Protocol}`),
-      IsHostMode ? ' on the nodes of its tasks' : ' on every node',
+      IsHostMode ? ' on nodes that run a task' : ' on every node',
     )
   return h(
     'p',
@@ -86,7 +86,7 @@ function facts({ row, tone }: ServiceStatus): Tree {
       ),
       ' running',
     ),
-    row.Completed !== undefined && h('span', {}, h('b', {}, String(row.Completed)), ' done'),
+    row.Completed !== undefined && h('span', {}, h('b', {}, String(row.Completed)), ' completed'),
     h('span', { class: 'mono' }, row.Image),
     row.Ports?.map(port),
     row.Hosts?.map((host) => h('span', {}, 'at ', h('b', {}, host))),
@@ -99,7 +99,7 @@ function rollOut({ clock }: View, { row, tasks }: ServiceStatus): Content {
   const { State, Done, Total, StartedMs, OnFailure } = update
   const [isPaused, isBack] = [State.endsWith('paused'), State.startsWith('rollback')]
   const tone = isPaused ? 'warn' : 'move'
-  const since = StartedMs === undefined ? '' : `, since ${formatAge(clock.nowMs - StartedMs)}`
+  const since = StartedMs === undefined ? '' : `, started ${formatAge(clock.nowMs - StartedMs)} ago`
   const fresh = tasks.filter((task) => task.row.OldImage === undefined)
   const failed = fresh.filter((task) => task.tone === 'bad').length
   const coming = fresh.filter((task) => task.tone === 'move' || task.tone === 'wait').length
@@ -135,7 +135,7 @@ function rollOut({ clock }: View, { row, tasks }: ServiceStatus): Content {
 }
 
 function taskTable(view: View, { row: service, tasks }: ServiceStatus): Content {
-  if (tasks.length === 0) return note('It has none.')
+  if (tasks.length === 0) return note('This service has no tasks.')
   const usage = byId(view.known.usage?.Tasks)
   const nodeCell = ({ row }: TaskStatus): Content => {
     const node = view.statuses.nodes.get(row.NodeID)
@@ -184,7 +184,12 @@ function portSections(view: View, service: ServiceStatus): Content {
   const { ports } = view.local
   if (ports === undefined) return undefined
   if ('failure' in ports)
-    return h('section', { key: 'ports' }, heading('Ports'), note(`No figures: ${ports.failure}`))
+    return h(
+      'section',
+      { key: 'ports' },
+      heading('Ports'),
+      note(`Cannot load the port statistics: ${ports.failure}`),
+    )
   const nodeName = (id: string): string | undefined => view.statuses.nodes.get(id)?.row.Name
   const taskNames = new Map(
     service.tasks.map(({ row, name }) => [row.ID, row.Slot === 0 ? nodeName(row.NodeID) : name]),
@@ -195,13 +200,13 @@ function portSections(view: View, service: ServiceStatus): Content {
       { key: port },
       heading(
         `Port ${port}`,
-        `${formatRate(perSecond).replace('/', ' connections/')}, ${failures === 0 ? 'none failed' : `${failures} failed so far`}`,
+        `${formatRate(perSecond).replace('/', ' connections/')}, ${failures === 0 ? 'none failed' : `${failures} failed in total`}`,
       ),
       h(
         'div',
         { class: 'charts' },
-        bars('Clients come in by', nodes, nodeName),
-        bars('and are answered by', tasks, (id) => taskNames.get(id)),
+        bars('Connections by entry node', nodes, nodeName),
+        bars('Connections by task', tasks, (id) => taskNames.get(id)),
       ),
     )
   return ports.value.map(section)
@@ -256,7 +261,7 @@ function curves(view: View, { row }: ServiceStatus): Tree {
   const update: readonly Bend[] =
     atMs === undefined || isTold ? [] : [{ atMs, tone: 'move', text: versionOf(row.Image) }]
   return historySection(view, {
-    aside: 'all tasks together',
+    aside: 'Total of all tasks',
     bends: [...told, ...update],
     charts: [
       { name: 'CPU', pointsOf: ({ Cpu }) => Cpu, now: now?.Cpu, format: formatPercent },
@@ -268,7 +273,7 @@ function curves(view: View, { row }: ServiceStatus): Tree {
         limit,
       },
       {
-        name: 'Network, out',
+        name: 'Network (out)',
         pointsOf: ({ Sent }) => Sent,
         now: now?.Sent,
         format: formatByteRate,

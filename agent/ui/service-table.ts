@@ -15,7 +15,7 @@ export function serviceTable(view: View): Content {
   const services = [...view.statuses.services.values()]
   if (services.length === 0)
     return note(
-      'No service yet. This makes one: ',
+      'There are no services yet. To create one, run ',
       h('code', {}, 'agent service create --name NAME IMAGE'),
     )
   const usage = byId(view.known.usage?.Services)
@@ -69,7 +69,7 @@ function runningCell({ row, tone }: ServiceStatus): Content {
       { class: row.Running < row.Desired && colourOf(tone) },
       `${row.Running}/${row.Desired}`,
     ),
-    row.Completed !== undefined && h('span', { class: 'sub' }, `${row.Completed} done`),
+    row.Completed !== undefined && h('span', { class: 'sub' }, `${row.Completed} completed`),
   ]
 }
 
@@ -97,10 +97,10 @@ export function portTable(view: View): Content {
   return table<ServiceStatus>(
     [
       {
-        title: 'On every node',
+        title: 'Port on every node',
         cell: (service) => h('span', { class: 'mono one' }, portsOf(service).join('\n')),
       },
-      { title: 'Leads to', cell: ({ row, href }) => h('a', { href }, row.Name) },
+      { title: 'Service', cell: ({ row, href }) => h('a', { href }, row.Name) },
       {
         title: 'Connections',
         class: 'num',

@@ -57,9 +57,9 @@ export interface Statuses {
 const serviceWords: Readonly<Partial<Record<ConditionKind, string>>> = {
   'task-fails': 'keeps failing',
   update: 'update paused',
-  port: 'port not open',
-  host: 'not reached by name',
-  certificate: 'certificate wanting',
+  port: 'port unavailable',
+  host: 'domain unreachable',
+  certificate: 'certificate problem',
 }
 
 const well: Status = { tone: 'well', word: '' }
@@ -149,9 +149,9 @@ function serviceStatus(
   const seen: readonly (Status | false | undefined)[] = [
     failed && {
       tone: 'bad',
-      word: failed.word === 'node is down' ? 'on a node that is down' : 'has failed',
+      word: failed.word === 'node is down' ? 'on a node that is down' : 'failed',
     },
-    waiting && { tone: 'wait', word: waiting.row.NodeID === '' ? 'waits for a node' : 'waits' },
+    waiting && { tone: 'wait', word: waiting.row.NodeID === '' ? 'waiting for a node' : 'waiting' },
     state === 'updating' && { tone: 'move', word: 'updating' },
     state === 'rollback_started' && { tone: 'move', word: 'rolling back' },
     has('move') && { tone: 'move', word: 'starting' },

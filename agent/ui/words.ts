@@ -58,3 +58,9 @@ export function versionOf(image: string): string {
 export function shortImage(image: string): string {
   return image.replace(/^(localhost|[^/]*[.:][^/]*)\//, '')
 }
+
+/** Turns an error message into a sentence that can stand alone. A leading command name keeps its lower case. */
+export function asSentence(message: string): string {
+  const first = message.startsWith('agent ') ? 'a' : message.charAt(0).toUpperCase()
+  return `${first}${message.slice(1).replace(/\.$/, '')}.`
+}

@@ -60,7 +60,7 @@ export function createAccess(clock: Pick<Clock, 'bootMs' | 'randomBytes'>, remed
     if (browsers.length < limits.uiBrowsersMax) return
     const idle = browsers.find(({ requests }) => requests === 0)
     if (idle === undefined) {
-      const message = `${limits.uiBrowsersMax} browsers show this page, and no more can: close it in one of them, then open this link again`
+      const message = `the web UI is already open in ${limits.uiBrowsersMax} browsers, which is the limit; close it in one of them, then open this link again`
       throw new CodedError('resource-exhausted', message)
     }
     browsers = browsers.filter((browser) => browser !== idle)
@@ -77,7 +77,7 @@ export function createAccess(clock: Pick<Clock, 'bootMs' | 'randomBytes'>, remed
       // Look up the link again, because another request may have used it during the await.
       const link = findLink(secret)
       if (link === undefined || link.userId !== userId) {
-        const why = `this link was used before, or is over ${limits.uiLinkMs / 60_000} minutes old`
+        const why = `this link has already been used or is more than ${limits.uiLinkMs / 60_000} minutes old`
         throw new CodedError('unauthenticated', `${why}: ${remedy}`)
       }
       makeRoom()
@@ -89,7 +89,7 @@ export function createAccess(clock: Pick<Clock, 'bootMs' | 'randomBytes'>, remed
     enter: (key) => {
       const browser = browsers.find((known) => isSame(known.key, key))
       if (browser === undefined) {
-        throw new CodedError('unauthenticated', `this browser has no key that holds: ${remedy}`)
+        throw new CodedError('unauthenticated', `this browser is not signed in: ${remedy}`)
       }
       browsers = [...browsers.filter((other) => other !== browser), browser]
       browser.requests += 1

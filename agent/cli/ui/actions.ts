@@ -25,7 +25,7 @@ export function checkWords(words: unknown): readonly string[] {
   if (found !== undefined) return found
   throw new CodedError(
     'bad-request',
-    'the page runs "service scale SERVICE=REPLICAS", "service update --force SERVICE", "service rollback SERVICE" and "node update --availability drain|active NODE", and nothing else: type other commands in a terminal',
+    'the web UI can only run "service scale SERVICE=REPLICAS", "service update --force SERVICE", "service rollback SERVICE" and "node update --availability drain|active NODE"; run other commands in a terminal',
   )
 }
 

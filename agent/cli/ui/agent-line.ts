@@ -91,5 +91,5 @@ function sharedLogin([ssh, ...rest]: Words): { words: Words; close: () => Promis
 export function sentenceOf(error: CodedError): string {
   return error.message
     .replace(daemonPrefix, '')
-    .replace(/^GET \/\S*: /, 'the connection to the agent has broken: ')
+    .replace(/^GET \/\S*: /, 'the connection to the agent was lost: ')
 }

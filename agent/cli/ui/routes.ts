@@ -64,7 +64,7 @@ async function stream(call: PageCall, options: RouteOptions): Promise<void> {
   const query = {
     ...defined({ logs, service }),
   }
-  const message = `agent ui has ended on ${machine}: run it again there`
+  const message = `agent ui has stopped on ${machine}; start it again there to reconnect`
   const send = call.beginLines<StreamLine>({ type: 'end', message })
   const unsee = options.onSeen()
   try {
@@ -82,7 +82,7 @@ async function history(call: PageCall, { line }: RouteOptions): Promise<void> {
 
 async function ports(call: PageCall, { line }: RouteOptions): Promise<void> {
   const service = nameIn(call, 'service')
-  if (service === undefined) throw new CodedError('bad-request', 'service: a name is needed')
+  if (service === undefined) throw new CodedError('bad-request', 'service: a name is required')
   // Only the port counters are forwarded, because the rest of the response includes the service's
   // environment variables.
   const { Ingress = { Ports: [] } } = await ask<{ readonly Ingress?: PortStats }>(call, line, {
@@ -94,12 +94,12 @@ async function ports(call: PageCall, { line }: RouteOptions): Promise<void> {
 
 async function run(call: PageCall, { io, line, canRun }: RouteOptions): Promise<void> {
   if (!canRun) {
-    const message = 'with --listen-addr the page is only to look at: type the line in a terminal'
+    const message = 'the web UI is read-only with --listen-addr; run the command in a terminal'
     throw new CodedError('forbidden', message)
   }
   const words = checkWords((await call.readJson())['words'])
   await line.reached()
-  writeLine(io.stdout, `The page runs: agent ${words.join(' ')}`)
+  writeLine(io.stdout, `Running from the web UI: agent ${words.join(' ')}`)
   const signal = AbortSignal.any([call.signal, AbortSignal.timeout(limits.uiCommandMs)])
   await runAction(words, { io, line, signal, send: call.beginLines<RunLine>() })
 }
@@ -119,5 +119,5 @@ function ask<T>(
 function nameIn({ query }: PageCall, field: string): string | undefined {
   const name = query.get(field) ?? undefined
   if (name === undefined || namePattern.test(name)) return name
-  throw new CodedError('bad-request', `${field}: ${JSON.stringify(name)} is no name and no id`)
+  throw new CodedError('bad-request', `${field}: ${JSON.stringify(name)} is not a valid name or ID`)
 }

@@ -125,7 +125,8 @@ async function answer(state: ServerState, exchange: Exchange): Promise<void> {
   const [path = '', search = ''] = (request.url ?? '').split(/\?(.*)/s)
   try {
     if (!isOurs(request.headers.host ?? '', state.address)) {
-      const message = 'this page is served by its address only: use the link as agent ui prints it'
+      const message =
+        'the web UI must be opened by its IP address; use the link exactly as agent ui prints it'
       return sendJson(response, 421, { message })
     }
     const isRead = request.method === 'GET' || request.method === 'HEAD'
@@ -181,7 +182,7 @@ async function enterRoute(
   closing.add(end)
   try {
     if ((running.get(route) ?? 0) > route.atOnceMax) {
-      const message = `${route.atOnceMax} requests of this kind are under way, and no more can be: close some tabs of this page`
+      const message = `${route.atOnceMax} requests of this kind are already in progress, which is the limit; close some tabs of the web UI`
       throw new CodedError('resource-exhausted', message)
     }
     await route.handle({
@@ -213,7 +214,7 @@ async function readJson(request: IncomingMessage): Promise<Readonly<Record<strin
     .then(JSON.parse)
     .catch(() => undefined)
   if (typeof value === 'object' && value !== null) return { ...value }
-  throw new CodedError('bad-request', 'the body must be an object of JSON')
+  throw new CodedError('bad-request', 'the body must be a JSON object')
 }
 
 function beginLines(response: ServerResponse): (line: unknown) => Promise<void> {

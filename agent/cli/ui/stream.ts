@@ -101,7 +101,7 @@ async function follow(
     const watchSilence = (): (() => void) => {
       if (source !== 'overview') return () => undefined
       return clock.after(silenceMsMax, () => {
-        failure = `the agent has not answered for ${silenceMsMax / 1000} s`
+        failure = `the agent has not responded for ${silenceMsMax / 1000} seconds`
         void sayBroken(failure)
         api.close()
       })
@@ -127,7 +127,7 @@ async function follow(
       unwatch()
       api.close()
     }
-    await sayBroken(failure ?? 'the agent has ended its answer')
+    await sayBroken(failure ?? 'the agent closed the stream')
     await clock.sleep(pausesMs[tries] ?? Math.max(...pausesMs), signal).catch(() => undefined)
   }
 }

@@ -64,12 +64,13 @@ export function readAddress(flags: Pick<FlagValues, 'text' | 'isSet'>): HostPort
   if (port > limits.portMax) throw wrong('port', `must be at most ${limits.portMax}`)
   if (!flags.isSet('listen-addr')) return { host: '127.0.0.1', port }
   const ip = parseIp(flags.text('listen-addr'))
-  if (ip === undefined) throw wrong('listen-addr', 'must be an IP address; the port is --port')
+  if (ip === undefined)
+    throw wrong('listen-addr', 'must be an IP address; use --port to set the port')
   const subnets = privateSubnets.flatMap((text) => parseCidr(text) ?? [])
   if (subnets.some((subnet) => containsIp(subnet, ip))) return { host: formatIp(ip), port }
   throw wrong(
     'listen-addr',
-    `the page is not encrypted, so it must be one private address of this machine (${privateSubnets.slice(0, 5).join(', ')}); from afar use ssh -L, or --host ssh://`,
+    `the web UI is not encrypted, so the address must be a private address of this machine (${privateSubnets.slice(0, 5).join(', ')}); for remote access, use ssh -L or --host ssh://`,
   )
 }
 
@@ -82,7 +83,7 @@ async function checkAgent(line: AgentLine): Promise<void> {
     await line.shared.get('/skep/overview')
   } catch (cause) {
     if (!hasCode(cause, 'not-found')) throw cause
-    const message = `the daemon at ${line.shared.host} has no page: it is Docker's, or an agent that is older than this command; upgrade it`
+    const message = `the daemon at ${line.shared.host} does not support the web UI: it is either Docker or an older agent; upgrade it`
     throw new CodedError('not-supported', message, { cause })
   }
 }
@@ -99,10 +100,10 @@ async function serve({ io, flags }: CommandContext, serving: Serving): Promise<v
   const isLocal = !flags.isSet('listen-addr')
   const access = createAccess(
     clock,
-    `press Enter where agent ui runs on ${machine}, for a new link`,
+    `to get a new link, press Enter in the terminal where agent ui is running on ${machine}`,
   )
   const unseen = watchUnseen(clock, () => {
-    writeLine(io.stdout, 'Nobody has looked at the page for an hour: agent ui ends.')
+    writeLine(io.stdout, 'Stopping, because the web UI has not been viewed for an hour.')
     ending.abort()
   })
   const routes = pageRoutes({
@@ -166,9 +167,10 @@ function watchUnseen(
 function notListening(address: HostPort, cause: unknown): CodedError {
   const other = address.port === 7378 ? 7379 : 7378
   const remedies: Readonly<Record<string, string>> = {
-    EADDRINUSE: `port ${address.port} is taken. If that is another agent ui, press Enter there for a link; else choose a port: agent ui --port ${other}`,
-    EADDRNOTAVAIL: 'this machine has no such address; "ip address" lists those that it has',
-    EACCES: `only root may have port ${address.port}; choose another: agent ui --port ${other}`,
+    EADDRINUSE: `port ${address.port} is already in use. If another agent ui is using it, press Enter in that terminal to get a link. Otherwise, choose another port: agent ui --port ${other}`,
+    EADDRNOTAVAIL:
+      'this machine does not have that address; run "ip address" to list its addresses',
+    EACCES: `only root can listen on port ${address.port}; choose another port: agent ui --port ${other}`,
   }
   const code = cause instanceof Error && 'code' in cause ? String(cause.code) : ''
   const why = remedies[code] ?? shortReasonOf(cause)
@@ -187,8 +189,8 @@ function greeting(
   },
 ): string {
   const { link, machine, port, isLocal } = page
-  const begin = `This page is open until Ctrl-C:\n\n    ${link}\n\nThe link opens one browser; Enter makes another one.`
-  if (!isLocal) return `${begin} It is only to look at, and not encrypted.\n`
+  const begin = `The web UI is available at this link until you press Ctrl-C:\n\n    ${link}\n\nEach link works in one browser. Press Enter to get another link.`
+  if (!isLocal) return `${begin}\nThe web UI is read-only, and the connection is not encrypted.\n`
   // SSH_CONNECTION contains the client's address and port, followed by the server's address and
   // port (see ssh(1)).
   const [, , host, sshPort = '22'] = (env['SSH_CONNECTION'] ?? '').split(' ')
@@ -198,7 +200,7 @@ function greeting(
     ...['ssh', ...(sshPort === '22' ? [] : ['-p', sshPort]), '-L', `${port}:127.0.0.1:${port}`],
     user === undefined ? host : `${user}@${host}`,
   ]
-  return `${begin} You are on ${machine} by ssh, so run this first on\nthe machine with the browser:\n\n    ${words.join(' ')}\n\n`
+  return `${begin}\nYou are connected to ${machine} over ssh, so first run this command on the\nmachine that has the browser:\n\n    ${words.join(' ')}\n\n`
 }
 
 /**

@@ -3,13 +3,16 @@
 import t from 'tap'
 import { linePath, placeBends } from '../../../agent/ui/chart.ts'
 
-t.test('a curve breaks at a hole, and a point alone is a dot', async (t) => {
-  t.equal(linePath([0, 1, null, 2, null], 2), 'M0,100L25,50M75,0h0')
-  t.equal(linePath([null, null], 1), '')
-})
+t.test(
+  'a line is interrupted at a missing value, and an isolated point becomes a dot',
+  async (t) => {
+    t.equal(linePath([0, 1, null, 2, null], 2), 'M0,100L25,50M75,0h0')
+    t.equal(linePath([null, null], 1), '')
+  },
+)
 
 t.test(
-  'of labels that would meet the worse one is shown; doubles and what is too old are left out',
+  'the more severe of two overlapping labels is shown, and duplicate or old events are omitted',
   async (t) => {
     const bends = [
       { atMs: -1, tone: 'move', text: 'too old' },

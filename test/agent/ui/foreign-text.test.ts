@@ -12,28 +12,36 @@ const lines = [
     want: ['a:', 'b:ansi-red', 'c:'],
   },
   {
-    name: 'bold and bright',
+    name: 'bold and bright colours are recognized',
     given: '\x1b[1;92ma\x1b[22mb\x1b[39mc',
     want: ['a:ansi-green ansi-bold', 'b:ansi-green', 'c:'],
   },
   {
-    name: "grep's erasing goes with its colour",
+    name: 'the erase sequence that grep prints after a colour is removed',
     given: '\x1b[01;31m\x1b[Ka\x1b[m\x1b[K',
     want: ['a:ansi-red ansi-bold'],
   },
   {
-    name: 'of 256 colours the named ones count',
+    name: 'only the named colours of the 256-colour palette are used',
     given: '\x1b[38;5;9ma\x1b[38;5;31mb',
     want: ['a:ansi-red', 'b:'],
   },
   {
-    name: 'red, green and blue are no codes',
+    name: 'the components of an RGB colour are not read as separate codes',
     given: '\x1b[48;2;31;1;32;34ma',
     want: ['a:ansi-blue'],
   },
-  { name: 'nor are they behind colons', given: '\x1b[38:2::1:2:3;1ma', want: ['a:ansi-bold'] },
-  { name: 'nothing can be hidden', given: '\x1b[8;37;47ma', want: ['a:'] },
-  { name: 'other sequences stay', given: '\x1b[2Ja\x1b[31', want: ['\x1b[2Ja\x1b[31:'] },
+  {
+    name: 'colon-separated RGB components are not read as separate codes',
+    given: '\x1b[38:2::1:2:3;1ma',
+    want: ['a:ansi-bold'],
+  },
+  { name: 'text cannot be concealed', given: '\x1b[8;37;47ma', want: ['a:'] },
+  {
+    name: 'other escape sequences stay in the text',
+    given: '\x1b[2Ja\x1b[31',
+    want: ['\x1b[2Ja\x1b[31:'],
+  },
 ]
 
 for (const { name, given, want } of lines) {
@@ -45,7 +53,7 @@ for (const { name, given, want } of lines) {
   })
 }
 
-t.test('control and direction characters are shown as codes, all else as it is', async (t) => {
+t.test('only control and bidirectional characters are shown as escape codes', async (t) => {
   t.equal(
     visibleText('\0\r\x1b\x7f\x9b\u061c\u202e\u2066\u2028'),
     String.raw`\x00\x0d\x1b\x7f\x9b\u061c\u202e\u2066\u2028`,
@@ -53,7 +61,7 @@ t.test('control and direction characters are shown as codes, all else as it is',
   t.equal(visibleText('<b>ä\tשלום\n👩‍🔧'), '<b>ä\tשלום\n👩‍🔧')
 })
 
-t.test('a line without escapes loses nothing', async (t) => {
+t.test('a line without escape sequences is unchanged', async (t) => {
   const plain = fc.string({ unit: 'binary' }).filter((text) => !text.includes('\x1b'))
   const textOf = (line: string): string =>
     parseColours(line)

@@ -34,7 +34,7 @@ function log(...lines: readonly (readonly [atMs: number, text: string])[]): Stre
 }
 
 t.test(
-  'a page is grey from an end or a break until a new overview, and keeps the age of the old one',
+  'data is stale from a disconnect until the next overview, and keeps its original age',
   async (t) => {
     for (const stop of [
       { type: 'end', message: 'why' },
@@ -55,54 +55,66 @@ t.test(
   },
 )
 
-t.test('figures that have broken are not shown as new, and grey nothing', async (t) => {
-  const value = { AtMs: 0, EveryMs: 2000, Nodes: [], Services: [], Tasks: [], Missed: [] }
-  const known = after(
-    whole,
-    { type: 'usage', value },
-    { type: 'broken', source: 'usage', message: 'why' },
-  )
-  t.same([known.usage, whyGrey(known)], [undefined, undefined])
-})
-
-t.test("Docker's events become sentences, or nothing", async (t) => {
-  const said = (...given: Parameters<typeof event>): string | undefined =>
-    after(event(...given)).events[0]?.message
-  const name = 'x'
-  t.equal(
-    said('service update', {
-      name,
-      'image.old': 'r:5000/web:1@sha256:ab',
-      'image.new': 'r:5000/web',
-    }),
-    'x is updated from 1 to latest',
-  )
-  t.equal(
-    said('service update', { name, 'image.old': 'a:1', 'image.new': 'b:1' }),
-    'x is updated from a:1 to b:1',
-  )
-  t.equal(
-    said('service update', { name, 'replicas.old': '2', 'replicas.new': '1' }),
-    'x is scaled from 2 to 1 task',
-  )
-  t.equal(said('node update', { name, 'state.old': 'down', 'state.new': 'ready' }), 'x is back')
-  t.equal(said('secret create', { name }), 'secret x was created')
-  t.equal(said('node update', { name }), undefined)
-})
-
-t.test('what repeats is one event, and a source that begins anew doubles nothing', async (t) => {
-  const failed = (count: number): StreamLine =>
-    event(
-      'task fail',
-      { name: 'web.1', series: 's', message: `web.1 failed ${count} times` },
-      count,
+t.test(
+  'a failed usage source clears the usage data without marking the overview as stale',
+  async (t) => {
+    const value = { AtMs: 0, EveryMs: 2000, Nodes: [], Services: [], Tasks: [], Missed: [] }
+    const known = after(
+      whole,
+      { type: 'usage', value },
+      { type: 'broken', source: 'usage', message: 'why' },
     )
-  t.same(
-    after(failed(1), failed(2)).events.map(({ message }) => message),
-    ['web.1 failed 2 times'],
-  )
-  t.equal(after(log([1, 'a']), { type: 'begun', source: 'logs' }, log([1, 'a'])).log.length, 1)
-})
+    t.same([known.usage, whyGrey(known)], [undefined, undefined])
+  },
+)
+
+t.test(
+  "Docker's events are converted to sentences, and uninteresting events are dropped",
+  async (t) => {
+    const said = (...given: Parameters<typeof event>): string | undefined =>
+      after(event(...given)).events[0]?.message
+    const name = 'x'
+    t.equal(
+      said('service update', {
+        name,
+        'image.old': 'r:5000/web:1@sha256:ab',
+        'image.new': 'r:5000/web',
+      }),
+      'x started updating from 1 to latest',
+    )
+    t.equal(
+      said('service update', { name, 'image.old': 'a:1', 'image.new': 'b:1' }),
+      'x started updating from a:1 to b:1',
+    )
+    t.equal(
+      said('service update', { name, 'replicas.old': '2', 'replicas.new': '1' }),
+      'x was scaled from 2 to 1 task',
+    )
+    t.equal(
+      said('node update', { name, 'state.old': 'down', 'state.new': 'ready' }),
+      'x is ready again',
+    )
+    t.equal(said('secret create', { name }), 'secret x was created')
+    t.equal(said('node update', { name }), undefined)
+  },
+)
+
+t.test(
+  'a repeated event replaces its predecessor, and a reconnected source creates no duplicates',
+  async (t) => {
+    const failed = (count: number): StreamLine =>
+      event(
+        'task fail',
+        { name: 'web.1', series: 's', message: `web.1 failed ${count} times` },
+        count,
+      )
+    t.same(
+      after(failed(1), failed(2)).events.map(({ message }) => message),
+      ['web.1 failed 2 times'],
+    )
+    t.equal(after(log([1, 'a']), { type: 'begun', source: 'logs' }, log([1, 'a'])).log.length, 1)
+  },
+)
 
 t.test('the log keeps its newest 400 lines, in order of time', async (t) => {
   const { log: kept } = after(
@@ -112,41 +124,47 @@ t.test('the log keeps its newest 400 lines, in order of time', async (t) => {
   t.same([kept.length, kept[0]?.atMs, kept.at(-2)?.text], [400, 202, 'late'])
 })
 
-t.test("a service's events stand between its lines, whatever the filter", async (t) => {
-  const started = (service: string, atMs: number): StreamLine =>
-    event(
-      'task start',
-      { name: service, service, series: `${service}${atMs}`, message: 'runs' },
-      atMs,
+t.test(
+  "a service's events are interleaved with its log lines regardless of the filter",
+  async (t) => {
+    const started = (service: string, atMs: number): StreamLine =>
+      event(
+        'task start',
+        { name: service, service, series: `${service}${atMs}`, message: 'runs' },
+        atMs,
+      )
+    const known = after(
+      log([60_000, 'a.b'], [62_000, 'A\x1b[31m.B'], [63_000, 'axb']),
+      started('web', 0),
+      started('web', 61_000),
+      started('db', 61_000),
     )
-  const known = after(
-    log([60_000, 'a.b'], [62_000, 'A\x1b[31m.B'], [63_000, 'axb']),
-    started('web', 0),
-    started('web', 61_000),
-    started('db', 61_000),
-  )
-  const entries = logEntries(known, { service: 'web', filter: 'a.b' })
-  t.same(
-    entries.map(({ atMs }) => atMs),
-    [60_000, 61_000, 62_000],
-  )
-})
+    const entries = logEntries(known, { service: 'web', filter: 'a.b' })
+    t.same(
+      entries.map(({ atMs }) => atMs),
+      [60_000, 61_000, 62_000],
+    )
+  },
+)
 
-t.test('an update is told once, and a restart later on is told too', async (t) => {
-  const begun = (atMs: number): StreamLine =>
-    event('service update', { name: 'web', 'updatestate.new': 'updating' }, atMs)
-  const { events } = after(
-    event('service update', { name: 'web', 'image.old': 'a:1', 'image.new': 'a:2' }),
-    begun(5),
-    begun(60_000),
-  )
-  t.same(
-    events.map(({ message }) => message),
-    ['web is updated', 'web is updated from 1 to 2'],
-  )
-})
+t.test(
+  'the start of an update is listed once, and a later restart is listed separately',
+  async (t) => {
+    const begun = (atMs: number): StreamLine =>
+      event('service update', { name: 'web', 'updatestate.new': 'updating' }, atMs)
+    const { events } = after(
+      event('service update', { name: 'web', 'image.old': 'a:1', 'image.new': 'a:2' }),
+      begun(5),
+      begun(60_000),
+    )
+    t.same(
+      events.map(({ message }) => message),
+      ['web started updating', 'web started updating from 1 to 2'],
+    )
+  },
+)
 
-t.test("an engine's own events are none of the cluster's", async (t) => {
+t.test('events of a container engine are ignored', async (t) => {
   const Actor = { ID: 'id', Attributes: { name: 'web.1.abc', message: 'a label' } }
   const value = {
     Type: 'network',

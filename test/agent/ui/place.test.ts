@@ -3,12 +3,12 @@
 import t from 'tap'
 import { formatPlace, parsePlace } from '../../../agent/ui/place.ts'
 
-t.test('any name comes back from its address', async (t) => {
+t.test('any name survives a round trip through the URL', async (t) => {
   for (const name of ['web', 'a/b#c', '100%', '<ä>'])
     t.same(parsePlace(formatPlace({ type: 'node', name })), { type: 'node', name })
 })
 
-t.test('what somebody has mistyped is still a place', async (t) => {
+t.test('a mistyped URL still selects a screen', async (t) => {
   t.same(parsePlace('#/service/%zz'), { type: 'service', name: '%zz' })
   for (const hash of ['', '#', '#/nothing', '#8Kq3vTz0rWb1'])
     t.same(parsePlace(hash), { type: 'cluster' })

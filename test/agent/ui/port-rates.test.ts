@@ -19,11 +19,14 @@ function reading(atMs: number, byNode: Readonly<Record<string, number>>): PortRe
   }
 }
 
-t.test('a node that was missed before, or has started anew, makes no peak', async (t) => {
-  const [rates] = portRatesOf(
-    reading(0, { a: 10, anew: 900 }),
-    reading(2000, { a: 16, anew: 3, missed: 5000 }),
-  )
-  t.same(Object.fromEntries(rates?.nodes ?? []), { a: 3, anew: 0, missed: 0 })
-  t.equal(rates?.perSecond, 3)
-})
+t.test(
+  'a node that was missing from the first reading or has restarted causes no spike',
+  async (t) => {
+    const [rates] = portRatesOf(
+      reading(0, { a: 10, anew: 900 }),
+      reading(2000, { a: 16, anew: 3, missed: 5000 }),
+    )
+    t.same(Object.fromEntries(rates?.nodes ?? []), { a: 3, anew: 0, missed: 0 })
+    t.equal(rates?.perSecond, 3)
+  },
+)

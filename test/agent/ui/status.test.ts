@@ -6,33 +6,41 @@ import { type Plan, statusesFor } from './overviews.ts'
 const Update = { State: 'updating', Done: 0, Total: 2, OnFailure: 'pause', Message: '' } as const
 
 const services: readonly (Plan & { name: string; want: string })[] = [
-  { name: 'what runs has no word', want: 'well ' },
-  { name: 'nor has a job that is done', tasks: [{ State: 'complete' }], want: 'well ' },
-  { name: 'a task on its way moves', tasks: [{}, { State: 'preparing' }], want: 'move starting' },
-  { name: 'an update moves', service: { Update }, want: 'move updating' },
+  { name: 'a running service has no label', want: 'well ' },
+  { name: 'a completed job has no label', tasks: [{ State: 'complete' }], want: 'well ' },
   {
-    name: 'a task with a reason waits',
-    tasks: [{ State: 'pending', NodeID: '', Error: 'x' }],
-    want: 'wait waits for a node',
+    name: 'a service with a preparing task is starting',
+    tasks: [{}, { State: 'preparing' }],
+    want: 'move starting',
   },
   {
-    name: 'the worst task gives the tone',
+    name: 'a service with an update in progress is updating',
+    service: { Update },
+    want: 'move updating',
+  },
+  {
+    name: 'a service with an unschedulable task is waiting',
+    tasks: [{ State: 'pending', NodeID: '', Error: 'x' }],
+    want: 'wait waiting for a node',
+  },
+  {
+    name: 'the most severe task determines the tone of its service',
     service: { Update },
     tasks: [{ State: 'starting' }, { State: 'failed' }],
-    want: 'bad has failed',
+    want: 'bad failed',
   },
   {
-    name: 'a task on a dead node does not run',
+    name: 'a task on a node that is down counts as failed',
     nodes: [{ State: 'down' }],
     want: 'bad on a node that is down',
   },
   {
-    name: 'between two failures it is not well',
+    name: 'a service in a crash loop stays red between failures',
     conditions: [{ ServiceID: 'id-web' }],
     want: 'bad keeps failing',
   },
   {
-    name: "another's failures are not its own",
+    name: 'the failures of another service do not affect a service',
     conditions: [{ ServiceID: 'other' }],
     want: 'well ',
   },
@@ -53,14 +61,17 @@ t.test('a node that is down is red unless it was drained or has left', async (t)
   t.same(tones, ['bad', 'well', 'well'])
 })
 
-t.test("a node goes by its id where its name is another's too, or no plain word", async (t) => {
-  const references = ['n1', 'n2', '--help', 'a b', ''].map(
-    (Name) => statusesFor({ nodes: [{ Name }] }).nodes.get('id-n1')?.reference,
-  )
-  t.same(references, ['n1', 'id-n1', 'id-n1', 'id-n1', 'id-n1'])
-})
+t.test(
+  'a node is referred to by ID if its name is ambiguous or has unusual characters',
+  async (t) => {
+    const references = ['n1', 'n2', '--help', 'a b', ''].map(
+      (Name) => statusesFor({ nodes: [{ Name }] }).nodes.get('id-n1')?.reference,
+    )
+    t.same(references, ['n1', 'id-n1', 'id-n1', 'id-n1', 'id-n1'])
+  },
+)
 
-t.test('a task that keeps failing is red also while it waits for its next try', async (t) => {
+t.test('a task in a crash loop stays red while it waits to restart', async (t) => {
   const tasks = [{ State: 'ready', Error: 'starts again in 3 s' }] as const
   const toneWith = (conditions: NonNullable<Plan['conditions']>): string | undefined =>
     statusesFor({ tasks, conditions }).nodes.get('id-n1')?.tasks[0]?.tone

@@ -25,50 +25,64 @@ async function open(t: Test, size: Size) {
   return { agent, tab, link }
 }
 
-t.test('a screen reader is given headings, lists, tables, and each curve in words', async (t) => {
-  const { tab } = await open(t, { nodes: 3, services: 1, replicas: 3 })
-  const trees: string[] = []
-  for (const [hash, last] of [
-    ['#/', /is lost with/],
-    ['#/service/app1', /now 38\/s.*edge-3 down/],
-    ['#/node/edge-3', /now 2 MB\/s.* down/],
-  ] as const) {
-    await tab.go(hash, last)
-    trees.push(await tab.accessibilityTree())
-    t.same(await lookOver(tab, `played-${hash.split('/')[1]}`), [])
-  }
-  // Times are masked, because the clock advances during the test.
-  const tree = trees
-    .join('\n')
-    .replace(/"03:\d\d:\d\d"/g, '"CLOCK"')
-    .replace(/most (.*?) at (\d\d):\d\d/g, 'most $1 at $2:MM')
-    .replace(/\b(1[4-9]|2\d) min/g, 'N min')
-  const path = join(import.meta.dirname, 'page-accessibility.txt')
-  if (process.env['REWRITE'] === '1') writeFileSync(path, tree)
-  t.equal(tree, readFileSync(path, 'utf8'))
-  t.match(
-    await tab.text('header time'),
-    /^03:\d\d:\d\d$/,
-    "the clock and its zone are the cluster's",
-  )
-  t.match(await tab.text('.wrong time'), /^\d\d min$/, 'and so are ages')
-  t.same(tab.errors, [])
-})
-
-t.test('of fifty nodes only those in trouble keep a row, and all keep their names', async (t) => {
-  const { agent, tab } = await open(t, { nodes: 50, services: 100, replicas: 50 })
-  t.equal(await tab.text('.map .name a'), 'edge-3')
-  t.equal((await tab.text('.mini span')).split('\n').length, 50)
-  agent.change({ Tasks: { s7: [['t7-1', 1, 'n40', playedNowMs / 1000, { State: 'failed' }]] } })
-  await tab.awaitText(/^edge-3\nedge-40$/, '.map .name a')
-  t.equal(await tab.text('.task.is-bad'), 'app7.1')
-  t.match(await tab.text('tbody tr'), /^app7 has failed/, 'the worst task puts its service first')
-  t.same(await lookOver(tab, 'fifty'), [])
-  t.same(tab.errors, [])
-})
+t.test(
+  'a screen reader gets headings, lists, tables and a text summary of each chart',
+  async (t) => {
+    const { tab } = await open(t, { nodes: 3, services: 1, replicas: 3 })
+    const trees: string[] = []
+    for (const [hash, last] of [
+      ['#/', /was lost with/],
+      ['#/service/app1', /Now: 38\/s.*edge-3 down/],
+      ['#/node/edge-3', /Now: 2 MB\/s.* down/],
+    ] as const) {
+      await tab.go(hash, last)
+      trees.push(await tab.accessibilityTree())
+      t.same(await lookOver(tab, `played-${hash.split('/')[1]}`), [])
+    }
+    // Times are masked, because the clock advances during the test.
+    const tree = trees
+      .join('\n')
+      .replace(/"03:\d\d:\d\d"/g, '"CLOCK"')
+      .replace(/Peak (.*?) at (\d\d):\d\d/g, 'Peak $1 at $2:MM')
+      .replace(/\b(1[4-9]|2\d) min/g, 'N min')
+    const path = join(import.meta.dirname, 'page-accessibility.txt')
+    if (process.env['REWRITE'] === '1') writeFileSync(path, tree)
+    t.equal(tree, readFileSync(path, 'utf8'))
+    t.match(
+      await tab.text('header time'),
+      /^03:\d\d:\d\d$/,
+      "the clock shows the cluster's time and time zone",
+    )
+    t.match(
+      await tab.text('.wrong time'),
+      /^\d\d min$/,
+      "ages are computed from the cluster's time",
+    )
+    t.same(tab.errors, [])
+  },
+)
 
 t.test(
-  'these tests see pale text, sideways scrolling, and a violation of the policy',
+  'with fifty nodes, only nodes with problems get a row, and the map names all of them',
+  async (t) => {
+    const { agent, tab } = await open(t, { nodes: 50, services: 100, replicas: 50 })
+    t.equal(await tab.text('.map .name a'), 'edge-3')
+    t.equal((await tab.text('.mini span')).split('\n').length, 50)
+    agent.change({ Tasks: { s7: [['t7-1', 1, 'n40', playedNowMs / 1000, { State: 'failed' }]] } })
+    await tab.awaitText(/^edge-3\nedge-40$/, '.map .name a')
+    t.equal(await tab.text('.task.is-bad'), 'app7.1')
+    t.match(
+      await tab.text('tbody tr'),
+      /^app7 failed/,
+      'the service with a failed task is listed first',
+    )
+    t.same(await lookOver(tab, 'fifty'), [])
+    t.same(tab.errors, [])
+  },
+)
+
+t.test(
+  'the test helpers detect low contrast, horizontal scrolling and policy violations',
   async (t) => {
     const { tab } = await open(t, { nodes: 2, services: 1, replicas: 1 })
     await tab.run(() => {
@@ -86,7 +100,7 @@ t.test(
 )
 
 t.test(
-  'a spent link still opens for the browser that has the key, and tells another what to do',
+  'a used link still works in the browser that has the key, and shows other browsers a remedy',
   async (t) => {
     const { tab, link } = await open(t, { nodes: 2, services: 1, replicas: 1 })
     const openAnew = async (pattern: RegExp): Promise<string> => {
@@ -94,8 +108,11 @@ t.test(
       await tab.call('Page.navigate', { url: link })
       return tab.awaitText(pattern)
     }
-    await openAnew(/Nodes and their tasks/)
+    await openAnew(/Nodes and tasks/)
     await tab.run(() => globalThis.localStorage.clear())
-    t.match(await openAnew(/Nothing to show/), /press Enter where agent ui runs/)
+    t.match(
+      await openAnew(/Not connected/),
+      /press Enter in the terminal where agent ui is running/,
+    )
   },
 )

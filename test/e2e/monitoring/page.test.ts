@@ -97,47 +97,47 @@ function scene(name: string, play: (t: Test) => Promise<void>): void {
   })
 }
 
-scene('the link opens the page, and leaves the address', async (t) => {
-  await tab.awaitText(/Nodes and their tasks 4 running edge-1 \w+ CPU .*edge-3 \w+ CPU /)
+scene('the link opens the web UI, and its secret is removed from the address bar', async (t) => {
+  await tab.awaitText(/Nodes and tasks 4 running edge-1 \w+ CPU .*edge-3 \w+ CPU /)
   t.match(await tab.text('tbody tr'), /shop_web shop\/web:2\.3\.1 3\/3 \*:8080 /)
   t.equal(await tab.run(() => globalThis.location.hash), '#/')
   await tab.awaitText(/shop_db\.1 runs .*on edge-3/, '.events')
   t.same(await lookOver(tab, 'day'), [])
 })
 
-scene('a service is scaled, and that is taken back, by keyboard only', async (t) => {
+scene('a service can be scaled, and the change undone, with only the keyboard', async (t) => {
   const replicas = (): Promise<string> =>
     agent.mustCli('service', 'inspect', '-f', '{{.Spec.Mode.Replicated.Replicas}}', 'shop_web')
   await tab.choose('shop_web')
   await tab.awaitText(/^shop_web$/, 'h1')
-  await tab.choose('One task more')
+  await tab.choose('Scale up')
   await tab.awaitText(
     /^agent service scale shop_web=4 One more task starts .* Run Cancel$/,
     '#panel',
   )
-  t.equal(await replicas(), '3', 'the first tap only shows the line')
+  t.equal(await replicas(), '3', 'the first click only previews the command')
   await photograph('page-phone', { width: 390, height: 620, theme: 'dark' })
   await tab.choose('Run')
   await tab.awaitText(/^Done: .*converged/, '[role=status]')
   t.equal(await replicas(), '4')
   t.equal(await tab.focused(), 'Command')
-  await tab.awaitText(/4 of 4 running.*Clients come in by.*shop_web\.4 /)
+  await tab.awaitText(/4 of 4 running.*Connections by entry node.*shop_web\.4 /)
   t.same(await lookOver(tab, 'service'), [])
-  await tab.choose('Take back')
+  await tab.choose('Undo')
   await tab.awaitText(/^agent service scale shop_web=3 .* Run Cancel$/, '#panel')
   await tab.choose('Run')
   await tab.awaitText(/shop_web scaled to 3/, '#panel')
   t.equal(await replicas(), '3')
   await tab.choose('Close')
   await tab.awaitText(/^$/, '#panel')
-  t.equal(await tab.focused(), 'One task more', 'the focus is where it was')
+  t.equal(await tab.focused(), 'Scale up', 'the focus returns to the button that opened the panel')
   t.match(
     ui.log(),
-    /runs: agent service scale shop_web=4\n.*runs: agent service scale shop_web=3\n/,
+    /web UI: agent service scale shop_web=4\n.*web UI: agent service scale shop_web=3\n/,
   )
 })
 
-scene('clients of a port are counted where they come in', async (t) => {
+scene('connections to a port are counted at the node that accepts them', async (t) => {
   await waitFor(
     { what: 'a rate of edge-3', timeoutMs: 90_000, describe: () => tab.text() },
     async () => {
@@ -148,7 +148,7 @@ scene('clients of a port are counted where they come in', async (t) => {
   t.match(await tab.text('.head'), /Port 8080\/tcp [\d.]+ connections\/s, none failed/)
 })
 
-scene('a roll-out is seen as it goes, and is rolled back', async (t) => {
+scene('a rolling update shows its progress and can be rolled back', async (t) => {
   await agent.mustCli(
     'service',
     'update',
@@ -162,34 +162,37 @@ scene('a roll-out is seen as it goes, and is rolled back', async (t) => {
   )
   await tab.awaitText(/Update to 2\.4\.0: 1 of 3 done/, '.roll')
   await tab.choose('Roll back')
-  await tab.awaitText(/^agent service rollback shop_web Back to shop\/web:2\.3\.1/, '#panel')
+  await tab.awaitText(
+    /^agent service rollback shop_web The service is rolled back to shop\/web:2\.3\.1/,
+    '#panel',
+  )
   t.same(await lookOver(tab, 'roll-out'), [])
   await tab.choose('Run')
   await tab.awaitText(/3 of 3 running shop\/web:2\.3\.1/, '.facts')
-  await tab.go('#/events', /shop_web is updated from 2\.3\.1 to 2\.4\.0/)
+  await tab.go('#/events', /shop_web started updating from 2\.3\.1 to 2\.4\.0/)
   t.same(await lookOver(tab, 'events'), [])
 })
 
 scene(
-  'there is no Run where the last task would go, or a volume would be left behind',
+  'there is no Run button for an action that stops the last task or strands a volume',
   async (t) => {
     await tab.go('#/service/shop_db', /1 of 1 running/)
-    await tab.choose('One task fewer')
+    await tab.choose('Scale down')
     t.match(
       await tab.awaitText(/shop_db=0/, '#panel'),
-      /The last task would end.* type the line\. Close$/,
+      /This stops the last task.* run this command in a terminal\. Close$/,
     )
     await tab.go('#/node/edge-3', /ready/)
     await tab.choose('Drain')
     t.match(
       await tab.awaitText(/drain edge-3/, '#panel'),
-      /shop_db\.1 has its volume here.* type the line\. Close$/,
+      /shop_db\.1, because its volume is stored here.* run this command in a terminal\. Close$/,
     )
     t.same(await lookOver(tab, 'node'), [])
   },
 )
 
-scene('hostile names and lines stay text', async (t) => {
+scene('hostile names and log lines are shown as plain text', async (t) => {
   const name = '<img src=x onerror=alert(1)>'
   const odd = await startNode(3, name)
   await odd.mustCli('join', await agent.mustCli('token', 'worker', '-q'))
@@ -225,11 +228,11 @@ scene('hostile names and lines stay text', async (t) => {
 
   const alone = await desk.open(odd.url)
   await alone.tab.awaitText(/./, '.notice')
-  t.equal(await alone.tab.text('.map .name a'), name, 'a worker shows itself alone, and says so')
+  t.equal(await alone.tab.text('.map .name a'), name, 'a worker shows only itself, with a notice')
   t.same([...(await lookOver(alone.tab, 'alone')), ...alone.tab.errors], [])
   await alone.tab.call('Page.close')
   await tab.call('Page.bringToFront')
-  await tab.go('#/', /Lately/)
+  await tab.go('#/', /Recent events/)
   await agent.mustCli('service', 'rm', service)
   await odd.mustCli('swarm', 'leave')
   await agent.mustCli(
@@ -240,7 +243,7 @@ scene('hostile names and lines stay text', async (t) => {
   )
 })
 
-scene('the log follows at its end, and stands still for who scrolls up', async (t) => {
+scene('the log follows new lines, and pauses when the user scrolls up', async (t) => {
   const script = `trap 'exit 0' TERM; seq 500; i=500; while sleep 0.2; do echo $((i += 1)); done`
   await create('counter', 'shop/tools:0.7', 'sh', '-c', script)
   await tab.go('#/logs/counter', / 50\d /)
@@ -251,9 +254,9 @@ scene('the log follows at its end, and stands still for who scrolls up', async (
       (await numbers()).some((each) => each > last),
     )
   t.equal((await numbers()).length, 400)
-  await tab.tabTo('Log, the newest last')
+  await tab.tabTo('Log, oldest line first')
   await tab.press('Home')
-  await tab.awaitText(/^To the newest$/, '.tools button')
+  await tab.awaitText(/^Jump to latest$/, '.tools button')
   const held = await numbers()
   const later = (held.at(-1) ?? 0) + 10
   await waitFor(
@@ -265,61 +268,58 @@ scene('the log follows at its end, and stands still for who scrolls up', async (
   await tab.press('End')
   await tab.awaitText(/^Following$/, '.tools button')
   await awaitAbove(later)
-  await tab.tabTo('Only lines with')
+  await tab.tabTo('Filter')
   await tab.call('Input.insertText', { text: `${later}` })
   await tab.awaitText(new RegExp(`^${later}$`), '.log mark')
   t.same(await numbers(), [later])
   t.same(await lookOver(tab, 'logs'), [])
-  await tab.go('#/', /Lately/)
+  await tab.go('#/', /Recent events/)
   await agent.mustCli('service', 'rm', 'counter')
 })
 
-scene(
-  'of seven tabs each one shows the cluster, and only the visible one has a stream',
-  async (t) => {
-    const tabs = [tab]
-    while (tabs.length < 7) {
-      const next = await openTab(desk.browser, `${new URL(link).origin}/#/services`)
-      await next.awaitText(/shop_web/, 'tbody')
-      tabs.push(next)
-    }
-    const awaitStreams = (want: string): Promise<unknown> =>
-      waitFor(
-        {
-          what: `streams ${want}`,
-          timeoutMs: 60_000,
-          describe: () => tabs.map(streamsOf).join(''),
-        },
-        () => tabs.map(streamsOf).join('') === want,
-      )
-    await awaitStreams('0000001')
-    await create('iot_mqtt', '--mode', 'global', 'shop/tools:0.7')
-    await tab.call('Page.bringToFront')
-    await awaitStreams('1000000')
-    await tab.awaitText(/iot_mqtt/, 'tbody')
-    t.same(
-      tabs.flatMap(({ errors }) => errors),
-      [],
+scene('seven tabs all show the cluster, and only the visible tab has a stream', async (t) => {
+  const tabs = [tab]
+  while (tabs.length < 7) {
+    const next = await openTab(desk.browser, `${new URL(link).origin}/#/services`)
+    await next.awaitText(/shop_web/, 'tbody')
+    tabs.push(next)
+  }
+  const awaitStreams = (want: string): Promise<unknown> =>
+    waitFor(
+      {
+        what: `streams ${want}`,
+        timeoutMs: 60_000,
+        describe: () => tabs.map(streamsOf).join(''),
+      },
+      () => tabs.map(streamsOf).join('') === want,
     )
-    for (const other of tabs.slice(1)) await other.call('Page.close')
-  },
-)
+  await awaitStreams('0000001')
+  await create('iot_mqtt', '--mode', 'global', 'shop/tools:0.7')
+  await tab.call('Page.bringToFront')
+  await awaitStreams('1000000')
+  await tab.awaitText(/iot_mqtt/, 'tbody')
+  t.same(
+    tabs.flatMap(({ errors }) => errors),
+    [],
+  )
+  for (const other of tabs.slice(1)) await other.call('Page.close')
+})
 
-scene('with --listen-addr it shows the line, and has no Run', async (t) => {
+scene('with --listen-addr a command is shown without a Run button', async (t) => {
   const { tab: phone } = await desk.open(agent.url, '--listen-addr', '127.0.0.1')
   await phone.awaitText(/shop_web/)
   await phone.go('#/service/shop_web', /Restart/)
   await phone.choose('Restart')
-  t.match(await phone.awaitText(/--force shop_web/, '#panel'), /for looking only.* Close$/)
+  t.match(await phone.awaitText(/--force shop_web/, '#panel'), /is read-only.* Close$/)
   t.same(phone.errors, [])
   await phone.call('Page.close')
   await tab.call('Page.bringToFront')
 })
 
-scene('the page is grey while its agent is away, and live again afterwards', async (t) => {
+scene('the web UI is grey while its agent is stopped, and recovers afterwards', async (t) => {
   isNight = true
   await agent.stop()
-  await tab.awaitText(/This is what was known/, '.is-grey .notice')
+  await tab.awaitText(/This data is .* old/, '.is-grey .notice')
   // This write waits for another manager to be the leader, so edge-2 returns as a follower.
   await first.mustCli('node', 'update', '--label-add', 'away=yes', 'edge-2')
   await agent.start()
@@ -329,7 +329,7 @@ scene('the page is grey while its agent is away, and live again afterwards', asy
 
 let survivor = third
 
-scene('a leader is killed while it is looked at: the cause comes first', async (t) => {
+scene('when the leader is killed, the cause is listed above its consequences', async (t) => {
   const isFirst = /^edge-1 leader/.test(await tab.awaitText(/edge-[13] leader/, '.map .name'))
   const [name, leader] = isFirst ? ['edge-1', first] : ['edge-3', third]
   survivor = isFirst ? third : first
@@ -351,7 +351,7 @@ scene('a leader is killed while it is looked at: the cause comes first', async (
   )
   await tab.awaitText(/^iot_collector\.1 has failed \d+ times/m, '.wrong > li')
   await tab.awaitText(
-    new RegExp(`${name} manager down for .*No node yet waits .*shop_report\\.1`),
+    new RegExp(`${name} manager down for .*Unscheduled pending .*shop_report\\.1`),
     '.map',
   )
   await tab.awaitText(/edge-\d leader CPU/, '.map')
@@ -360,24 +360,24 @@ scene('a leader is killed while it is looked at: the cause comes first', async (
   t.match(await tab.run(() => globalThis.document.title), /^\(\d\) berlin$/)
   await photograph('page', { width: 1000, height: 530, theme: 'light' })
   t.same(await lookOver(tab, 'night'), [])
-  await tab.go('#/services', /iot_collector keeps failing.*shop_report waits for a node/)
+  await tab.go('#/services', /iot_collector keeps failing.*shop_report waiting for a node/)
   t.same(await lookOver(tab, 'services'), [])
 })
 
-scene('without a leader the overview stays, and actions wait', async (t) => {
+scene('without a leader the overview stays visible, and actions are disabled', async (t) => {
   await tab.go('#/service/shop_web', /Restart/)
   await tab.choose('Restart')
   await tab.awaitText(/Run Cancel$/, '#panel')
   await survivor.kill()
   await tab.awaitText(/no manager leads for .*: this is what edge-2 knows/, '.notice')
-  await tab.awaitText(/until a manager leads\. Close$/, '#panel')
+  await tab.awaitText(/until the cluster has a leader\. Close$/, '#panel')
   t.same(await lookOver(tab, 'leaderless'), [])
   await survivor.start()
   await tab.awaitText(/Run Cancel$/, '#panel')
   t.equal(await tab.text('.notice'), '')
 })
 
-scene('when agent ui has ended the page greys, and keeps what it knew', async (t) => {
+scene('when agent ui exits, the web UI turns grey and keeps its last data', async (t) => {
   await tab.go('#/', /edge-\d is down/)
   const colour = (): Promise<string> =>
     tab.run(
@@ -388,7 +388,7 @@ scene('when agent ui has ended the page greys, and keeps what it knew', async (t
   const red = await colour()
   await ui.stop()
   await tab.awaitText(
-    /^agent ui has ended on .+: run it again there\. This is what was known \d+ s ago\.$/,
+    /^agent ui has stopped on .+; start it again there to reconnect\. This data is \d+ s old\.$/,
     '.notice',
   )
   t.not(await colour(), red)

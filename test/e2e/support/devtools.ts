@@ -51,7 +51,7 @@ function toolsOf(browser: ChildProcess): Promise<string> {
       if (address !== undefined) resolve(address)
     })
     browser.once('error', reject)
-    browser.once('exit', (code) => reject(new Error(`chromium ended with ${code}: ${text}`)))
+    browser.once('exit', (code) => reject(new Error(`chromium exited with ${code}: ${text}`)))
   })
 }
 

@@ -128,7 +128,7 @@ export class Tab {
   async tabTo(name: string): Promise<void> {
     for (let presses = 0; (await this.focused()) !== name; presses++) {
       if (presses === 100)
-        throw new Error(`Tab does not lead to ${name}: ${await this.#describe()}`)
+        throw new Error(`the Tab key does not reach ${name}: ${await this.#describe()}`)
       await this.press('Tab')
     }
   }

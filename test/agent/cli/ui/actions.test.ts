@@ -7,7 +7,7 @@ import { lookAt, openAnswer, openPage } from '../../../support/ui.ts'
 import { waitFor } from '../../../support/wait.ts'
 import { runningUi } from './running-ui.ts'
 
-t.test('all other words are refused', async (t) => {
+t.test('any command other than the five actions is rejected', async (t) => {
   const lines = [
     ...['service rm web', 'service scale web', 'service scale web=-1', 'service scale web=01'],
     ...['service scale web=1 db=0', 'service scale web=1e3', 'service scale --help=1'],
@@ -31,7 +31,7 @@ t.test('all other words are refused', async (t) => {
   }
 })
 
-t.test('each of the five does what its line says, and tells what it writes', async (t) => {
+t.test('each of the five actions takes effect and streams its output', async (t) => {
   const { link, api, written } = await runningUi(t)
   const page = await openPage(link)
   const run = async (action: Action) => {
@@ -64,26 +64,32 @@ t.test('each of the five does what its line says, and tells what it writes', asy
     code: 1,
     output: /service no not found/,
   })
-  t.match(written.out, 'The page runs: agent service scale web=3\n')
+  t.match(written.out, 'Running from the web UI: agent service scale web=3\n')
   const removal = await page.ask({ path: '/run', body: { words: ['service', 'rm', 'web'] } })
-  t.match(removal, { status: 400, text: /nothing else/ })
+  t.match(removal, { status: 400, text: /run other commands in a terminal/ })
 })
 
-t.test('commands have a limit; who hangs up ends the wait, and not the change', async (t) => {
-  const { link, api } = await runningUi(t)
-  const { headers } = await openPage(link)
-  const { ID, Version, Spec } = await api.json('GET', '/services/web')
-  const slow = { ...Spec, UpdateConfig: { Monitor: 3_600e9 } }
-  await api.ask('POST', `/services/${ID}/update?version=${Version.Index}`, slow)
-  const begin = () =>
-    openAnswer(link, { path: '/run', headers, body: { words: ['service', 'scale', 'web=3'] } })
-  const looks = []
-  for (let count = 0; count < 8; count++) {
-    looks.push(lookAt(await begin()))
-    await looks[count]?.next('output', () => true)
-  }
-  t.equal((await begin()).statusCode, 429)
-  looks[0]?.hangUp()
-  await waitFor({ what: 'room', timeoutMs: 60_000 }, async () => (await begin()).statusCode === 200)
-  t.equal((await api.json('GET', '/services/web')).Spec.Mode.Replicated.Replicas, 3)
-})
+t.test(
+  'concurrent commands are limited, and disconnecting frees a slot without cancelling the change',
+  async (t) => {
+    const { link, api } = await runningUi(t)
+    const { headers } = await openPage(link)
+    const { ID, Version, Spec } = await api.json('GET', '/services/web')
+    const slow = { ...Spec, UpdateConfig: { Monitor: 3_600e9 } }
+    await api.ask('POST', `/services/${ID}/update?version=${Version.Index}`, slow)
+    const begin = () =>
+      openAnswer(link, { path: '/run', headers, body: { words: ['service', 'scale', 'web=3'] } })
+    const looks = []
+    for (let count = 0; count < 8; count++) {
+      looks.push(lookAt(await begin()))
+      await looks[count]?.next('output', () => true)
+    }
+    t.equal((await begin()).statusCode, 429)
+    looks[0]?.hangUp()
+    await waitFor(
+      { what: 'room', timeoutMs: 60_000 },
+      async () => (await begin()).statusCode === 200,
+    )
+    t.equal((await api.json('GET', '/services/web')).Spec.Mode.Replicated.Replicas, 3)
+  },
+)

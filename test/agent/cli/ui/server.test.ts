@@ -9,17 +9,20 @@ import { runningUi, script } from './running-ui.ts'
 const scale = { path: '/run', body: { words: ['service', 'scale', 'web=3'] } }
 const guarded = [{ path: '/stream' }, { path: '/history' }, { path: '/ports?service=web' }, scale]
 
-t.test('a link has 96 bits behind its #, and buys one key', async (t) => {
+t.test('a link contains a 96-bit secret that can be exchanged for a key only once', async (t) => {
   const { link, pressEnter } = await runningUi(t)
   t.match(link, /^http:\/\/127\.0\.0\.1:\d+\/#[\w-]{16}$/)
   const answers = await Promise.all([spendLink(link), spendLink(link), spendLink(link)])
   t.same(answers.map(({ status }) => status).sort(), [200, 401, 401])
-  t.match(answers.find(({ status }) => status === 401)?.text, /used before.*press Enter where/)
+  t.match(
+    answers.find(({ status }) => status === 401)?.text,
+    /already been used.*press Enter in the terminal where/,
+  )
   t.notOk(answers.some(({ headers }) => 'set-cookie' in headers))
   t.equal((await spendLink(pressEnter())).status, 200)
 })
 
-t.test('a link holds for ten minutes, and its key for longer', async (t) => {
+t.test('a link expires after ten minutes, but its key stays valid', async (t) => {
   const { link, pressEnter, pass } = await runningUi(t)
   const other = pressEnter()
   pass(10 * 60_000 - 1)
@@ -29,7 +32,7 @@ t.test('a link holds for ten minutes, and its key for longer', async (t) => {
   t.equal((await page.ask({ path: '/ports?service=web' })).status, 200)
 })
 
-t.test('a wrong secret buys nothing, and spends nothing', async (t) => {
+t.test('a wrong secret is rejected and does not invalidate the link', async (t) => {
   const { link } = await runningUi(t)
   const secret = new URL(link).hash.slice(1)
   const statusOf = async (body: unknown) => (await askPage(link, { path: '/key', body })).status
@@ -41,7 +44,7 @@ t.test('a wrong secret buys nothing, and spends nothing', async (t) => {
   t.equal((await spendLink(link)).status, 200)
 })
 
-t.test('without the key in its header nothing of the cluster is told or changed', async (t) => {
+t.test('a request without the key header can neither read nor change the cluster', async (t) => {
   const { link, pressEnter, api } = await runningUi(t)
   const key = (await openPage(pressEnter())).headers['skep-key']
   const tries = [{}, { 'skep-key': '' }, { 'skep-key': new URL(link).hash.slice(1) }]
@@ -52,7 +55,7 @@ t.test('without the key in its header nothing of the cluster is told or changed'
   t.equal((await api.json('GET', '/services/web')).Spec.Mode.Replicated.Replicas, 2)
 })
 
-t.test('another Host gets 421, also with a key; another port is that of a tunnel', async (t) => {
+t.test('a foreign Host header gets 421 even with a key, but any port is accepted', async (t) => {
   const { link } = await runningUi(t)
   const page = await openPage(link)
   for (const host of ['shop.example', '127.0.0.1.shop.example:7377', 'localhost.shop.example']) {
@@ -65,7 +68,7 @@ t.test('another Host gets 421, also with a key; another port is that of a tunnel
   }
 })
 
-t.test('every answer has the policy, and none lets other origins in', async (t) => {
+t.test('every response has the Content-Security-Policy and no CORS headers', async (t) => {
   const { link } = await runningUi(t)
   const preflight = { method: 'OPTIONS', headers: { origin: 'http://shop.example' } }
   for (const ask of [{ path: '/' }, { path: '/stream' }, { path: '/run', ...preflight }]) {
@@ -79,7 +82,7 @@ t.test('every answer has the policy, and none lets other origins in', async (t) 
   }
 })
 
-t.test('a file is sent as it is stored, or unpacked for who cannot do that', async (t) => {
+t.test('a file is sent gzipped only to a client that accepts gzip', async (t) => {
   const { link } = await runningUi(t)
   const packed = await askPage(link, { path: '/page.js', headers: { 'accept-encoding': 'gzip' } })
   t.equal(packed.headers['content-encoding'], 'gzip')
@@ -87,7 +90,7 @@ t.test('a file is sent as it is stored, or unpacked for who cannot do that', asy
   t.same([plain.text, plain.headers['content-encoding']], [script, undefined])
 })
 
-t.test('a key leads to the listed routes, and not to the API', async (t) => {
+t.test("a key gives access to the listed routes, but not to the agent's API", async (t) => {
   const page = await openPage((await runningUi(t)).link)
   const paths = ['/services', '/v1.46/secrets', '/swarm', '/skep/overview', '/../package.json']
   for (const path of paths) t.equal((await page.ask({ path })).status, 404, path)
@@ -97,44 +100,51 @@ t.test('a key leads to the listed routes, and not to the API', async (t) => {
       t.equal((await page.ask({ path: path + name })).status, 400, path + name)
     }
   }
-  t.equal((await page.ask({ path: '/ports?service=web' })).text, '{"Ports":[]}\n', 'no spec')
+  t.equal(
+    (await page.ask({ path: '/ports?service=web' })).text,
+    '{"Ports":[]}\n',
+    'the service spec is not included',
+  )
   t.match(await page.ask({ path: '/ports?service=no' }), {
     status: 404,
     text: /service no not found/,
   })
 })
 
-t.test('a ninth browser is refused while eight look; one that does not gives way', async (t) => {
-  const { pressEnter } = await runningUi(t)
-  const pages = []
-  for (let count = 0; count < 8; count++) pages.push(await openPage(pressEnter()))
-  const looks = await Promise.all(pages.map((page) => page.look()))
-  const ninth = pressEnter()
-  t.match(await spendLink(ninth), { status: 429, text: /8 browsers show this page/ })
-  looks[3]?.hangUp()
-  await waitFor(
-    { what: 'room', timeoutMs: 60_000 },
-    async () => (await spendLink(ninth)).status === 200,
-  )
-  const answers = await Promise.all(pages.map((page) => page.ask({ path: '/ports?service=web' })))
-  t.same(
-    answers.map(({ status }) => status),
-    [200, 200, 200, 401, 200, 200, 200, 200],
-  )
-})
+t.test(
+  'a ninth browser is rejected while eight are active, and replaces one that becomes idle',
+  async (t) => {
+    const { pressEnter } = await runningUi(t)
+    const pages = []
+    for (let count = 0; count < 8; count++) pages.push(await openPage(pressEnter()))
+    const looks = await Promise.all(pages.map((page) => page.look()))
+    const ninth = pressEnter()
+    t.match(await spendLink(ninth), { status: 429, text: /already open in 8 browsers/ })
+    looks[3]?.hangUp()
+    await waitFor(
+      { what: 'room', timeoutMs: 60_000 },
+      async () => (await spendLink(ninth)).status === 200,
+    )
+    const answers = await Promise.all(pages.map((page) => page.ask({ path: '/ports?service=web' })))
+    t.same(
+      answers.map(({ status }) => status),
+      [200, 200, 200, 401, 200, 200, 200, 200],
+    )
+  },
+)
 
-t.test('streams have a limit', async (t) => {
+t.test('the number of concurrent streams is limited', async (t) => {
   const { link } = await runningUi(t)
   const page = await openPage(link)
   for (let count = 0; count < 16; count++) await page.look()
   t.equal((await openAnswer(link, { path: '/stream', headers: page.headers })).statusCode, 429)
 })
 
-t.test('with --listen-addr the page has no actions', async (t) => {
+t.test('with --listen-addr the web UI is read-only', async (t) => {
   const { link, api, written } = await runningUi(t, { flags: ['--listen-addr', '127.0.0.2'] })
-  t.match(written.out, /http:\/\/127\.0\.0\.2:.*only to look at/s)
+  t.match(written.out, /http:\/\/127\.0\.0\.2:.*read-only/s)
   const page = await openPage(link)
   t.match(await (await page.look()).next('hello', () => true), { type: 'hello', canRun: false })
-  t.match(await page.ask(scale), { status: 403, text: /type the line in a terminal/ })
+  t.match(await page.ask(scale), { status: 403, text: /run the command in a terminal/ })
   t.equal((await api.json('GET', '/services/web')).Spec.Mode.Replicated.Replicas, 2)
 })

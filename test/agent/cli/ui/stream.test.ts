@@ -29,24 +29,27 @@ function logOf(look: Look, count: number): Promise<readonly LogLine[]> {
   })
 }
 
-t.test('overview, figures and events come as one, and go on', async (t) => {
-  const { link, api } = await runningUi(t)
-  const look = await (await openPage(link)).look()
-  const wanted = [has('overview', '"IsWhole"'), has('event', '"web"'), has('usage', '"AtMs"')]
-  const describe = (): string => JSON.stringify(look.lines)
-  const awaitAll = (all: typeof wanted) =>
-    waitFor({ what: 'lines', timeoutMs: 60_000, describe }, () =>
-      all.every((one) => look.lines.some(one)),
-    )
-  await awaitAll(wanted)
-  t.match(look.lines[0], { type: 'hello', canRun: true })
-  await api.ask('POST', '/services/create', serviceBody('db'))
-  await awaitAll([has('overview', '"db"'), has('event', '"db.1"')])
-  const begun = look.lines.flatMap((line) => (line.type === 'begun' ? [line.source] : []))
-  t.same(begun.sort(), ['events', 'overview', 'usage'])
-})
+t.test(
+  'the overview, resource usage and events arrive on one stream and keep updating',
+  async (t) => {
+    const { link, api } = await runningUi(t)
+    const look = await (await openPage(link)).look()
+    const wanted = [has('overview', '"IsWhole"'), has('event', '"web"'), has('usage', '"AtMs"')]
+    const describe = (): string => JSON.stringify(look.lines)
+    const awaitAll = (all: typeof wanted) =>
+      waitFor({ what: 'lines', timeoutMs: 60_000, describe }, () =>
+        all.every((one) => look.lines.some(one)),
+      )
+    await awaitAll(wanted)
+    t.match(look.lines[0], { type: 'hello', canRun: true })
+    await api.ask('POST', '/services/create', serviceBody('db'))
+    await awaitAll([has('overview', '"db"'), has('event', '"db.1"')])
+    const begun = look.lines.flatMap((line) => (line.type === 'begun' ? [line.source] : []))
+    t.same(begun.sort(), ['events', 'overview', 'usage'])
+  },
+)
 
-t.test('lines of a log have their time, task and node; long ones are cut', async (t) => {
+t.test('log lines have a time, task and node, and long lines are truncated', async (t) => {
   const { link, api } = await runningUi(t)
   api.backend.written.push(
     entryOf(api, '<b>Grüße</b> \x1b[31m\n'),
@@ -63,7 +66,7 @@ t.test('lines of a log have their time, task and node; long ones are cut', async
   ])
 })
 
-t.test('a service with a terminal has lines too', async (t) => {
+t.test('the log of a service with a TTY is split into lines', async (t) => {
   const { link, api } = await runningUi(t)
   const spec = serviceBody('shell')
   spec.TaskTemplate.ContainerSpec.TTY = true
@@ -79,37 +82,43 @@ t.test('a service with a terminal has lines too', async (t) => {
   )
 })
 
-t.test('a source that fails says why, and begins when it can; the others go on', async (t) => {
-  const { link, api } = await runningUi(t)
-  const look = await (await openPage(link)).look('?logs=db')
-  t.same(await look.next('break', has('broken', 'logs')), {
-    type: 'broken',
-    source: 'logs',
-    message: 'service db not found',
-  })
-  await api.ask('POST', '/services/create', serviceBody('db'))
-  await look.next('log', has('begun', 'logs'))
-  t.equal(look.lines.filter(({ type }) => type === 'broken').length, 1)
-})
+t.test(
+  'a failing source reports the reason and is retried while the other sources continue',
+  async (t) => {
+    const { link, api } = await runningUi(t)
+    const look = await (await openPage(link)).look('?logs=db')
+    t.same(await look.next('break', has('broken', 'logs')), {
+      type: 'broken',
+      source: 'logs',
+      message: 'service db not found',
+    })
+    await api.ask('POST', '/services/create', serviceBody('db'))
+    await look.next('log', has('begun', 'logs'))
+    t.equal(look.lines.filter(({ type }) => type === 'broken').length, 1)
+  },
+)
 
-t.test('when the agent is back, the same stream has a whole overview again', async (t) => {
-  const { link, api } = await runningUi(t)
-  const page = await openPage(link)
-  const look = await page.look()
-  await look.next('overview', has('overview', '"IsWhole"'))
-  await api.close()
-  await look.next('break', has('broken', 'Is the agent running?'))
-  t.equal((await page.ask({ path: '/ports?service=web' })).status, 503)
-  mkdirSync(api.directory)
-  const { backend, socket: socketPath } = api
-  const again = createApiServer({ backend, socketPath, engineSocket: undefined, log: () => {} })
-  t.teardown(again.close)
-  await again.listen()
-  await look.next('begin', has('begun', 'overview'))
-  await look.next('overview', has('overview', '"IsWhole"'))
-})
+t.test(
+  'after the agent restarts, the same stream delivers a complete overview again',
+  async (t) => {
+    const { link, api } = await runningUi(t)
+    const page = await openPage(link)
+    const look = await page.look()
+    await look.next('overview', has('overview', '"IsWhole"'))
+    await api.close()
+    await look.next('break', has('broken', 'Is the agent running?'))
+    t.equal((await page.ask({ path: '/ports?service=web' })).status, 503)
+    mkdirSync(api.directory)
+    const { backend, socket: socketPath } = api
+    const again = createApiServer({ backend, socketPath, engineSocket: undefined, log: () => {} })
+    t.teardown(again.close)
+    await again.listen()
+    await look.next('begin', has('begun', 'overview'))
+    await look.next('overview', has('overview', '"IsWhole"'))
+  },
+)
 
-t.test('an overview that has fallen silent is said to be broken, and asked anew', async (t) => {
+t.test('an overview stream that times out is reported as broken and reopened', async (t) => {
   const { link, pass } = await runningUi(t)
   const look = await (await openPage(link)).look()
   await look.next('overview', has('overview', '"IsWhole"'))
@@ -117,37 +126,40 @@ t.test('an overview that has fallen silent is said to be broken, and asked anew'
   t.same(await look.next('break', ({ type }) => type === 'broken'), {
     type: 'broken',
     source: 'overview',
-    message: 'the agent has not answered for 45 s',
+    message: 'the agent has not responded for 45 seconds',
   })
   await look.next('overview', has('overview', '"IsWhole"'))
   t.equal(look.lines.filter(({ type }) => type === 'broken').length, 1)
 })
 
-t.test('a browser that does not read stops the log at its source, until it reads', async (t) => {
-  const { link, api } = await runningUi(t)
-  const entry = entryOf(api, `${'x'.repeat(1_000)}\n`)
-  const written = { megabytes: 0, isOver: false }
-  api.backend.logs = async function* (_tasks, _options, { signal }) {
-    try {
-      for (; written.megabytes < 200 && !signal.aborted; written.megabytes += 0.1) {
-        yield Array(100).fill(entry)
+t.test(
+  'a browser that stops reading pauses the log at its source until it reads again',
+  async (t) => {
+    const { link, api } = await runningUi(t)
+    const entry = entryOf(api, `${'x'.repeat(1_000)}\n`)
+    const written = { megabytes: 0, isOver: false }
+    api.backend.logs = async function* (_tasks, _options, { signal }) {
+      try {
+        for (; written.megabytes < 200 && !signal.aborted; written.megabytes += 0.1) {
+          yield Array(100).fill(entry)
+        }
+      } finally {
+        written.isOver = true
       }
-    } finally {
-      written.isOver = true
     }
-  }
-  const { headers } = await openPage(link)
-  const answer = await openAnswer(link, { path: '/stream?logs=web', headers })
-  const looks: number[] = []
-  await waitFor({ what: 'standstill', timeoutMs: 120_000, everyMs: 100 }, () => {
-    looks.push(written.megabytes)
-    return written.megabytes > 0 && looks.at(-10) === written.megabytes
-  })
-  const stopped = written.megabytes
-  t.ok(stopped < 50, `${Math.round(stopped)} MB, most of them in the kernel's buffers`)
-  answer.resume()
-  await waitFor({ what: 'more', timeoutMs: 60_000 }, () => written.megabytes > stopped + 1)
-  answer.destroy()
-  await waitFor({ what: 'end of the log', timeoutMs: 60_000 }, () => written.isOver)
-  t.ok(written.megabytes < 200, 'hanging up ends it')
-})
+    const { headers } = await openPage(link)
+    const answer = await openAnswer(link, { path: '/stream?logs=web', headers })
+    const looks: number[] = []
+    await waitFor({ what: 'standstill', timeoutMs: 120_000, everyMs: 100 }, () => {
+      looks.push(written.megabytes)
+      return written.megabytes > 0 && looks.at(-10) === written.megabytes
+    })
+    const stopped = written.megabytes
+    t.ok(stopped < 50, `${Math.round(stopped)} MB, most of them in the kernel's buffers`)
+    answer.resume()
+    await waitFor({ what: 'more', timeoutMs: 60_000 }, () => written.megabytes > stopped + 1)
+    answer.destroy()
+    await waitFor({ what: 'end of the log', timeoutMs: 60_000 }, () => written.isOver)
+    t.ok(written.megabytes < 200, 'disconnecting stops the log')
+  },
+)

@@ -23,18 +23,19 @@ t.setTimeout(600_000)
 const timeoutMs = 120_000
 const hourMs = 3_600_000
 
-t.test('over ssh it says how to come by the page', async (t) => {
+t.test('in an ssh session, agent ui prints the command that forwards its port', async (t) => {
   const env = { SSH_CONNECTION: '192.168.1.50 50022 192.168.1.11 22', USER: 'root' }
   const { link, written } = await runningUi(t, { env })
   const { port } = new URL(link)
   t.equal(
     written.out,
-    `This page is open until Ctrl-C:
+    `The web UI is available at this link until you press Ctrl-C:
 
     ${link}
 
-The link opens one browser; Enter makes another one. You are on ${hostname()} by ssh, so run this first on
-the machine with the browser:
+Each link works in one browser. Press Enter to get another link.
+You are connected to ${hostname()} over ssh, so first run this command on the
+machine that has the browser:
 
     ssh -L ${port}:127.0.0.1:${port} root@192.168.1.11
 
@@ -52,29 +53,32 @@ t.test('--listen-addr takes private addresses only', async (t) => {
     t.same(read(host), { host, port: 7377 })
   }
   for (const host of ['0.0.0.0', '::', '172.32.0.1', '203.0.113.1', '2001:db8::1', '::ffff:0:0']) {
-    t.throws(() => read(host), /must be one private address of this machine/, host)
+    t.throws(() => read(host), /must be a private address of this machine/, host)
   }
   for (const host of ['', 'edge-1', '10.8.0.4:80'])
     t.throws(() => read(host), /must be an IP/, host)
   t.throws(() => read('10.8.0.4', '65536'), /"--port" flag: must be at most 65535/)
 })
 
-t.test('a taken port is named with the remedy; so is an agent without a page', async (t) => {
-  const { link, api } = await runningUi(t)
-  const { port } = new URL(link)
-  const ui = (host: string) => run(['-H', host, 'ui', '--port', port], {}, localCommands)
-  t.same(await ui(`unix://${api.socket}`), {
-    exitCode: 1,
-    out: '',
-    err: `cannot listen on 127.0.0.1:${port}: port ${port} is taken. If that is another agent ui, press Enter there for a link; else choose a port: agent ui --port 7378\n`,
-  })
-  t.match(await ui(`unix://${api.directory}/none`), { exitCode: 1, err: /Is the agent running/ })
-  const old = await startApiServer({})
-  t.teardown(old.close)
-  t.match(await ui(old.host), { exitCode: 1, err: /has no page: .* upgrade it/ })
-})
+t.test(
+  'a port in use and an agent without web UI support are reported with a remedy',
+  async (t) => {
+    const { link, api } = await runningUi(t)
+    const { port } = new URL(link)
+    const ui = (host: string) => run(['-H', host, 'ui', '--port', port], {}, localCommands)
+    t.same(await ui(`unix://${api.socket}`), {
+      exitCode: 1,
+      out: '',
+      err: `cannot listen on 127.0.0.1:${port}: port ${port} is already in use. If another agent ui is using it, press Enter in that terminal to get a link. Otherwise, choose another port: agent ui --port 7378\n`,
+    })
+    t.match(await ui(`unix://${api.directory}/none`), { exitCode: 1, err: /Is the agent running/ })
+    const old = await startApiServer({})
+    t.teardown(old.close)
+    t.match(await ui(old.host), { exitCode: 1, err: /does not support the web UI: .* upgrade it/ })
+  },
+)
 
-t.test('it ends an hour after the last page was visible', async (t) => {
+t.test('agent ui exits one hour after the last tab was visible', async (t) => {
   const ui = await runningUi(t)
   const page = await openPage(ui.link)
   ui.pass(hourMs - 1)
@@ -86,10 +90,10 @@ t.test('it ends an hour after the last page was visible', async (t) => {
   t.equal((await page.ask({ path: '/' })).status, 200)
   ui.pass(1)
   t.equal(await ui.exitCode, 0)
-  t.match(ui.written.out, /Nobody has looked at the page for an hour/)
+  t.match(ui.written.out, /the web UI has not been viewed for an hour/)
 })
 
-t.test('as a process', async (t) => {
+t.test('agent ui works as a separate process', async (t) => {
   const api = await startCluster()
   t.teardown(api.close)
   await api.ask('POST', '/services/create', {
@@ -99,7 +103,7 @@ t.test('as a process', async (t) => {
   const host = `unix://${api.socket}`
 
   await t.test(
-    'it serves the page with all that its script imports, and no other source',
+    'the web UI and its imported modules are served, but no other source files',
     async (t) => {
       const ui = await startUi(host)
       t.teardown(() => ui.stop())
@@ -116,12 +120,12 @@ t.test('as a process', async (t) => {
       t.equal(await ui.stop('SIGINT'), 0)
       t.same(await look.next('last line', ({ type }) => type === 'end'), {
         type: 'end',
-        message: `agent ui has ended on ${hostname()}: run it again there`,
+        message: `agent ui has stopped on ${hostname()}; start it again there to reconnect`,
       })
     },
   )
 
-  await t.test('it ends with its terminal', async (t) => {
+  await t.test('agent ui exits when its terminal closes', async (t) => {
     const line = `exec ${agentCommand().join(' ')} -H ${host} ui --port 0`
     const terminal = spawn('script', ['-qc', line, '/dev/null'], {
       env: { PATH: process.env['PATH'] },
@@ -138,15 +142,18 @@ t.test('as a process', async (t) => {
     t.ok(await look.next('last line', ({ type }) => type === 'end'))
   })
 
-  await t.test('as the command of an ssh without a terminal it ends with its input', async (t) => {
-    const ui = await startUi(host, { env: { SSH_CONNECTION: '::1 50022 ::1 22' } })
-    t.teardown(() => ui.stop())
-    ui.endInput()
-    t.equal(await ui.exitCode, 0)
-  })
+  await t.test(
+    'when run by ssh without a terminal, agent ui exits at the end of its input',
+    async (t) => {
+      const ui = await startUi(host, { env: { SSH_CONNECTION: '::1 50022 ::1 22' } })
+      t.teardown(() => ui.stop())
+      ui.endInput()
+      t.equal(await ui.exitCode, 0)
+    },
+  )
 
   await t.test(
-    "the link that opens this machine's browser holds for this user alone",
+    'the link passed to the local browser works only for the current user',
     async (t) => {
       const opened = join(api.directory, 'opened')
       writeFileSync(join(api.directory, 'xdg-open'), `#!/bin/sh\necho "$1" >${opened}\n`, {
@@ -173,30 +180,37 @@ t.test('as a process', async (t) => {
         t.match(other.stdout, /press Enter/)
       }
       t.equal((await spendLink(link)).status, 200)
-      t.equal((await spendLink(ui.link)).status, 200, 'the printed one is another')
+      t.equal((await spendLink(ui.link)).status, 200, 'the printed link is a separate link')
     },
   )
 
-  await t.test('over ssh one login carries all, and ends with it', { skip: !hasSsh }, async (t) => {
-    const ssh = prepareSsh(t)
-    const directory = join(api.directory, 'tmp')
-    mkdirSync(directory)
-    const ui = await startUi(`${ssh.url}${api.socket}`, { env: { TMPDIR: directory } })
-    t.teardown(() => ui.stop())
-    const page = await openPage(ui.link)
-    const look = await page.look('?logs=web')
-    await waitFor(
-      { what: 'three sources', timeoutMs },
-      () => look.lines.filter(({ type }) => type === 'begun').length >= 3,
-    )
-    const scaled = await page.ask({ path: '/run', body: { words: ['service', 'scale', 'web=2'] } })
-    t.match(scaled.text, '{"type":"exit","code":0}')
-    t.equal(ssh.servers().length, 1)
-    t.equal(await ui.stop(), 0)
-    t.same(readdirSync(directory), [])
-    await waitFor(
-      { what: 'end of the login', timeoutMs },
-      () => !existsSync(`/proc/${ssh.servers()[0]}/fd/0`),
-    )
-  })
+  await t.test(
+    'over ssh, all requests share one session, which closes when agent ui exits',
+    { skip: !hasSsh },
+    async (t) => {
+      const ssh = prepareSsh(t)
+      const directory = join(api.directory, 'tmp')
+      mkdirSync(directory)
+      const ui = await startUi(`${ssh.url}${api.socket}`, { env: { TMPDIR: directory } })
+      t.teardown(() => ui.stop())
+      const page = await openPage(ui.link)
+      const look = await page.look('?logs=web')
+      await waitFor(
+        { what: 'three sources', timeoutMs },
+        () => look.lines.filter(({ type }) => type === 'begun').length >= 3,
+      )
+      const scaled = await page.ask({
+        path: '/run',
+        body: { words: ['service', 'scale', 'web=2'] },
+      })
+      t.match(scaled.text, '{"type":"exit","code":0}')
+      t.equal(ssh.servers().length, 1)
+      t.equal(await ui.stop(), 0)
+      t.same(readdirSync(directory), [])
+      await waitFor(
+        { what: 'end of the ssh session', timeoutMs },
+        () => !existsSync(`/proc/${ssh.servers()[0]}/fd/0`),
+      )
+    },
+  )
 })
