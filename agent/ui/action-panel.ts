@@ -3,6 +3,7 @@
 
 import { formatShellWords } from '../base/shell.ts'
 import { judge } from './actions.ts'
+import { copyableCommand } from './copy.ts'
 import { whyGrey } from './known.ts'
 import { mark } from './marks.ts'
 import { type Action, wordsOf } from './protocol.ts'
@@ -57,7 +58,7 @@ export function actionPanel(view: View): Content {
       'aria-label': 'Command',
       tabindex: -1,
     },
-    h('div', { class: 'line' }, h('code', {}, lineOf(panel.action))),
+    h('div', { class: 'line' }, copyableCommand(view, lineOf(panel.action))),
     panel.output === undefined ? offer(view, panel) : outcome(view, panel),
   )
 }

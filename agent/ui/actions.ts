@@ -85,7 +85,7 @@ function judgeRollback({ row }: ServiceStatus): Verdict {
       ? 'its previous settings and replica count, with the same image'
       : row.PreviousImage
   return {
-    effect: `The service is rolled back to ${goal}.`,
+    effect: `The service will be rolled back to ${goal}.`,
     undo: { type: 'rollback', service: row.Name },
   }
 }

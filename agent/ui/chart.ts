@@ -2,11 +2,12 @@
 // values. Each chart also states its current and peak values as text.
 
 import { hourMs, minuteMs } from '../../core/base/time.ts'
+import { formatBytes } from '../../core/status/wording.ts'
 import type { Points } from '../../core/usage/usage.ts'
 import { boxOf, rankOf, type Tone } from './marks.ts'
 import { type Content, classes, h, type Tree } from './tree.ts'
 import type { View } from './view.ts'
-import { type Clock, formatTimeOfDay } from './words.ts'
+import { type Clock, formatByteRate, formatPercent, formatRate, formatTimeOfDay } from './words.ts'
 
 export interface Chart {
   readonly name: string
@@ -16,10 +17,23 @@ export interface Chart {
   readonly endMs: number
   /** The current value, or undefined if it is not available. */
   readonly now: number | undefined
-  readonly format: (value: number) => string
+  readonly unit: Unit
   readonly limit?: number | undefined
   readonly bends: readonly Bend[]
 }
+
+export interface Unit {
+  readonly format: (value: number) => string
+  /** The smallest maximum of the axis. It is a value that `format` shows without rounding. */
+  readonly axisMin: number
+}
+
+export const units = {
+  percent: { format: formatPercent, axisMin: 0.01 },
+  bytes: { format: formatBytes, axisMin: 1e6 },
+  byteRate: { format: formatByteRate, axisMin: 100 },
+  rate: { format: formatRate, axisMin: 1 },
+} as const satisfies Record<string, Unit>
 
 export interface Bend {
   readonly atMs: number
@@ -36,7 +50,8 @@ const bendsMax = 12
 const labelsApart = 30
 
 export function chart(view: View, plan: Chart): Tree {
-  const { name, points, stepMs, endMs, now, format, limit } = plan
+  const { name, points, stepMs, endMs, now, unit, limit } = plan
+  const { format } = unit
   const last = points.length - 1
   const timeOf = (index: number): string =>
     formatTimeOfDay(endMs - (last - index) * stepMs, view.clock, 'minutes')
@@ -44,8 +59,10 @@ export function chart(view: View, plan: Chart): Tree {
   const most = Math.max(highest, now ?? 0)
   // A limit far above the data is left out of the scale, because including it would flatten the
   // line.
-  const top = Math.max(most, limit !== undefined && limit < most * 3 ? limit : 0) * 1.12 || 1
-  const limitAt = limit !== undefined && limit < top ? 100 - (limit / top) * 100 : undefined
+  const top = roundUp(
+    Math.max(most, unit.axisMin, limit !== undefined && limit < most * 3 ? limit : 0),
+  )
+  const limitAt = limit !== undefined && limit <= top ? 100 - (limit / top) * 100 : undefined
   const { pointed } = view.local
   const index = pointed?.chart === name ? Math.round(pointed.at * last) : undefined
   const value = index === undefined ? now : points[index]
@@ -74,6 +91,7 @@ export function chart(view: View, plan: Chart): Tree {
         { class: 'dim' },
         `Peak ${format(most)} at ${timeOf(most > highest ? last : points.lastIndexOf(highest))}`,
       ),
+      limitAt !== undefined && h('span', { class: 'warn' }, `Limit ${format(limit ?? 0)}`),
     ),
     h(
       'div',
@@ -82,17 +100,16 @@ export function chart(view: View, plan: Chart): Tree {
         'svg',
         plane,
         h('path', { class: 'area', d: areaPath(points, top) }),
-        h('path', { class: 'grid', d: 'M0 100H100M0 50H100' }),
+        h('path', { class: 'grid', d: 'M0 100H100M0 0H100' }),
         limitAt !== undefined && h('path', { class: 'limit', d: `M0 ${limitAt}H100` }),
         h('path', { d: linePath(points, top) }),
         bends.map(({ at, tone, hasRoom }) =>
-          h('path', { class: hasRoom ? classes('event', boxOf(tone)) : 'at', d: `M${at} 8V100` }),
+          h('path', { class: hasRoom ? classes('event', boxOf(tone)) : 'at', d: `M${at} 0V100` }),
         ),
         index !== undefined && h('path', { class: 'at', d: `M${(index / last) * 100} 0V100` }),
       ),
-      most > 0 && h('span', { class: 'y', '--at': '50%', 'aria-hidden': 'true' }, format(top / 2)),
-      limitAt !== undefined &&
-        h('span', { class: 'y warn', '--at': `${limitAt}%` }, `limit ${format(limit ?? 0)}`),
+      h('span', { class: 'y', '--at': '0%', 'aria-hidden': 'true' }, format(top)),
+      h('span', { class: 'y', '--at': '100%', 'aria-hidden': 'true' }, '0'),
       bends.map((bend) => bendLabel(bend, view.clock)),
     ),
     h(
@@ -102,6 +119,13 @@ export function chart(view: View, plan: Chart): Tree {
       h('span', {}, 'now'),
     ),
   )
+}
+
+/** Returns the smallest round number (1, 2, 3, 4, 5, 6 or 8 times a power of ten) that is at least `value`. */
+export function roundUp(value: number): number {
+  const exponent = Math.floor(Math.log10(value))
+  const candidates = [1, 2, 3, 4, 5, 6, 8, 10].map((digit) => Number(`${digit}e${exponent}`))
+  return candidates.find((candidate) => candidate >= value) ?? value
 }
 
 /** Renders a sparkline, a small chart without labels, for a table row. */

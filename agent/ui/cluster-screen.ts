@@ -4,7 +4,7 @@
 import { formatAge, formatCount, formatHeadline } from '../../core/status/wording.ts'
 import { isFolded, nodeRows, smallMap } from './node-map.ts'
 import { conditionList, eventList, heading, note } from './parts.ts'
-import { portTable, serviceTable } from './service-table.ts'
+import { domainTable, portTable, serviceTable } from './service-table.ts'
 import { type Content, h } from './tree.ts'
 import type { View } from './view.ts'
 
@@ -15,6 +15,7 @@ export function clusterScreen(view: View): Content {
   const running = Services.reduce((sum, { Running }) => sum + Running, 0)
   const isWhole = Cluster.Scope === 'cluster'
   const ports = portTable(view)
+  const domains = domainTable(view)
   return [
     h(
       'section',
@@ -43,6 +44,13 @@ export function clusterScreen(view: View): Content {
           heading('Recent events', h('a', { href: '#/events' }, 'All events')),
           eventList(view, view.known.events.slice(0, recentEventsMax)),
           ports && h('div', { key: 'ports', class: 'below' }, heading('Published ports'), ports),
+          domains &&
+            h(
+              'div',
+              { key: 'domains', class: 'below' },
+              heading('Domains', h('a', { href: '#/domains' }, 'Certificates')),
+              domains,
+            ),
         ),
       ),
   ]

@@ -4,7 +4,7 @@
 import { formatCount } from '../../core/status/wording.ts'
 import type { Tone } from './marks.ts'
 import type { EventJson } from './protocol.ts'
-import { shortImage, versionOf } from './words.ts'
+import { shortImage } from './words.ts'
 
 export interface Happening {
   /** A later event with the same key replaces this event. */
@@ -95,16 +95,14 @@ function serviceChange(attributes: Attributes): Said | undefined {
   const { 'image.old': oldImage, 'image.new': image, 'updatestate.new': state = '' } = attributes
   const { 'replicas.old': oldReplicas, 'replicas.new': replicas } = attributes
   if (oldImage !== undefined && image !== undefined) {
+    const withoutDigest = (each: string): string => each.replace(/@.*/, '')
     const nameOf = (each: string): string =>
-      versionOf(oldImage) === versionOf(image)
-        ? shortImage(each).replace(/(@sha256:.{12}).*/, '$1')
-        : versionOf(each)
+      shortImage(each).replace(
+        /(@sha256:.{0,12}).*/,
+        withoutDigest(oldImage) === withoutDigest(image) ? '$1' : '',
+      )
     const verb = state === 'rollback_started' ? 'rolling back' : 'updating'
-    return [
-      'move',
-      `started ${verb} from ${nameOf(oldImage)} to ${nameOf(image)}`,
-      versionOf(image),
-    ]
+    return ['move', `started ${verb} from ${nameOf(oldImage)} to ${nameOf(image)}`, nameOf(image)]
   }
   if (oldReplicas !== undefined && replicas !== undefined) {
     const tasks = formatCount(Number(replicas), 'task')

@@ -2,8 +2,10 @@
 // additional data that some screens need. Each loop runs until its signal is aborted.
 
 import { minuteMs } from '../../core/base/time.ts'
+import type { Overview } from '../../core/status/overview.ts'
 import type { History, ServiceTrends } from '../../core/usage/usage.ts'
 import { askJson, askLines, Refused, whyFailed } from './client.ts'
+import type { Details } from './details.ts'
 import { isPlainName, type Place } from './place.ts'
 import { type PortReading, portRatesOf } from './port-rates.ts'
 import {
@@ -18,6 +20,9 @@ import type { Asked, Local } from './view.ts'
 const retryMs = { min: 1_000, max: 15_000 }
 /** The polling interval for sparklines, which gain one point every half hour. */
 const trendsEveryMs = 10 * minuteMs
+
+/** The polling interval for the data in details.ts. */
+const detailsEveryMs = 15_000
 
 export function streamQueryOf(place: Place): StreamQuery {
   if (!('name' in place) || !isPlainName(place.name)) return {}
@@ -83,14 +88,14 @@ export function pollFor(place: Place, poller: Poller): void {
   const { set } = poller
   if (place.type === 'cluster' || place.type === 'services') {
     void poll<ServiceTrends>(
-      { query: {}, everyMs: trendsEveryMs },
+      { path: paths.history, query: {}, everyMs: trendsEveryMs },
       (trends) => set({ trends }),
       poller,
     )
   }
   if (place.type === 'service' || place.type === 'node') {
     void poll<History>(
-      { query: { [place.type]: place.name }, everyMs: minuteMs },
+      { path: paths.history, query: { [place.type]: place.name }, everyMs: minuteMs },
       (history) => set({ history }),
       poller,
     )
@@ -98,13 +103,45 @@ export function pollFor(place: Place, poller: Poller): void {
   if (place.type === 'service') void pollPorts(place.name, poller)
 }
 
+/** Returns the details that a screen needs. A worker has none of them. */
+export function detailsFor(
+  place: Place,
+  { Cluster, Services }: Overview,
+): readonly (keyof Details)[] {
+  if (Cluster.Scope !== 'cluster') return []
+  const { type } = place
+  if (type === 'stacks' || type === 'volumes' || type === 'domains') return [type]
+  if (type !== 'cluster' && type !== 'services' && type !== 'service') return []
+  const hasJob = Services.some(
+    ({ Name, Mode }) => Mode.endsWith('-job') && (!('name' in place) || Name === place.name),
+  )
+  return [
+    ...(type === 'service' ? (['config'] as const) : []),
+    ...(hasJob ? (['schedules'] as const) : []),
+  ]
+}
+
+/** Starts polling for one of the details that `detailsFor` has returned. */
+export function pollDetail(name: keyof Details, place: Place, poller: Poller): void {
+  const query = 'name' in place && name === 'config' ? { service: place.name } : {}
+  void poll(
+    { path: paths[name], query, everyMs: detailsEveryMs },
+    (asked) => poller.set({ [name]: asked }),
+    poller,
+  )
+}
+
 async function poll<T>(
-  { query, everyMs }: { readonly query: Record<string, string>; readonly everyMs: number },
+  {
+    path,
+    query,
+    everyMs,
+  }: { readonly path: string; readonly query: Record<string, string>; readonly everyMs: number },
   take: (asked: Asked<T>) => void,
   { signal }: Poller,
 ): Promise<void> {
   while (!signal.aborted) {
-    const asked = await attempt(askJson<T>(paths.history, { query, signal }))
+    const asked = await attempt(askJson<T>(path, { query, signal }))
     if (!signal.aborted) take(asked)
     await pause('value' in asked ? everyMs : retryMs.max)
   }

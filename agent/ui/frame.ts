@@ -4,7 +4,10 @@
 import { formatAge, formatCount } from '../../core/status/wording.ts'
 import { announcement } from './action-panel.ts'
 import { clusterScreen } from './cluster-screen.ts'
+import { copyableCommand } from './copy.ts'
+import { helpScreen } from './help-screen.ts'
 import { type Known, whyGrey } from './known.ts'
+import { domainList, stackList, volumeList } from './list-screens.ts'
 import { logsScreen } from './logs-screen.ts'
 import { mark } from './marks.ts'
 import { nodeScreen } from './node-screen.ts'
@@ -17,13 +20,16 @@ import { type Content, h, type Tree } from './tree.ts'
 import type { View } from './view.ts'
 import { asSentence, formatTimeOfDay } from './words.ts'
 
-const ways: readonly {
+const navigation: readonly {
   readonly name: string
   readonly href: string
   readonly has: readonly Place['type'][]
 }[] = [
   { name: 'Cluster', href: '#/', has: ['cluster', 'node'] },
   { name: 'Services', href: '#/services', has: ['services', 'service'] },
+  { name: 'Stacks', href: '#/stacks', has: ['stacks'] },
+  { name: 'Volumes', href: '#/volumes', has: ['volumes'] },
+  { name: 'Domains', href: '#/domains', has: ['domains'] },
   { name: 'Logs', href: '#/logs', has: ['logs'] },
   { name: 'Events', href: '#/events', has: ['events'] },
 ]
@@ -51,16 +57,18 @@ export function frame(view: View, place: Place, silentMs: number): Content {
       h(
         'div',
         { class: 'bar' },
+        productName,
         h('a', { class: 'who', href: '#/' }, overview.Cluster.Name),
         place.type !== 'cluster' && state(view),
         h(
           'nav',
-          { key: 'ways', 'aria-label': 'Pages' },
-          ways.map(({ name, href, has }) =>
+          { key: 'navigation', 'aria-label': 'Pages' },
+          navigation.map(({ name, href, has }) =>
             h('a', { href, 'aria-current': has.includes(place.type) && 'page' }, name),
           ),
         ),
         h('time', { class: 'live' }, formatTimeOfDay(clock.nowMs, clock, 'seconds')),
+        helpLink(place),
       ),
       notice &&
         h('div', { class: 'notice' }, h('p', {}, mark('warn'), h('span', {}, unbroken(notice)))),
@@ -75,34 +83,51 @@ export function frame(view: View, place: Place, silentMs: number): Content {
 }
 
 /** Renders the placeholder that is shown until the first overview arrives. */
-export function emptyFrame(known: Known): Content {
+export function emptyFrame(known: Known, place: Place): Content {
   const why = whyGrey(known)
-  return h(
-    'main',
-    {},
+  const bar = h('div', { class: 'bar' }, productName, h('span', { class: 'live' }), helpLink(place))
+  return [
+    h('header', {}, bar),
     h(
-      'section',
+      'main',
       {},
-      h(
-        'h1',
-        { class: 'head' },
-        why === undefined ? 'Connecting to the cluster...' : 'Not connected',
-      ),
-      why && h('p', {}, asSentence(why)),
+      place.type === 'help'
+        ? helpScreen()
+        : h(
+            'section',
+            {},
+            h(
+              'h1',
+              { class: 'head' },
+              why === undefined ? 'Connecting to the cluster...' : 'Not connected',
+            ),
+            why && h('p', {}, asSentence(why)),
+          ),
     ),
+  ]
+}
+
+const productName = h('a', { class: 'product', href: '#/' }, 'Skep')
+
+function helpLink({ type }: Place): Tree {
+  return h(
+    'a',
+    { key: 'help', class: 'help', href: '#/help', 'aria-current': type === 'help' && 'page' },
+    'Help',
   )
 }
 
 /**
- * Returns the title of the tab, such as "(3) shop_web · berlin". The number of problems comes
+ * Returns the title of the tab, such as "(3) shop_web · berlin · Skep". The number of problems comes
  * first, so that it is visible even in a narrow tab.
  */
 export function titleOf({ overview }: View, place: Place): string {
   const count = overview.Conditions.length + overview.MoreConditions
-  const way = ways.find(({ has }) => has[0] === place.type)?.name
+  const section =
+    place.type === 'help' ? 'Help' : navigation.find(({ has }) => has[0] === place.type)?.name
   const screen =
-    place.type === 'cluster' ? '' : `${way ?? ('name' in place ? place.name : '')} \u00b7 `
-  return `${count === 0 ? '' : `(${count}) `}${screen}${overview.Cluster.Name}`
+    place.type === 'cluster' ? '' : `${section ?? ('name' in place ? place.name : '')} \u00b7 `
+  return `${count === 0 ? '' : `(${count}) `}${screen}${overview.Cluster.Name} \u00b7 Skep`
 }
 
 function state({ overview }: View): Content {
@@ -125,11 +150,19 @@ function screen(view: View, place: Place): Content {
       return clusterScreen(view)
     case 'services':
       return titled('Services', serviceTable(view))
+    case 'stacks':
+      return titled('Stacks', stackList(view))
+    case 'volumes':
+      return titled('Volumes', volumeList(view))
+    case 'domains':
+      return titled('Domains and certificates', domainList(view))
+    case 'help':
+      return helpScreen()
     case 'events':
       return titled(
         'Events',
         eventList(view, view.known.events),
-        note(h('code', {}, 'agent events --tasks --since 24h')),
+        note(copyableCommand(view, 'agent events --tasks --since 24h')),
       )
     case 'node': {
       const node = findNode(view.statuses, place.name)

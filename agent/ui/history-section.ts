@@ -9,7 +9,7 @@ import { heading, note } from './parts.ts'
 import { type Content, h, type Tree } from './tree.ts'
 import type { View } from './view.ts'
 
-export interface ChartPlan extends Pick<Chart, 'name' | 'now' | 'format' | 'limit'> {
+export interface ChartPlan extends Pick<Chart, 'name' | 'now' | 'unit' | 'limit'> {
   /** Selects the chart's time series. The chart is omitted if this returns undefined. */
   readonly pointsOf: (curves: UsageSeries) => Points | undefined
 }

@@ -2,6 +2,7 @@
 // The log follows new lines while it is scrolled to the bottom, and pauses when the user scrolls
 // up.
 
+import { copyableCommand } from './copy.ts'
 import type { Happening } from './events.ts'
 import { parseColours, type Span } from './foreign-text.ts'
 import type { Known, NumberedLine } from './known.ts'
@@ -107,7 +108,7 @@ export function logsScreen(view: View, name: string): Content {
               ? 'There are no log lines yet.'
               : `None of the last ${logLinesMax} lines matches the filter.`,
           ),
-    note(h('code', {}, `agent service logs --follow --tail ${logLinesMax} ${name}`)),
+    note(copyableCommand(view, `agent service logs --follow --tail ${logLinesMax} ${name}`)),
   )
 }
 

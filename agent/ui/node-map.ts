@@ -40,8 +40,12 @@ export function nodeRows(view: View): Tree {
         h('a', { href: node.href, class: colour }, Name || ID),
         h('span', { class: 'dim' }, roleOf(node.row)),
       ),
-      State === 'down'
-        ? h('div', { class: colour ?? 'dim' }, downFor(view, node.row))
+      State === 'down' || node.isUnreachable
+        ? h(
+            'div',
+            { class: colour ?? 'dim' },
+            node.isUnreachable ? 'unreachable' : downFor(view, node.row),
+          )
         : uses(view, node, usage.get(ID) ?? missed.get(ID)?.Reason ?? view.known.broken.usage),
       State === 'down' && node.tasks.length === 0
         ? h('div', { class: 'dim' }, 'No tasks remain on this node.')
@@ -96,7 +100,7 @@ function uses(view: View, { row }: NodeStatus, usage: NodeUsage | string | undef
   return h(
     'div',
     { class: 'uses' },
-    Cpu !== undefined && use('CPU', Cpu / Cpus),
+    Cpu !== undefined && use('CPU', Math.min(1, Cpu / Cpus)),
     Memory !== undefined && use('Memory', Memory / MemoryTotal, formatBytes(Memory)),
     Disk !== undefined && DiskTotal !== undefined && use('Disk', Disk / DiskTotal),
   )
@@ -149,9 +153,9 @@ export function smallMap(view: View): Tree {
   const { nodes, unplaced, services } = view.statuses
   const isAlone = isFolded(view)
   const tabindex = isAlone ? undefined : -1
-  const box = ({ row, href, tone, tasks }: NodeStatus): Tree => {
-    const isDown = row.State === 'down'
-    const label = `${row.Name}, ${isDown ? 'down' : formatCount(tasks.length, 'task')}`
+  const box = ({ row, href, tone, tasks, isUnreachable }: NodeStatus): Tree => {
+    const isDown = row.State === 'down' || isUnreachable
+    const label = `${row.Name}, ${isUnreachable ? 'unreachable' : isDown ? 'down' : formatCount(tasks.length, 'task')}`
     return h(
       'li',
       { key: row.ID },

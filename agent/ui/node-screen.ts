@@ -3,6 +3,7 @@
 import type { NodeRow } from '../../core/status/overview.ts'
 import { formatBytes, formatClock, formatCount } from '../../core/status/wording.ts'
 import { actionButton, actionPanel } from './action-panel.ts'
+import { units } from './chart.ts'
 import { bendsOf, historySection } from './history-section.ts'
 import { colourOf } from './marks.ts'
 import { taskList } from './node-map.ts'
@@ -10,7 +11,6 @@ import { byId, conditionList, heading, note } from './parts.ts'
 import { type NodeStatus, partsOf } from './status.ts'
 import { type Content, h, type Tree } from './tree.ts'
 import type { View } from './view.ts'
-import { formatByteRate, formatPercent } from './words.ts'
 
 export function nodeScreen(view: View, node: NodeStatus): Content {
   const { row, reference, tasks } = node
@@ -51,7 +51,7 @@ export function nodeScreen(view: View, node: NodeStatus): Content {
   ]
 }
 
-function facts({ clock }: View, { row, tone }: NodeStatus): Tree {
+function facts({ clock }: View, { row, tone, isUnreachable }: NodeStatus): Tree {
   const { State, Availability, DownSinceMs, HasLeft, Architecture, CPUs, MemoryBytes } = row
   const since = DownSinceMs === undefined ? '' : ` since ${formatClock(DownSinceMs, clock)}`
   return h(
@@ -59,8 +59,8 @@ function facts({ clock }: View, { row, tone }: NodeStatus): Tree {
     { class: 'facts' },
     h(
       'span',
-      { class: State === 'down' && colourOf(tone) },
-      HasLeft ? 'left the cluster' : `${State}${since}`,
+      { class: (State === 'down' || isUnreachable) && colourOf(tone) },
+      HasLeft ? 'left the cluster' : isUnreachable ? 'unreachable' : `${State}${since}`,
     ),
     Availability !== 'active' && h('span', {}, Availability === 'drain' ? 'drained' : 'paused'),
     h('span', {}, row.Role),
@@ -74,27 +74,28 @@ function facts({ clock }: View, { row, tone }: NodeStatus): Tree {
 function curves(view: View, row: NodeRow): Tree {
   const now = byId(view.known.usage?.Nodes).get(row.ID)
   const cpus = now?.Cpus || row.CPUs || 1
+  const share = (cpu: number): number => Math.min(1, cpu / cpus)
   return historySection(view, {
     bends: bendsOf(view, 'node', row.Name),
     charts: [
       {
         name: 'CPU',
-        pointsOf: ({ Cpu }) => Cpu,
-        now: now?.Cpu,
-        format: (cpu) => formatPercent(cpu / cpus),
+        pointsOf: ({ Cpu }) => Cpu?.map((cpu) => cpu && share(cpu)),
+        now: now?.Cpu && share(now.Cpu),
+        unit: units.percent,
       },
       {
         name: 'Memory',
         pointsOf: ({ Memory }) => Memory,
         now: now?.Memory,
-        format: formatBytes,
+        unit: units.bytes,
         limit: now?.MemoryTotal,
       },
       {
         name: 'Disk',
         pointsOf: ({ Disk }) => Disk,
         now: now?.Disk,
-        format: formatBytes,
+        unit: units.bytes,
         limit: now?.DiskTotal,
       },
       {
@@ -102,7 +103,7 @@ function curves(view: View, row: NodeRow): Tree {
         pointsOf: ({ Received, Sent }) =>
           Received?.map((bytes, at) => (bytes === null ? null : bytes + (Sent?.[at] ?? 0))),
         now: now?.Received === undefined ? undefined : now.Received + (now.Sent ?? 0),
-        format: formatByteRate,
+        unit: units.byteRate,
       },
     ],
   })

@@ -4,7 +4,7 @@
 
 import { buyKey, whyFailed } from './client.ts'
 import { draw } from './draw.ts'
-import { followStream, pollFor, streamQueryOf } from './follow.ts'
+import { detailsFor, followStream, pollDetail, pollFor, streamQueryOf } from './follow.ts'
 import { visibleText } from './foreign-text.ts'
 import { emptyFrame, frame, titleOf } from './frame.ts'
 import { type Known, nothingKnown, takeLine, whyGrey } from './known.ts'
@@ -13,6 +13,8 @@ import { beatEveryMs, keyHeader, type StreamLine, secretPattern } from './protoc
 import { runAction } from './run-action.ts'
 import { findNode, findService, type Statuses, statusesOf } from './status.ts'
 import type { Local, Panel, View } from './view.ts'
+
+type Loop = 'stream' | 'polls' | 'details'
 
 let known: Known = nothingKnown
 let statuses: Statuses | undefined
@@ -23,10 +25,7 @@ let local: Local = {}
  * The running request loops. `what` identifies the data that a loop fetches, and the loop is
  * stopped when other data is needed.
  */
-const asking = new Map<
-  'stream' | 'polls',
-  { readonly what: string; readonly stop: AbortController }
->()
+const asking = new Map<Loop, { readonly what: string; readonly stop: AbortController }>()
 let running: AbortController | undefined
 /** The reason why the opened link could not be exchanged for a key. */
 let linkFailure: string | undefined
@@ -43,7 +42,8 @@ function take(line: StreamLine): void {
   const told =
     line.type === 'end' ? { ...line, message: linkFailure ?? (line.message || ended) } : line
   known = takeLine(known, told, Date.now())
-  if (line.type === 'overview') statuses = undefined
+  // Without a leader, the usage data also determines which managers are unreachable.
+  if (line.type === 'overview' || known.overview?.Cluster.IsStale) statuses = undefined
   drawSoon()
 }
 
@@ -77,8 +77,8 @@ function drawNow(): void {
   isDrawingDue = false
   const [app, { overview }] = [document.getElementById('app'), known]
   if (app === null) return
-  if (overview === undefined) return draw(app, emptyFrame(known))
-  statuses ??= statusesOf(overview)
+  if (overview === undefined) return draw(app, emptyFrame(known, place))
+  statuses ??= statusesOf(overview, known.usage)
   chooseLogs(statuses)
   const isGrey = whyGrey(known) !== undefined
   // The clock stops while the data is stale, so that the displayed ages stop too.
@@ -131,13 +131,19 @@ function ask(): void {
   keepAsking('polls', isLive && formatPlace(place), (signal) =>
     pollFor(place, { set, portsEveryMs, signal }),
   )
+  const details = isLive && known.overview ? detailsFor(place, known.overview) : []
+  keepAsking('details', isLive && JSON.stringify([place, details, serviceRevision()]), (signal) => {
+    for (const name of details) pollDetail(name, place, { set, portsEveryMs, signal })
+  })
 }
 
-function keepAsking(
-  kind: 'stream' | 'polls',
-  what: string | false,
-  start: (signal: AbortSignal) => void,
-): void {
+/** Returns a value that changes when the displayed service is updated, so that its details are reloaded. */
+function serviceRevision(): unknown {
+  const row = statuses && 'name' in place ? findService(statuses, place.name)?.row : undefined
+  return [row?.Image, row?.Desired, row?.Update?.State, row?.Update?.StartedMs]
+}
+
+function keepAsking(kind: Loop, what: string | false, start: (signal: AbortSignal) => void): void {
   if (asking.get(kind)?.what === what) return
   stopAsking(kind)
   if (what === false) return
@@ -146,14 +152,14 @@ function keepAsking(
   start(stop.signal)
 }
 
-function stopAsking(kind: 'stream' | 'polls'): void {
+function stopAsking(kind: Loop): void {
   asking.get(kind)?.stop.abort()
   asking.delete(kind)
 }
 
 function isThere(place: Place): boolean {
   if (known.overview === undefined) return false
-  statuses ??= statusesOf(known.overview)
+  statuses ??= statusesOf(known.overview, known.usage)
   const find = place.type === 'node' ? findNode : findService
   return !('name' in place) || find(statuses, place.name) !== undefined
 }
@@ -186,6 +192,7 @@ async function arrive(): Promise<void> {
   // Polling restarts even if the new URL names the same screen, because the polled data was just
   // discarded.
   stopAsking('polls')
+  stopAsking('details')
   if (next.type === 'logs') stopAsking('stream')
   drawNow()
   ask()

@@ -4,6 +4,7 @@
 import { formatDay } from '../../core/base/time.ts'
 import { type ConditionRow, type ConsequenceRow, shortId } from '../../core/status/overview.ts'
 import { formatAge } from '../../core/status/wording.ts'
+import { copyableCommand } from './copy.ts'
 import type { Happening } from './events.ts'
 import { boxOf, mark } from './marks.ts'
 import { type Content, h, type Tree } from './tree.ts'
@@ -124,7 +125,8 @@ export function conditionList(view: View, conditions: readonly ConditionRow[]): 
           { class: 'then' },
           Follows.map((each) => h('li', {}, said(each))),
         ),
-      (Help ?? Command) && h('div', { class: 'help' }, Help, Command && h('code', {}, Command)),
+      (Help ?? Command) &&
+        h('div', { class: 'help' }, Help, Command && copyableCommand(view, Command)),
     )
   }
   return conditions.length > 0 && h('ul', { class: 'wrong' }, conditions.map(item))

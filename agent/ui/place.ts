@@ -1,14 +1,17 @@
 // Parses and formats the URL fragment, which selects the screen to show.
 
+const unnamedScreens = ['services', 'stacks', 'volumes', 'domains', 'events', 'help'] as const
+
 export type Place =
-  | { readonly type: 'cluster' | 'services' | 'events' }
+  | { readonly type: 'cluster' | (typeof unnamedScreens)[number] }
   /** For `logs`, an empty name selects the service with the most severe status. */
   | { readonly type: 'service' | 'node' | 'logs'; readonly name: string }
 
 /** Parses a URL fragment. An unknown fragment selects the cluster screen. */
 export function parsePlace(hash: string): Place {
   const [, type, name = ''] = hash.split('/')
-  if (type === 'services' || type === 'events') return { type }
+  const unnamed = unnamedScreens.find((each) => each === type)
+  if (unnamed !== undefined) return { type: unnamed }
   if (type !== 'service' && type !== 'node' && type !== 'logs') return { type: 'cluster' }
   try {
     return { type, name: decodeURIComponent(name) }

@@ -6,6 +6,8 @@
 //   GET  /stream   StreamQuery     JSON lines (StreamLine), for as long as the tab is visible
 //   GET  /history  ?service=NAME or ?node=NAME: History; with neither: ServiceTrends (core/usage/usage.ts)
 //   GET  /ports    ?service=NAME: PortStats
+//   GET  /config   ?service=NAME: ServiceConfig (details.ts)
+//   GET  /schedules  /stacks  /volumes  /domains    the lists defined in details.ts
 //   POST /run      RunRequest      JSON lines (RunLine), until the command exits
 //
 // All routes except the static files and /key require the key in the `keyHeader` header. The web UI
@@ -27,6 +29,11 @@ export const paths = {
   stream: '/stream',
   history: '/history',
   ports: '/ports',
+  config: '/config',
+  schedules: '/schedules',
+  stacks: '/stacks',
+  volumes: '/volumes',
+  domains: '/domains',
   run: '/run',
 } as const
 

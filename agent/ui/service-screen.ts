@@ -1,19 +1,23 @@
-// Renders the screen of one service: its update status, actions, problems, tasks, port traffic and
-// charts.
+// Renders the screen of one service: its update status, actions, problems, tasks, port traffic,
+// charts and configuration.
 
 import { type PortRow, shortId, type UpdateRow } from '../../core/status/overview.ts'
 import { formatAge, formatBytes } from '../../core/status/wording.ts'
 import { actionButton, actionPanel, scaleButtons } from './action-panel.ts'
 import type { Bend } from './chart.ts'
+import { units } from './chart.ts'
+import { copyableCommand } from './copy.ts'
 import { bendsOf, historySection } from './history-section.ts'
+import { configSection } from './list-screens.ts'
 import { colourOf, mark } from './marks.ts'
 import { byId, conditionList, heading, note, table, track, usageValue } from './parts.ts'
 import { formatPlace } from './place.ts'
 import type { PortRates } from './port-rates.ts'
 import { partsOf, type ServiceStatus, type TaskStatus, worstFirst } from './status.ts'
 import { type Content, h, type Tree } from './tree.ts'
-import type { View } from './view.ts'
-import { formatByteRate, formatPercent, formatRate, versionOf } from './words.ts'
+import { formatNextRun, updateOutcome, updateTitle } from './update-status.ts'
+import { answerOf, type View } from './view.ts'
+import { formatPercent, formatRate, versionOf } from './words.ts'
 
 /**
  * The maximum number of rows in the task table. If there are more tasks, the table lists tasks with
@@ -43,8 +47,9 @@ export function serviceScreen(view: View, service: ServiceStatus): Content {
       'section',
       { key: 'head' },
       h('h1', {}, Name),
-      facts(service),
+      facts(view, service),
       rollOut(view, service),
+      outcome(view, service),
       canChange &&
         h(
           'div',
@@ -61,10 +66,13 @@ export function serviceScreen(view: View, service: ServiceStatus): Content {
     h('section', { key: 'tasks' }, heading('Tasks'), taskTable(view, service)),
     portSections(view, service),
     curves(view, service),
+    configSection(view),
   ]
 }
 
-function facts({ row, tone }: ServiceStatus): Tree {
+function facts({ local, clock }: View, { row, tone }: ServiceStatus): Tree {
+  const schedule = answerOf(local.schedules)?.find(({ service }) => service === row.Name)
+  const isIdle = schedule !== undefined && row.Running === 0
   const port = ({ Published, Target, Protocol, IsHostMode }: PortRow): Tree =>
     h(
       'span',
@@ -76,28 +84,41 @@ function facts({ row, tone }: ServiceStatus): Tree {
   return h(
     'p',
     { class: 'facts' },
-    h(
-      'span',
-      {},
+    schedule && [
+      h('span', {}, 'schedule ', h('b', { class: 'mono' }, schedule.cron)),
+      h('b', {}, formatNextRun(schedule, clock)),
+    ],
+    !isIdle &&
       h(
-        'b',
-        { class: row.Running < row.Desired && colourOf(tone) },
-        `${row.Running} of ${row.Desired}`,
+        'span',
+        {},
+        h(
+          'b',
+          { class: row.Running < row.Desired && colourOf(tone) },
+          `${row.Running} of ${row.Desired}`,
+        ),
+        ' running',
       ),
-      ' running',
-    ),
-    row.Completed !== undefined && h('span', {}, h('b', {}, String(row.Completed)), ' completed'),
+    !schedule &&
+      row.Completed !== undefined &&
+      h('span', {}, h('b', {}, String(row.Completed)), ' completed'),
     h('span', { class: 'mono' }, row.Image),
     row.Ports?.map(port),
     row.Hosts?.map((host) => h('span', {}, 'at ', h('b', {}, host))),
   )
 }
 
-function rollOut({ clock }: View, { row, tasks }: ServiceStatus): Content {
+function outcome({ clock, local }: View, service: ServiceStatus): Content {
+  const text = updateOutcome(service, { clock, cause: answerOf(local.config)?.rollbackCause })
+  return text && h('p', { key: 'outcome', class: 'outcome' }, mark('warn'), h('span', {}, text))
+}
+
+function rollOut({ clock }: View, service: ServiceStatus): Content {
+  const { row, tasks } = service
   const update = row.Update
   if (update === undefined || update.State.endsWith('completed')) return undefined
   const { State, Done, Total, StartedMs, OnFailure } = update
-  const [isPaused, isBack] = [State.endsWith('paused'), State.startsWith('rollback')]
+  const isPaused = State.endsWith('paused')
   const tone = isPaused ? 'warn' : 'move'
   const since = StartedMs === undefined ? '' : `, started ${formatAge(clock.nowMs - StartedMs)} ago`
   const fresh = tasks.filter((task) => task.row.OldImage === undefined)
@@ -125,7 +146,7 @@ function rollOut({ clock }: View, { row, tasks }: ServiceStatus): Content {
         'span',
         { class: tone },
         mark(tone),
-        ` ${isBack ? 'Rollback' : 'Update'} to ${versionOf(row.Image)}${isPaused ? ' is paused' : ''}: `,
+        ` ${updateTitle(service)}${isPaused ? ' is paused' : ''}: `,
       ),
       h('b', {}, `${Done} of ${Total} done`),
       h('span', { class: 'dim' }, `${since}. `, State === 'updating' && onFailure[OnFailure]),
@@ -176,7 +197,8 @@ function taskTable(view: View, { row: service, tasks }: ServiceStatus): Content 
       ],
       more > 0 ? worstFirst(tasks).slice(0, taskRowsMax) : tasks,
     ),
-    more > 0 && note(`And ${more} more: `, h('code', {}, `agent service ps ${service.Name}`)),
+    more > 0 &&
+      note(`And ${more} more: `, copyableCommand(view, `agent service ps ${service.Name}`)),
   ]
 }
 
@@ -250,7 +272,8 @@ function bars(
   )
 }
 
-function curves(view: View, { row }: ServiceStatus): Tree {
+function curves(view: View, service: ServiceStatus): Tree {
+  const { row } = service
   const now = byId(view.known.usage?.Services).get(row.ID)
   const limit = row.MemoryLimitBytes && row.MemoryLimitBytes * Math.max(1, row.Desired)
   const told = bendsOf(view, 'service', row.Name)
@@ -259,30 +282,30 @@ function curves(view: View, { row }: ServiceStatus): Tree {
   const atMs = row.Update?.StartedMs
   const isTold = told.some((bend) => Math.abs(bend.atMs - (atMs ?? 0)) < 10_000)
   const update: readonly Bend[] =
-    atMs === undefined || isTold ? [] : [{ atMs, tone: 'move', text: versionOf(row.Image) }]
+    atMs === undefined || isTold ? [] : [{ atMs, tone: 'move', text: updateTitle(service) }]
   return historySection(view, {
     aside: 'Total of all tasks',
     bends: [...told, ...update],
     charts: [
-      { name: 'CPU', pointsOf: ({ Cpu }) => Cpu, now: now?.Cpu, format: formatPercent },
+      { name: 'CPU', pointsOf: ({ Cpu }) => Cpu, now: now?.Cpu, unit: units.percent },
       {
         name: 'Memory',
         pointsOf: ({ Memory }) => Memory,
         now: now?.Memory,
-        format: formatBytes,
+        unit: units.bytes,
         limit,
       },
       {
         name: 'Network (out)',
         pointsOf: ({ Sent }) => Sent,
         now: now?.Sent,
-        format: formatByteRate,
+        unit: units.byteRate,
       },
       {
         name: 'Connections',
         pointsOf: ({ Connections }) => Connections,
         now: now?.Connections,
-        format: formatRate,
+        unit: units.rate,
       },
     ],
   })

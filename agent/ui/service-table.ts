@@ -1,13 +1,16 @@
-// Renders the table of services, with the most severe status first, and the table of published
-// ports.
+// Renders the table of services, with the most severe status first, and the tables of published
+// ports and domains.
 
 import type { PortRow } from '../../core/status/overview.ts'
 import { formatBytes } from '../../core/status/wording.ts'
 import { spark } from './chart.ts'
+import { copyableCommand } from './copy.ts'
 import { colourOf, mark } from './marks.ts'
 import { byId, note, table, usageValue } from './parts.ts'
+import { formatPlace } from './place.ts'
 import type { ServiceStatus } from './status.ts'
 import { type Content, h } from './tree.ts'
+import { formatNextRun } from './update-status.ts'
 import { answerOf, type View } from './view.ts'
 import { formatPercent, formatRate, shortImage } from './words.ts'
 
@@ -16,7 +19,7 @@ export function serviceTable(view: View): Content {
   if (services.length === 0)
     return note(
       'There are no services yet. To create one, run ',
-      h('code', {}, 'agent service create --name NAME IMAGE'),
+      copyableCommand(view, 'agent service create --name NAME IMAGE'),
     )
   const usage = byId(view.known.usage?.Services)
   const trends = byId(answerOf(view.local.trends)?.Services)
@@ -27,7 +30,7 @@ export function serviceTable(view: View): Content {
   return table<ServiceStatus>(
     [
       { title: 'Service', cell: nameCell },
-      { title: 'Running', class: 'num', cell: runningCell },
+      { title: 'Running', class: 'num', cell: (service) => runningCell(view, service) },
       {
         title: 'Port',
         class: 'wide',
@@ -62,7 +65,15 @@ function nameCell({ row, href, tone, word }: ServiceStatus): Content {
   ]
 }
 
-function runningCell({ row, tone }: ServiceStatus): Content {
+function runningCell({ local, clock }: View, { row, tone }: ServiceStatus): Content {
+  const schedule = answerOf(local.schedules)?.find(({ service }) => service === row.Name)
+  if (schedule !== undefined) {
+    return [
+      row.Running > 0 ? `${row.Running} running` : 'scheduled',
+      h('span', { class: 'sub mono wraps' }, schedule.cron),
+      h('span', { class: 'sub wraps' }, formatNextRun(schedule, clock)),
+    ]
+  }
   return [
     h(
       'span',
@@ -108,5 +119,30 @@ export function portTable(view: View): Content {
       },
     ],
     open.sort((a, b) => classOf(b) - classOf(a)),
+  )
+}
+
+/** Renders the domains with the services that they route to. Returns undefined if there are no domains. */
+export function domainTable({ statuses }: View): Content {
+  const routes = [...statuses.services.values()]
+    .flatMap(({ row, href }) =>
+      (row.Hosts ?? []).map((host) => ({
+        row: { ID: `${host} ${row.ID}` },
+        host,
+        name: row.Name,
+        href,
+      })),
+    )
+    .sort((a, b) => a.host.localeCompare(b.host, 'en'))
+  if (routes.length === 0) return undefined
+  return table<(typeof routes)[number]>(
+    [
+      {
+        title: 'Domain',
+        cell: ({ host }) => h('a', { href: formatPlace({ type: 'domains' }) }, host),
+      },
+      { title: 'Service', cell: ({ name, href }) => h('a', { href }, name) },
+    ],
+    routes,
   )
 }

@@ -2,14 +2,17 @@
 // overview. It also groups the tasks by node. A service takes the tone of its most severe task.
 
 import type { ConditionKind } from '../../core/status/condition.ts'
-import type {
-  ConditionRow,
-  ConsequenceRow,
-  NodeRow,
-  Overview,
-  ServiceWithTasks,
-  TaskRow,
+import {
+  type ConditionRow,
+  type ConsequenceRow,
+  type NodeRow,
+  type Overview,
+  type ServiceWithTasks,
+  shortId,
+  type TaskRow,
 } from '../../core/status/overview.ts'
+
+import type { UsageSnapshot } from '../../core/usage/usage.ts'
 import { rankOf, type Tone } from './marks.ts'
 import { formatPlace, isPlainName } from './place.ts'
 
@@ -39,6 +42,8 @@ export interface NodeStatus {
    */
   readonly reference: string
   readonly href: string
+  /** True for a manager that does not respond while the cluster has no leader. */
+  readonly isUnreachable: boolean
   /** The tone of the node itself, regardless of the state of its tasks. */
   readonly tone: Tone
   readonly tasks: readonly TaskStatus[]
@@ -64,7 +69,9 @@ const serviceWords: Readonly<Partial<Record<ConditionKind, string>>> = {
 
 const well: Status = { tone: 'well', word: '' }
 
-export function statusesOf({ Nodes, Services, Conditions }: Overview): Statuses {
+export function statusesOf(overview: Overview, usage?: Pick<UsageSnapshot, 'Missed'>): Statuses {
+  const { Nodes, Services, Conditions } = overview
+  const unreachable = unreachableManagers(overview, usage)
   const down = new Set(Nodes.filter(({ State }) => State === 'down').map(({ ID }) => ID))
   const failing = new Set(
     Conditions.flatMap(partsOf)
@@ -99,7 +106,8 @@ export function statusesOf({ Nodes, Services, Conditions }: Overview): Statuses 
       row,
       reference,
       href,
-      tone: isMissed(row) ? 'bad' : tone,
+      isUnreachable: unreachable.has(row.ID),
+      tone: isMissed(row) || unreachable.has(row.ID) ? 'bad' : tone,
       tasks: byNode.get(row.ID) ?? [],
     }
   })
@@ -130,7 +138,9 @@ function taskStatus(
   if (error === undefined) return { tone: 'move', word: State }
   // A task in a crash loop also waits between restarts, but it counts as failed because waiting
   // will not fix it.
-  return { tone: keepsFailing && NodeID !== '' ? 'bad' : 'wait', word: State }
+  return keepsFailing && NodeID !== ''
+    ? { tone: 'bad', word: 'restarting' }
+    : { tone: 'wait', word: State }
 }
 
 function serviceStatus(
@@ -176,4 +186,26 @@ export function findService({ services }: Statuses, name: string): ServiceStatus
 
 export function findNode({ nodes }: Statuses, reference: string): NodeStatus | undefined {
   return nodes.get(reference) ?? [...nodes.values()].find(({ row }) => row.Name === reference)
+}
+
+/**
+ * Returns the IDs of the managers that do not respond while there is no leader. Only a leader can mark
+ * a node as down, so these managers may still be listed as ready.
+ */
+function unreachableManagers(
+  { Cluster, Nodes, Conditions }: Overview,
+  usage: Pick<UsageSnapshot, 'Missed'> | undefined,
+): ReadonlySet<string> {
+  if (Cluster.IsStale !== true) return new Set()
+  const reported = Conditions.flatMap(partsOf).filter(({ Kind }) => Kind === 'managers')
+  const silent = new Set([
+    ...reported.map(({ NodeID }) => NodeID),
+    ...(usage?.Missed ?? []).map(({ ID }) => shortId(ID)),
+  ])
+  const others = Nodes.filter(({ Role, Name }) => Role !== 'worker' && Name !== Cluster.AnsweredBy)
+  return new Set(
+    others
+      .filter(({ ID, State }) => State !== 'down' && (State !== 'ready' || silent.has(ID)))
+      .map(({ ID }) => ID),
+  )
 }

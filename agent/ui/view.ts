@@ -3,6 +3,7 @@
 
 import type { Overview } from '../../core/status/overview.ts'
 import type { History, ServiceTrends } from '../../core/usage/usage.ts'
+import type { Details } from './details.ts'
 import type { Known } from './known.ts'
 import type { PortRates } from './port-rates.ts'
 import type { Action } from './protocol.ts'
@@ -25,7 +26,7 @@ export interface View {
  * The state that lasts for one visit to a screen: the data polled for that screen, and the user's
  * input.
  */
-export interface Local {
+export interface Local extends AskedDetails {
   readonly history?: Asked<History>
   readonly trends?: Asked<ServiceTrends>
   readonly ports?: Asked<readonly PortRates[]>
@@ -34,6 +35,8 @@ export interface Local {
   /** The name of the chart under the pointer, and the pointer's horizontal position from 0 to 1. */
   readonly pointed?: { readonly chart: string; readonly at: number } | undefined
   readonly filter?: string
+  /** The command whose Copy button was just clicked, and whether copying succeeded. */
+  readonly copied?: { readonly command: string; readonly isCopied: boolean } | undefined
   /**
    * A snapshot taken when the user scrolled up in the log, so that the lines do not move while they
    * are being read.
@@ -41,6 +44,8 @@ export interface Local {
   readonly held?: Known | undefined
   readonly panel?: Panel | undefined
 }
+
+type AskedDetails = { readonly [Name in keyof Details]?: Asked<Details[Name]> }
 
 export type Asked<T> = { readonly value: T } | { readonly failure: string }
 

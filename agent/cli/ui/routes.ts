@@ -18,8 +18,10 @@ import { writeLine } from '../messages.ts'
 import type { Access } from './access.ts'
 import { checkWords, namePattern, runAction } from './actions.ts'
 import type { AgentLine } from './agent-line.ts'
+import { readDomains, readSchedules, readStacks, readVolumes } from './lists.ts'
 import { userIdOf } from './local-browser.ts'
 import type { PageCall, PageRoute } from './server.ts'
+import { type Get, readServiceConfig } from './service-config.ts'
 import { sendStream } from './stream.ts'
 
 export interface RouteOptions {
@@ -41,11 +43,21 @@ export function pageRoutes(options: RouteOptions): ReadonlyMap<string, PageRoute
   const route = (handle: typeof sellKey, atOnceMax: number): PageRoute => {
     return { atOnceMax, handle: (call) => handle(call, options) }
   }
+  const detail = (read: (get: Get, call: PageCall) => Promise<unknown>): PageRoute =>
+    route(async (call, { line }) => {
+      const get: Get = (path, query = {}) => ask(call, line, { path, query })
+      call.sendJson(await read(get, call))
+    }, uiRequestsMax)
   return new Map([
     [`POST ${paths.key}`, { ...route(sellKey, uiRequestsMax), isOpen: true }],
     [`GET ${paths.stream}`, route(stream, uiStreamsMax)],
     [`GET ${paths.history}`, route(history, uiRequestsMax)],
     [`GET ${paths.ports}`, route(ports, uiRequestsMax)],
+    [`GET ${paths.config}`, detail((get, call) => readServiceConfig(get, requiredService(call)))],
+    [`GET ${paths.schedules}`, detail(readSchedules)],
+    [`GET ${paths.stacks}`, detail(readStacks)],
+    [`GET ${paths.volumes}`, detail(readVolumes)],
+    [`GET ${paths.domains}`, detail(readDomains)],
     [`POST ${paths.run}`, route(run, uiCommandsMax)],
   ])
 }
@@ -81,8 +93,7 @@ async function history(call: PageCall, { line }: RouteOptions): Promise<void> {
 }
 
 async function ports(call: PageCall, { line }: RouteOptions): Promise<void> {
-  const service = nameIn(call, 'service')
-  if (service === undefined) throw new CodedError('bad-request', 'service: a name is required')
+  const service = requiredService(call)
   // Only the port counters are forwarded, because the rest of the response includes the service's
   // environment variables.
   const { Ingress = { Ports: [] } } = await ask<{ readonly Ingress?: PortStats }>(call, line, {
@@ -120,4 +131,10 @@ function nameIn({ query }: PageCall, field: string): string | undefined {
   const name = query.get(field) ?? undefined
   if (name === undefined || namePattern.test(name)) return name
   throw new CodedError('bad-request', `${field}: ${JSON.stringify(name)} is not a valid name or ID`)
+}
+
+function requiredService(call: PageCall): string {
+  const service = nameIn(call, 'service')
+  if (service === undefined) throw new CodedError('bad-request', 'service: a name is required')
+  return service
 }

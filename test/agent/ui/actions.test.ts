@@ -54,7 +54,7 @@ const cases: readonly (Plan & { name: string; action: Action; want: RegExp })[] 
     name: 'a rollback names its image',
     service: { PreviousImage: 'web:1' },
     action: rollback,
-    want: /^Run: The service is rolled back to web:1/,
+    want: /^Run: The service will be rolled back to web:1/,
   },
   {
     name: 'a rollback to zero replicas has no Run button',

@@ -1,7 +1,7 @@
 // Tests the lines and labels of charts.
 
 import t from 'tap'
-import { linePath, placeBends } from '../../../agent/ui/chart.ts'
+import { linePath, placeBends, roundUp } from '../../../agent/ui/chart.ts'
 
 t.test(
   'a line is interrupted at a missing value, and an isolated point becomes a dot',
@@ -32,3 +32,10 @@ t.test(
     )
   },
 )
+
+t.test('the maximum of an axis is a round number', async (t) => {
+  t.same(
+    [0.01, 0.3, 0.56, 1, 1.01, 273e3, 6.1e9, 8.2e9].map(roundUp),
+    [0.01, 0.3, 0.6, 1, 2, 300e3, 8e9, 10e9],
+  )
+})

@@ -80,7 +80,7 @@ t.test(
         'image.old': 'r:5000/web:1@sha256:ab',
         'image.new': 'r:5000/web',
       }),
-      'x started updating from 1 to latest',
+      'x started updating from web:1 to web',
     )
     t.equal(
       said('service update', { name, 'image.old': 'a:1', 'image.new': 'b:1' }),
@@ -159,7 +159,7 @@ t.test(
     )
     t.same(
       events.map(({ message }) => message),
-      ['web started updating', 'web started updating from 1 to 2'],
+      ['web started updating', 'web started updating from a:1 to a:2'],
     )
   },
 )

@@ -3,8 +3,10 @@
 
 import { type Statuses, statusesOf } from '../../../agent/ui/status.ts'
 import type {
+  ClusterRow,
   ConditionRow,
   NodeRow,
+  Overview,
   ServiceWithTasks,
   TaskRow,
 } from '../../../core/status/overview.ts'
@@ -16,19 +18,25 @@ export interface Plan {
   readonly service?: Partial<ServiceWithTasks>
   /** Overrides for the tasks, which run on n1 by default. */
   readonly tasks?: readonly Partial<TaskRow>[]
+  readonly cluster?: Partial<ClusterRow>
   readonly conditions?: readonly Partial<ConditionRow>[]
 }
 
-export function statusesFor({
+export function statusesFor(plan: Plan): Statuses {
+  return statusesOf(overviewFor(plan))
+}
+
+export function overviewFor({
+  cluster,
   nodes = [],
   service,
   tasks = [{}, {}],
   conditions = [],
-}: Plan): Statuses {
-  return statusesOf({
+}: Plan): Overview {
+  return {
     NowMs: 0,
     MoreConditions: 0,
-    Cluster: { Name: 'berlin', Scope: 'cluster', AnsweredBy: 'n1', UtcOffsetMs: 0 },
+    Cluster: { Name: 'berlin', Scope: 'cluster', AnsweredBy: 'n1', UtcOffsetMs: 0, ...cluster },
     Nodes: ['n1', 'n2'].map((Name, at) => ({
       ID: `id-${Name}`,
       Name,
@@ -72,5 +80,5 @@ export function statusesFor({
       Follows: [],
       ...condition,
     })),
-  })
+  }
 }

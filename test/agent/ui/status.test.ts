@@ -1,7 +1,8 @@
 // Tests the tone and label of services, tasks and nodes, and how URLs and commands refer to a node.
 
 import t from 'tap'
-import { type Plan, statusesFor } from './overviews.ts'
+import { statusesOf } from '../../../agent/ui/status.ts'
+import { overviewFor, type Plan, statusesFor } from './overviews.ts'
 
 const Update = { State: 'updating', Done: 0, Total: 2, OnFailure: 'pause', Message: '' } as const
 
@@ -76,4 +77,28 @@ t.test('a task in a crash loop stays red while it waits to restart', async (t) =
   const toneWith = (conditions: NonNullable<Plan['conditions']>): string | undefined =>
     statusesFor({ tasks, conditions }).nodes.get('id-n1')?.tasks[0]?.tone
   t.same([toneWith([]), toneWith([{ ServiceID: 'id-web' }])], ['wait', 'bad'])
+})
+
+t.test('a task in a crash loop is labelled "restarting" instead of "ready"', async (t) => {
+  const tasks = [{ State: 'ready', Error: 'starts again in 3 s' }] as const
+  const { services } = statusesFor({ tasks, conditions: [{ ServiceID: 'id-web' }] })
+  t.match(services.get('id-web')?.tasks[0], { tone: 'bad', word: 'restarting' })
+})
+
+t.test('without a leader, a manager that does not respond is marked as failed', async (t) => {
+  const nodes = [{ Role: 'manager' }, { Role: 'manager' }] as const
+  const cluster = { IsStale: true } as const
+  const conditions = [{ Kind: 'managers', NodeID: 'id-n2', Urgent: false }] as const
+  const usage = { Missed: [{ ID: 'id-n2', Name: 'n2', Reason: 'timeout' }] }
+  const tones = (plan: Plan, missed?: typeof usage): readonly string[] =>
+    [...statusesOf(overviewFor(plan), missed).nodes.values()].map(({ tone }) => tone)
+  t.same(tones({ nodes, cluster, conditions }), ['well', 'bad'])
+  t.same(tones({ nodes, cluster }, usage), ['well', 'bad'])
+  t.same(tones({ nodes, cluster }), ['well', 'well'], 'a manager that responds is not marked')
+  t.same(
+    tones({ nodes, conditions }, usage),
+    ['well', 'warn'],
+    'with a leader it is only a warning',
+  )
+  t.same(tones({ cluster }, usage), ['well', 'well'], 'a worker is not marked')
 })

@@ -32,7 +32,7 @@ t.test(
     const trees: string[] = []
     for (const [hash, last] of [
       ['#/', /was lost with/],
-      ['#/service/app1', /Now: 38\/s.*edge-3 down/],
+      ['#/service/app1', /Now: 38\/s.*edge-3 down.*Update policy/],
       ['#/node/edge-3', /Now: 2 MB\/s.* down/],
     ] as const) {
       await tab.go(hash, last)
@@ -116,3 +116,75 @@ t.test(
     )
   },
 )
+
+t.test('the axis labels of a chart are round and lie outside the plot', async (t) => {
+  const { tab } = await open(t, { nodes: 3, services: 1, replicas: 3 })
+  await tab.go('#/service/app1', /Now: 38\/s/)
+  t.same((await tab.text('.plot .y')).split('\n'), [
+    '200 %',
+    '0',
+    '500 MB',
+    '0',
+    '5 MB/s',
+    '0',
+    '200/s',
+    '0',
+  ])
+  const overlapping = await tab.run(
+    () =>
+      [...globalThis.document.querySelectorAll('.plot > span:not(.hide)')].filter((label) => {
+        const [box, plot] = [label, label.parentElement ?? label].map((each) =>
+          each.getBoundingClientRect(),
+        )
+        return box && plot && box.right > plot.left && box.bottom > plot.top
+      }).length,
+  )
+  t.equal(overlapping, 0)
+})
+
+t.test('the navigation leads to stacks, volumes, domains and the help', async (t) => {
+  const { tab } = await open(t, { nodes: 3, services: 1, replicas: 3 })
+  for (const [name, pattern] of [
+    ['Stacks', /There are no stacks yet/],
+    ['Volumes', /No volumes were found/],
+    [
+      'Domains',
+      /<b>old<\/b> has an expired certificate Supplied in a secret 2020-11-10 expired shop.* ACME server 2021-01-12 in 61 days/,
+    ],
+    ['Help', /docs\/ directory.*man agent.*Colours.*Actions/],
+  ] as const) {
+    await tab.choose(name)
+    await tab.awaitText(pattern, 'main')
+    t.match(await tab.text('header'), /^Skep berlin .* Help$/)
+    t.same(await lookOver(tab, `played-${name.toLowerCase()}`), [])
+  }
+  t.same(tab.errors, [])
+})
+
+t.test('a command is copied with and without the Clipboard API', async (t) => {
+  const { tab } = await open(t, { nodes: 3, services: 1, replicas: 3 })
+  await desk.browser.call('Browser.grantPermissions', {
+    permissions: ['clipboardReadWrite', 'clipboardSanitizedWrite'],
+  })
+  await tab.call('Emulation.setFocusEmulationEnabled', { enabled: true })
+  const copy = async (): Promise<string> => {
+    await tab.choose('Copy')
+    await tab.awaitText(/^Copied$/, '.copy')
+    return tab.run(() => {
+      Reflect.deleteProperty(globalThis.navigator, 'clipboard')
+      return globalThis.navigator.clipboard.readText()
+    })
+  }
+  await tab.go('#/events', /Copy/)
+  t.equal(await copy(), 'agent events --tasks --since 24h')
+  await tab.go('#/stacks', /Copy/)
+  await tab.run(
+    () =>
+      void Object.defineProperty(globalThis.navigator, 'clipboard', {
+        value: undefined,
+        configurable: true,
+      }),
+  )
+  t.equal(await copy(), 'agent stack deploy -c compose.yaml NAME')
+  t.same(tab.errors, [])
+})

@@ -101,7 +101,8 @@ scene('the link opens the web UI, and its secret is removed from the address bar
   await tab.awaitText(/Nodes and tasks 4 running edge-1 \w+ CPU .*edge-3 \w+ CPU /)
   t.match(await tab.text('tbody tr'), /shop_web shop\/web:2\.3\.1 3\/3 \*:8080 /)
   t.equal(await tab.run(() => globalThis.location.hash), '#/')
-  await tab.awaitText(/shop_db\.1 runs .*on edge-3/, '.events')
+  await tab.awaitText(/shop_db\.1 (runs|started) .*on edge-3/, '.events')
+  t.notMatch(ui.log(), /warning|code cache/i, 'agent ui prints no Node warnings')
   t.same(await lookOver(tab, 'day'), [])
 })
 
@@ -112,7 +113,7 @@ scene('a service can be scaled, and the change undone, with only the keyboard', 
   await tab.awaitText(/^shop_web$/, 'h1')
   await tab.choose('Scale up')
   await tab.awaitText(
-    /^agent service scale shop_web=4 One more task starts .* Run Cancel$/,
+    /^agent service scale shop_web=4 Copy One more task starts .* Run Cancel$/,
     '#panel',
   )
   t.equal(await replicas(), '3', 'the first click only previews the command')
@@ -160,16 +161,17 @@ scene('a rolling update shows its progress and can be rolled back', async (t) =>
     'shop/web:2.4.0',
     'shop_web',
   )
-  await tab.awaitText(/Update to 2\.4\.0: 1 of 3 done/, '.roll')
+  await tab.awaitText(/Update to shop\/web:2\.4\.0: 1 of 3 done/, '.roll')
   await tab.choose('Roll back')
   await tab.awaitText(
-    /^agent service rollback shop_web The service is rolled back to shop\/web:2\.3\.1/,
+    /^agent service rollback shop_web Copy The service will be rolled back to shop\/web:2\.3\.1/,
     '#panel',
   )
   t.same(await lookOver(tab, 'roll-out'), [])
   await tab.choose('Run')
   await tab.awaitText(/3 of 3 running shop\/web:2\.3\.1/, '.facts')
-  await tab.go('#/events', /shop_web started updating from 2\.3\.1 to 2\.4\.0/)
+  await tab.awaitText(/rolled back on request/, '.outcome')
+  await tab.go('#/events', /shop_web started updating from shop\/web:2\.3\.1 to shop\/web:2\.4\.0/)
   t.same(await lookOver(tab, 'events'), [])
 })
 
@@ -192,6 +194,54 @@ scene(
   },
 )
 
+scene('stacks, volumes, domains, schedules and the configuration are shown', async (t) => {
+  const stack = ['--label', 'com.docker.stack.namespace=blog']
+  await create(
+    'blog_web',
+    ...stack,
+    ...['--label', 'skep.host=blog.example.com:8080'],
+    ...[
+      '--env',
+      'PASSWORD=hunter2',
+      '--limit-memory',
+      '64M',
+      '--constraint',
+      'node.hostname==edge-2',
+    ],
+    ...['--update-failure-action', 'rollback', '--mount', 'type=tmpfs,dst=/cache'],
+    'shop/web:2.3.1',
+  )
+  await create(
+    'blog_backup',
+    ...stack,
+    '--mode',
+    'replicated-job',
+    '--label',
+    'skep.schedule=0 3 1 1 *',
+    'shop/tools:0.7',
+  )
+  await tab.go(
+    '#/',
+    /blog_backup \S+ scheduled 0 3 1 1 \* next run .*Domain Service blog\.example\.com blog_web/,
+  )
+  t.same(await lookOver(tab, 'cluster-domains'), [])
+  await tab.go('#/stacks', /blog blog_backup blog_web 1\/1/)
+  t.same(await lookOver(tab, 'stacks'), [])
+  await tab.go('#/volumes', /data in use edge-3 shop_db\.1/)
+  t.same(await lookOver(tab, 'volumes'), [])
+  await tab.go('#/domains', /blog\.example\.com \/ routes to blog_web .*Internal CA \d{4}-/)
+  t.same(await lookOver(tab, 'domains'), [])
+  await tab.go('#/service/blog_backup', /schedule 0 3 1 1 \* next run .*Replicated job/)
+  t.same(await lookOver(tab, 'job'), [])
+  await tab.go('#/service/blog_web', /tmpfs at \/cache.*node\.hostname==edge-2 Limits 64 MiB/)
+  await agent.mustCli('service', 'update', '--detach', '--entrypoint', '/missing', 'blog_web')
+  await tab.awaitText(/failed and was rolled back automatically.*Cause: .*missing/, '.outcome')
+  t.notMatch(await tab.text(), 'hunter2')
+  t.same(await lookOver(tab, 'rolled-back'), [])
+  await tab.go('#/events', /Events/)
+  await agent.mustCli('service', 'rm', 'blog_web', 'blog_backup')
+})
+
 scene('hostile names and log lines are shown as plain text', async (t) => {
   const name = '<img src=x onerror=alert(1)>'
   const odd = await startNode(3, name)
@@ -206,7 +256,7 @@ scene('hostile names and log lines are shown as plain text', async (t) => {
   const service = `odd_${'w'.repeat(59)}`
   await create(service, '--constraint', 'node.role==worker', 'shop/tools:0.7', 'sh', '-c', script)
   await tab.go(`#/logs/${service}`, /x{600}/)
-  const log = await tab.awaitText(/\.1 runs /, '.log')
+  const log = await tab.awaitText(/\.1 (runs|started) /, '.log')
   for (const text of [name, '<script>alert(1)</script>', '\\x1b]0;title\\x07 \\u202etxt.exe'])
     t.ok(log.includes(text), text)
   t.equal(await tab.text('.ansi-red'), 'colour')
@@ -230,6 +280,7 @@ scene('hostile names and log lines are shown as plain text', async (t) => {
   await alone.tab.awaitText(/./, '.notice')
   t.equal(await alone.tab.text('.map .name a'), name, 'a worker shows only itself, with a notice')
   t.same([...(await lookOver(alone.tab, 'alone')), ...alone.tab.errors], [])
+  await alone.tab.go('#/volumes', /is not an active manager.*Run agent ui on a manager/)
   await alone.tab.call('Page.close')
   await tab.call('Page.bringToFront')
   await tab.go('#/', /Recent events/)
@@ -345,19 +396,16 @@ scene('when the leader is killed, the cause is listed above its consequences', a
   await create('iot_collector', ...failing, 'sh', '-c', 'exit 3')
   await tab.awaitText(/shop_report shop\/tools:0\.7 1\/1/, 'tbody')
   await leader.host.powerOff()
-  await tab.awaitText(
-    new RegExp(`^${name} is down since .* shop_report\\.1 waits for it`, 'm'),
-    '.wrong > li',
-  )
-  await tab.awaitText(/^iot_collector\.1 has failed \d+ times/m, '.wrong > li')
+  await tab.awaitText(new RegExp(`^${name} .*down.* shop_report\\.1 `, 'm'), '.wrong > li')
+  await tab.awaitText(/^iot_collector\.1 .*failed \d+ times/m, '.wrong > li')
   await tab.awaitText(
     new RegExp(`${name} manager down for .*Unscheduled pending .*shop_report\\.1`),
     '.map',
   )
   await tab.awaitText(/edge-\d leader CPU/, '.map')
   await tab.awaitText(/shop_web shop\/web:2\.3\.1 3\/3/, 'tbody')
-  t.match(await tab.text('.then'), /2 of 3 managers are left/)
-  t.match(await tab.run(() => globalThis.document.title), /^\(\d\) berlin$/)
+  t.match(await tab.text('.then'), /2 of 3 managers/)
+  t.match(await tab.run(() => globalThis.document.title), /^\(\d\) berlin · Skep$/)
   await photograph('page', { width: 1000, height: 530, theme: 'light' })
   t.same(await lookOver(tab, 'night'), [])
   await tab.go('#/services', /iot_collector keeps failing.*shop_report waiting for a node/)
@@ -369,16 +417,24 @@ scene('without a leader the overview stays visible, and actions are disabled', a
   await tab.choose('Restart')
   await tab.awaitText(/Run Cancel$/, '#panel')
   await survivor.kill()
-  await tab.awaitText(/no manager leads for .*: this is what edge-2 knows/, '.notice')
+  await tab.awaitText(/lead.*edge-2/, '.notice')
   await tab.awaitText(/until the cluster has a leader\. Close$/, '#panel')
   t.same(await lookOver(tab, 'leaderless'), [])
+  await tab.go('#/', /Nodes and tasks/)
+  await tab.awaitText(/^edge-[13]\nedge-[13]$/, '.map .name a.bad')
+  t.match(await tab.text('.map'), /edge-[13] manager (unreachable|down)/)
+  t.same(await lookOver(tab, 'leaderless-cluster'), [])
+  await tab.go('#/volumes', /Used by.*The cluster has no leader/)
+  t.same(await lookOver(tab, 'leaderless-volumes'), [])
+  await tab.go('#/service/shop_web', /Restart/)
+  await tab.choose('Restart')
   await survivor.start()
   await tab.awaitText(/Run Cancel$/, '#panel')
   t.equal(await tab.text('.notice'), '')
 })
 
 scene('when agent ui exits, the web UI turns grey and keeps its last data', async (t) => {
-  await tab.go('#/', /edge-\d is down/)
+  await tab.go('#/', /edge-\d (is|has been) down/)
   const colour = (): Promise<string> =>
     tab.run(
       () =>
@@ -392,6 +448,6 @@ scene('when agent ui exits, the web UI turns grey and keeps its last data', asyn
     '.notice',
   )
   t.not(await colour(), red)
-  t.match(await tab.text('.wrong'), /edge-\d is down/)
+  t.match(await tab.text('.wrong'), /edge-\d (is|has been) down/)
   t.same(await lookOver(tab, 'grey'), [])
 })

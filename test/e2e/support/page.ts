@@ -71,6 +71,10 @@ export async function lookOver(tab: Tab, name: string): Promise<readonly string[
       )
       if (directory === undefined) continue
       mkdirSync(directory, { recursive: true })
+      const height = await tab.run(() =>
+        Math.ceil(globalThis.document.body.getBoundingClientRect().height),
+      )
+      await tab.setScreen({ width, theme, height: Math.min(4000, Math.max(480, height)) })
       writeFileSync(join(directory, `${name}-${theme}-${width}.png`), await tab.screenshot())
     }
   }

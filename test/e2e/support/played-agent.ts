@@ -42,6 +42,10 @@ export async function playAgent(socket: string, size: Size): Promise<PlayedAgent
     else if (query.has('history'))
       response.end(line(query.has('service') || query.has('node') ? history : trendsOf(size)))
     else if (pathname.endsWith('/skep/figures')) response.write(line(snapshotOf(size)))
+    else if (pathname.endsWith('/services/app1')) response.end(line(app1))
+    else if (pathname.endsWith('/services')) response.end(line([]))
+    else if (pathname.endsWith('/skep/volumes')) response.end(line({ Volumes: [], Missed: [] }))
+    else if (pathname.endsWith('/skep/hosts')) response.end(line({ Hosts: hosts, Warnings: [] }))
     else if (pathname.endsWith('/_ping')) response.end('OK')
     else response.writeHead(404).end(line({ message: 'page not found' }))
   })
@@ -229,4 +233,31 @@ const events = [
   ...rest,
   Actor: { ID: Attributes.name, Attributes },
   timeNano: (playedNowMs - agoMs) * 1e6,
+}))
+
+const app1 = {
+  ID: 's1',
+  Spec: {
+    Name: 'app1',
+    Mode: { Replicated: { Replicas: 3 } },
+    TaskTemplate: { ContainerSpec: { Image: 'registry.local/shop/app:2.4.0' } },
+  },
+}
+
+const hosts = [
+  { name: 'shop.example.com', Source: 'authority', days: 61, Trouble: '' },
+  {
+    name: 'old.example.com',
+    Source: 'secret',
+    days: -2,
+    Trouble: 'secret <b>old</b> has an expired certificate',
+  },
+].map(({ name, Source, days, Trouble }) => ({
+  DisplayName: name,
+  Routes: [{ Path: '/', ServiceName: 'app1', Trouble: '' }],
+  Certificate: {
+    Source,
+    Trouble,
+    NotAfter: new Date(playedNowMs + days * 24 * hourMs).toISOString(),
+  },
 }))

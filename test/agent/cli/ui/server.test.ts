@@ -7,7 +7,15 @@ import { waitFor } from '../../../support/wait.ts'
 import { runningUi, script } from './running-ui.ts'
 
 const scale = { path: '/run', body: { words: ['service', 'scale', 'web=3'] } }
-const guarded = [{ path: '/stream' }, { path: '/history' }, { path: '/ports?service=web' }, scale]
+const guarded = [
+  { path: '/stream' },
+  { path: '/history' },
+  { path: '/ports?service=web' },
+  ...['/config?service=web', '/schedules', '/stacks', '/volumes', '/domains'].map((path) => ({
+    path,
+  })),
+  scale,
+]
 
 t.test('a link contains a 96-bit secret that can be exchanged for a key only once', async (t) => {
   const { link, pressEnter } = await runningUi(t)
@@ -96,7 +104,7 @@ t.test("a key gives access to the listed routes, but not to the agent's API", as
   for (const path of paths) t.equal((await page.ask({ path })).status, 404, path)
   t.equal((await page.ask({ path: '/', method: 'DELETE' })).status, 404)
   for (const name of ['..', '..%2Fswarm', 'web%3Fx', '']) {
-    for (const path of ['/ports?service=', '/history?node=', '/stream?logs=']) {
+    for (const path of ['/ports?service=', '/config?service=', '/history?node=', '/stream?logs=']) {
       t.equal((await page.ask({ path: path + name })).status, 400, path + name)
     }
   }

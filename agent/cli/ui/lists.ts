@@ -1,0 +1,105 @@
+// Reads the lists of schedules, stacks, volumes and domains for the web UI. Each field is copied by
+// name, because the agent's responses also contain environment variables, labels and volume driver
+// options, which can hold credentials.
+
+import { defined } from '../../../core/base/defined.ts'
+import { namespaceLabel } from '../../../core/compose/stack-json.ts'
+import { scheduleLabel } from '../../../core/object/schedule.ts'
+import type { DomainList, Schedule, Stack, VolumeList } from '../../ui/details.ts'
+import { formatFilters } from '../api.ts'
+import type { ServiceJson } from '../api-json.ts'
+import type { HostJson, HostListJson } from '../hosts/host-api.ts'
+import type { Get } from './service-config.ts'
+
+export async function readSchedules(get: Get): Promise<readonly Schedule[]> {
+  return (await servicesWithLabel(get, scheduleLabel)).map(({ name, value, service }) => ({
+    service: name,
+    cron: value,
+    ...defined({ nextRunMs: timeOf(service.JobStatus?.NextExecution) }),
+  }))
+}
+
+export async function readStacks(get: Get): Promise<readonly Stack[]> {
+  const stacks = Map.groupBy(await servicesWithLabel(get, namespaceLabel), ({ value }) => value)
+  return [...stacks]
+    .map(([name, members]) => ({ name, services: members.map((each) => each.name).sort() }))
+    .sort(byName)
+}
+
+/** Returns the services that have a non-empty value for the label. */
+async function servicesWithLabel(
+  get: Get,
+  label: string,
+): Promise<
+  readonly { readonly name: string; readonly value: string; readonly service: ServiceJson }[]
+> {
+  const filters = formatFilters({ label: [label] })
+  return (await get<readonly ServiceJson[]>('/services', { filters })).flatMap((service) => {
+    const value = service.Spec?.Labels?.[label]
+    return value ? [{ name: service.Spec?.Name ?? '', value, service }] : []
+  })
+}
+
+interface VolumeListJson {
+  readonly Volumes: readonly {
+    readonly Name: string
+    readonly Driver: string
+    readonly State: string
+    readonly Node: { readonly ID: string; readonly Hostname: string }
+    readonly Tasks: readonly string[]
+  }[]
+  readonly Missed: readonly { readonly Hostname: string; readonly Reason: string }[]
+}
+
+export async function readVolumes(get: Get): Promise<VolumeList> {
+  const { Volumes, Missed } = await get<VolumeListJson>('/skep/volumes')
+  return {
+    volumes: Volumes.map(({ Name, Driver, State, Node, Tasks }) => ({
+      name: Name,
+      driver: Driver,
+      nodeId: Node.ID,
+      node: Node.Hostname,
+      state: State,
+      tasks: Tasks,
+    })).sort((a, b) => byName(a, b) || a.node.localeCompare(b.node, 'en')),
+    missed: Missed.map(({ Hostname, Reason }) => ({ node: Hostname, reason: Reason })),
+  }
+}
+
+export async function readDomains(get: Get): Promise<DomainList> {
+  const { Hosts, Warnings } = await get<HostListJson>('/skep/hosts')
+  return {
+    domains: Hosts.map(({ DisplayName, Routes, Certificate }) => ({
+      name: DisplayName,
+      routes: Routes.map(({ Path, ServiceName }) => ({ path: Path, service: ServiceName })),
+      issuer: issuerOf(Certificate),
+      ...defined({ expiresMs: timeOf(Certificate.NotAfter) }),
+      problems: [...new Set([Certificate, ...Routes].flatMap(({ Trouble }) => Trouble || []))],
+    })).sort(byName),
+    warnings: Warnings.map(({ Hostname, ServiceName, Message }) =>
+      [Hostname ?? ServiceName, Message].filter(Boolean).join(': '),
+    ),
+  }
+}
+
+const issuers = {
+  authority: 'ACME server',
+  root: 'Internal CA',
+  secret: 'Supplied in a secret',
+  off: '',
+}
+
+function issuerOf({
+  Source,
+  StandIn,
+}: HostJson['Certificate'] & { readonly StandIn?: boolean }): string {
+  return StandIn === true ? 'Internal CA (temporary)' : issuers[Source]
+}
+
+function timeOf(text: string | undefined): number | undefined {
+  return text === undefined ? undefined : Date.parse(text)
+}
+
+function byName(a: { readonly name: string }, b: { readonly name: string }): number {
+  return a.name.localeCompare(b.name, 'en', { numeric: true })
+}

@@ -1,0 +1,196 @@
+// Describes the configuration of a service for the web UI.
+//
+// The web UI may be served without encryption, so the description is built from an allow list of
+// fields. It never includes environment variables, labels, command arguments or driver options,
+// because any of them can contain credentials.
+
+import { defined } from '../../../core/base/defined.ts'
+import { hasCode } from '../../../core/base/error.ts'
+import { limits } from '../../../core/base/limits.ts'
+import { formatDuration } from '../../../core/base/time.ts'
+import { fullRestart, fullUpdate } from '../../../core/object/defaults.ts'
+import { formatCount } from '../../../core/status/wording.ts'
+import type { ServiceConfig, Setting } from '../../ui/details.ts'
+import { formatFilters, type Query } from '../api.ts'
+import type {
+  HealthJson,
+  ModeJson,
+  MountJson,
+  PlacementJson,
+  PortJson,
+  RestartPolicyJson,
+  ServiceJson,
+  TaskJson,
+  UpdateConfigJson,
+} from '../api-json.ts'
+
+/** Sends a GET request to the agent. */
+export type Get = <T>(path: string, query?: Query) => Promise<T>
+
+/** A failed task counts as the cause of a rollback only if it failed this close to the rollback's start. */
+const causeWindowMs = 60_000
+
+/** Returns the configuration of a service. Throws not-found if the service does not exist. */
+export async function readServiceConfig(get: Get, name: string): Promise<ServiceConfig> {
+  const service = await get<ServiceJson>(`/services/${name}`)
+  const attachments = service.Spec?.TaskTemplate?.Networks ?? service.Spec?.Networks ?? []
+  const networks = await Promise.all(attachments.map(({ Target = '' }) => networkName(get, Target)))
+  // An automatic rollback discards the previous spec, whereas a manual rollback keeps it.
+  const wasRolledBack =
+    service.UpdateStatus?.State?.startsWith('rollback') && service.PreviousSpec === undefined
+  const filters = formatFilters({ service: [service.ID] })
+  const tasks = wasRolledBack ? await get<readonly TaskJson[]>('/tasks', { filters }) : []
+  return {
+    settings: settingsOf(service, networks),
+    ...defined({ rollbackCause: rollbackCauseOf(service, tasks) }),
+  }
+}
+
+async function networkName(get: Get, id: string): Promise<string> {
+  try {
+    return (await get<{ readonly Name: string }>(`/networks/${encodeURIComponent(id)}`)).Name
+  } catch (error) {
+    if (hasCode(error, 'not-found')) return id
+    throw error
+  }
+}
+
+/**
+ * Returns the error of the task that triggered a rollback. The service's own update message cannot
+ * be used, because it no longer contains the cause once the rollback has completed.
+ */
+export function rollbackCauseOf(
+  { UpdateStatus }: ServiceJson,
+  tasks: readonly TaskJson[],
+): string | undefined {
+  const startMs = Date.parse(UpdateStatus?.StartedAt ?? '')
+  const distanceMs = ({ Status }: TaskJson): number =>
+    Math.abs(Date.parse(Status?.Timestamp ?? '') - startMs)
+  const [cause] = tasks
+    .filter((task) => task.Status?.Err && Date.parse(task.CreatedAt ?? '') <= startMs)
+    .filter((task) => distanceMs(task) < causeWindowMs)
+    .sort((a, b) => distanceMs(a) - distanceMs(b))
+  return cause?.Status?.Err?.slice(0, limits.reasonCharactersMax)
+}
+
+/** Returns the settings of a service. `networks` contains the names of its networks. */
+export function settingsOf(
+  { Spec = {}, Endpoint }: ServiceJson,
+  networks: readonly string[],
+): readonly Setting[] {
+  const { ContainerSpec = {}, Resources = {}, Placement, RestartPolicy } = Spec.TaskTemplate ?? {}
+  const { Image = '', Mounts = [], Secrets = [], Configs = [], Healthcheck } = ContainerSpec
+  const isJob = Spec.Mode?.ReplicatedJob !== undefined || Spec.Mode?.GlobalJob !== undefined
+  return Object.entries({
+    Image: [Image.replace(/(@sha256:\w{12})\w+$/, '$1')],
+    Mode: [describeMode(Spec.Mode)],
+    Ports: (Endpoint?.Ports ?? Spec.EndpointSpec?.Ports ?? []).map(describePort),
+    Networks: networks,
+    Mounts: Mounts.map(describeMount),
+    Secrets: Secrets.map(({ SecretName = '' }) => SecretName),
+    Configs: Configs.map(({ ConfigName = '' }) => ConfigName),
+    Constraints: describePlacement(Placement),
+    Limits: describeResources(Resources.Limits),
+    Reservations: describeResources(Resources.Reservations),
+    'Health check': describeHealthCheck(Healthcheck),
+    'Restart policy': [describeRestart(RestartPolicy, isJob)],
+    'Update policy': isJob ? [] : describeUpdate(Spec.UpdateConfig),
+  }).map(([name, values]) => ({ name, values }))
+}
+
+function describeMode({ Replicated, Global, ReplicatedJob, GlobalJob }: ModeJson = {}): string {
+  if (Global !== undefined) return 'Global (one task on each node)'
+  if (GlobalJob !== undefined) return 'Global job (runs once on each node)'
+  if (ReplicatedJob === undefined)
+    return `Replicated, ${formatCount(Replicated?.Replicas ?? 1, 'replica')}`
+  const { MaxConcurrent = 1, TotalCompletions = MaxConcurrent } = ReplicatedJob
+  return `Replicated job, ${formatCount(TotalCompletions, 'task')}, ${MaxConcurrent} at a time`
+}
+
+function describePort({ PublishedPort, TargetPort, Protocol, PublishMode }: PortJson): string {
+  const mode = PublishMode === 'host' ? 'host mode' : 'routing mesh'
+  return `${PublishedPort || 'Any port'} to ${TargetPort}/${Protocol ?? 'tcp'} (${mode})`
+}
+
+function describeMount({ Type = 'bind', Source, Target, ReadOnly }: MountJson): string {
+  const source = Source || (Type === 'volume' ? '(anonymous)' : '')
+  return [Type, source, 'at', Target, ReadOnly && '(read-only)'].filter(Boolean).join(' ')
+}
+
+function describePlacement(placement: PlacementJson = {}): readonly string[] {
+  const { Constraints = [], Preferences = [], MaxReplicas } = placement
+  return [
+    ...Constraints,
+    ...Preferences.map(({ Spread }) => `Spread over ${Spread?.SpreadDescriptor}`),
+    ...(MaxReplicas ? [`At most ${formatCount(MaxReplicas, 'replica')} on each node`] : []),
+  ]
+}
+
+function describeResources(
+  resources: {
+    readonly NanoCPUs?: number
+    readonly MemoryBytes?: number
+    readonly Pids?: number
+  } = {},
+): readonly string[] {
+  const { NanoCPUs, MemoryBytes, Pids } = resources
+  return [
+    ...(NanoCPUs ? [formatCount(NanoCPUs / 1e9, 'CPU')] : []),
+    ...(MemoryBytes ? [`${formatBinarySize(MemoryBytes)} of memory`] : []),
+    ...(Pids ? [`${Pids} processes`] : []),
+  ]
+}
+
+/** Uses binary units, so that a limit of "512M" is shown with the number that the user wrote. */
+function formatBinarySize(bytes: number): string {
+  const [size, unit] = bytes >= 2 ** 30 ? [bytes / 2 ** 30, 'GiB'] : [bytes / 2 ** 20, 'MiB']
+  return `${Number(size.toFixed(2))} ${unit}`
+}
+
+/** Shows only the program of a health check, because its arguments often contain a password. */
+function describeHealthCheck(check: HealthJson = {}): readonly string[] {
+  const {
+    Test: [kind, command = '', ...rest] = [],
+    Interval,
+    Timeout,
+    StartPeriod,
+    Retries,
+  } = check
+  if (kind === 'NONE') return ['Disabled']
+  const [program = '', ...words] = command.trim().split(/\s+/)
+  const hidden = words.length + rest.length > 0 ? ' (arguments hidden)' : ''
+  // A shell command can start with an assignment such as PGPASSWORD=secret.
+  const runs = /^[\w./-]+$/.test(program) ? `Runs ${program}${hidden}` : 'Runs a command (hidden)'
+  const timing = [
+    Interval && `Interval ${formatDuration(Interval)}`,
+    Timeout && `Timeout ${formatDuration(Timeout)}`,
+    StartPeriod && `Start period ${formatDuration(StartPeriod)}`,
+    Retries && `Unhealthy after ${formatCount(Retries, 'failure')}`,
+  ].filter((text) => typeof text === 'string')
+  return [kind === undefined ? 'Defined by the image, if it has one' : runs, ...timing]
+}
+
+function describeRestart(policy: RestartPolicyJson | undefined, isJob: boolean): string {
+  const defaults = fullRestart(undefined)
+  const { Condition = defaults.condition, Delay = defaults.delayNs } = policy ?? {}
+  const { MaxAttempts, Window } = policy ?? {}
+  if (Condition === 'none') return 'Never'
+  // A job's task that has completed is never restarted, whatever the condition is.
+  const when = Condition === 'any' && !isJob ? 'Always' : 'On failure'
+  const attempts = MaxAttempts ? `, at most ${formatCount(MaxAttempts, 'time')}` : ''
+  const window = MaxAttempts && Window ? ` in ${formatDuration(Window)}` : ''
+  return `${when}, after ${formatDuration(Delay)}${attempts}${window}`
+}
+
+function describeUpdate(config: UpdateConfigJson | undefined): readonly string[] {
+  const defaults = fullUpdate(undefined)
+  const { Parallelism = defaults.parallelism, Delay, Monitor, MaxFailureRatio } = config ?? {}
+  const batch = Parallelism === 0 ? 'All tasks' : formatCount(Parallelism, 'task')
+  const delay = Delay ? `, ${formatDuration(Delay)} apart` : ''
+  const ratio = MaxFailureRatio ? ` (tolerates ${Math.round(MaxFailureRatio * 100)} %)` : ''
+  return [
+    `${batch} at a time${delay}, ${config?.Order || defaults.order}`,
+    `Each task is monitored for ${formatDuration(Monitor || defaults.monitorNs)}`,
+    `On failure: ${config?.FailureAction || defaults.failureAction}${ratio}`,
+  ]
+}

@@ -1,0 +1,67 @@
+// Defines the responses that supplement the overview: a service's configuration, schedules, stacks,
+// volumes and domains. Like protocol.ts, this file is imported by both the web UI and `agent ui`.
+
+/** The response type of each detail route. */
+export interface Details {
+  readonly config: ServiceConfig
+  readonly schedules: readonly Schedule[]
+  readonly stacks: readonly Stack[]
+  readonly volumes: VolumeList
+  readonly domains: DomainList
+}
+
+export interface ServiceConfig {
+  readonly settings: readonly Setting[]
+  /** The error of the task that caused the last automatic rollback, if that task is still stored. */
+  readonly rollbackCause?: string
+}
+
+/** One line of a service's configuration. `values` is empty if the setting is not used. */
+export interface Setting {
+  readonly name: string
+  readonly values: readonly string[]
+}
+
+export interface Schedule {
+  readonly service: string
+  readonly cron: string
+  readonly nextRunMs?: number
+}
+
+export interface Stack {
+  readonly name: string
+  /** The names of the stack's services. */
+  readonly services: readonly string[]
+}
+
+export interface VolumeList {
+  readonly volumes: readonly Volume[]
+  /** The nodes that did not respond, so their volumes may be missing from the list. */
+  readonly missed: readonly { readonly node: string; readonly reason: string }[]
+}
+
+export interface Volume {
+  readonly name: string
+  readonly driver: string
+  readonly nodeId: string
+  readonly node: string
+  /** "used", "unused", "unreachable" (its node did not respond) or "missing" (its node lost it). */
+  readonly state: string
+  /** The names of the tasks that use the volume or are waiting for it. */
+  readonly tasks: readonly string[]
+}
+
+export interface DomainList {
+  readonly domains: readonly Domain[]
+  /** Problems that concern a node or a service instead of a single domain. */
+  readonly warnings: readonly string[]
+}
+
+export interface Domain {
+  readonly name: string
+  readonly routes: readonly { readonly path: string; readonly service: string }[]
+  /** The issuer of the certificate that is served or being requested. Empty if HTTPS is off. */
+  readonly issuer: string
+  readonly expiresMs?: number
+  readonly problems: readonly string[]
+}

@@ -1,0 +1,180 @@
+// Renders the screens that list stacks, volumes and domains, and the configuration of a service. Their
+// data is polled separately from the overview, and is available only on a manager.
+
+import { formatDay } from '../../core/base/time.ts'
+import { shortId } from '../../core/status/overview.ts'
+import { formatAge } from '../../core/status/wording.ts'
+import { copyableCommand } from './copy.ts'
+import type { Details, Domain, Stack, Volume } from './details.ts'
+import { colourOf, mark, type Tone } from './marks.ts'
+import { type Column, heading, note, table } from './parts.ts'
+import { formatPlace } from './place.ts'
+import { type ServiceStatus, worstFirst } from './status.ts'
+import { type Content, h, type Tree } from './tree.ts'
+import type { Asked, View } from './view.ts'
+import { asSentence } from './words.ts'
+
+export function stackList(view: View): Content {
+  const byName = new Map([...view.statuses.services.values()].map((each) => [each.row.Name, each]))
+  const membersOf = ({ services }: Stack): readonly ServiceStatus[] =>
+    worstFirst(services.flatMap((name) => byName.get(name) ?? []))
+  const member = ({ row, href, tone, word }: ServiceStatus): Tree =>
+    h('li', {}, h('a', { href }, row.Name), word && [' ', status(tone, word)])
+  const running = (stack: Stack): Tree => {
+    // Jobs are not counted, because they are not expected to be running.
+    const members = membersOf(stack).filter(({ row }) => !row.Mode.endsWith('-job'))
+    const sum = (field: 'Running' | 'Desired'): number =>
+      members.reduce((total, { row }) => total + row[field], 0)
+    const colour = sum('Running') < sum('Desired') && colourOf(members[0]?.tone ?? 'well')
+    return h('span', { class: colour }, `${sum('Running')}/${sum('Desired')}`)
+  }
+  return whenLoaded(view, { asked: view.local.stacks, what: 'the list of stacks' }, (stacks) =>
+    stacks.length === 0
+      ? note(
+          'There are no stacks yet. To deploy one, run ',
+          copyableCommand(view, 'agent stack deploy -c compose.yaml NAME'),
+        )
+      : list(stacks, [
+          { title: 'Stack', cell: ({ name }) => h('b', {}, name) },
+          { title: 'Services', cell: (stack) => h('ul', {}, membersOf(stack).map(member)) },
+          { title: 'Running', class: 'num', cell: running },
+        ]),
+  )
+}
+
+const volumeStates: Readonly<Record<string, readonly [Tone, string]>> = {
+  used: ['well', 'in use'],
+  unreachable: ['bad', 'node unreachable'],
+  missing: ['bad', 'missing from its node'],
+}
+
+export function volumeList(view: View): Content {
+  const nameCell = ({ name, driver, state }: Volume): Content => [
+    h('b', {}, name),
+    h(
+      'span',
+      { class: 'sub' },
+      status(...(volumeStates[state] ?? ['well', state])),
+      driver !== 'local' && `, ${driver} driver`,
+    ),
+  ]
+  const nodeCell = ({ nodeId, node }: Volume): Content => {
+    const href = view.statuses.nodes.get(shortId(nodeId))?.href
+    return href === undefined ? node : h('a', { href }, node)
+  }
+  // A service name cannot contain a dot, so the service is the part of a task name before the dot.
+  const taskItem = (task: string): Tree =>
+    h('li', { class: 'mono' }, serviceLink(task.split('.')[0] ?? '', task))
+  const usersCell = ({ tasks }: Volume): Content =>
+    tasks.length === 0 ? h('span', { class: 'dim' }, 'No task') : h('ul', {}, tasks.map(taskItem))
+  const source = { asked: view.local.volumes, what: 'the list of volumes' }
+  return whenLoaded(view, source, ({ volumes, missed }) => [
+    volumes.length === 0
+      ? note('No volumes were found. A volume is created when a task first mounts it.')
+      : list(volumes, [
+          { title: 'Volume', cell: nameCell },
+          { title: 'Node', class: 'short', cell: nodeCell },
+          { title: 'Used by', class: 'short', cell: usersCell },
+        ]),
+    missed.map(({ node, reason }) =>
+      note(status('warn', `Volumes on ${node} may be missing from this list: ${reason}`)),
+    ),
+  ])
+}
+
+export function domainList(view: View): Content {
+  const { nowMs, utcOffsetMs } = view.clock
+  const issuerOf = (issuer: string): string => issuer || 'None (HTTP only)'
+  const nameCell = ({ name, routes, issuer, problems }: Domain): Content => [
+    h('b', {}, name),
+    routes.map(({ path, service }) =>
+      h('span', { class: 'sub' }, `${path || '/'} routes to `, serviceLink(service)),
+    ),
+    h('span', { class: 'sub narrow' }, `Issuer: ${issuerOf(issuer)}`),
+    problems.map((problem) => h('span', { class: 'sub' }, status('warn', problem))),
+  ]
+  const expiryCell = ({ issuer, expiresMs }: Domain): Content => {
+    if (expiresMs === undefined) return h('span', { class: 'dim' }, issuer && 'Not issued yet')
+    const left = expiresMs > nowMs ? `in ${formatAge(expiresMs - nowMs)}` : status('bad', 'expired')
+    return [
+      h('span', { class: 'one' }, formatDay(expiresMs + utcOffsetMs)),
+      h('span', { class: 'sub' }, left),
+    ]
+  }
+  const source = { asked: view.local.domains, what: 'the list of domains' }
+  return whenLoaded(view, source, ({ domains, warnings }) => [
+    domains.length === 0
+      ? note(
+          'There are no domains yet. To route a domain to a service, run ',
+          copyableCommand(view, 'agent service update --label-add skep.host=DOMAIN SERVICE'),
+        )
+      : list(domains, [
+          { title: 'Domain', cell: nameCell },
+          { title: 'Issuer', class: 'words wide', cell: ({ issuer }) => issuerOf(issuer) },
+          { title: 'Expires', class: 'words', cell: expiryCell },
+        ]),
+    warnings.map((warning) => note(status('warn', warning))),
+  ])
+}
+
+export function configSection(view: View): Tree {
+  const item = ({ name, values }: Details['config']['settings'][number]): Tree =>
+    h(
+      'div',
+      { key: name },
+      h('dt', {}, name),
+      values.length === 0
+        ? h('dd', { class: 'dim' }, 'None')
+        : values.map((value) => h('dd', {}, value)),
+    )
+  return h(
+    'section',
+    { key: 'config' },
+    heading('Configuration'),
+    whenLoaded(view, { asked: view.local.config, what: 'the configuration' }, ({ settings }) => [
+      h('dl', { class: 'settings' }, settings.map(item)),
+      note(
+        'Environment variables, labels and command arguments are not shown, because they can contain credentials.',
+      ),
+    ]),
+  )
+}
+
+/** Renders polled data, or explains why the data is unavailable or may be out of date. */
+function whenLoaded<T>(
+  { overview: { Cluster } }: View,
+  { asked, what }: { readonly asked: Asked<T> | undefined; readonly what: string },
+  render: (value: T) => Content,
+): Content {
+  if (Cluster.Scope === 'node') {
+    return note(
+      `${Cluster.AnsweredBy} is not an active manager, so it cannot show ${what}. Run agent ui on a manager.`,
+    )
+  }
+  const stale =
+    Cluster.IsStale &&
+    note(`The cluster has no leader, so ${what} may be unavailable or out of date.`)
+  if (asked === undefined) return [note('Loading...'), stale]
+  return [
+    'failure' in asked
+      ? note(asSentence(`Cannot load ${what}: ${asked.failure}`))
+      : render(asked.value),
+    stale,
+  ]
+}
+
+/** Renders a table whose rows are identified by their position. */
+function list<Item extends object>(items: readonly Item[], columns: readonly Column<Item>[]): Tree {
+  return table(
+    columns,
+    items.map((item, index) => ({ ...item, row: { ID: String(index) } })),
+  )
+}
+
+function status(tone: Tone, text: string): Tree {
+  return h('span', { class: colourOf(tone) }, tone !== 'well' && [mark(tone), '\u00a0'], text)
+}
+
+function serviceLink(name: string, text = name): Tree {
+  return h('a', { href: formatPlace({ type: 'service', name }) }, text)
+}

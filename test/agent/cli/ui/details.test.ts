@@ -1,0 +1,152 @@
+// Tests the routes for a service's configuration and for the lists, including that they leak no credentials.
+
+import t from 'tap'
+import { readDomains, readVolumes } from '../../../../agent/cli/ui/lists.ts'
+import { type Get, rollbackCauseOf, settingsOf } from '../../../../agent/cli/ui/service-config.ts'
+import type { ServiceConfig } from '../../../../agent/ui/details.ts'
+import { openPage } from '../../../support/ui.ts'
+import { runningUi } from './running-ui.ts'
+
+t.test('the configuration and the lists contain the settings but no credentials', async (t) => {
+  const { link, api } = await runningUi(t)
+  const secret = await api.json('POST', '/secrets/create', {
+    Name: 'db_password',
+    Data: btoa('hunter2'),
+  })
+  await api.json('POST', '/networks/create', { Name: 'back', Driver: 'overlay' })
+  const create = async (spec: object) =>
+    t.hasProp(await api.json('POST', '/services/create', spec), 'ID')
+  const Labels = { 'com.docker.stack.namespace': 'shop', 'auth.users': 'ann:hunter2' }
+  const File = { Name: 'password', UID: '0', GID: '0', Mode: 0o400 }
+  const VolumeOptions = { DriverConfig: { Name: 'local', Options: { o: 'password=hunter2' } } }
+  const ContainerSpec = {
+    Image: 'db:1',
+    Labels,
+    Env: ['PASSWORD=hunter2'],
+    Args: ['--password', 'hunter2'],
+    Healthcheck: { Test: ['CMD-SHELL', 'redis-cli -a hunter2 ping'], Interval: 10e9 },
+    Mounts: [{ Type: 'volume', Source: 'data', Target: '/data', ReadOnly: true, VolumeOptions }],
+    Secrets: [{ SecretID: secret.ID, SecretName: 'db_password', File }],
+  }
+  await create({
+    Name: 'shop_db',
+    Labels,
+    TaskTemplate: {
+      ContainerSpec,
+      Networks: [{ Target: 'back' }],
+      Placement: { Constraints: ['node.role==manager'] },
+      Resources: {
+        Limits: { NanoCPUs: 5e8, MemoryBytes: 2 ** 29 },
+        Reservations: { MemoryBytes: 2 ** 30 },
+      },
+      LogDriver: { Name: 'splunk', Options: { 'splunk-token': 'hunter2' } },
+    },
+    UpdateConfig: { Parallelism: 2, FailureAction: 'rollback', Order: 'start-first' },
+    EndpointSpec: { Ports: [{ PublishedPort: 6000, TargetPort: 6379 }] },
+  })
+  await create({
+    Name: 'shop_backup',
+    Labels: { ...Labels, 'skep.schedule': '0 3 * * *' },
+    TaskTemplate: { ContainerSpec },
+    Mode: { ReplicatedJob: {} },
+  })
+  const page = await openPage(link)
+  const read = async (path: string) => {
+    const { status, text } = await page.ask({ path })
+    t.equal(status, 200, path)
+    t.notMatch(text, 'hunter2', path)
+    return JSON.parse(text)
+  }
+  const { settings }: ServiceConfig = await read('/config?service=shop_db')
+  t.same(Object.fromEntries(settings.map(({ name, values }) => [name, values])), {
+    Image: ['db:1'],
+    Mode: ['Replicated, 1 replica'],
+    Ports: ['6000 to 6379/tcp (routing mesh)'],
+    Networks: ['back'],
+    Mounts: ['volume data at /data (read-only)'],
+    Secrets: ['db_password'],
+    Configs: [],
+    Constraints: ['node.role==manager'],
+    Limits: ['0.5 CPUs', '512 MiB of memory'],
+    Reservations: ['1 GiB of memory'],
+    'Health check': ['Runs redis-cli (arguments hidden)', 'Interval 10s'],
+    'Restart policy': ['Always, after 5s'],
+    'Update policy': [
+      '2 tasks at a time, start-first',
+      'Each task is monitored for 5s',
+      'On failure: rollback',
+    ],
+  })
+  t.same(await read('/stacks'), [{ name: 'shop', services: ['shop_backup', 'shop_db'] }])
+  t.match(await read('/schedules'), [
+    { service: 'shop_backup', cron: '0 3 * * *', nextRunMs: Number },
+  ])
+  t.same(await read('/domains'), { domains: [], warnings: [] })
+  t.equal((await page.ask({ path: '/config?service=none' })).status, 404)
+  t.equal((await page.ask({ path: '/config' })).status, 400)
+})
+
+t.test('a health check that starts with a variable assignment is hidden completely', async (t) => {
+  const Healthcheck = { Test: ['CMD-SHELL', 'PGPASSWORD=hunter2 psql'] }
+  const settings = settingsOf(
+    { ID: '', Spec: { TaskTemplate: { ContainerSpec: { Healthcheck } } } },
+    [],
+  )
+  t.same(settings.find(({ name }) => name === 'Health check')?.values, ['Runs a command (hidden)'])
+})
+
+t.test('the list of volumes omits driver options and labels', async (t) => {
+  const volume = {
+    Name: 'data',
+    Driver: 'local',
+    State: 'used',
+    Node: { ID: 'id', Hostname: 'n1' },
+    Tasks: ['db.1'],
+    Options: { o: 'password=hunter2' },
+    Labels: { key: 'hunter2' },
+  }
+  const get = (async () => ({ Volumes: [volume], Missed: [] })) as Get
+  t.strictSame((await readVolumes(get)).volumes, [
+    { name: 'data', driver: 'local', nodeId: 'id', node: 'n1', state: 'used', tasks: ['db.1'] },
+  ])
+})
+
+t.test('the cause of a rollback is the task that failed when the rollback started', async (t) => {
+  const at = (seconds: number): string => new Date(seconds * 1000).toISOString()
+  const task = (Err: string, created: number, failed: number) => ({
+    ID: Err,
+    CreatedAt: at(created),
+    Status: { Err, Timestamp: at(failed) },
+  })
+  const service = { ID: '', UpdateStatus: { StartedAt: at(1000) } }
+  const unrelated = [task('long before', 0, 10), task('after the rollback', 1001, 1001)]
+  t.equal(rollbackCauseOf(service, [...unrelated, task('cause', 990, 998)]), 'cause')
+  t.equal(rollbackCauseOf(service, unrelated), undefined)
+})
+
+t.test('a domain has its issuer, expiry time and problems', async (t) => {
+  const Certificate = {
+    Source: 'authority',
+    StandIn: true,
+    NotAfter: '1970-01-01T00:00:01Z',
+    Trouble: 'no DNS record',
+  }
+  const Routes = [{ Path: '/api', ServiceName: 'web', Trouble: 'no port' }]
+  const Warnings = [{ Hostname: 'n1', Message: 'port 443 is in use' }]
+  const get = (async () => ({
+    Hosts: [{ DisplayName: 'shop.example', Routes, Certificate }],
+    Warnings,
+  })) as Get
+  t.strictSame(await readDomains(get), {
+    domains: [
+      {
+        name: 'shop.example',
+        routes: [{ path: '/api', service: 'web' }],
+        issuer: 'Internal CA (temporary)',
+        expiresMs: 1000,
+        problems: ['no DNS record', 'no port'],
+      },
+    ],
+    warnings: ['n1: port 443 is in use'],
+  })
+})
