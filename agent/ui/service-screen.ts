@@ -15,7 +15,7 @@ import { formatPlace } from './place.ts'
 import type { PortRates } from './port-rates.ts'
 import { partsOf, type ServiceStatus, type TaskStatus, worstFirst } from './status.ts'
 import { type Content, h, type Tree } from './tree.ts'
-import { formatNextRun, updateOutcome, updateTitle } from './update-status.ts'
+import { formatNextRun, scheduleOf, updateOutcome, updateTitle } from './update-status.ts'
 import { answerOf, type View } from './view.ts'
 import { formatPercent, formatRate, versionOf } from './words.ts'
 
@@ -70,8 +70,8 @@ export function serviceScreen(view: View, service: ServiceStatus): Content {
   ]
 }
 
-function facts({ local, clock }: View, { row, tone }: ServiceStatus): Tree {
-  const schedule = answerOf(local.schedules)?.find(({ service }) => service === row.Name)
+function facts(view: View, { row, tone }: ServiceStatus): Tree {
+  const schedule = scheduleOf(view, row.Name)
   const isIdle = schedule !== undefined && row.Running === 0
   const port = ({ Published, Target, Protocol, IsHostMode }: PortRow): Tree =>
     h(
@@ -86,7 +86,7 @@ function facts({ local, clock }: View, { row, tone }: ServiceStatus): Tree {
     { class: 'facts' },
     schedule && [
       h('span', {}, 'schedule ', h('b', { class: 'mono' }, schedule.cron)),
-      h('b', {}, formatNextRun(schedule, clock)),
+      h('b', {}, formatNextRun(schedule, view.clock)),
     ],
     !isIdle &&
       h(

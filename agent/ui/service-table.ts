@@ -10,7 +10,7 @@ import { byId, note, table, usageValue } from './parts.ts'
 import { formatPlace } from './place.ts'
 import type { ServiceStatus } from './status.ts'
 import { type Content, h } from './tree.ts'
-import { formatNextRun } from './update-status.ts'
+import { formatNextRun, scheduleOf } from './update-status.ts'
 import { answerOf, type View } from './view.ts'
 import { formatPercent, formatRate, shortImage } from './words.ts'
 
@@ -29,7 +29,7 @@ export function serviceTable(view: View): Content {
   }
   return table<ServiceStatus>(
     [
-      { title: 'Service', cell: nameCell },
+      { title: 'Service', cell: (service) => nameCell(view, service) },
       { title: 'Running', class: 'num', cell: (service) => runningCell(view, service) },
       {
         title: 'Port',
@@ -57,23 +57,25 @@ export function serviceTable(view: View): Content {
   )
 }
 
-function nameCell({ row, href, tone, word }: ServiceStatus): Content {
+function nameCell(view: View, { row, href, tone, word }: ServiceStatus): Content {
+  const schedule = scheduleOf(view, row.Name)
   return [
     h('a', { href }, h('b', {}, row.Name)),
     word && h('span', { class: colourOf(tone) }, ' ', mark(tone), `\u00a0${word}`),
     h('span', { class: 'sub mono' }, shortImage(row.Image)),
+    schedule &&
+      h(
+        'span',
+        { class: 'sub' },
+        h('span', { class: 'mono' }, schedule.cron),
+        ', ',
+        h('span', { class: 'phrase' }, formatNextRun(schedule, view.clock)),
+      ),
   ]
 }
 
-function runningCell({ local, clock }: View, { row, tone }: ServiceStatus): Content {
-  const schedule = answerOf(local.schedules)?.find(({ service }) => service === row.Name)
-  if (schedule !== undefined) {
-    return [
-      row.Running > 0 ? `${row.Running} running` : 'scheduled',
-      h('span', { class: 'sub mono wraps' }, schedule.cron),
-      h('span', { class: 'sub wraps' }, formatNextRun(schedule, clock)),
-    ]
-  }
+function runningCell(view: View, { row, tone }: ServiceStatus): Content {
+  if (scheduleOf(view, row.Name) !== undefined && row.Running === 0) return 'idle'
   return [
     h(
       'span',

@@ -4,6 +4,7 @@ import { formatDay } from '../../core/base/time.ts'
 import { formatClock } from '../../core/status/wording.ts'
 import type { Schedule } from './details.ts'
 import type { ServiceStatus } from './status.ts'
+import { answerOf, type View } from './view.ts'
 import { asSentence, type Clock, formatTimeOfDay, shortImage } from './words.ts'
 
 /** Returns a title such as "Update to shop/web:2". The image is named only if the update changes it. */
@@ -39,7 +40,7 @@ export function updateOutcome(
   const verb = State === 'rollback_completed' ? 'was' : 'is being'
   const time = StartedMs === undefined ? '' : ` (${formatClock(StartedMs, clock)})`
   // An automatic rollback discards the previous spec, whereas a manual rollback keeps it.
-  if (row.PreviousImage !== undefined)
+  if (row.PreviousImage !== undefined && !Message.startsWith('update rolled back'))
     return `The last update ${verb} rolled back on request${time}.`
   const reason =
     cause ??
@@ -55,4 +56,9 @@ export function formatNextRun({ nextRunMs }: Schedule, clock: Clock): string {
   if (nextRunMs === undefined) return 'no run planned'
   const [day, today] = [nextRunMs, clock.nowMs].map((atMs) => formatDay(atMs + clock.utcOffsetMs))
   return `next run ${day === today ? '' : `${day} `}${formatTimeOfDay(nextRunMs, clock, 'minutes')}`
+}
+
+/** Returns the schedule of a job, or undefined if the job has none or the schedules are not loaded yet. */
+export function scheduleOf({ local }: View, name: string): Schedule | undefined {
+  return answerOf(local.schedules)?.find(({ service }) => service === name)
 }

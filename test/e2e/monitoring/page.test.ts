@@ -222,7 +222,7 @@ scene('stacks, volumes, domains, schedules and the configuration are shown', asy
   )
   await tab.go(
     '#/',
-    /blog_backup \S+ scheduled 0 3 1 1 \* next run .*Domain Service blog\.example\.com blog_web/,
+    /blog_backup \S+ 0 3 1 1 \*, next run [\d :-]+ idle .*Domain Service blog\.example\.com blog_web/,
   )
   t.same(await lookOver(tab, 'cluster-domains'), [])
   await tab.go('#/stacks', /blog blog_backup blog_web 1\/1/)
