@@ -1,7 +1,9 @@
-// The buttons of actions, and the panel below them: a tap shows the command line, another one runs it.
+// Renders the action buttons and the panel below them. The first click previews the command line,
+// and a second click on Run executes it.
 
 import { formatShellWords } from '../base/shell.ts'
 import { judge } from './actions.ts'
+import { copyableCommand } from './copy.ts'
 import { whyGrey } from './known.ts'
 import { mark } from './marks.ts'
 import { type Action, wordsOf } from './protocol.ts'
@@ -16,7 +18,10 @@ export function actionButton(view: View, name: string, action: Action): Tree {
   return h('button', { key: name, onclick, 'aria-expanded': String(isOpen) }, name)
 }
 
-/** Each tap counts on from the line that is shown. */
+/**
+ * Renders the minus and plus buttons. Each click adjusts the replica count of the command that is
+ * being previewed.
+ */
 export function scaleButtons(view: View, service: string, replicas: number): Tree {
   const { action, output } = view.local.panel ?? {}
   const shown = action?.type === 'scale' && output === undefined ? action.replicas : replicas
@@ -29,14 +34,14 @@ export function scaleButtons(view: View, service: string, replicas: number): Tre
   return h(
     'span',
     { class: 'step', key: 'scale' },
-    h('button', { onclick: step(-1), 'aria-label': 'One task fewer' }, '\u2212'),
+    h('button', { onclick: step(-1), 'aria-label': 'Scale down' }, '\u2212'),
     h(
       'span',
       {},
       String(replicas),
       h('span', { class: 'wide' }, replicas === 1 ? '\u00a0task' : '\u00a0tasks'),
     ),
-    h('button', { onclick: step(1), 'aria-label': 'One task more' }, '+'),
+    h('button', { onclick: step(1), 'aria-label': 'Scale up' }, '+'),
   )
 }
 
@@ -53,12 +58,15 @@ export function actionPanel(view: View): Content {
       'aria-label': 'Command',
       tabindex: -1,
     },
-    h('div', { class: 'line' }, h('code', {}, lineOf(panel.action))),
+    h('div', { class: 'line' }, copyableCommand(view, lineOf(panel.action))),
     panel.output === undefined ? offer(view, panel) : outcome(view, panel),
   )
 }
 
-/** What the page's one live region says. */
+/**
+ * Returns the text of the ARIA live region, which announces the state of the panel to screen
+ * readers.
+ */
 export function announcement(view: View): string {
   const { panel } = view.local
   if (panel === undefined) return ''
@@ -68,7 +76,7 @@ export function announcement(view: View): string {
       judge(panel.action, view.statuses).effect,
       whyNoRun(view) ?? '',
     ].join(' ')
-  if (panel.result === undefined) return 'It runs.'
+  if (panel.result === undefined) return 'The command is running.'
   return `${panel.result === 'done' ? 'Done' : 'Failed'}: ${panel.output.trim().split('\n').at(-1)}`
 }
 
@@ -102,16 +110,22 @@ function outcome(view: View, { output, result, undo }: Panel): Content {
   return [
     h('pre', {}, output?.trimEnd()),
     result === undefined &&
-      h('p', { class: 'move' }, mark('move'), ' It runs, and goes on if you close this.'),
-    result === 'failed' && h('p', { class: 'bad' }, mark('bad'), ' It has failed.'),
+      h(
+        'p',
+        { class: 'move' },
+        mark('move'),
+        ' The command is running. The change continues if you close this panel.',
+      ),
+    result === 'failed' && h('p', { class: 'bad' }, mark('bad'), ' The command failed.'),
     h(
       'div',
       { class: 'keys' },
-      // Also while it runs: a command that waits for tasks which cannot start never ends.
+      // Undo is also offered while the command runs, because a command that waits for tasks that
+      // cannot start never finishes.
       undo &&
         output !== '' &&
         result !== 'failed' &&
-        h('button', { key: 'undo', onclick: takeBack }, 'Take back'),
+        h('button', { key: 'undo', onclick: takeBack }, 'Undo'),
       closeButton(view, 'Close'),
     ),
   ]
@@ -121,7 +135,10 @@ function closeButton(view: View, name: string): Tree {
   return h('button', { key: 'close', onclick: single(() => view.set({ panel: undefined })) }, name)
 }
 
-/** The second click of a double one would land on whatever the first has put there. */
+/**
+ * Wraps a click handler so that it ignores the second click of a double click, which would hit the
+ * button that the first click revealed.
+ */
 function single(work: () => void): (event: MouseEvent) => void {
   return ({ detail }) => {
     if (detail < 2) work()
@@ -130,7 +147,10 @@ function single(work: () => void): (event: MouseEvent) => void {
 
 function whyNoRun({ known, overview }: View): string | undefined {
   if (known.hello?.canRun !== true)
-    return 'This page is for looking only: type the line on a manager.'
-  if (whyGrey(known) !== undefined) return 'Nothing can be run while this page is not live.'
-  return overview.Cluster.IsStale ? 'Nothing can be changed until a manager leads.' : undefined
+    return 'The web UI is read-only. Run the command in a terminal on a manager.'
+  if (whyGrey(known) !== undefined)
+    return 'You cannot run commands while the web UI is disconnected.'
+  return overview.Cluster.IsStale
+    ? 'You cannot make changes until the cluster has a leader.'
+    : undefined
 }

@@ -1,25 +1,39 @@
-// Charts of a day, or of an hour: what bent the curve stands at the curve. Each says its present and its highest value
-// in words.
+// Renders charts of the last hour or day, with markers for the events that may have affected the
+// values. Each chart also states its current and peak values as text.
 
 import { hourMs, minuteMs } from '../../core/base/time.ts'
+import { formatBytes } from '../../core/status/wording.ts'
 import type { Points } from '../../core/usage/usage.ts'
 import { boxOf, rankOf, type Tone } from './marks.ts'
 import { type Content, classes, h, type Tree } from './tree.ts'
 import type { View } from './view.ts'
-import { type Clock, formatTimeOfDay } from './words.ts'
+import { type Clock, formatByteRate, formatPercent, formatRate, formatTimeOfDay } from './words.ts'
 
 export interface Chart {
   readonly name: string
   readonly points: Points
   readonly stepMs: number
-  /** When the last point was. */
+  /** The time of the last point. */
   readonly endMs: number
-  /** The live figure; undefined where there is none. */
+  /** The current value, or undefined if it is not available. */
   readonly now: number | undefined
-  readonly format: (value: number) => string
+  readonly unit: Unit
   readonly limit?: number | undefined
   readonly bends: readonly Bend[]
 }
+
+export interface Unit {
+  readonly format: (value: number) => string
+  /** The smallest maximum of the axis. It is a value that `format` shows without rounding. */
+  readonly axisMin: number
+}
+
+export const units = {
+  percent: { format: formatPercent, axisMin: 0.01 },
+  bytes: { format: formatBytes, axisMin: 1e6 },
+  byteRate: { format: formatByteRate, axisMin: 100 },
+  rate: { format: formatRate, axisMin: 1 },
+} as const satisfies Record<string, Unit>
 
 export interface Bend {
   readonly atMs: number
@@ -29,19 +43,26 @@ export interface Bend {
 
 const plane = { viewBox: '0 0 100 100', preserveAspectRatio: 'none', 'aria-hidden': 'true' }
 const bendsMax = 12
-/** In percent of the width: labels that are nearer would lie on each other on a phone. */
+/**
+ * The minimum distance between event labels, in percent of the chart's width. Closer labels would
+ * overlap on a phone.
+ */
 const labelsApart = 30
 
 export function chart(view: View, plan: Chart): Tree {
-  const { name, points, stepMs, endMs, now, format, limit } = plan
+  const { name, points, stepMs, endMs, now, unit, limit } = plan
+  const { format } = unit
   const last = points.length - 1
   const timeOf = (index: number): string =>
     formatTimeOfDay(endMs - (last - index) * stepMs, view.clock, 'minutes')
   const highest = Math.max(0, ...points.map((point) => point ?? 0))
   const most = Math.max(highest, now ?? 0)
-  // A limit far above would press the curve flat.
-  const top = Math.max(most, limit !== undefined && limit < most * 3 ? limit : 0) * 1.12 || 1
-  const limitAt = limit !== undefined && limit < top ? 100 - (limit / top) * 100 : undefined
+  // A limit far above the data is left out of the scale, because including it would flatten the
+  // line.
+  const top = roundUp(
+    Math.max(most, unit.axisMin, limit !== undefined && limit < most * 3 ? limit : 0),
+  )
+  const limitAt = limit !== undefined && limit <= top ? 100 - (limit / top) * 100 : undefined
   const { pointed } = view.local
   const index = pointed?.chart === name ? Math.round(pointed.at * last) : undefined
   const value = index === undefined ? now : points[index]
@@ -63,13 +84,14 @@ export function chart(view: View, plan: Chart): Tree {
       h(
         'span',
         { class: 'now' },
-        `${index === undefined ? 'now' : timeOf(index)} ${typeof value === 'number' ? format(value) : 'no figure'}`,
+        `${index === undefined ? 'Now' : timeOf(index)}: ${typeof value === 'number' ? format(value) : 'No data'}`,
       ),
       h(
         'span',
         { class: 'dim' },
-        `most ${format(most)} at ${timeOf(most > highest ? last : points.lastIndexOf(highest))}`,
+        `Peak ${format(most)} at ${timeOf(most > highest ? last : points.lastIndexOf(highest))}`,
       ),
+      limitAt !== undefined && h('span', { class: 'warn' }, `Limit ${format(limit ?? 0)}`),
     ),
     h(
       'div',
@@ -78,17 +100,16 @@ export function chart(view: View, plan: Chart): Tree {
         'svg',
         plane,
         h('path', { class: 'area', d: areaPath(points, top) }),
-        h('path', { class: 'grid', d: 'M0 100H100M0 50H100' }),
+        h('path', { class: 'grid', d: 'M0 100H100M0 0H100' }),
         limitAt !== undefined && h('path', { class: 'limit', d: `M0 ${limitAt}H100` }),
         h('path', { d: linePath(points, top) }),
         bends.map(({ at, tone, hasRoom }) =>
-          h('path', { class: hasRoom ? classes('event', boxOf(tone)) : 'at', d: `M${at} 8V100` }),
+          h('path', { class: hasRoom ? classes('event', boxOf(tone)) : 'at', d: `M${at} 0V100` }),
         ),
         index !== undefined && h('path', { class: 'at', d: `M${(index / last) * 100} 0V100` }),
       ),
-      most > 0 && h('span', { class: 'y', '--at': '50%', 'aria-hidden': 'true' }, format(top / 2)),
-      limitAt !== undefined &&
-        h('span', { class: 'y warn', '--at': `${limitAt}%` }, `limit ${format(limit ?? 0)}`),
+      h('span', { class: 'y', '--at': '0%', 'aria-hidden': 'true' }, format(top)),
+      h('span', { class: 'y', '--at': '100%', 'aria-hidden': 'true' }, '0'),
       bends.map((bend) => bendLabel(bend, view.clock)),
     ),
     h(
@@ -100,16 +121,27 @@ export function chart(view: View, plan: Chart): Tree {
   )
 }
 
-/** A small curve without words, for a row of a table. */
+/** Returns the smallest round number (1, 2, 3, 4, 5, 6 or 8 times a power of ten) that is at least `value`. */
+export function roundUp(value: number): number {
+  const exponent = Math.floor(Math.log10(value))
+  const candidates = [1, 2, 3, 4, 5, 6, 8, 10].map((digit) => Number(`${digit}e${exponent}`))
+  return candidates.find((candidate) => candidate >= value) ?? value
+}
+
+/** Renders a sparkline, a small chart without labels, for a table row. */
 export function spark(points: Points): Tree {
   const values = points.filter((point) => point !== null)
   const mean = values.reduce((sum, value) => sum + value, 0) / values.length
-  // What is even lies in the middle, not at the top.
+  // The scale is at least twice the mean, so that a constant value is drawn in the middle instead
+  // of at the top.
   const top = Math.max(...values, 2 * mean) * 1.1 || 1
   return h('svg', { class: 'spark', ...plane }, h('path', { d: linePath(points, top) }))
 }
 
-/** In a plane of 100 by 100. It breaks at holes; a point between two of them is a dot. */
+/**
+ * Returns the SVG path of a time series in a 100 by 100 box. The line is interrupted at missing
+ * values, and an isolated point becomes a dot.
+ */
 export function linePath(points: Points, top: number): string {
   return stretchesOf(points, top)
     .map((stretch) => `M${stretch.join('L')}${stretch.length === 1 ? 'h0' : ''}`)
@@ -134,12 +166,15 @@ function stretchesOf(points: Points, top: number): (readonly [x: number, y: numb
 }
 
 interface PlacedBend extends Bend {
-  /** In percent of the width. */
+  /** The horizontal position, in percent of the chart's width. */
   readonly at: number
   readonly hasRoom: boolean
 }
 
-/** Those within the chart. Where labels would meet, the worse one has the room, then the later one. */
+/**
+ * Positions the event markers that fall within the chart's time range. If labels would overlap, the
+ * more severe event keeps its label, or the later event if both are equally severe.
+ */
 export function placeBends({
   bends,
   points,
@@ -168,7 +203,7 @@ function bendLabel({ at, atMs, tone, text, hasRoom }: PlacedBend, clock: Clock):
   )
 }
 
-/** Round times of the day, where they are. */
+/** Renders the labels of the time axis at round times of day. */
 function ticks({ points, stepMs, endMs }: Chart, clock: Clock): Content {
   const spanMs = (points.length - 1) * stepMs
   const everyMs = spanMs > hourMs ? 6 * hourMs : 15 * minuteMs

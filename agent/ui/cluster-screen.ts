@@ -1,19 +1,21 @@
-// The first screen: what is wrong, the nodes with their tasks, the services, what has happened lately.
+// Renders the home screen: the cluster's problems, the nodes with their tasks, the services and
+// recent events.
 
 import { formatAge, formatCount, formatHeadline } from '../../core/status/wording.ts'
 import { isFolded, nodeRows, smallMap } from './node-map.ts'
 import { conditionList, eventList, heading, note } from './parts.ts'
-import { portTable, serviceTable } from './service-table.ts'
+import { domainTable, portTable, serviceTable } from './service-table.ts'
 import { type Content, h } from './tree.ts'
 import type { View } from './view.ts'
 
-const latelyMax = 8
+const recentEventsMax = 8
 
 export function clusterScreen(view: View): Content {
   const { Cluster, Services, Conditions, MoreConditions } = view.overview
   const running = Services.reduce((sum, { Running }) => sum + Running, 0)
   const isWhole = Cluster.Scope === 'cluster'
   const ports = portTable(view)
+  const domains = domainTable(view)
   return [
     h(
       'section',
@@ -27,7 +29,7 @@ export function clusterScreen(view: View): Content {
     h(
       'section',
       { key: 'nodes' },
-      heading('Nodes and their tasks', `${running} running`),
+      heading('Nodes and tasks', `${running} running`),
       nodeRows(view),
       isFolded(view) && smallMap(view),
     ),
@@ -39,21 +41,31 @@ export function clusterScreen(view: View): Content {
         h(
           'section',
           {},
-          heading('Lately', h('a', { href: '#/events' }, 'All events')),
-          eventList(view, view.known.events.slice(0, latelyMax)),
+          heading('Recent events', h('a', { href: '#/events' }, 'All events')),
+          eventList(view, view.known.events.slice(0, recentEventsMax)),
           ports && h('div', { key: 'ports', class: 'below' }, heading('Published ports'), ports),
+          domains &&
+            h(
+              'div',
+              { key: 'domains', class: 'below' },
+              heading('Domains', h('a', { href: '#/domains' }, 'Certificates')),
+              domains,
+            ),
         ),
       ),
   ]
 }
 
-/** A node that sees only itself, or only the past, cannot say that all is well. */
+/**
+ * Returns the screen's title. A node that knows only its own state, or only stale state, must not
+ * claim that the whole cluster is healthy.
+ */
 function headline({ overview }: View): string {
   const { Cluster, Conditions, MoreConditions } = overview
   const count = Conditions.length + MoreConditions
   const isPartial = Cluster.Scope === 'node' || Cluster.IsStale
   return count === 0 && isPartial
-    ? `${Cluster.AnsweredBy} knows of nothing wrong`
+    ? `No problems known to ${Cluster.AnsweredBy}`
     : formatHeadline(count)
 }
 
@@ -67,6 +79,6 @@ function summary({ overview, clock }: View, running: number): string {
   const backup =
     Cluster.LastBackupMs === undefined
       ? ''
-      : ` Last backup ${formatAge(clock.nowMs - Cluster.LastBackupMs)} ago.`
+      : ` The last backup was ${formatAge(clock.nowMs - Cluster.LastBackupMs)} ago.`
   return `${counts.join(', ')}.${backup}`
 }

@@ -1,22 +1,26 @@
-// Events of the cluster as sentences. Those of tasks bring their own; Docker's have only attributes.
+// Converts cluster events into sentences. Task events already contain a message, whereas Docker's
+// event types have only attributes.
 
 import { formatCount } from '../../core/status/wording.ts'
 import type { Tone } from './marks.ts'
 import type { EventJson } from './protocol.ts'
-import { shortImage, versionOf } from './words.ts'
+import { shortImage } from './words.ts'
 
 export interface Happening {
-  /** A later one with the same key takes its place. */
+  /** A later event with the same key replaces this event. */
   readonly key: string
   readonly atMs: number
   readonly tone: Tone
   readonly subject: string
-  /** Begins with the subject. */
+  /** The sentence to display, which begins with `subject`. */
   readonly message: string
-  /** Names of those whom it concerns. */
+  /** The names of the service and the node that the event concerns. */
   readonly service?: string | undefined
   readonly node?: string | undefined
-  /** What it is called at their curves, if it may have bent them. */
+  /**
+   * The label of the event's marker in charts. It is set only for events that can affect resource
+   * usage.
+   */
   readonly bend?: string | undefined
 }
 
@@ -28,23 +32,26 @@ const echoMs = 10_000
 const taskTones: Readonly<Record<string, Tone>> = { fail: 'bad', lose: 'bad', wait: 'wait' }
 
 const updateStates: Readonly<Record<string, Said>> = {
-  updating: ['move', 'is updated', 'update'],
-  paused: ['warn', 'has paused its update'],
-  completed: ['well', 'is new everywhere: update completed'],
-  rollback_started: ['move', 'is rolled back', 'rollback'],
-  rollback_paused: ['warn', 'has paused its rollback'],
-  rollback_completed: ['well', 'is as before everywhere: rollback completed'],
+  updating: ['move', 'started updating', 'update'],
+  paused: ['warn', 'paused its update'],
+  completed: ['well', 'finished updating'],
+  rollback_started: ['move', 'started rolling back', 'rollback'],
+  rollback_paused: ['warn', 'paused its rollback'],
+  rollback_completed: ['well', 'finished rolling back'],
 }
 
 const availabilities: Readonly<Record<string, Said>> = {
-  drain: ['move', 'is drained', 'drained'],
-  pause: ['move', 'takes no new tasks'],
-  active: ['well', 'is used again', 'used again'],
+  drain: ['move', 'was drained', 'drained'],
+  pause: ['move', 'was paused and accepts no new tasks'],
+  active: ['well', 'was activated', 'activated'],
 }
 
-/** Undefined for an event that tells people nothing, as when a node describes itself anew. */
+/**
+ * Converts an API event for display. Returns undefined for an event that is of no interest to the
+ * user, such as a node refreshing its description.
+ */
 export function happeningOf(event: EventJson): Happening | undefined {
-  // An engine's events have the labels of containers among their attributes.
+  // Events from a container engine are skipped, because their attributes include container labels.
   if ('scope' in event && event.scope !== 'swarm') return undefined
   const [type, attributes] = [event.Type, event.Actor.Attributes]
   const { name = '', message, series, service, node } = attributes
@@ -56,7 +63,7 @@ export function happeningOf(event: EventJson): Happening | undefined {
     return { key, atMs, tone, subject: name, message, service, bend }
   }
   const said = saidOf(type, event.Action, attributes)
-  // A node that joins has no name yet: it is told of when it is ready.
+  // A joining node has no name yet, so it is first mentioned when it becomes ready.
   if (said === undefined || name === '') return undefined
   const [tone, predicate, bend] = said
   const isOwnKind = type === 'service' || type === 'node'
@@ -65,7 +72,10 @@ export function happeningOf(event: EventJson): Happening | undefined {
   return { key, atMs, tone, subject, message: `${subject} ${predicate}`, bend, ...whom }
 }
 
-/** That an update begins is told twice: by the change of its image, and then, more vaguely, by the change of its state. */
+/**
+ * Reports whether an event only repeats an earlier event. The start of an update produces two
+ * events: one for the image change, and a less specific one for the state change.
+ */
 export function isEcho(event: Happening, earlier: Happening): boolean {
   return (
     event.tone === 'move' &&
@@ -75,7 +85,7 @@ export function isEcho(event: Happening, earlier: Happening): boolean {
 }
 
 function saidOf(type: string, action: string, attributes: Attributes): Said | undefined {
-  if (action === 'create') return ['well', type === 'node' ? 'has joined' : 'was created']
+  if (action === 'create') return ['well', type === 'node' ? 'joined the cluster' : 'was created']
   if (action === 'remove') return ['well', 'was removed']
   if (type === 'service') return serviceChange(attributes)
   return type === 'node' ? nodeChange(attributes) : ['well', 'was changed']
@@ -85,24 +95,26 @@ function serviceChange(attributes: Attributes): Said | undefined {
   const { 'image.old': oldImage, 'image.new': image, 'updatestate.new': state = '' } = attributes
   const { 'replicas.old': oldReplicas, 'replicas.new': replicas } = attributes
   if (oldImage !== undefined && image !== undefined) {
+    const withoutDigest = (each: string): string => each.replace(/@.*/, '')
     const nameOf = (each: string): string =>
-      versionOf(oldImage) === versionOf(image)
-        ? shortImage(each).replace(/(@sha256:.{12}).*/, '$1')
-        : versionOf(each)
-    const verb = state === 'rollback_started' ? 'rolled back' : 'updated'
-    return ['move', `is ${verb} from ${nameOf(oldImage)} to ${nameOf(image)}`, versionOf(image)]
+      shortImage(each).replace(
+        /(@sha256:.{0,12}).*/,
+        withoutDigest(oldImage) === withoutDigest(image) ? '$1' : '',
+      )
+    const verb = state === 'rollback_started' ? 'rolling back' : 'updating'
+    return ['move', `started ${verb} from ${nameOf(oldImage)} to ${nameOf(image)}`, nameOf(image)]
   }
   if (oldReplicas !== undefined && replicas !== undefined) {
     const tasks = formatCount(Number(replicas), 'task')
-    return ['move', `is scaled from ${oldReplicas} to ${tasks}`, tasks]
+    return ['move', `was scaled from ${oldReplicas} to ${tasks}`, tasks]
   }
   return updateStates[state]
 }
 
 function nodeChange(attributes: Attributes): Said | undefined {
   const { 'state.new': state, 'role.new': role, 'availability.new': availability = '' } = attributes
-  if (state === 'down') return ['bad', 'is down', 'down']
+  if (state === 'down') return ['bad', 'went down', 'down']
   if (state === 'ready')
-    return ['well', attributes['state.old'] === 'down' ? 'is back' : 'is ready']
-  return role === undefined ? availabilities[availability] : ['move', `is a ${role} now`]
+    return ['well', attributes['state.old'] === 'down' ? 'is ready again' : 'is ready']
+  return role === undefined ? availabilities[availability] : ['move', `became a ${role}`]
 }

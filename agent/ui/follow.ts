@@ -1,9 +1,11 @@
-// What a visible tab keeps asking: the one stream, and for some screens curves and the counters of ports. Each goes on
-// until its signal says otherwise.
+// Keeps the data of a visible tab up to date. It follows the main stream, and polls for the
+// additional data that some screens need. Each loop runs until its signal is aborted.
 
 import { minuteMs } from '../../core/base/time.ts'
+import type { Overview } from '../../core/status/overview.ts'
 import type { History, ServiceTrends } from '../../core/usage/usage.ts'
 import { askJson, askLines, Refused, whyFailed } from './client.ts'
+import type { Details } from './details.ts'
 import { isPlainName, type Place } from './place.ts'
 import { type PortReading, portRatesOf } from './port-rates.ts'
 import {
@@ -16,8 +18,11 @@ import {
 import type { Asked, Local } from './view.ts'
 
 const retryMs = { min: 1_000, max: 15_000 }
-/** The small curves gain a point each half hour. */
+/** The polling interval for sparklines, which gain one point every half hour. */
 const trendsEveryMs = 10 * minuteMs
+
+/** The polling interval for the data in details.ts. */
+const detailsEveryMs = 15_000
 
 export function streamQueryOf(place: Place): StreamQuery {
   if (!('name' in place) || !isPlainName(place.name)) return {}
@@ -25,7 +30,10 @@ export function streamQueryOf(place: Place): StreamQuery {
   return place.type === 'service' ? { service: place.name } : {}
 }
 
-/** A stream that breaks ends with a line `end` too, and is opened anew: ssh may come back. */
+/**
+ * Follows the main stream. If the stream breaks, this function reports an `end` line and
+ * reconnects, because an ssh tunnel may recover.
+ */
 export async function followStream(
   query: StreamQuery,
   take: (line: StreamLine) => void,
@@ -58,7 +66,7 @@ export async function followStream(
     }
     if (signal.aborted) return
     take({ type: 'end', message: refused?.message ?? '' })
-    // Only a new link helps.
+    // Retrying is pointless after a 401, because the user needs a new link.
     if (refused?.status === 401) return
     await pause(waitMs)
     waitMs = Math.min(2 * waitMs, retryMs.max)
@@ -67,24 +75,27 @@ export async function followStream(
 
 export interface Poller {
   readonly set: (change: Local) => void
-  /** Of the place's service: how often to read its ports, or undefined while it has none in the mesh. */
+  /**
+   * Returns the polling interval for the port counters of the displayed service, or undefined if
+   * the service has no port in the routing mesh.
+   */
   readonly portsEveryMs: () => number | undefined
   readonly signal: AbortSignal
 }
 
-/** Asks again and again what the screen of that place shows besides the stream. */
+/** Starts polling for the data that a screen needs in addition to the main stream. */
 export function pollFor(place: Place, poller: Poller): void {
   const { set } = poller
   if (place.type === 'cluster' || place.type === 'services') {
     void poll<ServiceTrends>(
-      { query: {}, everyMs: trendsEveryMs },
+      { path: paths.history, query: {}, everyMs: trendsEveryMs },
       (trends) => set({ trends }),
       poller,
     )
   }
   if (place.type === 'service' || place.type === 'node') {
     void poll<History>(
-      { query: { [place.type]: place.name }, everyMs: minuteMs },
+      { path: paths.history, query: { [place.type]: place.name }, everyMs: minuteMs },
       (history) => set({ history }),
       poller,
     )
@@ -92,13 +103,45 @@ export function pollFor(place: Place, poller: Poller): void {
   if (place.type === 'service') void pollPorts(place.name, poller)
 }
 
+/** Returns the details that a screen needs. A worker has none of them. */
+export function detailsFor(
+  place: Place,
+  { Cluster, Services }: Overview,
+): readonly (keyof Details)[] {
+  if (Cluster.Scope !== 'cluster') return []
+  const { type } = place
+  if (type === 'stacks' || type === 'volumes' || type === 'domains') return [type]
+  if (type !== 'cluster' && type !== 'services' && type !== 'service') return []
+  const hasJob = Services.some(
+    ({ Name, Mode }) => Mode.endsWith('-job') && (!('name' in place) || Name === place.name),
+  )
+  return [
+    ...(type === 'service' ? (['config'] as const) : []),
+    ...(hasJob ? (['schedules'] as const) : []),
+  ]
+}
+
+/** Starts polling for one of the details that `detailsFor` has returned. */
+export function pollDetail(name: keyof Details, place: Place, poller: Poller): void {
+  const query = 'name' in place && name === 'config' ? { service: place.name } : {}
+  void poll(
+    { path: paths[name], query, everyMs: detailsEveryMs },
+    (asked) => poller.set({ [name]: asked }),
+    poller,
+  )
+}
+
 async function poll<T>(
-  { query, everyMs }: { readonly query: Record<string, string>; readonly everyMs: number },
+  {
+    path,
+    query,
+    everyMs,
+  }: { readonly path: string; readonly query: Record<string, string>; readonly everyMs: number },
   take: (asked: Asked<T>) => void,
   { signal }: Poller,
 ): Promise<void> {
   while (!signal.aborted) {
-    const asked = await attempt(askJson<T>(paths.history, { query, signal }))
+    const asked = await attempt(askJson<T>(path, { query, signal }))
     if (!signal.aborted) take(asked)
     await pause('value' in asked ? everyMs : retryMs.max)
   }

@@ -1,10 +1,13 @@
-// The frame around all screens: the bar with the ways, why the page is not live or not whole, and which screen a
-// place has.
+// Renders the frame that all screens share: the navigation bar, and a notice if the data is stale
+// or incomplete. It also selects the screen for the current URL.
 
-import { formatAge } from '../../core/status/wording.ts'
+import { formatAge, formatCount } from '../../core/status/wording.ts'
 import { announcement } from './action-panel.ts'
 import { clusterScreen } from './cluster-screen.ts'
+import { copyableCommand } from './copy.ts'
+import { helpScreen } from './help-screen.ts'
 import { type Known, whyGrey } from './known.ts'
+import { domainList, stackList, volumeList } from './list-screens.ts'
 import { logsScreen } from './logs-screen.ts'
 import { mark } from './marks.ts'
 import { nodeScreen } from './node-screen.ts'
@@ -15,50 +18,57 @@ import { serviceTable } from './service-table.ts'
 import { findNode, findService } from './status.ts'
 import { type Content, h, type Tree } from './tree.ts'
 import type { View } from './view.ts'
-import { formatTimeOfDay } from './words.ts'
+import { asSentence, formatTimeOfDay } from './words.ts'
 
-const ways: readonly {
+const navigation: readonly {
   readonly name: string
   readonly href: string
   readonly has: readonly Place['type'][]
 }[] = [
   { name: 'Cluster', href: '#/', has: ['cluster', 'node'] },
   { name: 'Services', href: '#/services', has: ['services', 'service'] },
+  { name: 'Stacks', href: '#/stacks', has: ['stacks'] },
+  { name: 'Volumes', href: '#/volumes', has: ['volumes'] },
+  { name: 'Domains', href: '#/domains', has: ['domains'] },
   { name: 'Logs', href: '#/logs', has: ['logs'] },
   { name: 'Events', href: '#/events', has: ['events'] },
 ]
 
-/** `silentMs`: how long ago the overview was last known to be true. */
+/**
+ * Renders the whole web UI. `silentMs` is the time since the overview was last known to be current.
+ */
 export function frame(view: View, place: Place, silentMs: number): Content {
   const { clock, overview } = view
   const grey = whyGrey(view.known)
   const notice =
     grey === undefined
       ? overview.Cluster.Notice
-      : `${grey.replace(/\.$/, '')}. This is what was known ${formatAge(silentMs)} ago.`
+      : `${asSentence(grey)} This data is ${formatAge(silentMs)} old.`
   const skip = (event: Event): void => {
-    // To follow the link would change the place.
+    // Following the link would change the URL fragment, which selects the screen.
     event.preventDefault()
     document.getElementById('main')?.focus()
   }
   return [
-    h('a', { class: 'hide skip', href: formatPlace(place), onclick: skip }, 'To the content'),
+    h('a', { class: 'hide skip', href: formatPlace(place), onclick: skip }, 'Skip to content'),
     h(
       'header',
       {},
       h(
         'div',
         { class: 'bar' },
+        productName,
         h('a', { class: 'who', href: '#/' }, overview.Cluster.Name),
         place.type !== 'cluster' && state(view),
         h(
           'nav',
-          { key: 'ways', 'aria-label': 'Pages' },
-          ways.map(({ name, href, has }) =>
+          { key: 'navigation', 'aria-label': 'Pages' },
+          navigation.map(({ name, href, has }) =>
             h('a', { href, 'aria-current': has.includes(place.type) && 'page' }, name),
           ),
         ),
         h('time', { class: 'live' }, formatTimeOfDay(clock.nowMs, clock, 'seconds')),
+        helpLink(place),
       ),
       notice &&
         h('div', { class: 'notice' }, h('p', {}, mark('warn'), h('span', {}, unbroken(notice)))),
@@ -72,41 +82,65 @@ export function frame(view: View, place: Place, silentMs: number): Content {
   ]
 }
 
-/** All there is before the first overview. */
-export function emptyFrame(known: Known): Content {
+/** Renders the placeholder that is shown until the first overview arrives. */
+export function emptyFrame(known: Known, place: Place): Content {
   const why = whyGrey(known)
-  return h(
-    'main',
-    {},
+  const bar = h('div', { class: 'bar' }, productName, h('span', { class: 'live' }), helpLink(place))
+  return [
+    h('header', {}, bar),
     h(
-      'section',
+      'main',
       {},
-      h('h1', { class: 'head' }, why === undefined ? 'Asking the cluster ...' : 'Nothing to show'),
-      why && h('p', {}, why),
+      place.type === 'help'
+        ? helpScreen()
+        : h(
+            'section',
+            {},
+            h(
+              'h1',
+              { class: 'head' },
+              why === undefined ? 'Connecting to the cluster...' : 'Not connected',
+            ),
+            why && h('p', {}, asSentence(why)),
+          ),
     ),
+  ]
+}
+
+const productName = h('a', { class: 'product', href: '#/' }, 'Skep')
+
+function helpLink({ type }: Place): Tree {
+  return h(
+    'a',
+    { key: 'help', class: 'help', href: '#/help', 'aria-current': type === 'help' && 'page' },
+    'Help',
   )
 }
 
-/** "(3) shop_web · berlin": a tab that is too narrow for more still shows the count. */
+/**
+ * Returns the title of the tab, such as "(3) shop_web · berlin · Skep". The number of problems comes
+ * first, so that it is visible even in a narrow tab.
+ */
 export function titleOf({ overview }: View, place: Place): string {
   const count = overview.Conditions.length + overview.MoreConditions
-  const way = ways.find(({ has }) => has[0] === place.type)?.name
+  const section =
+    place.type === 'help' ? 'Help' : navigation.find(({ has }) => has[0] === place.type)?.name
   const screen =
-    place.type === 'cluster' ? '' : `${way ?? ('name' in place ? place.name : '')} \u00b7 `
-  return `${count === 0 ? '' : `(${count}) `}${screen}${overview.Cluster.Name}`
+    place.type === 'cluster' ? '' : `${section ?? ('name' in place ? place.name : '')} \u00b7 `
+  return `${count === 0 ? '' : `(${count}) `}${screen}${overview.Cluster.Name} \u00b7 Skep`
 }
 
 function state({ overview }: View): Content {
   const { Cluster, Conditions, MoreConditions } = overview
   const props = { key: 'state', class: 'state', href: '#/' }
   if (Conditions.length === 0)
-    return Cluster.Notice === undefined && h('a', props, mark('well'), 'well')
+    return Cluster.Notice === undefined && h('a', props, mark('well'), 'Healthy')
   const tone = Conditions.some(({ Urgent }) => Urgent) ? 'bad' : 'warn'
   return h(
     'a',
     props,
     mark(tone),
-    h('span', { class: tone }, `${Conditions.length + MoreConditions} wrong`),
+    h('span', { class: tone }, formatCount(Conditions.length + MoreConditions, 'problem')),
   )
 }
 
@@ -116,21 +150,29 @@ function screen(view: View, place: Place): Content {
       return clusterScreen(view)
     case 'services':
       return titled('Services', serviceTable(view))
+    case 'stacks':
+      return titled('Stacks', stackList(view))
+    case 'volumes':
+      return titled('Volumes', volumeList(view))
+    case 'domains':
+      return titled('Domains and certificates', domainList(view))
+    case 'help':
+      return helpScreen()
     case 'events':
       return titled(
         'Events',
         eventList(view, view.known.events),
-        note(h('code', {}, 'agent events --tasks --since 24h')),
+        note(copyableCommand(view, 'agent events --tasks --since 24h')),
       )
     case 'node': {
       const node = findNode(view.statuses, place.name)
-      return node ? nodeScreen(view, node) : titled(place.name, note('There is no such node.'))
+      return node ? nodeScreen(view, node) : titled(place.name, note('This node does not exist.'))
     }
     case 'service':
     case 'logs': {
-      if (place.name === '') return titled('Logs', note('There is no service.'))
+      if (place.name === '') return titled('Logs', note('There are no services.'))
       const service = findService(view.statuses, place.name)
-      if (service === undefined) return titled(place.name, note('There is no such service.'))
+      if (service === undefined) return titled(place.name, note('This service does not exist.'))
       return place.type === 'logs' ? logsScreen(view, place.name) : serviceScreen(view, service)
     }
   }

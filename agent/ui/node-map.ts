@@ -1,5 +1,6 @@
-// The map of the cluster, twice: rows, each a node with the names of its tasks; and small, for a thumb, a box for a
-// node and a square for a task. From 13 nodes on only those in trouble keep a row.
+// Renders two views of the nodes: a list with one row of task names for each node, and a compact
+// map with a box for each node and a square for each task. With 13 or more nodes, only nodes that
+// have problems get a row.
 
 import type { NodeRow, TaskRow } from '../../core/status/overview.ts'
 import { formatAge, formatBytes, formatCount } from '../../core/status/wording.ts'
@@ -13,7 +14,9 @@ import type { View } from './view.ts'
 import { formatPercent } from './words.ts'
 
 const unfoldedNodesMax = 12
-/** So many fit into a box; more are counted. */
+/**
+ * The number of squares that fit into a node's box. A node with more tasks shows a count instead.
+ */
 const squaresMax = 12
 
 export function isFolded({ statuses }: View): boolean {
@@ -37,11 +40,15 @@ export function nodeRows(view: View): Tree {
         h('a', { href: node.href, class: colour }, Name || ID),
         h('span', { class: 'dim' }, roleOf(node.row)),
       ),
-      State === 'down'
-        ? h('div', { class: colour ?? 'dim' }, downFor(view, node.row))
+      State === 'down' || node.isUnreachable
+        ? h(
+            'div',
+            { class: colour ?? 'dim' },
+            node.isUnreachable ? 'unreachable' : downFor(view, node.row),
+          )
         : uses(view, node, usage.get(ID) ?? missed.get(ID)?.Reason ?? view.known.broken.usage),
       State === 'down' && node.tasks.length === 0
-        ? h('div', { class: 'dim' }, 'No task is left there.')
+        ? h('div', { class: 'dim' }, 'No tasks remain on this node.')
         : taskList(view, node.tasks, `Tasks on ${Name}`),
     )
   }
@@ -53,8 +60,8 @@ export function nodeRows(view: View): Tree {
       h(
         'li',
         { key: 'unplaced' },
-        h('div', { class: 'name' }, h('b', {}, 'No node yet')),
-        h('div', { class: 'warn wide' }, 'waits'),
+        h('div', { class: 'name' }, h('b', {}, 'Unscheduled')),
+        h('div', { class: 'warn wide' }, 'pending'),
         taskList(view, unplaced, 'Tasks without a node'),
       ),
   )
@@ -69,11 +76,14 @@ function roleOf({ Availability, Role }: NodeRow): string {
 }
 
 function downFor({ clock }: View, { HasLeft, DownSinceMs }: NodeRow): string {
-  if (HasLeft) return 'has left'
+  if (HasLeft) return 'left the cluster'
   return DownSinceMs === undefined ? 'down' : `down for ${formatAge(clock.nowMs - DownSinceMs)}`
 }
 
-/** `figures` may be the reason why there are none. */
+/**
+ * Renders the CPU, memory and disk usage of a node. If `usage` is a string, it explains why no data
+ * is available.
+ */
 function uses(view: View, { row }: NodeStatus, usage: NodeUsage | string | undefined): Tree {
   if (typeof usage !== 'object') return h('div', { class: 'dim' }, usage)
   const { Cpu, Cpus, Memory, MemoryTotal, Disk, DiskTotal } = usage
@@ -90,13 +100,13 @@ function uses(view: View, { row }: NodeStatus, usage: NodeUsage | string | undef
   return h(
     'div',
     { class: 'uses' },
-    Cpu !== undefined && use('CPU', Cpu / Cpus),
+    Cpu !== undefined && use('CPU', Math.min(1, Cpu / Cpus)),
     Memory !== undefined && use('Memory', Memory / MemoryTotal, formatBytes(Memory)),
     Disk !== undefined && DiskTotal !== undefined && use('Disk', Disk / DiskTotal),
   )
 }
 
-/** Who points at a task sees the others of its service. */
+/** Renders a list of task names. Hovering over a task highlights the other tasks of its service. */
 export function taskList(view: View, tasks: readonly TaskStatus[], label: string): Tree {
   const enter = ({ target }: Event & { readonly target: Element }): void => {
     view.set({ kin: target.closest('a')?.getAttribute('data-service') ?? undefined })
@@ -109,7 +119,10 @@ export function taskList(view: View, tasks: readonly TaskStatus[], label: string
   )
 }
 
-/** There may be thousands, and few change: a tree that is the same as before is not even compared. */
+/**
+ * Caches the tree of each task. There can be thousands of tasks and few of them change, and draw.ts
+ * skips a tree that is the same object as before.
+ */
 const chips = new WeakMap<TaskRow, { readonly look: string; readonly tree: Tree }>()
 
 function chip({ row, name, service, tone, word }: TaskStatus, isKin: boolean): Tree {
@@ -132,14 +145,17 @@ function chip({ row, name, service, tone, word }: TaskStatus, isKin: boolean): T
   return tree
 }
 
-/** Beside the rows it says nothing new, and keyboards and screen readers pass it over. */
+/**
+ * Renders the compact map. When all nodes also have rows, the map is redundant, so it is hidden
+ * from keyboard navigation and screen readers.
+ */
 export function smallMap(view: View): Tree {
   const { nodes, unplaced, services } = view.statuses
   const isAlone = isFolded(view)
   const tabindex = isAlone ? undefined : -1
-  const box = ({ row, href, tone, tasks }: NodeStatus): Tree => {
-    const isDown = row.State === 'down'
-    const label = `${row.Name}, ${isDown ? 'down' : formatCount(tasks.length, 'task')}`
+  const box = ({ row, href, tone, tasks, isUnreachable }: NodeStatus): Tree => {
+    const isDown = row.State === 'down' || isUnreachable
+    const label = `${row.Name}, ${isUnreachable ? 'unreachable' : isDown ? 'down' : formatCount(tasks.length, 'task')}`
     return h(
       'li',
       { key: row.ID },
@@ -168,7 +184,7 @@ export function smallMap(view: View): Tree {
           'a',
           { href: waiting.href, tabindex, class: 'is-none' },
           squares(unplaced),
-          h('span', {}, 'waits'),
+          h('span', {}, 'pending'),
         ),
       ),
   )

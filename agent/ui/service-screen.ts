@@ -1,28 +1,36 @@
-// One service: its roll-out, its actions, what is wrong with it, its tasks, who comes to its ports, its curves.
+// Renders the screen of one service: its update status, actions, problems, tasks, port traffic,
+// charts and configuration.
 
 import { type PortRow, shortId, type UpdateRow } from '../../core/status/overview.ts'
 import { formatAge, formatBytes } from '../../core/status/wording.ts'
 import { actionButton, actionPanel, scaleButtons } from './action-panel.ts'
 import type { Bend } from './chart.ts'
+import { units } from './chart.ts'
+import { copyableCommand } from './copy.ts'
 import { bendsOf, historySection } from './history-section.ts'
+import { configSection } from './list-screens.ts'
 import { colourOf, mark } from './marks.ts'
 import { byId, conditionList, heading, note, table, track, usageValue } from './parts.ts'
 import { formatPlace } from './place.ts'
 import type { PortRates } from './port-rates.ts'
 import { partsOf, type ServiceStatus, type TaskStatus, worstFirst } from './status.ts'
 import { type Content, h, type Tree } from './tree.ts'
-import type { View } from './view.ts'
-import { formatByteRate, formatPercent, formatRate, versionOf } from './words.ts'
+import { formatNextRun, scheduleOf, updateOutcome, updateTitle } from './update-status.ts'
+import { answerOf, type View } from './view.ts'
+import { formatPercent, formatRate, versionOf } from './words.ts'
 
-/** Of more tasks the table has those in trouble first, and counts the rest. */
+/**
+ * The maximum number of rows in the task table. If there are more tasks, the table lists tasks with
+ * problems first and counts the rest.
+ */
 const taskRowsMax = 200
 const slotSquaresMax = 40
 const barsMax = 12
 
 const onFailure: Readonly<Record<UpdateRow['OnFailure'], string>> = {
-  pause: 'If a new task fails, it pauses, and the old ones run on.',
-  rollback: 'If a new task fails, all go back.',
-  continue: 'It goes on even if a new task fails.',
+  pause: 'If a new task fails, the update pauses.',
+  rollback: 'If a new task fails, the service is rolled back.',
+  continue: 'The update continues even if a new task fails.',
 }
 
 export function serviceScreen(view: View, service: ServiceStatus): Content {
@@ -39,8 +47,9 @@ export function serviceScreen(view: View, service: ServiceStatus): Content {
       'section',
       { key: 'head' },
       h('h1', {}, Name),
-      facts(service),
+      facts(view, service),
       rollOut(view, service),
+      outcome(view, service),
       canChange &&
         h(
           'div',
@@ -57,45 +66,61 @@ export function serviceScreen(view: View, service: ServiceStatus): Content {
     h('section', { key: 'tasks' }, heading('Tasks'), taskTable(view, service)),
     portSections(view, service),
     curves(view, service),
+    configSection(view),
   ]
 }
 
-function facts({ row, tone }: ServiceStatus): Tree {
+function facts(view: View, { row, tone }: ServiceStatus): Tree {
+  const schedule = scheduleOf(view, row.Name)
+  const isIdle = schedule !== undefined && row.Running === 0
   const port = ({ Published, Target, Protocol, IsHostMode }: PortRow): Tree =>
     h(
       'span',
       {},
       'port ',
       h('b', {}, `${Published || 'any'} to ${Target}/${Protocol}`),
-      IsHostMode ? ' on the nodes of its tasks' : ' on every node',
+      IsHostMode ? ' on nodes that run a task' : ' on every node',
     )
   return h(
     'p',
     { class: 'facts' },
-    h(
-      'span',
-      {},
+    schedule && [
+      h('span', {}, 'schedule ', h('b', { class: 'mono' }, schedule.cron)),
+      h('b', {}, formatNextRun(schedule, view.clock)),
+    ],
+    !isIdle &&
       h(
-        'b',
-        { class: row.Running < row.Desired && colourOf(tone) },
-        `${row.Running} of ${row.Desired}`,
+        'span',
+        {},
+        h(
+          'b',
+          { class: row.Running < row.Desired && colourOf(tone) },
+          `${row.Running} of ${row.Desired}`,
+        ),
+        ' running',
       ),
-      ' running',
-    ),
-    row.Completed !== undefined && h('span', {}, h('b', {}, String(row.Completed)), ' done'),
+    !schedule &&
+      row.Completed !== undefined &&
+      h('span', {}, h('b', {}, String(row.Completed)), ' completed'),
     h('span', { class: 'mono' }, row.Image),
     row.Ports?.map(port),
     row.Hosts?.map((host) => h('span', {}, 'at ', h('b', {}, host))),
   )
 }
 
-function rollOut({ clock }: View, { row, tasks }: ServiceStatus): Content {
+function outcome({ clock, local }: View, service: ServiceStatus): Content {
+  const text = updateOutcome(service, { clock, cause: answerOf(local.config)?.rollbackCause })
+  return text && h('p', { key: 'outcome', class: 'outcome' }, mark('warn'), h('span', {}, text))
+}
+
+function rollOut({ clock }: View, service: ServiceStatus): Content {
+  const { row, tasks } = service
   const update = row.Update
   if (update === undefined || update.State.endsWith('completed')) return undefined
   const { State, Done, Total, StartedMs, OnFailure } = update
-  const [isPaused, isBack] = [State.endsWith('paused'), State.startsWith('rollback')]
+  const isPaused = State.endsWith('paused')
   const tone = isPaused ? 'warn' : 'move'
-  const since = StartedMs === undefined ? '' : `, since ${formatAge(clock.nowMs - StartedMs)}`
+  const since = StartedMs === undefined ? '' : `, started ${formatAge(clock.nowMs - StartedMs)} ago`
   const fresh = tasks.filter((task) => task.row.OldImage === undefined)
   const failed = fresh.filter((task) => task.tone === 'bad').length
   const coming = fresh.filter((task) => task.tone === 'move' || task.tone === 'wait').length
@@ -121,7 +146,7 @@ function rollOut({ clock }: View, { row, tasks }: ServiceStatus): Content {
         'span',
         { class: tone },
         mark(tone),
-        ` ${isBack ? 'Rollback' : 'Update'} to ${versionOf(row.Image)}${isPaused ? ' is paused' : ''}: `,
+        ` ${updateTitle(service)}${isPaused ? ' is paused' : ''}: `,
       ),
       h('b', {}, `${Done} of ${Total} done`),
       h('span', { class: 'dim' }, `${since}. `, State === 'updating' && onFailure[OnFailure]),
@@ -131,7 +156,7 @@ function rollOut({ clock }: View, { row, tasks }: ServiceStatus): Content {
 }
 
 function taskTable(view: View, { row: service, tasks }: ServiceStatus): Content {
-  if (tasks.length === 0) return note('It has none.')
+  if (tasks.length === 0) return note('This service has no tasks.')
   const usage = byId(view.known.usage?.Tasks)
   const nodeCell = ({ row }: TaskStatus): Content => {
     const node = view.statuses.nodes.get(row.NodeID)
@@ -172,7 +197,8 @@ function taskTable(view: View, { row: service, tasks }: ServiceStatus): Content 
       ],
       more > 0 ? worstFirst(tasks).slice(0, taskRowsMax) : tasks,
     ),
-    more > 0 && note(`And ${more} more: `, h('code', {}, `agent service ps ${service.Name}`)),
+    more > 0 &&
+      note(`And ${more} more: `, copyableCommand(view, `agent service ps ${service.Name}`)),
   ]
 }
 
@@ -180,7 +206,12 @@ function portSections(view: View, service: ServiceStatus): Content {
   const { ports } = view.local
   if (ports === undefined) return undefined
   if ('failure' in ports)
-    return h('section', { key: 'ports' }, heading('Ports'), note(`No figures: ${ports.failure}`))
+    return h(
+      'section',
+      { key: 'ports' },
+      heading('Ports'),
+      note(`Cannot load the port statistics: ${ports.failure}`),
+    )
   const nodeName = (id: string): string | undefined => view.statuses.nodes.get(id)?.row.Name
   const taskNames = new Map(
     service.tasks.map(({ row, name }) => [row.ID, row.Slot === 0 ? nodeName(row.NodeID) : name]),
@@ -191,19 +222,22 @@ function portSections(view: View, service: ServiceStatus): Content {
       { key: port },
       heading(
         `Port ${port}`,
-        `${formatRate(perSecond).replace('/', ' connections/')}, ${failures === 0 ? 'none failed' : `${failures} failed so far`}`,
+        `${formatRate(perSecond).replace('/', ' connections/')}, ${failures === 0 ? 'none failed' : `${failures} failed in total`}`,
       ),
       h(
         'div',
         { class: 'charts' },
-        bars('Clients come in by', nodes, nodeName),
-        bars('and are answered by', tasks, (id) => taskNames.get(id)),
+        bars('Connections by entry node', nodes, nodeName),
+        bars('Connections by task', tasks, (id) => taskNames.get(id)),
       ),
     )
   return ports.value.map(section)
 }
 
-/** Of many, the busiest. */
+/**
+ * Renders a bar chart of connection rates. If there are more than `barsMax` entries, only the
+ * busiest are shown.
+ */
 function bars(
   title: string,
   rates: ReadonlyMap<string, number>,
@@ -238,38 +272,40 @@ function bars(
   )
 }
 
-function curves(view: View, { row }: ServiceStatus): Tree {
+function curves(view: View, service: ServiceStatus): Tree {
+  const { row } = service
   const now = byId(view.known.usage?.Services).get(row.ID)
   const limit = row.MemoryLimitBytes && row.MemoryLimitBytes * Math.max(1, row.Desired)
   const told = bendsOf(view, 'service', row.Name)
-  // Events are forgotten, and begin anew with their agent; the last update is not.
+  // The last update gets a marker even without an event, because events expire and are lost when
+  // the agent restarts.
   const atMs = row.Update?.StartedMs
   const isTold = told.some((bend) => Math.abs(bend.atMs - (atMs ?? 0)) < 10_000)
   const update: readonly Bend[] =
-    atMs === undefined || isTold ? [] : [{ atMs, tone: 'move', text: versionOf(row.Image) }]
+    atMs === undefined || isTold ? [] : [{ atMs, tone: 'move', text: updateTitle(service) }]
   return historySection(view, {
-    aside: 'all tasks together',
+    aside: 'Total of all tasks',
     bends: [...told, ...update],
     charts: [
-      { name: 'CPU', pointsOf: ({ Cpu }) => Cpu, now: now?.Cpu, format: formatPercent },
+      { name: 'CPU', pointsOf: ({ Cpu }) => Cpu, now: now?.Cpu, unit: units.percent },
       {
         name: 'Memory',
         pointsOf: ({ Memory }) => Memory,
         now: now?.Memory,
-        format: formatBytes,
+        unit: units.bytes,
         limit,
       },
       {
-        name: 'Network, out',
+        name: 'Network (out)',
         pointsOf: ({ Sent }) => Sent,
         now: now?.Sent,
-        format: formatByteRate,
+        unit: units.byteRate,
       },
       {
         name: 'Connections',
         pointsOf: ({ Connections }) => Connections,
         now: now?.Connections,
-        format: formatRate,
+        unit: units.rate,
       },
     ],
   })

@@ -1,4 +1,5 @@
-// The routes of agent/ui/protocol.ts. Each asks the agent for one known thing: there is no way through to its API.
+// Implements the routes defined in agent/ui/protocol.ts. Each route makes fixed requests to the
+// agent, so a browser has no general access to the agent's API.
 
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
@@ -17,8 +18,10 @@ import { writeLine } from '../messages.ts'
 import type { Access } from './access.ts'
 import { checkWords, namePattern, runAction } from './actions.ts'
 import type { AgentLine } from './agent-line.ts'
+import { readDomains, readSchedules, readStacks, readVolumes } from './lists.ts'
 import { userIdOf } from './local-browser.ts'
 import type { PageCall, PageRoute } from './server.ts'
+import { type Get, readServiceConfig } from './service-config.ts'
 import { sendStream } from './stream.ts'
 
 export interface RouteOptions {
@@ -28,21 +31,33 @@ export interface RouteOptions {
   readonly access: Access
   readonly machine: string
   readonly canRun: boolean
-  /** A page has become visible; returns what to call when it is no more. */
+  /**
+   * Called when a tab becomes visible. Returns a function to call when the tab is hidden or closed.
+   */
   readonly onSeen: () => () => void
 }
 
-/** By method and path. */
+/** Returns the allowed routes, keyed by method and path. */
 export function pageRoutes(options: RouteOptions): ReadonlyMap<string, PageRoute> {
   const { uiStreamsMax, uiCommandsMax, uiRequestsMax } = limits
   const route = (handle: typeof sellKey, atOnceMax: number): PageRoute => {
     return { atOnceMax, handle: (call) => handle(call, options) }
   }
+  const detail = (read: (get: Get, call: PageCall) => Promise<unknown>): PageRoute =>
+    route(async (call, { line }) => {
+      const get: Get = (path, query = {}) => ask(call, line, { path, query })
+      call.sendJson(await read(get, call))
+    }, uiRequestsMax)
   return new Map([
     [`POST ${paths.key}`, { ...route(sellKey, uiRequestsMax), isOpen: true }],
     [`GET ${paths.stream}`, route(stream, uiStreamsMax)],
     [`GET ${paths.history}`, route(history, uiRequestsMax)],
     [`GET ${paths.ports}`, route(ports, uiRequestsMax)],
+    [`GET ${paths.config}`, detail((get, call) => readServiceConfig(get, requiredService(call)))],
+    [`GET ${paths.schedules}`, detail(readSchedules)],
+    [`GET ${paths.stacks}`, detail(readStacks)],
+    [`GET ${paths.volumes}`, detail(readVolumes)],
+    [`GET ${paths.domains}`, detail(readDomains)],
     [`POST ${paths.run}`, route(run, uiCommandsMax)],
   ])
 }
@@ -61,7 +76,7 @@ async function stream(call: PageCall, options: RouteOptions): Promise<void> {
   const query = {
     ...defined({ logs, service }),
   }
-  const message = `agent ui has ended on ${machine}: run it again there`
+  const message = `agent ui has stopped on ${machine}; start it again there to reconnect`
   const send = call.beginLines<StreamLine>({ type: 'end', message })
   const unsee = options.onSeen()
   try {
@@ -78,9 +93,9 @@ async function history(call: PageCall, { line }: RouteOptions): Promise<void> {
 }
 
 async function ports(call: PageCall, { line }: RouteOptions): Promise<void> {
-  const service = nameIn(call, 'service')
-  if (service === undefined) throw new CodedError('bad-request', 'service: a name is needed')
-  // The rest of the answer is the spec, with its environment: it stays here.
+  const service = requiredService(call)
+  // Only the port counters are forwarded, because the rest of the response includes the service's
+  // environment variables.
   const { Ingress = { Ports: [] } } = await ask<{ readonly Ingress?: PortStats }>(call, line, {
     path: `/services/${service}`,
     query: { ingress: 'true' },
@@ -90,12 +105,12 @@ async function ports(call: PageCall, { line }: RouteOptions): Promise<void> {
 
 async function run(call: PageCall, { io, line, canRun }: RouteOptions): Promise<void> {
   if (!canRun) {
-    const message = 'with --listen-addr the page is only to look at: type the line in a terminal'
+    const message = 'the web UI is read-only with --listen-addr; run the command in a terminal'
     throw new CodedError('forbidden', message)
   }
   const words = checkWords((await call.readJson())['words'])
   await line.reached()
-  writeLine(io.stdout, `The page runs: agent ${words.join(' ')}`)
+  writeLine(io.stdout, `Running from the web UI: agent ${words.join(' ')}`)
   const signal = AbortSignal.any([call.signal, AbortSignal.timeout(limits.uiCommandMs)])
   await runAction(words, { io, line, signal, send: call.beginLines<RunLine>() })
 }
@@ -108,9 +123,18 @@ function ask<T>(
   return line.reached().then(() => line.shared.get<T>(path, { query, signal }))
 }
 
-/** Throws bad-request for what is no name of a service or node, nor an id. */
+/**
+ * Returns the value of a query parameter. Throws bad-request if it is not a valid name or ID of a
+ * service or node.
+ */
 function nameIn({ query }: PageCall, field: string): string | undefined {
   const name = query.get(field) ?? undefined
   if (name === undefined || namePattern.test(name)) return name
-  throw new CodedError('bad-request', `${field}: ${JSON.stringify(name)} is no name and no id`)
+  throw new CodedError('bad-request', `${field}: ${JSON.stringify(name)} is not a valid name or ID`)
+}
+
+function requiredService(call: PageCall): string {
+  const service = nameIn(call, 'service')
+  if (service === undefined) throw new CodedError('bad-request', 'service: a name is required')
+  return service
 }

@@ -1,15 +1,18 @@
-// Curves with holes, and the labels of what has bent them.
+// Tests the lines and labels of charts.
 
 import t from 'tap'
-import { linePath, placeBends } from '../../../agent/ui/chart.ts'
-
-t.test('a curve breaks at a hole, and a point alone is a dot', async (t) => {
-  t.equal(linePath([0, 1, null, 2, null], 2), 'M0,100L25,50M75,0h0')
-  t.equal(linePath([null, null], 1), '')
-})
+import { linePath, placeBends, roundUp } from '../../../agent/ui/chart.ts'
 
 t.test(
-  'of labels that would meet the worse one is shown; doubles and what is too old are left out',
+  'a line is interrupted at a missing value, and an isolated point becomes a dot',
+  async (t) => {
+    t.equal(linePath([0, 1, null, 2, null], 2), 'M0,100L25,50M75,0h0')
+    t.equal(linePath([null, null], 1), '')
+  },
+)
+
+t.test(
+  'the more severe of two overlapping labels is shown, and duplicate or old events are omitted',
   async (t) => {
     const bends = [
       { atMs: -1, tone: 'move', text: 'too old' },
@@ -29,3 +32,10 @@ t.test(
     )
   },
 )
+
+t.test('the maximum of an axis is a round number', async (t) => {
+  t.same(
+    [0.01, 0.3, 0.56, 1, 1.01, 273e3, 6.1e9, 8.2e9].map(roundUp),
+    [0.01, 0.3, 0.6, 1, 2, 300e3, 8e9, 10e9],
+  )
+})

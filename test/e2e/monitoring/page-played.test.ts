@@ -1,5 +1,6 @@
-// The page in Chromium, served by the built `agent ui`, where the cluster is played: what needs many nodes, a whole
-// day, or the same words in each run. `REWRITE=1` writes page-accessibility.txt anew: read the diff.
+// Tests the web UI in Chromium, served by the built `agent ui`, against a fake agent. These tests
+// need many nodes, a full day of history, or identical text on every run. `REWRITE=1` regenerates
+// page-accessibility.txt; review the diff afterwards.
 
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -24,50 +25,64 @@ async function open(t: Test, size: Size) {
   return { agent, tab, link }
 }
 
-t.test('a screen reader is given headings, lists, tables, and each curve in words', async (t) => {
-  const { tab } = await open(t, { nodes: 3, services: 1, replicas: 3 })
-  const trees: string[] = []
-  for (const [hash, last] of [
-    ['#/', /is lost with/],
-    ['#/service/app1', /now 38\/s.*edge-3 down/],
-    ['#/node/edge-3', /now 2 MB\/s.* down/],
-  ] as const) {
-    await tab.go(hash, last)
-    trees.push(await tab.accessibilityTree())
-    t.same(await lookOver(tab, `played-${hash.split('/')[1]}`), [])
-  }
-  // The clock goes on meanwhile.
-  const tree = trees
-    .join('\n')
-    .replace(/"03:\d\d:\d\d"/g, '"CLOCK"')
-    .replace(/most (.*?) at (\d\d):\d\d/g, 'most $1 at $2:MM')
-    .replace(/\b(1[4-9]|2\d) min/g, 'N min')
-  const path = join(import.meta.dirname, 'page-accessibility.txt')
-  if (process.env['REWRITE'] === '1') writeFileSync(path, tree)
-  t.equal(tree, readFileSync(path, 'utf8'))
-  t.match(
-    await tab.text('header time'),
-    /^03:\d\d:\d\d$/,
-    "the clock and its zone are the cluster's",
-  )
-  t.match(await tab.text('.wrong time'), /^\d\d min$/, 'and so are ages')
-  t.same(tab.errors, [])
-})
-
-t.test('of fifty nodes only those in trouble keep a row, and all keep their names', async (t) => {
-  const { agent, tab } = await open(t, { nodes: 50, services: 100, replicas: 50 })
-  t.equal(await tab.text('.map .name a'), 'edge-3')
-  t.equal((await tab.text('.mini span')).split('\n').length, 50)
-  agent.change({ Tasks: { s7: [['t7-1', 1, 'n40', playedNowMs / 1000, { State: 'failed' }]] } })
-  await tab.awaitText(/^edge-3\nedge-40$/, '.map .name a')
-  t.equal(await tab.text('.task.is-bad'), 'app7.1')
-  t.match(await tab.text('tbody tr'), /^app7 has failed/, 'the worst task puts its service first')
-  t.same(await lookOver(tab, 'fifty'), [])
-  t.same(tab.errors, [])
-})
+t.test(
+  'a screen reader gets headings, lists, tables and a text summary of each chart',
+  async (t) => {
+    const { tab } = await open(t, { nodes: 3, services: 1, replicas: 3 })
+    const trees: string[] = []
+    for (const [hash, last] of [
+      ['#/', /was lost with/],
+      ['#/service/app1', /Now: 38\/s.*edge-3 down.*Update policy/],
+      ['#/node/edge-3', /Now: 2 MB\/s.* down/],
+    ] as const) {
+      await tab.go(hash, last)
+      trees.push(await tab.accessibilityTree())
+      t.same(await lookOver(tab, `played-${hash.split('/')[1]}`), [])
+    }
+    // Times are masked, because the clock advances during the test.
+    const tree = trees
+      .join('\n')
+      .replace(/"03:\d\d:\d\d"/g, '"CLOCK"')
+      .replace(/Peak (.*?) at (\d\d):\d\d/g, 'Peak $1 at $2:MM')
+      .replace(/\b(1[4-9]|2\d) min/g, 'N min')
+    const path = join(import.meta.dirname, 'page-accessibility.txt')
+    if (process.env['REWRITE'] === '1') writeFileSync(path, tree)
+    t.equal(tree, readFileSync(path, 'utf8'))
+    t.match(
+      await tab.text('header time'),
+      /^03:\d\d:\d\d$/,
+      "the clock shows the cluster's time and time zone",
+    )
+    t.match(
+      await tab.text('.wrong time'),
+      /^\d\d min$/,
+      "ages are computed from the cluster's time",
+    )
+    t.same(tab.errors, [])
+  },
+)
 
 t.test(
-  'these tests see pale text, sideways scrolling, and a violation of the policy',
+  'with fifty nodes, only nodes with problems get a row, and the map names all of them',
+  async (t) => {
+    const { agent, tab } = await open(t, { nodes: 50, services: 100, replicas: 50 })
+    t.equal(await tab.text('.map .name a'), 'edge-3')
+    t.equal((await tab.text('.mini span')).split('\n').length, 50)
+    agent.change({ Tasks: { s7: [['t7-1', 1, 'n40', playedNowMs / 1000, { State: 'failed' }]] } })
+    await tab.awaitText(/^edge-3\nedge-40$/, '.map .name a')
+    t.equal(await tab.text('.task.is-bad'), 'app7.1')
+    t.match(
+      await tab.text('tbody tr'),
+      /^app7 failed/,
+      'the service with a failed task is listed first',
+    )
+    t.same(await lookOver(tab, 'fifty'), [])
+    t.same(tab.errors, [])
+  },
+)
+
+t.test(
+  'the test helpers detect low contrast, horizontal scrolling and policy violations',
   async (t) => {
     const { tab } = await open(t, { nodes: 2, services: 1, replicas: 1 })
     await tab.run(() => {
@@ -85,7 +100,7 @@ t.test(
 )
 
 t.test(
-  'a spent link still opens for the browser that has the key, and tells another what to do',
+  'a used link still works in the browser that has the key, and shows other browsers a remedy',
   async (t) => {
     const { tab, link } = await open(t, { nodes: 2, services: 1, replicas: 1 })
     const openAnew = async (pattern: RegExp): Promise<string> => {
@@ -93,8 +108,83 @@ t.test(
       await tab.call('Page.navigate', { url: link })
       return tab.awaitText(pattern)
     }
-    await openAnew(/Nodes and their tasks/)
+    await openAnew(/Nodes and tasks/)
     await tab.run(() => globalThis.localStorage.clear())
-    t.match(await openAnew(/Nothing to show/), /press Enter where agent ui runs/)
+    t.match(
+      await openAnew(/Not connected/),
+      /press Enter in the terminal where agent ui is running/,
+    )
   },
 )
+
+t.test('the axis labels of a chart are round and lie outside the plot', async (t) => {
+  const { tab } = await open(t, { nodes: 3, services: 1, replicas: 3 })
+  await tab.go('#/service/app1', /Now: 38\/s/)
+  t.same((await tab.text('.plot .y')).split('\n'), [
+    '200 %',
+    '0',
+    '500 MB',
+    '0',
+    '5 MB/s',
+    '0',
+    '200/s',
+    '0',
+  ])
+  const overlapping = await tab.run(
+    () =>
+      [...globalThis.document.querySelectorAll('.plot > span:not(.hide)')].filter((label) => {
+        const [box, plot] = [label, label.parentElement ?? label].map((each) =>
+          each.getBoundingClientRect(),
+        )
+        return box && plot && box.right > plot.left && box.bottom > plot.top
+      }).length,
+  )
+  t.equal(overlapping, 0)
+})
+
+t.test('the navigation leads to stacks, volumes, domains and the help', async (t) => {
+  const { tab } = await open(t, { nodes: 3, services: 1, replicas: 3 })
+  for (const [name, pattern] of [
+    ['Stacks', /There are no stacks yet/],
+    ['Volumes', /No volumes were found/],
+    [
+      'Domains',
+      /<b>old<\/b> has an expired certificate Supplied in a secret 2020-11-10 expired shop.* ACME server 2021-01-12 in 61 days/,
+    ],
+    ['Help', /docs\/ directory.*man agent.*Colours.*Actions/],
+  ] as const) {
+    await tab.choose(name)
+    await tab.awaitText(pattern, 'main')
+    t.match(await tab.text('header'), /^Skep berlin .* Help$/)
+    t.same(await lookOver(tab, `played-${name.toLowerCase()}`), [])
+  }
+  t.same(tab.errors, [])
+})
+
+t.test('a command is copied with and without the Clipboard API', async (t) => {
+  const { tab } = await open(t, { nodes: 3, services: 1, replicas: 3 })
+  await desk.browser.call('Browser.grantPermissions', {
+    permissions: ['clipboardReadWrite', 'clipboardSanitizedWrite'],
+  })
+  await tab.call('Emulation.setFocusEmulationEnabled', { enabled: true })
+  const copy = async (): Promise<string> => {
+    await tab.choose('Copy')
+    await tab.awaitText(/^Copied$/, '.copy')
+    return tab.run(() => {
+      Reflect.deleteProperty(globalThis.navigator, 'clipboard')
+      return globalThis.navigator.clipboard.readText()
+    })
+  }
+  await tab.go('#/events', /Copy/)
+  t.equal(await copy(), 'agent events --tasks --since 24h')
+  await tab.go('#/stacks', /Copy/)
+  await tab.run(
+    () =>
+      void Object.defineProperty(globalThis.navigator, 'clipboard', {
+        value: undefined,
+        configurable: true,
+      }),
+  )
+  t.equal(await copy(), 'agent stack deploy -c compose.yaml NAME')
+  t.same(tab.errors, [])
+})
