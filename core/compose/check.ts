@@ -1,6 +1,6 @@
-// All that a manager would refuse of a stack, found before anything is made: a deployment that stops
-// half way leaves a network, some services and a puzzle. What depends on the cluster, names that are
-// taken or missing, whoever deploys has to ask for.
+// Finds everything in a stack that a manager would reject, before any object is created. A
+// deployment that stopped halfway would leave a confusing mix of old and new objects. The caller
+// performs the checks that depend on the cluster, such as whether names are taken or missing.
 
 import { CodedError } from '../base/error.ts'
 import type { ConfigSpec, SecretSpec } from '../object/secret.ts'
@@ -21,13 +21,16 @@ import type { Json } from './stack-json.ts'
 interface Stack {
   readonly stack: string
   readonly file: ComposeFile
-  /** In base64: the content of a secret or config, by "secrets.key", or of another file, by its path. */
+  /**
+   * Returns base64 contents. A secret or config is keyed like "secrets.key", and any other file is
+   * keyed by its path.
+   */
   readonly data: (key: string) => string
 }
 
 type Findings = Generator<Finding, void, undefined>
 
-/** Everything wrong with the stack, with its place in the file. */
+/** Yields every problem of the stack, with its path in the Compose file. */
 export function* findStackProblems(stack: Stack): Findings {
   const { file, data } = stack
   for (const key of Object.keys(file.services)) yield* checkService(key, stack)
@@ -67,7 +70,7 @@ function* checkObject(place: DocumentPath, check: () => void): Findings {
     if (!(error instanceof CodedError)) throw error
     const own = placeOf(error)
     const there = own ?? [...place, ...fieldOf(String(error.detail['path'] ?? ''))]
-    // The place says what a flag of the command line would.
+    // Remove a leading command-line flag from the message, because the document path replaces it.
     const text = error.message.replace(/^--[^:]+: /, '')
     yield { place: there, message: own === undefined ? `${formatPlace(there)}: ${text}` : text }
   }
@@ -109,7 +112,10 @@ function* checkService(key: string, { stack, file, data }: Stack): Findings {
   }
 }
 
-/** Where a compose file has what the API calls by these paths. Lists that are sent sorted end it. */
+/**
+ * Maps API field paths to Compose file paths. List indices are kept only for lists that are sent in
+ * their original order.
+ */
 const fields: Readonly<Record<string, DocumentPath>> = {
   'Spec.TaskTemplate.ContainerSpec.Mounts': ['volumes'],
   'Spec.TaskTemplate.ContainerSpec.Secrets': ['secrets'],

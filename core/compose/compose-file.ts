@@ -1,5 +1,6 @@
-// What a compose file says once it is read: every short form is long, every variable replaced. Names
-// and order of the fields are the file format's own, so that it can be printed as a file again.
+// Defines the types of a parsed Compose file, in which short forms are expanded and variables are
+// interpolated. The fields have the names and order of the file format, so that the result can be
+// printed as a Compose file again.
 
 type Texts = Readonly<Record<string, string>>
 
@@ -31,28 +32,43 @@ export interface ServiceVolume {
   readonly tmpfs?: { readonly size?: number; readonly mode?: number }
 }
 
-/** A file with variables, or with labels. Without `format` it is read by Compose's rules. */
+/**
+ * A file of environment variables or labels. Without `format`, the file is parsed with Compose's
+ * dotenv rules.
+ */
 export interface ComposeEnvFile {
   readonly path: string
   readonly required?: boolean
   readonly format?: string
 }
 
-/** The service that another one begins with; without `file` one of the same file. */
+/**
+ * The base service that another service extends. Without `file`, the base service is in the same
+ * file.
+ */
 export interface Extends {
   readonly service: string
   readonly file?: string
 }
 
-/** Files whose services, networks and so on belong to this one too. */
+/**
+ * An `include` entry, which adds the services, networks and other objects of other files to this
+ * file.
+ */
 export interface Include {
-  /** They are merged; the first says where paths begin. */
+  /**
+   * The files to merge. By default, relative paths are resolved against the directory of the first
+   * file.
+   */
   readonly path: readonly string[]
   readonly project_directory?: string
   readonly env_file?: readonly string[]
 }
 
-/** A secret or config as a service has it; `mode` is the file's, as a number. */
+/**
+ * A service's reference to a secret or config. `mode` is the numeric permission mode of the mounted
+ * file.
+ */
 export interface ComposeFileReference {
   readonly source: string
   readonly target?: string
@@ -119,7 +135,7 @@ export interface Deploy {
   readonly endpoint_mode?: string
 }
 
-/** What a service that another one waits for is to have come to. */
+/** One `depends_on` entry, which gives the condition that the other service must reach. */
 export interface ComposeDependency {
   readonly condition?: string
   readonly required?: boolean
@@ -148,7 +164,7 @@ export interface ComposeService {
   readonly dns_search?: readonly string[]
   readonly entrypoint?: readonly string[]
   readonly environment?: Readonly<Record<string, string | null>>
-  /** A path alone is read as docker's stacks read it. */
+  /** An entry that is a plain path is parsed with the rules of `docker stack`. */
   readonly env_file?: readonly (string | ComposeEnvFile)[]
   readonly extends?: Extends
   readonly extra_hosts?: readonly string[]
@@ -223,9 +239,9 @@ export interface ComposeVolume {
 export interface ComposeObject {
   readonly name?: string
   readonly file?: string
-  /** The variable that holds it. */
+  /** The name of the environment variable that holds the contents. */
   readonly environment?: string
-  /** The config itself. */
+  /** The inline contents of a config. */
   readonly content?: string
   readonly external?: boolean
   readonly labels?: Texts
@@ -236,7 +252,7 @@ export interface ComposeObject {
 
 export interface ComposeFile {
   readonly version: string
-  /** What other tools call the whole; a stack is named when it is deployed. */
+  /** The project name. It is used as the stack name if the command line gives none. */
   readonly name?: string
   readonly include?: readonly Include[]
   readonly services: Readonly<Record<string, ComposeService>>

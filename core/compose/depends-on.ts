@@ -1,11 +1,13 @@
-// depends_on of compose files: which services are to be there before others start. It becomes a label of the service
-// (core/object/dependency.ts), and the order in which `stack deploy` makes them.
+// Interprets `depends_on`, which lists the services that must be ready before a service starts. The
+// list becomes a service label (core/object/dependency.ts) and sets the order in which `stack
+// deploy` creates the services.
 //
-//   [db, cache]                          as docker's stacks have it, which pass over it: no more than an order
-//   { db: { condition: ..., required } }  as Compose has it
+//   [db, cache]                           list form, which `docker stack` accepts and ignores
+//   { db: { condition: ..., required } }  mapping form of Compose
 //
-// Files were deployed with lists that name what is not there, or services that wait for each other. So that is no
-// error, and told in a line. With a condition that could then never be met it is one, as Compose has it.
+// Existing stack files may list missing services or contain cycles, so those cases only cause a
+// warning. As in Compose, they are errors if a required health or completion condition could never
+// be met.
 
 import type { Dependency, DependencyCondition } from '../object/dependency.ts'
 import type { ComposeDependency, ComposeFile } from './compose-file.ts'
@@ -33,7 +35,10 @@ const dependency = table(
   { kept: ['required'] },
 )
 
-/** A list of names stays one: `stack config` prints it as docker does. */
+/**
+ * Reads `depends_on`. A list of names stays a list, so that `stack config` prints it as Docker
+ * does.
+ */
 export const dependsOn: Reader = (value, spot) => {
   if (isMapping(value)) return named(orEmpty(dependency))(value, spot)
   return typeof value === 'string' ? [value] : list(text)(value, spot)
@@ -41,7 +46,10 @@ export const dependsOn: Reader = (value, spot) => {
 
 type DependsOn = readonly string[] | Readonly<Record<string, ComposeDependency>>
 
-/** What a later file adds to an earlier one; a list names what need only have started. */
+/**
+ * Merges the `depends_on` of a later file into that of an earlier file. Names in a list get the
+ * default condition, service_started.
+ */
 export function mergeDependsOn(old: unknown, later: unknown): unknown {
   if (Array.isArray(old) && Array.isArray(later)) return [...new Set([...old, ...later])]
   return { ...entriesOf(old as DependsOn), ...entriesOf(later as DependsOn) }
@@ -52,22 +60,25 @@ function entriesOf(dependencies: DependsOn = []): Readonly<Record<string, Compos
   return Object.fromEntries((dependencies as readonly string[]).map((name) => [name, {}]))
 }
 
-/** One service of the file that waits for another. */
+/** A dependency of the service `from` on another service in the file. */
 interface Edge extends Dependency {
   readonly from: string
 }
 
 /** In which order the services of a file start. */
 export interface StartOrder {
-  /** Keys of all services; each comes after those that it waits for. */
+  /** The keys of all services. Each service comes after its dependencies. */
   readonly keys: readonly string[]
-  /** For whom each waits, by the keys of the file. */
+  /** The dependencies of each service, by its key in the file. */
   readonly dependencies: ReadonlyMap<string, readonly Dependency[]>
-  /** What of it is passed over, as one line; '': nothing. */
+  /** A one-line warning about ignored entries, or '' if there are none. */
   readonly warning: string
 }
 
-/** Throws invalid-argument for a condition that can never be met. */
+/**
+ * Computes the start order of the services. Throws invalid-argument if a condition can never be
+ * met.
+ */
 export function startOrder({ services }: Pick<ComposeFile, 'services'>): StartOrder {
   const notes: string[] = []
   let edges = Object.entries(services).flatMap(([from, { depends_on: dependencies }]) =>
@@ -104,13 +115,18 @@ export function startOrder({ services }: Pick<ComposeFile, 'services'>): StartOr
   }
 }
 
-/** Each after those that it waits for, else in the order given; or edges that lead back to where they begin. */
+/**
+ * Sorts the services so that each follows its dependencies, and otherwise keeps the given order. If
+ * there is a cycle, its edges are returned as `circle`.
+ */
 function inOrder(
   names: readonly string[],
   edgesOf: ReadonlyMap<string, readonly Edge[]>,
 ): { readonly keys: readonly string[]; readonly circle?: readonly Edge[] } {
   const keys = new Set<string>()
-  /** The way to where the search is, and where on it each service stands. */
+  /**
+   * The edges of the current search path. `places` holds the index of each service on that path.
+   */
   const trail: Edge[] = []
   const places = new Map<string, number>()
   const visit = (name: string): readonly Edge[] | undefined => {
@@ -134,7 +150,10 @@ function inOrder(
   return { keys: [...keys] }
 }
 
-/** True for a service that others want to end: a job, also where the file has no word for that. */
+/**
+ * Reports whether another service waits for this service to complete. Such a service runs as a job
+ * even if the file sets no mode.
+ */
 export function isAwaitedToEnd({ services }: Pick<ComposeFile, 'services'>, key: string): boolean {
   return Object.values(services).some(({ depends_on: dependencies }) => {
     const { condition = '' } = entriesOf(dependencies)[key] ?? {}

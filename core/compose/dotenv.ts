@@ -1,20 +1,23 @@
-// Files of variables by Compose's rules (dotenv): `.env`, and the env files that ask for them.
+// Parses env files with Compose's dotenv rules. These rules apply to `.env` and to env files that
+// use the long `env_file` syntax.
 //
-//   A=b c # comment     b c          export A=b       b
-//   A="b\tc $D"         escapes and variables count;  A='b $D'   as it stands; both may have several lines
-//   A                   what the environment has, if anything
+//   A=b c # comment     the value is "b c"
+//   export A=b          the value is "b"
+//   A="b\tc $D"         escapes and variables are expanded; the value may span lines
+//   A='b $D'            the value is literal, and may span lines
+//   A                   the value comes from the environment, if it is set there
 //
-// Docker's `--env-file` and its stacks have other rules: there, quotes are part of a value.
-// Source: compose-spec 05-services.md, "env_file format".
+// Docker's `--env-file` and `docker stack` use different rules, in which quotes are part of the
+// value. See "env_file format" in 05-services.md of the Compose Specification.
 
 import { CodedError } from '../base/error.ts'
 import { limits } from '../base/limits.ts'
 import { type Environment, substitute } from './interpolate.ts'
 
 /**
- * The variables of a file. Its own may be used behind them, but those of the environment go first.
- * `earlier` is `env` with the variables of files before it, which its own replace.
- * Throws invalid-argument with the line.
+ * Returns the variables of an env file. A value may refer to variables defined earlier in the file,
+ * but the environment takes precedence. `earlier` is `env` combined with the preceding files, whose
+ * variables this file may replace. Throws invalid-argument with the line number.
  */
 export function parseDotenv(
   text: string,
@@ -22,7 +25,7 @@ export function parseDotenv(
   { earlier = env }: { readonly earlier?: Environment } = {},
 ): Readonly<Record<string, string>> {
   const found = new Map<string, string>()
-  // A copy with its getters, which tell what is asked for.
+  // Copy the property descriptors, because their getters record which variables are used.
   const known: Record<string, string | undefined> = Object.defineProperties(
     Object.create(null),
     Object.getOwnPropertyDescriptors(earlier),
@@ -37,7 +40,7 @@ export function parseDotenv(
     const line = text.slice(0, text.length - rest.length).split('\n').length
     return new CodedError('invalid-argument', `line ${line}: ${what}`, { detail: { line } })
   }
-  // What is wrong is told without the text itself: these files have passwords in them.
+  // Error messages never quote a value, because env files often contain passwords.
   const expand = (name: string, value: string): string => {
     try {
       return expandValue(value, { name, env: known })
@@ -72,7 +75,10 @@ interface Quoted {
   readonly text: string
 }
 
-/** All that belongs to a value, and what stands in its quotes. Undefined: they are not closed. */
+/**
+ * Returns the source text of a value and, if the value is quoted, the text inside the quotes.
+ * Returns undefined if the closing quote is missing.
+ */
 function readValue(text: string): readonly [string, Quoted?] | undefined {
   const [before = '', quote = ''] = /^[^\S\n]*(["']?)/.exec(text) ?? []
   if (quote === '') return [/^.*/.exec(text)?.[0] ?? '']
@@ -105,7 +111,10 @@ function unescaped(text: string): string {
   )
 }
 
-/** Unlike in docker's stacks, a default may have variables, `${A:+text}` is known, and a lone $ is text. */
+/**
+ * Expands the variables in a value. Unlike `docker stack`, this allows variables inside defaults,
+ * supports `${A:+text}`, and treats a lone $ as text.
+ */
 function expandValue(
   text: string,
   of: { readonly name: string; readonly env: Environment },
@@ -124,7 +133,11 @@ function expandValue(
   return done + text.slice(from)
 }
 
-/** Up to the brace that closes a `${`, plain ones counted too, or else the last; '' without any, or if they go too deep. */
+/**
+ * Returns the text up to the brace that closes a `${`, counting nested braces. Unbalanced text is
+ * cut at its last closing brace. Returns '' if there is no closing brace or the nesting is too
+ * deep.
+ */
 function insideBraces(text: string): string {
   let depth = 1
   for (const { 0: sign, index } of text.matchAll(/[{}]/g)) {

@@ -1,11 +1,13 @@
-// extends: a service begins with what another one says, of the same file or another one.
+// Implements `extends`, with which a service inherits the settings of a service in the same file or
+// another file.
 //
 //   services:
 //     base: {image: a, dns: 1.1.1.1}
 //     web: {extends: {service: base}, dns: 8.8.8.8}     image: a, dns: [1.1.1.1, 8.8.8.8]
 //
-// What both say is merged as files are (merge.ts). Only the service itself comes along: the networks, volumes and
-// secrets that it names must be in this file too. Paths begin at the file where they stand.
+// The two services are merged in the same way as files (merge.ts). Only the service is inherited,
+// so the networks, volumes and secrets that it uses must also be defined in the extending file.
+// Relative paths are resolved against the file that contains them.
 
 import { limits } from '../base/limits.ts'
 import type { ComposeFile, ComposeService } from './compose-file.ts'
@@ -14,20 +16,20 @@ import { type DocumentPath, misplaced } from './place.ts'
 import { placesBelow, withoutPlaces } from './reset.ts'
 import { absolutePath, withWholePaths } from './resolve.ts'
 
-/** A service of another file that is asked for. */
+/** A request for a service from another file. */
 export interface WantedService {
-  /** Whole. */
+  /** The absolute path of the file. */
   readonly path: string
   readonly service: string
 }
 
-/** A file, and the places where it takes back what its services extend (reset.ts). */
+/** A file, and the paths at which its services reset inherited values (see reset.ts). */
 export interface ExtendingFile {
   readonly file: ComposeFile
   readonly resets: readonly DocumentPath[]
 }
 
-/** A service, and the file that it stands in. */
+/** One service in a chain of `extends`, together with the file that defines it. */
 interface Link extends WantedService {
   readonly directory: string
   readonly said: ComposeService
@@ -40,8 +42,9 @@ interface Place {
 }
 
 /**
- * Resolves `extends` in all services of a file. Yields each service of other files that it needs, and is given a file
- * with it; undefined when there is none of that name. Throws invalid-argument with the place in this file.
+ * Resolves `extends` in all services of a file. The generator yields each service that it needs
+ * from another file. The caller passes back a file that contains the service, or undefined if the
+ * service does not exist. Throws invalid-argument with the path of the failing `extends` key.
  */
 export function* extendServices(
   own: ExtendingFile,
@@ -63,7 +66,7 @@ export function* extendServices(
   return { ...file, services }
 }
 
-/** From the service itself to the one that all begins with. */
+/** Returns the `extends` chain, from the named service to its base service. */
 function* followExtends(
   name: string,
   { own, at }: { readonly own: ExtendingFile; readonly at: Place },

@@ -1,5 +1,6 @@
-// The format of compose files, version 3, as a table: which fields there are, how each is read, in
-// which order they are printed. What docker's `stack` refuses is refused here too, and in one go.
+// Describes version 3 of the Compose file format as tables, which list the fields, the reader for
+// each field, and the order in which fields are printed. Invalid files are rejected with all of
+// their problems at once.
 
 import { inclusion } from './options.ts'
 import {
@@ -18,7 +19,7 @@ import {
 import { service, serviceKeys } from './service-format.ts'
 import { labels } from './syntax.ts'
 
-/** What services, networks and the rest may be called. */
+/** The rule for the names of services, networks, volumes, secrets and configs. */
 const names: Names = {
   pattern: /^[a-zA-Z0-9._-]+$/,
   allowed: 'letters, digits, ".", "_" and "-" are allowed',
@@ -76,7 +77,7 @@ const secret = external(
   }),
 )
 
-/** The whole file. */
+/** The top-level fields of a Compose file. */
 const topFields = {
   version,
   name: text,
@@ -91,7 +92,10 @@ const refused = { models: 'run the model as a service, and give its address in e
 
 export const composeFile: Reader<Readonly<Record<string, unknown>>> = table(topFields, { refused })
 
-/** All keys that have an answer here, by where they stand; docs/compose.md says it. */
+/**
+ * All keys that the reader recognizes, by section. A test checks that docs/compose.md lists the
+ * same keys.
+ */
 export const composeKeys = {
   top: [...Object.keys(topFields), ...Object.keys(refused)],
   ...serviceKeys,
@@ -100,10 +104,12 @@ export const composeKeys = {
   files: Object.keys(fileFields),
 } as const
 
-/** The newest version of the format; each knows all that older ones do. */
+/** The newest version of the format. Each version includes all features of the older versions. */
 export const versionNewest = '3.13'
 
-/** Which version it is says nothing: all that any of them knows is read. */
+/**
+ * Reads `version`. The version has no effect, because the keys of all versions are always accepted.
+ */
 function version(value: unknown, spot: Parameters<Reader>[1]): string | undefined {
   const said = String(value)
   if (/^3\.(\d|1[0-3])$/.test(said)) return said
@@ -111,12 +117,15 @@ function version(value: unknown, spot: Parameters<Reader>[1]): string | undefine
   return spot.wrong(`${said} is not supported: leave it out`)
 }
 
-/** `external: true`, or the older `external: { name: other }`. */
+/** Reads `external: true`, or the older form `external: { name: other }`. */
 function externalName(value: unknown, spot: Parameters<Reader>[1]): unknown {
   return isMapping(value) ? table({ name: text })(value, spot) : flag(value, spot)
 }
 
-/** An object that may be somebody else's: it then has a name, and nothing that would make it. */
+/**
+ * Wraps the reader of an object that may be external. An external object always gets a name, and
+ * must not have any of the creation options listed in `makers`.
+ */
 function external(read: Reader<Readonly<Record<string, unknown>>>, makers: readonly string[] = []) {
   const reader: Reader<Readonly<Record<string, unknown>>> = (value, spot) => {
     const object = read(value, spot)

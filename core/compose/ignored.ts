@@ -1,5 +1,5 @@
-// Options of a compose file that are taken and then passed over, since they have no meaning in a cluster: whoever
-// deploys the file is told their names, in docker's words.
+// Lists the Compose options that are accepted but ignored because they have no meaning in a
+// cluster. A deployment names these options in a warning that uses Docker's wording.
 
 import type { ComposeFile, ComposeService } from './compose-file.ts'
 import { isAwaitedToEnd } from './depends-on.ts'
@@ -7,7 +7,7 @@ import { isMapping } from './reader.ts'
 import { parseSecurityOption } from './security-opt.ts'
 import { coveredTmpfs } from './service-mounts.ts'
 
-/** Where they stand in the file; * is any name, or any item of a list. */
+/** The paths of the ignored options. A * matches any name or list item. */
 const ignoredPlaces = [
   ...service('annotations', 'attach', 'blkio_config', 'build', 'cgroup', 'cgroupns_mode'),
   ...service('cgroup_parent', 'cpu_count', 'cpu_percent', 'cpu_rt_period', 'cpu_rt_runtime'),
@@ -30,7 +30,10 @@ const deprecated: Readonly<Record<string, string>> = {
     "Exposing ports is unnecessary - services on the same network can access each other's containers on any port.",
 }
 
-/** What to tell whoever deploys the file under this name; '' when all has a meaning. */
+/**
+ * Returns the warnings about ignored options for deploying the file as `stack`, or '' if no option
+ * is ignored.
+ */
 export function ignoredOptions(file: ComposeFile, stack = ''): string {
   const services = Object.values(file.services)
   const names = [
@@ -54,7 +57,7 @@ export function ignoredOptions(file: ComposeFile, stack = ''): string {
   ].join('')
 }
 
-/** "build", "ports.app_protocol" */
+/** Shortens a path pattern for the warning, for example to "build" or "ports.app_protocol". */
 function shownPlace(place: string): string {
   return place.replace(/^services\.\*\./, '').replaceAll('.*', '')
 }
@@ -66,7 +69,7 @@ function isThere(value: unknown, [key, ...rest]: readonly string[]): boolean {
   return isMapping(value) && Object.hasOwn(value, key) && isThere(value[key], rest)
 }
 
-/** Options that are ignored with some values only. */
+/** Returns the options of a service that are ignored only for certain values or combinations. */
 function ignoredValues(file: ComposeFile, key: string): readonly string[] {
   const service: ComposeService = file.services[key] ?? {}
   const { cpu_period: period, cpu_quota: quota, deploy, pull_policy: pull = '', restart } = service
@@ -74,7 +77,8 @@ function ignoredValues(file: ComposeFile, key: string): readonly string[] {
   const isOtherPull = !/^(?:|always|missing|if_not_present|never)$/.test(pull)
   return [
     ...(restart !== undefined && deploy?.restart_policy !== undefined ? ['restart'] : []),
-    // Files have it that were deployed by docker's stacks, and whose services are to come back.
+    // `docker stack` ignores `restart: no`, so existing stack files contain it for services that
+    // are expected to restart.
     ...(restart === 'no' && deploy?.restart_policy === undefined && !isAwaitedToEnd(file, key)
       ? ['restart no']
       : []),

@@ -1,28 +1,35 @@
-// include: other compose files, whose services, networks and so on belong to this one too.
+// Implements `include`, which adds the services, networks and other objects of other Compose files
+// to a file.
 //
 //   include:
-//     - ../db/compose.yaml                       paths in it begin at ../db, and ../db/.env has its defaults
-//     - path: [a.yaml, a.override.yaml]          merged
+//     - ../db/compose.yaml                  uses ../db for relative paths and ../db/.env for variables
+//     - path: [a.yaml, a.override.yaml]     these files are merged
 //       project_directory: ..
 //       env_file: ../a.env
 //
-// They are merged before the file that includes them, so that its own word goes first.
+// Included files are merged first, so the values of the including file take precedence.
 
 import type { ComposeFile } from './compose-file.ts'
 import { absolutePath } from './resolve.ts'
 
-/** Files that are read as one, with a folder and variables of their own. All paths are whole. */
+/**
+ * The files of one `include` entry, which share a base directory and variables. All paths are
+ * absolute.
+ */
 export interface IncludedFiles {
   readonly paths: readonly string[]
-  /** Where relative paths in them begin. */
+  /** The directory against which relative paths in the files are resolved. */
   readonly directory: string
-  /** Files of variables that go behind those of the environment. */
+  /** The env files that supply variables which the environment does not set. */
   readonly envFiles: readonly string[]
-  /** These must be there; else it is the `.env` of the folder. */
+  /**
+   * Whether the entry names its env files, which must then exist. Otherwise `envFiles` holds the
+   * optional `.env` of the directory.
+   */
   readonly hasOwnEnvFiles: boolean
 }
 
-/** What a file includes. `folder` is where its own paths begin. */
+/** Returns the `include` entries of a file, with their paths resolved against `directory`. */
 export function includedFiles(
   { include = [] }: ComposeFile,
   directory: string,
@@ -39,7 +46,10 @@ export function includedFiles(
   })
 }
 
-/** True for what Compose would fetch from elsewhere: a Git repository, a registry, a web server. */
+/**
+ * Reports whether a path refers to a Git repository, a registry or a web server, from which Compose
+ * would download it.
+ */
 export function isRemote(path: string): boolean {
   return /^(?:[a-z][a-z0-9+.-]*:\/\/|git@|github\.com\/)/i.test(path)
 }

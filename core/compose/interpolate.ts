@@ -1,12 +1,14 @@
-// Variables in the values of a compose file, from the environment of whoever deploys it:
+// Replaces variables in the values of a Compose file, using the environment of the user who deploys
+// it.
 //
-//   $NAME  ${NAME}      the value; nothing when it is not set
-//   ${NAME:-text}       the text when it is not set or empty;  ${NAME-text}: only when it is not set
-//   ${NAME:?message}    an error when it is not set or empty;  ${NAME?message}: only when it is not set
-//   $$                  one $
+//   $NAME  ${NAME}      the value, or an empty string if NAME is not set
+//   ${NAME:-text}       the text if NAME is unset or empty;  ${NAME-text}: only if it is unset
+//   ${NAME:?message}    an error if NAME is unset or empty;  ${NAME?message}: only if it is unset
+//   $$                  a literal $
 //
-// Docker reads the last four without braces too: "app:$TAG-slim" is the value of TAG, or "slim". Files
-// that work there must mean the same here, so it stays, with a warning: hardly anybody means it.
+// Docker also accepts the default and error forms without braces, so in "app:$TAG-slim" the word
+// "slim" is the default for TAG. Skep keeps this behaviour for compatibility, but warns because it
+// is rarely intended.
 
 import { CodedError } from '../base/error.ts'
 import { type DocumentPath, type Findings, formatPlace } from './place.ts'
@@ -15,7 +17,10 @@ import { isMapping } from './reader.ts'
 /** Variables by name. */
 export type Environment = Readonly<Record<string, string | undefined>>
 
-/** The document with all variables replaced. What cannot be is left as it is, and told. */
+/**
+ * Returns the document with all variables replaced. A value that cannot be interpolated is left
+ * unchanged and reported in `findings`.
+ */
 export function interpolate(document: unknown, env: Environment, findings: Findings): unknown {
   const unset = new Map<string, DocumentPath>()
   const visitText = (text: string, place: DocumentPath): string => {
@@ -35,7 +40,8 @@ export function interpolate(document: unknown, env: Environment, findings: Findi
       const missing = new Set<string>()
       const value = substitute(text, env, (variable) => missing.add(variable))
       for (const variable of missing) if (!unset.has(variable)) unset.set(variable, place)
-      // Not the value: it may be a password, and errors end up in logs.
+      // The note omits the interpolated value, because it may be a password and errors are often
+      // logged.
       const note = missing.size > 0 ? notSet([...missing]) : `the file has ${shortText(text)}`
       if (value !== text) findings.variables.set(name, ` (${note})`)
       return value
@@ -62,7 +68,9 @@ export function interpolate(document: unknown, env: Environment, findings: Findi
   return replaced
 }
 
-/** The document with each $ doubled: interpolated, it is what it was. */
+/**
+ * Returns the document with each $ doubled, so that interpolating the result restores the original.
+ */
 export function escapeVariables(document: unknown): unknown {
   if (typeof document === 'string') return document.replaceAll('$', '$$$$')
   if (Array.isArray(document)) return document.map(escapeVariables)
@@ -76,7 +84,7 @@ function shortText(text: string): string {
   return JSON.stringify(text.length > textMax ? `${text.slice(0, textMax)}...` : text)
 }
 
-/** Characters of a text that a message shows. */
+/** The maximum number of characters of a value that a message quotes. */
 const textMax = 80
 
 function notSet(names: readonly string[]): string {
@@ -86,7 +94,10 @@ function notSet(names: readonly string[]): string {
 const name = '([_a-z][_a-z0-9]*)(?:(:?[-?])([^}]*))?'
 const reference = new RegExp(`\\$(?:(\\$)|${name}|\\{${name}\\}|)`, 'gi')
 
-/** Replaces the variables of one text, and tells those that are not set. Throws invalid-argument. */
+/**
+ * Replaces the variables in one string, and calls `onUnset` for each unset variable that has no
+ * default. Throws invalid-argument.
+ */
 export function substitute(
   text: string,
   env: Environment,

@@ -1,13 +1,13 @@
-// Several compose files as one: what a later file says goes before what an earlier one said.
+// Merges several Compose files into one. Values in a later file take precedence.
 //
-//   texts, numbers, switches   the later one
-//   lists                      one after the other
-//   mappings                   field by field
-//   ports, volumes, secrets,   by what they are for: a later one takes the place of the one with the
-//   configs of a service       same port, target or source
-//   commands, health checks    the later one as a whole
+//   strings, numbers, booleans   the later value wins
+//   lists                        the lists are concatenated
+//   mappings                     the mappings are merged field by field
+//   a service's ports, volumes,  a later entry replaces the entry with the same port,
+//   secrets and configs          target or source
+//   commands, health check test  the later value replaces the whole earlier value
 //
-// Networks, volumes, secrets and configs of the whole file are taken whole from the later one.
+// A top-level network, volume, secret or config is replaced as a whole by a later definition.
 
 import { defined } from '../base/defined.ts'
 import type {
@@ -20,8 +20,8 @@ import { mergeDependsOn } from './depends-on.ts'
 import { isMapping } from './reader.ts'
 
 /**
- * Files in the order of the command line, as one. Fields are where they came from: whoever prints the
- * result reads it once more, which puts them in order.
+ * Merges files in command-line order. The fields of the result are not in canonical order, so
+ * `mergeResolved` reads the result again to sort them.
  */
 export function mergeFiles(files: readonly [ComposeFile, ...ComposeFile[]]): ComposeFile {
   let [base] = files
@@ -55,7 +55,7 @@ type Merge = (old: unknown, later: unknown, path: string) => unknown
 
 const replace: Merge = (_, later) => later
 
-/** Fields that are not merged as their type would have it. */
+/** The fields that have their own merge rule instead of the rule for their type. */
 const special: Readonly<Record<string, Merge>> = {
   'service.command': replace,
   'service.entrypoint': replace,
@@ -72,7 +72,10 @@ const special: Readonly<Record<string, Merge>> = {
   'service.logging': mergeLogging,
 }
 
-/** Field by field; `path` says of what, as in the table above. */
+/**
+ * Merges two mappings field by field. `path` identifies the mapping, in the notation of the
+ * `special` table.
+ */
 export function mergeMappings(old: Mapping, later: Mapping, path: string): Mapping {
   const merged: Record<string, unknown> = { ...old }
   for (const [key, value] of Object.entries(later)) {
@@ -96,7 +99,10 @@ function keyed<T>(keyOf: (item: T) => string): Merge {
   }
 }
 
-/** Options belong to their driver. */
+/**
+ * Merges two `logging` sections. Options are specific to a driver, so a change of driver discards
+ * the earlier options.
+ */
 function mergeLogging(old: unknown, later: unknown): unknown {
   const [before, after] = [old, later] as readonly [Mapping, Mapping]
   const isOther = after['driver'] !== undefined && after['driver'] !== before['driver']

@@ -1,16 +1,20 @@
-// Plain scalars of YAML (those without quotes): which texts are numbers, switches or nothing.
+// Decides whether an unquoted YAML scalar is a number, a boolean, null or a string.
 //
-// A number keeps its digits: as a double, 123456789012345678 would end in 680, and the version 1.10
-// would become 1.1. Whole numbers are those that docker reads, in all bases; others stay as written.
+// A number keeps its digits as text. As a double, 123456789012345678 would end in 680, and the
+// version 1.10 would become 1.1. Integers are accepted in all bases that Docker accepts, and
+// fractions keep their written digits.
 //
-//   0x1F  31      022    18      1_000  1000     7e89012     text: no number is so large
-//   1e3   1000    1.10   1.10    0b101  5        2024-01-02  text
+//   0x1F  31      022    18      1_000  1000     7e89012     a string (too large for a number)
+//   1e3   1000    1.10   1.10    0b101  5        2024-01-02  a string
 
-/** A number of a compose file, with all of its digits. */
+/** A number in a Compose file, stored without loss of precision. */
 export class Numeral {
-  /** What a container gets where it wants a text. */
+  /**
+   * The decimal form, which is used wherever a string is needed, such as in an environment
+   * variable.
+   */
   readonly text: string
-  /** What stands in the file. */
+  /** The number as it is written in the file. */
   readonly written: string
 
   constructor(text: string, written = text) {
@@ -37,7 +41,7 @@ const constants: Readonly<Record<string, boolean | null>> = {
   FALSE: false,
 }
 
-/** What a scalar without quotes stands for: null, a boolean, a Numeral, or its own text. */
+/** Converts an unquoted scalar to null, a boolean, a Numeral or a string. */
 export function readPlain(text: string): null | boolean | Numeral | string {
   if (Object.hasOwn(constants, text)) return constants[text] ?? null
   if (!/^[-+.\d]/.test(text)) return text
@@ -46,7 +50,10 @@ export function readPlain(text: string): null | boolean | Numeral | string {
   return number === undefined ? text : new Numeral(number, text)
 }
 
-/** Digits in base 10, for what fits into 64 bits: docker takes anything longer for a fraction. */
+/**
+ * Returns the decimal digits of an integer that fits into 64 bits. Docker parses larger integers as
+ * floating-point numbers.
+ */
 function wholeText(text: string): string | undefined {
   const [, sign = '', digits = ''] =
     /^([-+]?)(0x[\da-f]+|0b[01]+|0o?[0-7]+|0|[1-9]\d*)$/i.exec(text) ?? []

@@ -1,4 +1,5 @@
-// Further forms of a compose file's options, those of Compose itself: what docker's stacks know stands in syntax.ts.
+// Contains the readers for option forms that only Docker Compose supports. The forms that `docker
+// stack` supports are in syntax.ts.
 
 import { devicesLabel, hostAccessOf } from '../object/host-access.ts'
 import type { ComposeEnvFile, Extends, Include } from './compose-file.ts'
@@ -6,7 +7,7 @@ import { isRemote } from './include.ts'
 import { flag, isMapping, list, parsed, type Reader, table, text } from './reader.ts'
 import { textOrList } from './syntax.ts'
 
-/** A path on this machine. */
+/** Reads a path on this machine, and rejects remote locations. */
 const localPath: Reader<string> = (value, spot) => {
   const path = text(value, spot)
   if (path === undefined || !isRemote(path)) return path
@@ -25,7 +26,7 @@ const longEnvFile = table(
   { kept: ['required'], required: ['path'] },
 )
 
-/** A path, or a list of paths and mappings. */
+/** Reads `env_file`, which is a path or a list of paths and mappings. */
 export const envFiles: Reader<readonly (string | ComposeEnvFile)[]> = (value, spot) => {
   if (!Array.isArray(value)) return textOrList(value, spot)
   return list((item, here) => {
@@ -38,7 +39,7 @@ export const envFiles: Reader<readonly (string | ComposeEnvFile)[]> = (value, sp
 
 const longExtends = table({ service: text, file: localPath }, { required: ['service'] })
 
-/** The name of a service of this file, or a mapping. */
+/** Reads `extends`, which is a mapping or the name of a service in the same file. */
 export const extension: Reader<Extends> = (value, spot) =>
   typeof value === 'string' ? { service: value } : (longExtends(value, spot) as Extends | undefined)
 
@@ -47,7 +48,7 @@ const longInclude = table(
   { required: ['path'] },
 )
 
-/** A path, or a mapping. */
+/** Reads an `include` entry, which is a path or a mapping. */
 export const inclusion: Reader<Include> = (value, spot) => {
   if (isMapping(value)) return longInclude(value, spot) as Include | undefined
   const path = localPath(value, spot)
@@ -59,7 +60,10 @@ const longDevice = table(
   { required: ['source'] },
 )
 
-/** `/dev/a:/dev/b:rw`, as docker run has it, or a mapping. */
+/**
+ * Reads a device, which is a mapping or a string in `docker run` syntax, such as
+ * `/dev/a:/dev/b:rw`.
+ */
 export const device: Reader<string> = (value, spot) => {
   const { source, target, permissions } = isMapping(value) ? (longDevice(value, spot) ?? {}) : {}
   const short = isMapping(value)
@@ -78,21 +82,24 @@ export const device: Reader<string> = (value, spot) => {
 
 const pullPolicy = /^(?:always|missing|if_not_present|never|build|refresh|daily|weekly|every_\w+)$/
 
-/** When an image is pulled. */
+/** Reads `pull_policy`, which controls when an image is pulled. */
 export const pullWish: Reader<string> = (value, spot) => {
   const policy = text(value, spot)
   if (policy === undefined || pullPolicy.test(policy)) return policy
   return spot.wrong(`must be always, missing or never, not ${JSON.stringify(policy)}`)
 }
 
-/** "linux/arm64/v8" */
+/** Reads a platform such as "linux/arm64/v8". */
 export const platform: Reader<string> = (value, spot) => {
   const name = text(value, spot)
   if (name === undefined || name === '' || /^[a-z]+(\/\w+){0,2}$/.test(name)) return name
   return spot.wrong(`must be SYSTEM/ARCHITECTURE such as linux/arm64, not ${JSON.stringify(name)}`)
 }
 
-/** The usual runtime, by its name; nodes have the others as their default, if they have any. */
+/**
+ * Reads `runtime`, and accepts only runc. Any other runtime must be configured as the default of a
+ * node's engine.
+ */
 export const runtime: Reader<string> = (value, spot) => {
   const name = text(value, spot)
   if (name === undefined || name === '' || name === 'runc') return undefined

@@ -1,22 +1,25 @@
-// Where something stands in a compose file: the keys and indices that lead to it. Core knows places
-// only; whoever has read the text knows the line of each.
+// Identifies a location in a Compose file by the keys and indices that lead to it. Code in core
+// works only with these paths. The CLI, which parsed the text, maps them to line numbers.
 
 import { CodedError } from '../base/error.ts'
 
-/** ['services', 'web', 'ports', 0] */
+/** The path to a value, such as ['services', 'web', 'ports', 0]. */
 export type DocumentPath = readonly (string | number)[]
 
-/** Something wrong with a compose file, and where. */
+/** A problem or warning about a Compose file, with the path that it concerns. */
 export interface Finding {
   readonly place: DocumentPath
   readonly message: string
 }
 
-/** What was found on the way: `problems` end a deployment, `warnings` do not. */
+/** The findings collected while reading a file. Problems stop a deployment, and warnings do not. */
 export interface Findings {
   readonly problems: Finding[]
   readonly warnings: Finding[]
-  /** By place, what a message about a value there says of its variables: " (TAG is not set)". */
+  /**
+   * Notes about the variables used at each path, such as " (TAG is not set)". A note is appended to
+   * any message about that path.
+   */
   readonly variables: Map<string, string>
 }
 
@@ -24,7 +27,7 @@ export function noFindings(): Findings {
   return { problems: [], warnings: [], variables: new Map() }
 }
 
-/** "services.web.ports[0]" */
+/** Formats a path as text, such as "services.web.ports[0]". */
 export function formatPlace(place: DocumentPath): string {
   return place.reduce<string>((text, key) => {
     if (typeof key === 'number') return `${text}[${key}]`
@@ -32,14 +35,16 @@ export function formatPlace(place: DocumentPath): string {
   }, '')
 }
 
-/** An error about one place of the files; `placeOf` finds it again. */
+/**
+ * Creates an error about a path in the Compose file. `placeOf` retrieves the path from the error.
+ */
 export function misplaced(place: DocumentPath, message: string): CodedError {
   return new CodedError('invalid-argument', `${formatPlace(place)}: ${message}`, {
     detail: { place },
   })
 }
 
-/** The place that an error is about, if it is about one. */
+/** Returns the document path that an error refers to, if it has one. */
 export function placeOf(error: CodedError): DocumentPath | undefined {
   const { place } = error.detail
   return Array.isArray(place) ? place : undefined

@@ -1,11 +1,11 @@
-// Published ports in their short form, as flags and compose files have them:
+// Parses the short syntax for published ports, which both flags and Compose files use.
 //
 //   80   8080:80   8080-8082:80-82/udp   127.0.0.1:53:5353/udp   9000-9010:80
 
 import { parseIp } from '../base/address.ts'
 import { CodedError } from '../base/error.ts'
 
-/** One port of a container; without `published` the cluster chooses the number outside. */
+/** One container port. If `published` is absent, the cluster chooses the published port. */
 export interface ShortPort {
   readonly protocol: string
   readonly target: number
@@ -13,14 +13,17 @@ export interface ShortPort {
 }
 
 export interface ShortPorts {
-  /** The address of the host to listen on; '' when none is named. */
+  /** The host address to listen on, or '' if none is given. */
   readonly ip: string
   readonly ports: readonly ShortPort[]
 }
 
 const protocols = ['tcp', 'udp', 'sctp']
 
-/** Reads a short form; a range gives several ports. Throws invalid-argument with docker's words. */
+/**
+ * Parses the short port syntax. A range produces several ports. Throws invalid-argument with
+ * Docker's message.
+ */
 export function parseShortPorts(text: string): ShortPorts {
   const parts = text.split(':')
   const [targets = '', after = ''] = cutOnce(parts.at(-1) ?? '', '/')

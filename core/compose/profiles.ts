@@ -1,17 +1,20 @@
-// Profiles: services that are only there when somebody asks for them.
+// Implements profiles. A service that lists profiles is deployed only if one of them is enabled.
 //
-//   web: {}                     always there
-//   shell: {profiles: [tools]}  with --profile tools, COMPOSE_PROFILES=tools, or --profile '*'
+//   web: {}                     always deployed
+//   shell: {profiles: [tools]}  deployed with --profile tools, COMPOSE_PROFILES=tools or --profile '*'
 
 import type { ComposeFile } from './compose-file.ts'
 
 export interface ProfiledFile {
   readonly file: ComposeFile
-  /** Services whose profiles nobody asked for -> those profiles. */
+  /** Maps each skipped service to its profiles, none of which is enabled. */
   readonly leftOut: Readonly<Record<string, readonly string[]>>
 }
 
-/** The file without the services that are not asked for; the others are there for good. */
+/**
+ * Removes the services whose profiles are not enabled, and removes the `profiles` key from the
+ * remaining services.
+ */
 export function applyProfiles(file: ComposeFile, asked: readonly string[]): ProfiledFile {
   const isAsked = (profiles: readonly string[]): boolean =>
     profiles.length === 0 || asked.some((name) => name === '*' || profiles.includes(name))

@@ -1,4 +1,4 @@
-// From the documents of some compose files to the one file that they make.
+// Turns parsed YAML documents into a single, merged Compose file.
 //
 //   documents --interpolate--> --read--> --resolve--> --merge--> ComposeFile
 
@@ -10,26 +10,32 @@ import { mergeFiles } from './merge.ts'
 import { type Finding, noFindings } from './place.ts'
 import { Spot } from './reader.ts'
 
-/** A file that was read, and what was found in it. With problems it is not to be used. */
+/** A parsed file and its findings. The file must not be used if there are problems. */
 export interface ReadFile {
   readonly file: ComposeFile
   readonly problems: readonly Finding[]
   readonly warnings: readonly Finding[]
-  /** By place, what a message about a value there says of its variables. */
+  /**
+   * Notes about the variables used at each path, which are appended to messages about that path.
+   */
   readonly variables: ReadonlyMap<string, string>
 }
 
-/** Reads one document; without an environment its variables stay as they are written. */
+/** Reads one document. If `env` is undefined, variables are not interpolated. */
 export function readComposeFile(document: unknown, env: Environment | undefined): ReadFile {
   const findings = noFindings()
   const replaced = env === undefined ? document : interpolate(document, env, findings)
   const read = composeFile(replaced, new Spot([], findings)) ?? {}
-  // The reader has checked each field; what it could not read is a problem, and the file goes nowhere.
+  // The cast is safe because the reader has checked each field, and callers discard a file that has
+  // problems.
   const file = { version: versionNewest, services: {}, ...read } as ComposeFile
   return { file, ...findings }
 }
 
-/** Files that have their paths and variables, in the order of the command line, as one in the order of the format. */
+/**
+ * Merges resolved files in command-line order, and puts the fields of the result in canonical
+ * order.
+ */
 export function mergeResolved(files: readonly [ComposeFile, ...ComposeFile[]]): ComposeFile {
   const { file, problems } = readComposeFile(mergeFiles(files), undefined)
   const [problem] = problems

@@ -1,17 +1,18 @@
-// Readers: small functions that check a value of a compose file and bring it to its one normal form.
-// They are put together to tables (format.ts), and go on after what is wrong, so that a user sees all
-// of it at once.
+// Defines readers, which are small functions that validate a value of a Compose file and convert it
+// to its normal form. format.ts combines them into tables. A reader continues after an error, so
+// that the user sees all problems at once.
 //
 //   { ports: ["80:8080"] }  --reader-->  { ports: [{ mode: ingress, target: 8080, published: 80 ... }] }
 //
-// A number in quotes is a number: that is how a variable that held one looks.
+// A quoted number is accepted as a number, because interpolating a variable always produces a
+// string.
 
 import { CodedError } from '../base/error.ts'
 import { similarNames } from '../base/similar.ts'
 import { Numeral } from './numeral.ts'
 import { type DocumentPath, type Findings, formatPlace } from './place.ts'
 
-/** Where a reader is, and where it tells what it finds. */
+/** A reader's current path in the document, and the findings to which the reader reports. */
 export class Spot {
   readonly place: DocumentPath
   readonly #findings: Findings
@@ -25,7 +26,10 @@ export class Spot {
     return new Spot([...this.place, key], this.#findings)
   }
 
-  /** "services.web.ports is empty". Returns undefined, which is then read as absence. */
+  /**
+   * Records a problem such as "services.web.ports is empty". Returns undefined, so the value is
+   * treated as absent.
+   */
   wrong(message: string): undefined {
     const text = `${formatPlace(this.place)} ${message}`.trim()
     const note = this.#findings.variables.get(formatPlace(this.place)) ?? ''
@@ -33,7 +37,7 @@ export class Spot {
     return undefined
   }
 
-  /** "services.web.ports must be a list, not "80"". */
+  /** Records a type mismatch such as `services.web.ports must be a list, not "80"`. */
   expected(what: string, value: unknown): undefined {
     return this.wrong(`must be ${what}, not ${shownValue(value)}`)
   }
@@ -43,10 +47,10 @@ export class Spot {
   }
 }
 
-/** Reads a value; undefined for what is wrong or says nothing. */
+/** Validates and normalizes a value. Returns undefined if the value is invalid or empty. */
 export type Reader<T = unknown> = (value: unknown, spot: Spot) => T | undefined
 
-/** What a message says of a value that is none of those wanted. */
+/** Describes an unexpected value for an error message. */
 function shownValue(value: unknown): string {
   if (value === null || value === undefined) return 'nothing'
   if (value instanceof Numeral) return value.written
@@ -67,7 +71,7 @@ export const text: Reader<string> = (value, spot) => {
   return spot.wrong(`must be a string: put ${written} in quotes`)
 }
 
-/** A text that names something: an empty one, mostly of a variable that is not set, names nothing. */
+/** Reads a name and rejects an empty string, which usually comes from an unset variable. */
 export const nameText: Reader<string> = (value, spot) => {
   const name = text(value, spot)
   return name === '' ? spot.wrong('is empty') : name
@@ -77,7 +81,7 @@ export function isNumber(value: unknown): value is number | Numeral {
   return typeof value === 'number' || value instanceof Numeral
 }
 
-/** A text or number, as text. */
+/** Reads a string or a number, and returns it as a string. */
 export const scalar: Reader<string> = (value, spot) => {
   if (!isNumber(value)) return text(value, spot)
   if (value instanceof Numeral && /^[-+]?0\w|_/.test(value.written)) {
@@ -97,7 +101,7 @@ export const whole: Reader<number> = (value, spot) => {
   return spot.expected(isLarge ? `at most ${Number.MAX_SAFE_INTEGER}` : 'an integer', value)
 }
 
-/** A whole number that is not negative. */
+/** Reads a non-negative integer. */
 export const count: Reader<number> = (value, spot) => {
   const number = whole(value, spot)
   return number !== undefined && number < 0 ? spot.wrong(`must not be negative: ${number}`) : number
@@ -125,12 +129,13 @@ export const flag: Reader<boolean> = (value, spot) => {
   return typeof read === 'boolean' ? read : spot.expected('true or false', value)
 }
 
-/** Passes on whatever stands there. */
+/** Accepts any value unchanged. */
 export const anything: Reader = (value) => value ?? undefined
 
 /**
- * A text that another function understands, which throws when it does not. With `what`, "a size such
- * as 512M", it may be a number too, and the message says that instead of the function's own.
+ * Creates a reader from a parse function that throws on invalid text. If `what` is given, such as
+ * "a size such as 512M", numbers are accepted too, and `what` replaces the function's error
+ * message.
  */
 export function parsed<T>(parse: (text: string) => T, what?: string): Reader<T> {
   const read = what === undefined ? text : scalar
@@ -147,7 +152,7 @@ export function parsed<T>(parse: (text: string) => T, what?: string): Reader<T> 
   }
 }
 
-/** One of some texts. */
+/** Creates a reader that accepts only the given strings. */
 export function choice(...choices: readonly string[]): Reader<string> {
   return (value, spot) => {
     if (typeof value === 'string' && choices.includes(value)) return value
@@ -169,7 +174,7 @@ export function isMapping(value: unknown): value is Readonly<Record<string, unkn
   return isObject && !(value instanceof Numeral)
 }
 
-/** Names that a user may choose, and how to say which they are. */
+/** The pattern that user-chosen names must match, and a description of it for error messages. */
 export interface Names {
   readonly pattern: RegExp
   readonly allowed: string
@@ -177,7 +182,9 @@ export interface Names {
 
 const anyName: Names = { pattern: /^[\s\S]+$/, allowed: 'it cannot be empty' }
 
-/** A mapping with names that the user chooses, sorted. */
+/**
+ * Creates a reader for a mapping whose keys are chosen by the user. The result is sorted by key.
+ */
 export function named<T>(
   item: Reader<T>,
   { pattern, allowed }: Names = anyName,
@@ -200,20 +207,27 @@ function byName([one]: readonly [string, unknown], [other]: readonly [string, un
   return one < other ? -1 : 1
 }
 
-/** What a table says of its fields besides how they are read. */
+/** Options that control how `table` treats the fields of a mapping. */
 export interface TableOptions {
-  /** Fields whose zeros and empties say something, and are kept. */
+  /**
+   * The fields that are kept even if they are zero, false or empty, because those values are
+   * meaningful.
+   */
   readonly kept?: readonly string[]
   readonly required?: readonly string[]
-  /** Fields that Swarm has no place for, and what to do instead. */
+  /** Maps each unsupported field to the alternative that its error message suggests. */
   readonly refused?: Readonly<Record<string, string>>
-  /** Other fields are passed over, with a warning: docker does so, and other tools write some. */
+  /**
+   * Whether unknown fields cause a warning instead of an error. Docker ignores them in these
+   * mappings, and other tools write such fields.
+   */
   readonly isOpen?: boolean
 }
 
 /**
- * A mapping with fields of ours; the result has them in the table's order, without empty ones. Fields x-... may be
- * added anywhere, and are kept as they are, sorted.
+ * Creates a reader for a mapping with a fixed set of fields. The result has the fields in the
+ * table's order and omits empty fields. Extension fields (x-...) are allowed anywhere, and are kept
+ * unchanged in sorted order.
  */
 export function table(
   fields: Readonly<Record<string, Reader>>,
@@ -227,12 +241,13 @@ export function table(
       if (Object.hasOwn(fields, key) || key.startsWith('x-')) continue
       const here = spot.at(key)
       if (!isOpen) here.wrong(refusal(key, fields, options))
-      // Without the place, so that twenty volumes give one line.
+      // The message omits the full path, so that the same option on twenty volumes produces one
+      // warning.
       else here.warn(`ignoring ${spot.place.findLast((part) => typeof part === 'string')}.${key}`)
     }
     for (const key of required) if (value[key] === undefined) spot.wrong(`lacks ${key}`)
     const read = Object.entries(fields).flatMap(([key, reader]) => {
-      // `ports:` with nothing behind it says nothing.
+      // A key without a value, such as `ports:`, is treated as absent.
       if (!Object.hasOwn(value, key) || value[key] === null) return []
       const field = reader(value[key], spot.at(key))
       return field === undefined || (isZero(field) && !kept.includes(key)) ? [] : [[key, field]]
@@ -241,7 +256,7 @@ export function table(
   }
 }
 
-/** Reads `name:` with nothing behind it as an empty mapping. */
+/** Wraps a reader so that a key without a value is read as an empty mapping. */
 export function orEmpty<T>(reader: Reader<T>): Reader<T> {
   return (value, spot) => reader(value ?? {}, spot)
 }
@@ -256,7 +271,7 @@ function refusal(
   return `is not allowed here${similar === undefined ? '' : `: did you mean ${similar}?`}`
 }
 
-/** What says no more than absence does. */
+/** Reports whether a value is empty, zero or false, and therefore equivalent to an absent value. */
 export function isZero(value: unknown): boolean {
   if (Array.isArray(value)) return value.length === 0
   if (typeof value === 'object' && value !== null) return Object.keys(value).length === 0

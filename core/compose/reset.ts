@@ -1,10 +1,12 @@
-// !reset and !override: a file takes back what earlier files have said, or the service that one extends.
+// Implements the !reset and !override tags, which remove values set by earlier files or by an
+// extended service.
 //
-//   ports: !reset []              no ports
-//   ports: !override ["81:80"]    this one alone
+//   ports: !reset []              the service has no ports
+//   ports: !override ["81:80"]    the service has only this port
 //
-// Both are a reset: a place that is removed from what came before. Then files are merged as always (merge.ts).
-// Whoever reads the YAML finds the places, and leaves out the value behind !reset.
+// Both tags remove the tagged path from the earlier files, and the files are then merged as usual
+// (merge.ts). The YAML reader in the CLI collects the tagged paths and drops any value tagged with
+// !reset.
 
 import type { ComposeFile } from './compose-file.ts'
 import { mergeMappings } from './merge.ts'
@@ -12,21 +14,24 @@ import type { DocumentPath } from './place.ts'
 import { isMapping, isZero } from './reader.ts'
 import { absolutePath } from './resolve.ts'
 
-/** A file, and the folder where its paths begin. */
+/** A file, and the directory against which its relative paths are resolved. */
 interface Located {
   readonly file: ComposeFile
   readonly directory: string
 }
 
-/** The earlier files without the places that the later one resets, and the later one behind them. */
+/**
+ * Removes the paths that `later` resets from the earlier files, and returns those files followed by
+ * `later`.
+ */
 export function applyResets<T extends Located>(
   earlier: readonly T[],
   { later, resets }: { readonly later: T; readonly resets: readonly DocumentPath[] },
 ): readonly T[] {
   let { file } = later
   const removed = [...resets]
-  // A network, volume, secret or config is taken whole from the last file that has it. Who resets one field means the
-  // others to stay, so they move to the later file.
+  // A network, volume, secret or config is taken as a whole from the last file that defines it.
+  // Resetting one field should keep the other fields, so they are copied into the later file.
   for (const kind of ['networks', 'volumes', 'secrets', 'configs'] as const) {
     for (const [key, object] of Object.entries(file[kind] ?? {})) {
       const inside = placesBelow(resets, [kind, key])
@@ -46,7 +51,7 @@ export function applyResets<T extends Located>(
   return [...rest, { ...later, file }]
 }
 
-/** The places inside of one, as seen from there. */
+/** Returns the paths below `top`, relative to `top`. */
 export function placesBelow(
   places: readonly DocumentPath[],
   top: DocumentPath,
@@ -56,7 +61,7 @@ export function placesBelow(
     .map((place) => place.slice(top.length))
 }
 
-/** A copy that lacks these places. */
+/** Returns a copy of the value without the given paths. */
 export function withoutPlaces<T>(value: T, places: readonly DocumentPath[]): Partial<T> {
   return without(value, places) as Partial<T>
 }
@@ -64,7 +69,8 @@ export function withoutPlaces<T>(value: T, places: readonly DocumentPath[]): Par
 function without(value: unknown, places: readonly DocumentPath[]): unknown {
   if (places.length === 0) return value
   const keys = new Set(places.filter(({ length }) => length === 1).flat())
-  // What may be written as a mapping and is kept as a list: "db" of depends_on, "db:10.0.0.1" of extra_hosts.
+  // Some options can be written as a mapping but are stored as a list, such as "db" in depends_on
+  // and "db:10.0.0.1" in extra_hosts.
   if (Array.isArray(value)) {
     return value.filter((item) => typeof item !== 'string' || !keys.has(item.replace(/:.*/, '')))
   }
@@ -76,8 +82,8 @@ function without(value: unknown, places: readonly DocumentPath[]): unknown {
 }
 
 /**
- * Where a document says false, 0, "" or an empty command. What was read of it lacks these, as they say no more than
- * absence does; but for Compose they take the place of an earlier value, as a reset does.
+ * Returns the paths at which a document has false, 0, "" or an empty command. The readers drop
+ * these values, but in Compose they replace an earlier value, just as a reset does.
  */
 export function emptiedPlaces(written: unknown, read: unknown = {}): readonly DocumentPath[] {
   if (!isMapping(written) || !isMapping(read)) return []

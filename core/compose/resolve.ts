@@ -1,5 +1,5 @@
-// What a compose file says about the machine it lies on: paths from its folder, variables from files
-// and from the environment. The files themselves are read by whoever calls.
+// Resolves the parts of a Compose file that depend on the local machine: relative paths, and
+// variables from env files and the environment. The caller reads the files.
 
 import { defined } from '../base/defined.ts'
 import type {
@@ -14,41 +14,48 @@ import { misplaced } from './place.ts'
 import { profilePath } from './security-opt.ts'
 import { sorted } from './syntax.ts'
 
-/** Where the file lies, and what stands around it. */
+/** The directory and variables with which a Compose file is resolved. */
 export interface Surroundings {
-  /** The folder that relative paths start from. */
+  /** The directory against which relative paths are resolved. */
   readonly directory: string
   readonly env: Environment
   /**
-   * The environment without the variables of any file; absent: `env`. Docker's stacks take from there what is empty in
-   * the file, and `.env` is not to change that.
+   * The process environment without variables from any file. Defaults to `env`. `docker stack`
+   * fills empty service variables from the process environment, and `.env` must not change that
+   * result.
    */
   readonly outside?: Environment
-  /** `NAME=value` of each file with variables or labels, by its `key`. */
+  /** The `NAME=value` lines of each env file and label file, by the file's `key`. */
   readonly envFiles: ReadonlyMap<string, readonly string[]>
 }
 
-/** A file with variables or labels that a service names. */
+/** An env file or label file that a service refers to. */
 export interface EnvFile {
   readonly key: string
-  /** Whole. */
+  /** The absolute path of the file. */
   readonly path: string
-  /** `lines`, `raw`: each is a variable as it stands, as docker's stacks have it; `dotenv`: by Compose's rules. */
+  /**
+   * With `lines` and `raw`, each line is taken literally, as in `docker stack`. With `dotenv`,
+   * Compose's rules apply.
+   */
   readonly syntax: 'lines' | 'raw' | 'dotenv'
   readonly isRequired: boolean
 }
 
-/** All files with variables and labels that services name. */
+/** Returns all env files and label files that the services refer to. */
 export function envFilesOf(file: ComposeFile, directory: string): readonly EnvFile[] {
   const files = Object.values(file.services).flatMap(({ env_file = [], label_file = [] }) =>
     [...env_file, ...label_file.map(labelFile)].map((each) => envFileOf(each, directory)),
   )
-  // A file that one service must have is missed, also if another can do without it.
+  // Required entries sort last and win, so a file is required if any service requires it.
   const sorted = files.toSorted((one, other) => Number(one.isRequired) - Number(other.isRequired))
   return [...new Map(sorted.map((each) => [each.key, each])).values()]
 }
 
-/** Labels have Compose's rules only: docker's stacks do not know such files. */
+/**
+ * Describes a label file. Label files always use Compose's rules, because `docker stack` does not
+ * support them.
+ */
 function labelFile(path: string): ComposeEnvFile {
   return { path }
 }
@@ -63,7 +70,10 @@ function envFileOf(named: string | ComposeEnvFile, directory: string): EnvFile {
   return { key: `${path} (${syntax})`, path, syntax, isRequired: named.required !== false }
 }
 
-/** The service with whole paths, for a file that lies elsewhere. */
+/**
+ * Makes the relative paths of a service absolute, so that a file in another directory can extend
+ * the service.
+ */
 export function withWholePaths(service: ComposeService, directory: string): ComposeService {
   const whole = (path: string): string => absolutePath(directory, path)
   const { env_file: envFiles, label_file: labelFiles, volumes } = service
@@ -84,7 +94,7 @@ export function withWholePaths(service: ComposeService, directory: string): Comp
   }
 }
 
-/** The file with whole paths, and with all variables of its services. */
+/** Returns the file with absolute paths, and with the complete environment of each service. */
 export function resolveFile(file: ComposeFile, around: Surroundings): ComposeFile {
   const services = Object.entries(file.services).map(([name, service]) => [
     name,
@@ -112,7 +122,8 @@ function resolveService(
   const volumes = (service.volumes ?? []).map((volume, index) =>
     resolveVolume(volume, ['services', name, 'volumes', index], around),
   )
-  // What Compose alone knows has done its work: the file is printed as docker prints it.
+  // Remove the Compose-only keys, which have now been applied, so that the file is printed as
+  // Docker prints it.
   const { env_file: envFiles = [], label_file: _, ...rest } = service
   const files = envFiles.filter((each) => typeof each === 'string')
   return {
@@ -129,13 +140,13 @@ function resolveService(
   }
 }
 
-/** The path of a seccomp profile starts at the folder too. */
+/** Makes the path of a seccomp profile absolute. Other security options are returned unchanged. */
 function withWholeProfile(option: string, directory: string): string {
   const path = profilePath(option)
   return path === undefined ? option : `seccomp:${absolutePath(directory, path)}`
 }
 
-/** What files of variables or labels say, in their order. */
+/** Returns the name-value pairs of the given env files or label files, in order. */
 function pairsOf(
   files: readonly (string | ComposeEnvFile)[],
   { envFiles, directory }: Surroundings,
@@ -147,7 +158,10 @@ function pairsOf(
   })
 }
 
-/** An empty or missing value is taken from the environment, if that has one. */
+/**
+ * Returns a service's environment variables. An empty or missing value is taken from the user's
+ * environment if it is set there.
+ */
 function environmentOf(
   service: ComposeService,
   around: Surroundings,
@@ -198,7 +212,7 @@ function resolveObjects(
   return Object.fromEntries(objects)
 }
 
-/** The path from the root, without "." and "..". */
+/** Resolves a path against a directory, and removes "." and ".." segments. */
 export function absolutePath(directory: string, path: string): string {
   const parts: string[] = []
   for (const part of `${path.startsWith('/') ? '' : `${directory}/`}${path}`.split('/')) {

@@ -1,12 +1,13 @@
-// security_opt: what docker has as `--security-opt`, as the privileges of a service.
+// Converts `security_opt`, which has the syntax of Docker's `--security-opt`, to the privileges of
+// a service.
 //
 //   no-new-privileges:true    seccomp:unconfined      apparmor:unconfined    label:disable
 //                             seccomp:./profile.json                         label:user:USER, role, type, level
 //
-// Each may have "=" for its first colon. Services have no words for the rest, a profile of AppArmor by its name and
-// systempaths: that is passed over, and named.
+// The first colon of an option may also be "=". Services cannot express named AppArmor profiles or
+// `systempaths`, so those options are ignored with a warning.
 
-/** What one option asks for. */
+/** One parsed security option. */
 export type SecurityWish =
   | { readonly type: 'no-new-privileges'; readonly isOn: boolean }
   | { readonly type: 'seccomp'; readonly mode: 'default' | 'unconfined' }
@@ -39,7 +40,10 @@ export function parseSecurityOption(option: string): SecurityWish {
   }
 }
 
-/** The JSON of Privileges; `profile` gives the text of a seccomp profile in base64. Empty: nothing is asked for. */
+/**
+ * Returns the API's Privileges object, which is empty if no option applies. `profile` returns the
+ * contents of a seccomp profile in base64.
+ */
 export function securityPrivileges(
   options: readonly string[],
   profile: (path: string) => string,
@@ -61,7 +65,7 @@ export function securityPrivileges(
   return privileges
 }
 
-/** The path of the seccomp profile that an option names, if it names one. */
+/** Returns the path of the seccomp profile that an option names, if it names one. */
 export function profilePath(option: string): string | undefined {
   const wish = parseSecurityOption(option)
   return wish.type === 'seccomp' && wish.mode === 'custom' ? wish.path : undefined

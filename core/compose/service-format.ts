@@ -1,5 +1,6 @@
-// Services of compose files, as tables: which fields there are, how each is read, in which order they are printed,
-// and what to do instead of those that a cluster cannot have. What is read and then passed over stands in ignored.ts.
+// Describes the services of a Compose file as tables, which list the fields, the reader for each
+// field, the order in which fields are printed, and alternatives for unsupported fields. The fields
+// that are accepted but ignored are listed in ignored.ts.
 
 import { dependsOn } from './depends-on.ts'
 import { device, envFiles, extension, platform, pullWish, runtime } from './options.ts'
@@ -111,7 +112,7 @@ const useVolumes =
 const useCommand = 'make it part of the command, as in sh -c "prepare && exec serve"'
 const useAddress = 'run it as a service, or give its address in environment'
 
-/** Fields that a cluster cannot have -> what to do instead. */
+/** Maps each field that a cluster cannot support to the suggested alternative. */
 const refused = {
   volume_driver: useVolumes,
   volumes_from: useVolumes,
@@ -218,7 +219,10 @@ export const service = table(fields, {
   refused,
 })
 
-/** All keys that have an answer here; docs/compose.md says it. */
+/**
+ * All service keys that the reader recognizes. A test checks that docs/compose.md lists the same
+ * keys.
+ */
 export const serviceKeys = {
   services: [...Object.keys(fields), ...Object.keys(refused)],
   deploy: Object.keys(deployFields),

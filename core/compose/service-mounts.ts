@@ -1,4 +1,4 @@
-// Mounts of a service: its volumes, the folders of its node, and what it keeps in memory.
+// Converts the `volumes` and `tmpfs` options of a Compose service to API mounts.
 
 import { defined } from '../base/defined.ts'
 import { parseMemoryBytes } from '../base/quantity.ts'
@@ -13,7 +13,10 @@ interface MountSurroundings {
 
 const mountTypes = ['volume', 'bind', 'tmpfs', 'image', 'cluster', 'npipe']
 
-/** Mounts in the JSON of a service. Throws invalid-argument with the place of what is wrong. */
+/**
+ * Returns the mounts of a service as API JSON. Throws invalid-argument with the path of an invalid
+ * entry.
+ */
 export function mounts(
   service: ComposeService,
   place: DocumentPath,
@@ -21,7 +24,7 @@ export function mounts(
 ): readonly Json[] {
   const { tmpfs = [], volumes = [] } = service
   const covered = coveredTmpfs(service)
-  // Lists of several files are joined: the last word on a folder counts.
+  // The lists of several files are concatenated, so the last entry for each directory wins.
   const last = new Map(tmpfs.map((text, index) => [directoryOf(text), index]))
   return [
     ...volumes.map((volume, index) => mount(volume, [...place, 'volumes', index], around)),
@@ -33,7 +36,10 @@ export function mounts(
   ]
 }
 
-/** Those where a volume is, too. Docker's stacks pass over all of them, so such files were deployed. */
+/**
+ * Returns the tmpfs entries whose target is also the target of a volume. These entries are ignored
+ * instead of rejected, because `docker stack` ignores all `tmpfs` entries and accepts such files.
+ */
 export function coveredTmpfs({ tmpfs = [], volumes = [] }: ComposeService): readonly string[] {
   const taken = new Set(volumes.map(({ target = '' }) => directoryOf(target)))
   return tmpfs.filter((text) => taken.has(directoryOf(text)))
@@ -43,17 +49,20 @@ function directoryOf(text: string): string {
   return text.replace(/\/?(:.*)?$/s, '')
 }
 
-/** What every tmpfs is unless something else is said: older agents and engines need not be told. */
+/**
+ * The default options of every tmpfs. They are not sent, so that older agents and engines still
+ * accept the mount.
+ */
 const usualOptions = ['rw', 'nosuid', 'nodev', 'noexec']
 
-/** "/run:size=64m,mode=755,uid=1000" */
+/** Converts an entry such as "/run:size=64m,mode=755,uid=1000" to a mount. */
 function tmpfsMount(text: string, place: DocumentPath): Json {
   const [, target = text, words = ''] = /^([^:]*):([\s\S]*)$/.exec(text) ?? []
   if (!target.startsWith('/')) throw misplaced(place, `must be an absolute path, not ${target}`)
   const options = words.split(',').filter((word) => word !== '')
   const wordFor = (pattern: RegExp): string | undefined =>
     options.map((word) => pattern.exec(word)?.[1]).findLast((value) => value !== undefined)
-  // "size=50%" is the kernel's to read.
+  // A percentage such as "size=50%" is passed to the kernel as an ordinary option.
   const [size, mode] = [wordFor(/^size=(.*[^%]|)$/), wordFor(/^mode=(.*)$/)]
   if (mode !== undefined && !/^[0-7]{1,5}$/.test(mode)) {
     throw misplaced(place, `mode must be octal digits such as 1777, not ${JSON.stringify(mode)}`)
@@ -110,7 +119,10 @@ function mount(volume: ServiceVolume, place: DocumentPath, around: MountSurround
   }
 }
 
-/** What docker's `--mount` has as bind-recursive. */
+/**
+ * The bind options for each value of `recursive`, which corresponds to bind-recursive in Docker's
+ * `--mount`.
+ */
 const recursion: Readonly<Record<string, Json>> = {
   disabled: { NonRecursive: true },
   writable: { ReadOnlyNonRecursive: true },

@@ -1,4 +1,5 @@
-// What a service may use of a node: deploy.resources, and the older words for it beside the image.
+// Converts a service's resource limits and reservations. They come from `deploy.resources` or from
+// the equivalent older service-level keys.
 //
 //   deploy.resources.limits.cpus       cpus, or cpu_quota / cpu_period
 //   deploy.resources.limits.memory     mem_limit, and with swap memswap_limit
@@ -11,10 +12,13 @@ import type { ComposeService } from './compose-file.ts'
 import { type DocumentPath, misplaced } from './place.ts'
 import { type Json, prune } from './stack-json.ts'
 
-/** What the kernel takes for cpu_period when nobody says it, in microseconds. */
+/** The kernel's default for cpu_period, in microseconds. */
 const cpuPeriodUsual = 100_000
 
-/** TaskTemplate.Resources. Throws invalid-argument when two words for one thing differ. */
+/**
+ * Returns TaskTemplate.Resources. Throws invalid-argument if two keys give different values for the
+ * same setting.
+ */
 export function resources(service: ComposeService, place: DocumentPath): Json {
   const { limits, reservations } = service.deploy?.resources ?? {}
   const { cpu_quota: quota = 0, cpu_period: period = cpuPeriodUsual } = service
@@ -50,7 +54,10 @@ export function resources(service: ComposeService, place: DocumentPath): Json {
   })
 }
 
-/** The file counts memory and swap together; -1 is swap without end. */
+/**
+ * Returns the swap limit. `memswap_limit` is the sum of memory and swap, and -1 means unlimited
+ * swap.
+ */
 function swapBytes(
   { memswap_limit: written = '0' }: ComposeService,
   memory: number,

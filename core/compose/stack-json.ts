@@ -1,25 +1,29 @@
-// What all parts of a stack's JSON have in common: names, labels, and how nothing is said.
+// Contains the helpers that all objects of a stack share, for names, labels and the omission of
+// empty fields.
 
 import { parseDuration } from '../base/time.ts'
 import { misplaced } from './place.ts'
 import { isZero } from './reader.ts'
 
-/** The label that each object of a stack has, with the stack's name. */
+/** The label that holds the stack's name on every object of the stack. */
 export const namespaceLabel = 'com.docker.stack.namespace'
-/** The label of a service with its image as the file names it, before a registry gave it a digest. */
+/**
+ * The service label that holds the image as written in the Compose file, before it was pinned to a
+ * digest.
+ */
 export const imageLabel = 'com.docker.stack.image'
 
-/** What is sent as it is. */
+/** A JSON object that is sent to the API unchanged. */
 export type Json = Readonly<Record<string, unknown>>
 
 type Texts = Readonly<Record<string, string>>
 
-/** The labels of an object of a stack. */
+/** Adds the stack's namespace label to an object's labels. */
 export function stackLabels(stack: string, labels: Texts = {}): Texts {
   return { ...labels, [namespaceLabel]: stack }
 }
 
-/** The name in the cluster: its own if it has one, else that of the stack before the key. */
+/** Returns an object's name in the cluster, which is its explicit `name` or else "STACK_KEY". */
 export function scopedName(
   stack: string,
   key: string,
@@ -28,7 +32,7 @@ export function scopedName(
   return object?.name ?? `${stack}_${key}`
 }
 
-/** A service names what the file does not have. */
+/** Creates the error for a service that refers to an object which the file does not define. */
 export function undefinedName(
   kind: 'secrets' | 'configs' | 'networks' | 'volumes',
   name: string,
@@ -39,12 +43,12 @@ export function undefinedName(
   return misplaced(['services', service, kind, at], `${what}: add it to the ${kind} of the file`)
 }
 
-/** A duration as the API has it. */
+/** Converts a duration such as "1m30s" to nanoseconds, the unit that the API uses. */
 export function nanoseconds(duration: string | undefined): number | undefined {
   return duration === undefined ? undefined : parseDuration(duration)
 }
 
-/** The object without fields that say nothing, as Go leaves them out. */
+/** Removes empty, zero and false fields from an object, like Go's `omitempty`. */
 export function prune(object: Json): Json {
   return Object.fromEntries(Object.entries(object).filter(([, value]) => !isZero(value)))
 }

@@ -1,9 +1,10 @@
-// A compose file as what a cluster is asked for: the JSON of its networks, secrets, configs and
-// services, field by field as docker's `stack deploy` sends it.
+// Converts a Compose file to the API requests for its networks, secrets, configs and services. The
+// JSON matches what `docker stack deploy` sends, field by field.
 //
-// Objects of a stack have its name before their own ("shop_db") and carry it as a label, by which they
-// are found again. Beyond docker, `devices`, `privileged`, `pull_policy` and `depends_on` are honoured, as labels of
-// the service, and much else that Compose knows: docs/compose.md.
+// Each object's name is prefixed with the stack name ("shop_db"), and a label with the stack name
+// lets later commands find the object. Unlike Docker, Skep supports `devices`, `privileged`,
+// `pull_policy` and `depends_on`, which become service labels. docs/compose.md lists all supported
+// keys.
 
 import { defined } from '../base/defined.ts'
 import { parseMemoryBytes } from '../base/quantity.ts'
@@ -37,15 +38,21 @@ import {
   undefinedName,
 } from './stack-json.ts'
 
-/** An object that a stack makes: its name in the cluster, and what is sent to make it. */
+/**
+ * An object that a stack creates, with its name in the cluster and the request body that creates
+ * it.
+ */
 export interface StackObject {
-  /** Its name in the file. */
+  /** The object's key in the Compose file. */
   readonly key: string
   readonly name: string
   readonly body: Json
 }
 
-/** Networks that services of the file are on: those to make, and the names of others' ones. */
+/**
+ * Returns the networks that the services use, split into networks to create and names of external
+ * networks.
+ */
 export function stackNetworks(
   stack: string,
   file: ComposeFile,
@@ -62,7 +69,8 @@ export function stackNetworks(
     own: own.map(({ key, network }) => {
       const name = scopedName(stack, key, network)
       const { driver: ipam = '', config: pools = [] } = network.ipam ?? {}
-      // What a bridge is to one machine, an overlay is to all. Its options are those of a bridge.
+      // An overlay network is the cluster-wide equivalent of a bridge network. The bridge's driver
+      // options do not apply to an overlay, so they are dropped.
       const isBridge = network.driver === 'bridge'
       const body = {
         Name: name,
@@ -94,7 +102,10 @@ function addressPool(pool: AddressPool): Json {
   }
 }
 
-/** Secrets or configs that the stack makes. `data` gives the content of each, by its key, in base64. */
+/**
+ * Returns the secrets or configs that the stack creates. `data` returns the base64 contents for a
+ * key.
+ */
 export function stackFiles(
   stack: string,
   objects: Readonly<Record<string, ComposeObject>> = {},
@@ -117,23 +128,31 @@ export function stackFiles(
     })
 }
 
-/** What a service of the cluster needs besides the file. */
+/** The inputs that are needed to convert a Compose service to a service spec. */
 export interface ServiceSurroundings {
   readonly stack: string
   readonly file: ComposeFile
-  /** Secrets and configs by the key in the file: their names and ids in the cluster. */
+  /** The cluster names and IDs of the secrets and configs, by their keys in the Compose file. */
   readonly secrets: ReadonlyMap<string, NamedId>
   readonly configs: ReadonlyMap<string, NamedId>
-  /** The image with its tag, and with its digest where a registry knows it. */
+  /** The image with its tag, and with its digest if the registry supplied one. */
   readonly image: string
   readonly platforms?: readonly unknown[]
-  /** The count of forced updates that the service has had: another one would restart its tasks. */
+  /**
+   * The service's current ForceUpdate counter. Sending a different value would restart the tasks.
+   */
   readonly forceUpdate?: number
-  /** The text of a seccomp profile that security_opt names, in base64. */
+  /** Returns the base64 contents of a seccomp profile that security_opt names. */
   readonly seccompProfile?: (path: string) => string
-  /** The service has a size of /dev/shm, which stays unless an update names another: 0 takes it away. */
+  /**
+   * Whether the deployed service has a /dev/shm size. An update that omits the size keeps it, so
+   * removing the size requires sending 0.
+   */
   readonly hasShmSize?: boolean
-  /** The service exists with replicas, and no update makes a job of it. */
+  /**
+   * Whether the service is already deployed in replicated mode. An update cannot turn such a
+   * service into a job.
+   */
   readonly hasReplicas?: boolean
 }
 
@@ -142,7 +161,10 @@ export interface NamedId {
   readonly id: string
 }
 
-/** The spec of one service of the file. Throws invalid-argument with the place of what is wrong. */
+/**
+ * Returns the spec of one service in the file. Throws invalid-argument with the path of an invalid
+ * value.
+ */
 export function stackService(key: string, around: ServiceSurroundings): Json {
   const { stack, file } = around
   const service = file.services[key] ?? {}
@@ -158,7 +180,8 @@ export function stackService(key: string, around: ServiceSurroundings): Json {
         [devicesLabel]: service.devices?.join(','),
         [privilegedLabel]: service.privileged === true ? 'true' : '',
         [pullPolicyLabel]: pullPolicy(service),
-        // The label can say more than a list, which is all that docker's stacks take.
+        // An explicit label wins, because it can express more than the list form that `docker
+        // stack` accepts.
         [dependsOnLabel]: deploy.labels?.[dependsOnLabel] ?? dependencies(key, around),
         [hostHttpsLabel]: hostSecret(service, around),
       }),
@@ -184,7 +207,7 @@ export function stackService(key: string, around: ServiceSurroundings): Json {
       ForceUpdate: around.forceUpdate ?? 0,
     },
     Mode: mode({ ...service, deploy: { ...deploy, mode: modeName(key, around) } }, place),
-    // What the file says for a service that goes on means nothing for one that ends.
+    // Update settings do not apply to a service that implicitly became a job.
     ...(isJob && deploy.mode === undefined
       ? {}
       : defined({
@@ -208,13 +231,18 @@ export function stackService(key: string, around: ServiceSurroundings): Json {
   }
 }
 
-/** By their names in the cluster. */
+/**
+ * Returns the value of the depends-on label, which names the dependencies by their cluster names.
+ */
 function dependencies(key: string, { stack, file }: ServiceSurroundings): string {
   const all = startOrder(file).dependencies.get(key) ?? []
   return formatDependencies(all.map((one) => ({ ...one, service: scopedName(stack, one.service) })))
 }
 
-/** `secret:KEY` for a secret of the file, by its name in the cluster, which means its newest version; else ''. */
+/**
+ * Translates an HTTPS label of the form `secret:KEY` to the secret's cluster name, which selects
+ * its newest version. Returns '' if the label does not name a secret of this file.
+ */
 function hostSecret({ deploy }: ComposeService, { stack, file }: ServiceSurroundings): string {
   const https = hostRoutesOf(deploy?.labels ?? {})[0]?.https
   const { secrets = {} } = file
@@ -287,19 +315,19 @@ function container(key: string, service: ComposeService, around: ServiceSurround
   }
 }
 
-/** The label that says when a registry is asked; '' for the usual way. */
+/** Returns the value of the pull policy label, or '' for the default policy. */
 function pullPolicy({ pull_policy: policy = '' }: ComposeService): string {
   if (policy === 'if_not_present') return 'missing'
   return policy === 'missing' || policy === 'never' ? policy : ''
 }
 
-/** "linux/arm64/v8", as the nodes say it of themselves. */
+/** Converts a platform such as "linux/arm64/v8" to the OS and architecture that nodes report. */
 function platform(text: string): Json {
   const [system, architecture] = text.split('/')
   return prune({ OS: system, Architecture: architecture })
 }
 
-/** `host:ip` as `ip host`. */
+/** Converts `host:ip` to Swarm's format, `ip host`. */
 function swarmHost(text: string): string {
   const at = text.indexOf(':')
   return `${text.slice(at + 1)} ${text.slice(0, at)}`
@@ -366,8 +394,9 @@ function healthCheck(check: HealthCheck, place: DocumentPath): Json {
 }
 
 /**
- * `deploy.restart_policy`; without one, `restart` as containers have it. A job that others wait for runs once if
- * nothing is said, as Compose has it: else nobody would ever know that it has failed.
+ * Returns the restart policy from `deploy.restart_policy`, or else from `restart`. As in Compose, a
+ * job that other services wait for is not restarted by default, because its failure would otherwise
+ * never be reported.
  */
 function restartPolicy(
   { restart = '', deploy = {} }: ComposeService,
@@ -402,7 +431,9 @@ function restartPolicy(
 
 type ModeSurroundings = Pick<ServiceSurroundings, 'file' | 'hasReplicas'>
 
-/** The `deploy.mode` that a service gets, also where the file names none. */
+/**
+ * Returns the effective `deploy.mode` of a service, including the default if the file sets no mode.
+ */
 export function modeName(key: string, around: ModeSurroundings): string {
   const named = around.file.services[key]?.deploy?.mode
   return named ?? (isImpliedJob(key, around) ? 'replicated-job' : 'replicated')
@@ -453,12 +484,14 @@ function updateConfig(config: ComposeUpdateConfig): Json {
   }
 }
 
-/** A service without networks is on the stack's own. */
+/**
+ * Returns a service's networks. A service that lists no networks joins the stack's default network.
+ */
 function networksOf({ networks = {} }: ComposeService): NonNullable<ComposeService['networks']> {
   return Object.keys(networks).length === 0 ? { default: null } : networks
 }
 
-/** Networks that the engine of each node has by itself. */
+/** The networks that are predefined by the engine on every node. */
 const enginesOwn = ['default', 'bridge', 'host', 'none']
 
 function attachments(

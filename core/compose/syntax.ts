@@ -1,5 +1,5 @@
-// The forms in which a compose file lets people write one thing: lists or mappings of labels, short
-// ports and volumes, command lines, durations and sizes. Each is read into its long form.
+// Contains the readers for Compose values that can be written in several forms, such as labels,
+// ports, volumes, commands, durations and sizes. Each reader returns the long, normalized form.
 
 import { parseMemoryBytes, parseNanoCpus } from '../base/quantity.ts'
 import { formatDuration, parseDuration } from '../base/time.ts'
@@ -33,7 +33,7 @@ import {
   whole,
 } from './reader.ts'
 
-/** "90s" as "1m30s". */
+/** Reads a duration and normalizes it, for example from "90s" to "1m30s". */
 export const duration: Reader<string> = (value, spot) => {
   const written = scalar(value, spot)
   if (written === undefined) return undefined
@@ -48,35 +48,40 @@ const writtenDuration = parsed(
   'a duration such as 1m30s',
 )
 
-/** "50M" as "52428800": a size in bytes, as text. */
+/** Reads a size and returns the number of bytes as a string, for example "52428800" for "50M". */
 export const size = parsed((string) => String(parseMemoryBytes(string)), 'a size such as 512M')
 
-/** "64M", or a number of bytes, as it was written. */
+/** Validates a size such as "64M" or a number of bytes, and returns it as written. */
 export const writtenSize: Reader<string> = (value, spot) => {
   const written = scalar(value, spot)
   if (written === undefined || size(written, spot) === undefined) return undefined
   return written
 }
 
-/** "0.5" CPUs, as it was written. */
+/** Validates a number of CPUs such as "0.5", and returns it as written. */
 export const cpus = parsed((string) => {
   parseNanoCpus(string)
   return string
 }, 'a number of CPUs such as 0.5')
 
-/** One text, or a list of them. */
+/** Reads a string or a list of strings, and returns a list. */
 export const textOrList: Reader<readonly string[]> = (value, spot) =>
   typeof value === 'string' ? [value] : list(text)(value, spot)
 
-/** A command line, or its words. */
+/**
+ * Reads a command, which is either a list of arguments or a string that is split into arguments.
+ */
 export const command: Reader<readonly string[]> = (value, spot) =>
   typeof value === 'string' ? parsed(splitWords)(value, spot) : list(text)(value, spot)
 
-/** A health check: a line for the shell, or words of which the first says how. */
+/**
+ * Reads a health check test, which is either a shell command or a list that starts with the test
+ * type, such as CMD.
+ */
 export const healthTest: Reader<readonly string[]> = (value, spot) =>
   typeof value === 'string' ? ['CMD-SHELL', value] : list(text)(value, spot)
 
-/** `{ a: 1 }`, or `["a=1"]`; a name alone has an empty value. */
+/** Reads labels written as `{ a: 1 }` or `["a=1"]`. A name without a value gets an empty value. */
 export const labels: Reader<Readonly<Record<string, string>>> = (value, spot) => {
   const pairs = variables(value, spot)
   return pairs === undefined
@@ -84,7 +89,10 @@ export const labels: Reader<Readonly<Record<string, string>>> = (value, spot) =>
     : Object.fromEntries(Object.entries(pairs).map(([name, item]) => [name, item ?? '']))
 }
 
-/** As `labels`, but a name alone is null: its value is the environment's. */
+/**
+ * Works like `labels`, but a name without a value becomes null, which means that the value comes
+ * from the environment.
+ */
 export const variables: Reader<Readonly<Record<string, string | null>>> = (value, spot) => {
   const pairs = isMapping(value) ? mappedPairs(value, spot) : listedPairs(value, spot)
   return pairs === undefined ? undefined : sorted(Object.fromEntries(pairs))
@@ -95,7 +103,7 @@ type Pair = readonly [string, string | null]
 function mappedPairs(value: Readonly<Record<string, unknown>>, spot: Spot): readonly Pair[] {
   return Object.entries(value).flatMap(([name, item]): readonly Pair[] => {
     if (item === null) return [[name, null]]
-    // Docker's stacks want quotes; Compose takes the word.
+    // Accept an unquoted boolean as Compose does, although `docker stack` requires quotes.
     const read = typeof item === 'boolean' ? String(item) : scalar(item, spot.at(name))
     return read === undefined ? [] : [[name, read]]
   })
@@ -109,13 +117,18 @@ function listedPairs(value: unknown, spot: Spot): readonly Pair[] | undefined {
   })
 }
 
-/** The mapping with its keys in order, as docker prints and sends them. */
+/**
+ * Returns the record with sorted keys, which is the order in which Docker prints and sends them.
+ */
 export function sorted<T>(record: Readonly<Record<string, T>>): Readonly<Record<string, T>> {
   const keys = Object.keys(record).sort()
   return Object.fromEntries(keys.map((key) => [key, record[key] as T]))
 }
 
-/** `host:ip`, `host=ip`, or a mapping of hosts to one address or several, as a list of `host:ip`. */
+/**
+ * Reads `extra_hosts` and returns a list of `host:ip` entries. The input is a list of `host:ip` or
+ * `host=ip` entries, or a mapping from hosts to one or more addresses.
+ */
 export const hosts: Reader<readonly string[]> = (value, spot) => {
   const pairs = isMapping(value)
     ? Object.entries(value).flatMap(([host, ips]) => [ips].flat().map((ip) => `${host}:${ip}`))
@@ -138,7 +151,10 @@ const longPort = table({
   app_protocol: text,
 })
 
-/** One port: a cluster has no port that is one of several. */
+/**
+ * Reads a published port. A range is rejected, because a cluster cannot choose one port from a
+ * range.
+ */
 function publishedPort(value: unknown, spot: Spot): number | undefined {
   if (typeof value !== 'string' || !/^\d+-\d+$/.test(value)) return count(value, spot)
   return spot.wrong(
@@ -146,7 +162,10 @@ function publishedPort(value: unknown, spot: Spot): number | undefined {
   )
 }
 
-/** Ports, short forms as long ones: one may stand for several. */
+/**
+ * Reads `ports` and converts short entries to the long form. One short entry with a range produces
+ * several ports.
+ */
 export const ports: Reader<readonly ServicePort[]> = (value, spot) => {
   if (!Array.isArray(value)) return spot.expected('a list', value)
   return value.flatMap((item, index) => {
@@ -174,7 +193,10 @@ export const ports: Reader<readonly ServicePort[]> = (value, spot) => {
   })
 }
 
-/** The ports of a service are open on all nodes, at all of their addresses. */
+/**
+ * Warns that a host address is ignored, because a service's ports are published on all addresses of
+ * all nodes.
+ */
 function warnOfAddress(
   ip: string,
   { port, spot }: { readonly port: string; readonly spot: Spot },
@@ -183,10 +205,11 @@ function warnOfAddress(
   spot.warn(`ignoring IP-address (${port}) service will listen on '0.0.0.0'`)
 }
 
-/** The mode of a file: a number, or octal digits as text, as other tools print it. */
+/** Reads a file mode, which is a number or a string of octal digits, as other tools print it. */
 const fileMode: Reader<number> = (value, spot) => {
   if (typeof value === 'string') {
-    // Docker's stacks read a variable as decimal, so people have set theirs to 256 or 420 for 0400 and 0644.
+    // `docker stack` parses a mode from a variable as decimal, so existing setups use 256 for 0400
+    // and 420 for 0644.
     const isDecimal = /^[2-5]\d\d$/.test(value) && !/^[45][04-7]{2}$/.test(value)
     if (isDecimal && Number(value) >= 0o400 && Number(value) <= 0o777) return Number(value)
     const digits = /^(?:0o)?([0-7]{1,5})$/.exec(value)?.[1]
@@ -194,7 +217,8 @@ const fileMode: Reader<number> = (value, spot) => {
     return Number.parseInt(digits, 8)
   }
   const mode = count(value, spot)
-  // 400 is hardly ever meant as 0620. Modes that are printed in decimal, 256 or 288, look otherwise.
+  // Warn about a number such as 400, which almost certainly means 0400 instead of 0620.
+  // Deliberately decimal modes such as 256 and 288 do not match this pattern.
   const [, owner = '', group = '', others = ''] =
     value instanceof Numeral ? (/^([4-7])([04-7])([04-7])$/.exec(value.written) ?? []) : []
   if (owner !== '' && owner >= group && group >= others) {
@@ -233,7 +257,7 @@ const longVolume = table(
   { required: ['type'], kept: ['bind', 'volume', 'image', 'tmpfs'] },
 )
 
-/** A volume of a service: `source:target:options`, or a mapping. */
+/** Reads one entry of a service's `volumes`, which is `source:target:options` or a mapping. */
 export const volume: Reader<ServiceVolume> = (value, spot) => {
   if (typeof value === 'string') {
     return isWindowsPath(value) ? spot.wrong(windowsPath(value)) : shortVolume(value, spot)
@@ -244,7 +268,10 @@ export const volume: Reader<ServiceVolume> = (value, spot) => {
   return type !== 'npipe' && isWindowsPath(short) ? spot.wrong(windowsPath(short)) : read
 }
 
-/** `C:\data`, `c:/data:/data`, `.\data`; but "v:/data" is a volume with a name of one letter. */
+/**
+ * Reports whether the text contains a Windows path such as `C:\data`, `c:/data:/data` or `.\data`.
+ * The text "v:/data" is a volume with a one-letter name.
+ */
 function isWindowsPath(text: string): boolean {
   return /(^|:)[a-z]:\\|^[a-z]:\/[^:]*:\/|^\.{0,2}\\/i.test(text)
 }
@@ -255,7 +282,10 @@ function windowsPath(text: string): string {
 
 const propagations = ['rprivate', 'private', 'rshared', 'shared', 'rslave', 'slave']
 
-/** A source with a path in it is bound; any other is the name of a volume. */
+/**
+ * Parses the short volume syntax. A source that starts with ".", "/" or "~" is a bind mount, and
+ * any other source is a volume name.
+ */
 function shortVolume(string: string, spot: Spot): ServiceVolume | undefined {
   const parts = string.split(':')
   if (parts.includes(''))
@@ -283,7 +313,7 @@ const longReference = table(
   { kept: ['mode'], required: ['source'], isOpen: true },
 )
 
-/** A secret or config of a service: its name, or a mapping. */
+/** Reads a service's reference to a secret or config, which is a name or a mapping. */
 export const fileReference: Reader<ComposeFileReference> = (value, spot) => {
   if (!isMapping(value)) {
     const source = nameText(value, spot)
@@ -294,7 +324,7 @@ export const fileReference: Reader<ComposeFileReference> = (value, spot) => {
 
 const softAndHard = table({ soft: whole, hard: whole }, { required: ['soft', 'hard'] })
 
-/** A limit: one number, or two. */
+/** Reads a ulimit, which is a single number or a mapping with soft and hard limits. */
 export const ulimit: Reader<ComposeUlimit> = (value, spot) =>
   isMapping(value) ? (softAndHard(value, spot) as ComposeUlimit | undefined) : whole(value, spot)
 
@@ -310,7 +340,10 @@ const serviceNetwork = table({
   gw_priority: whole,
 })
 
-/** Networks of a service: a list of names, or a mapping with options; null is none of them. */
+/**
+ * Reads a service's networks, which are a list of names or a mapping with options. A network
+ * without options maps to null.
+ */
 export const serviceNetworks: Reader<Readonly<Record<string, ServiceNetwork | null>>> = (
   value,
   spot,

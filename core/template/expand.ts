@@ -1,12 +1,13 @@
-// Expand: fills in what a spec says of the task that runs it, as Swarm does: in the values of
-// variables, in mounts, in the host name, and in secrets and configs with the template driver golang.
+// Expands Go templates in a task's spec, as Swarm does. Templates are allowed in the values of
+// environment variables, in mounts, in the host name, and in secrets and configs that use the
+// golang template driver.
 //
 //   {{.Service.ID}} {{.Service.Name}} {{.Service.Labels}}       {{join "," "a" "b"}}
 //   {{.Node.ID}} {{.Node.Hostname}} {{.Node.Platform}}          {{secret "x"}} {{config "x"}} {{env "X"}}
 //   {{.Task.ID}} {{.Task.Name}} {{.Task.Slot}}                  (these three in secrets and configs only)
 //
-// Nodes do this when a container is made. Managers do it too, with a task that does not exist, so that
-// a mistake is told to whoever makes it.
+// A node expands the templates when it creates a container. Managers also expand them for a dummy
+// task, so that an invalid template is reported to the user who submits it.
 
 import { CodedError } from '../base/error.ts'
 import { quote } from '../base/schema.ts'
@@ -18,27 +19,27 @@ import { makeStruct, type Struct } from './go-print.ts'
 import { decodeGoText, encodeGoText } from './go-text.ts'
 import { compileTemplate, runTemplate } from './template.ts'
 
-/** What templates may say of the node. */
+/** The node properties that templates can access. */
 export interface TemplateHost {
   readonly hostname: string
   readonly platform: Platform
 }
 
-/** What templates may say of the task. */
+/** The task properties that templates can access. */
 export type TemplateTask = Pick<
   Task,
   'id' | 'serviceId' | 'serviceName' | 'serviceLabels' | 'slot' | 'nodeId' | 'spec'
 > &
   Partial<Pick<Task, 'genericResources' | 'jobIteration'>>
 
-/** The driver that secrets and configs name for such templates. */
+/** The name of the template driver that enables templates in a secret or config. */
 export const templateDriver = 'golang'
 
 const functions: Readonly<Record<string, TemplateFunction>> = {
   join: (separator, ...texts) => texts.map(String).join(String(separator)),
 }
 
-/** The texts of a task that templates may name. */
+/** Builds the data that a template sees, with its Service, Node and Task fields. */
 function contextOf(task: TemplateTask, node: TemplateHost, typeName: string): Struct {
   const { architecture, os } = node.platform
   return makeStruct(typeName, {
@@ -63,8 +64,8 @@ function contextOf(task: TemplateTask, node: TemplateHost, typeName: string): St
 type Expand = (text: string) => string
 
 /**
- * The container that the task's spec means, its templates filled in, and with the generic resources
- * that it was given among its variables. Throws invalid-argument in Swarm's words.
+ * Returns the task's container spec with its templates expanded, and with its generic resources
+ * added as environment variables. Throws invalid-argument with Swarm's message.
  */
 export function expandContainer(task: TemplateTask, node: TemplateHost): ContainerSpec {
   const { container } = task.spec
@@ -83,7 +84,10 @@ export function expandContainer(task: TemplateTask, node: TemplateHost): Contain
   }
 }
 
-/** Its mounts alone, in their order. Throws as above. */
+/**
+ * Returns the task's mounts in order, with their templates expanded. Throws invalid-argument with
+ * Swarm's message.
+ */
 export function expandMounts(task: TemplateTask, node: TemplateHost): readonly Mount[] {
   const expand = expander(task, node)
   return wrapped('expanding mounts failed', () =>
@@ -96,7 +100,7 @@ function expander(task: TemplateTask, node: TemplateHost): Expand {
   return (text) => {
     if (!text.includes('{{')) return text
     context ??= contextOf(task, node, '*template.Context')
-    // Names of volumes go into the log, which takes no half letters.
+    // Volume names are written to the Raft log, which does not accept lone surrogates.
     return run(text, context, functions).toWellFormed()
   }
 }
@@ -110,7 +114,7 @@ function run(
   return runTemplate(template, context, { functions: known, isStrict: true })
 }
 
-/** Names of variables are left as they are. */
+/** Expands the value of a `NAME=value` entry. The name is not expanded. */
 function expandEnv(expand: Expand, entry: string): string {
   const at = entry.indexOf('=')
   if (at < 0) return entry
@@ -158,7 +162,7 @@ function expandMount(expand: Expand, mount: Mount): Mount {
   }
 }
 
-/** Runs it; an error gets Go's way of saying where. */
+/** Runs `expand`, and prefixes any error with `what`, in the style of Go's wrapped errors. */
 function wrapped<T>(what: string, expand: () => T): T {
   try {
     return expand()
@@ -168,7 +172,10 @@ function wrapped<T>(what: string, expand: () => T): T {
   }
 }
 
-/** DOCKER_RESOURCE_GPU=GPU-a,GPU-b for what a task was given of its node's generic resources. */
+/**
+ * Returns variables such as DOCKER_RESOURCE_GPU=GPU-a,GPU-b for the generic resources assigned to a
+ * task.
+ */
 function resourceEnv(resources: readonly GenericResource[]): readonly string[] {
   const byKind = Map.groupBy(resources, ({ kind }) => kind)
   return [...byKind].map(
@@ -177,15 +184,15 @@ function resourceEnv(resources: readonly GenericResource[]): readonly string[] {
   )
 }
 
-/** The bytes of the task's other secrets and configs, by the path that they are given. */
+/** Looks up the contents of the task's other secrets and configs by their target paths. */
 export interface PayloadSources {
   readonly secret: (target: string) => Uint8Array | undefined
   readonly config: (target: string) => Uint8Array | undefined
 }
 
 /**
- * Throws for a secret or config that no task could fill in. Swarm takes any, and the tasks that need it
- * fail one after the other.
+ * Throws if a secret or config has an invalid template or an unknown template driver. Swarm accepts
+ * such objects, and every task that uses them then fails.
  */
 export function checkTemplating({
   templating,
@@ -213,7 +220,9 @@ export function checkTemplating({
   compileTemplate(decodeGoText(data), { name: 'expansion', functions: known })
 }
 
-/** Fills in a secret or config for a task. Throws invalid-argument, as Go says it. */
+/**
+ * Expands the template of a secret or config for a task. Throws invalid-argument with Go's message.
+ */
 export function expandPayload(
   data: Uint8Array,
   {
@@ -243,7 +252,10 @@ export function expandPayload(
   return encodeGoText(text)
 }
 
-/** As it stands in the spec: its own templates are not filled in. */
+/**
+ * Returns the value of an environment variable as written in the spec, without expanding templates
+ * in it.
+ */
 function variable(env: readonly string[], name: string): string {
   return env.find((entry) => entry.startsWith(`${name}=`))?.slice(name.length + 1) ?? ''
 }

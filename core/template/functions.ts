@@ -1,17 +1,18 @@
-// Go's own functions of templates: what `{{len .X}}`, `{{printf "%5d" .Y}}` and the like call.
+// Implements the built-in functions of Go templates, as used in `{{len .X}}` and `{{printf "%5d"
+// .Y}}`.
 
 import { CodedError } from '../base/error.ts'
 import { formatGo, isMap, isNil, typeName } from './go-print.ts'
 import { sprintf } from './go-printf.ts'
 import { decodeGoText, encodeGoText } from './go-text.ts'
 
-/** A function that templates may call. Throws CodedError with what Go would say. */
+/** A function that templates can call. It throws a CodedError with Go's error message. */
 export type TemplateFunction = (...values: readonly unknown[]) => unknown
 
-/** Functions that do not evaluate all of their arguments. */
+/** The functions that short-circuit, and therefore do not evaluate all of their arguments. */
 export const lazyFunctions = ['and', 'or']
 
-/** Go's own functions, but for those that are lazy. */
+/** Go's built-in template functions, except for those in `lazyFunctions`. */
 export const baseFunctions: Readonly<Record<string, TemplateFunction>> = {
   print: (...values) => printed(values, ''),
   println: (...values) => `${values.map(formatGo).join(' ')}\n`,
@@ -40,7 +41,7 @@ const entities: Readonly<Record<string, string>> = {
   "'": '&#39;',
 }
 
-/** Escapes what could end a text of JavaScript, or the element around the script. */
+/** Escapes characters that could terminate a JavaScript string or the enclosing script element. */
 function escapeScript(text: string): string {
   return text.replace(/[\\'"<>&=]|[^\P{C}\p{Cs}\x7f]|[^\P{Z} ]/gu, escapeForScript)
 }
@@ -51,7 +52,7 @@ function escapeForScript(letter: string): string {
   return `\\u${code.toString(16).toUpperCase().padStart(4, '0')}`
 }
 
-/** Go's url.QueryEscape. */
+/** Escapes text like Go's url.QueryEscape. */
 function escapeQuery(text: string): string {
   const escaped = Array.from(encodeGoText(text), (byte) => {
     const letter = String.fromCharCode(byte)
@@ -61,7 +62,9 @@ function escapeQuery(text: string): string {
   return escaped.join('')
 }
 
-/** Go's Sprint: a space between two values when neither is a text. */
+/**
+ * Joins values like Go's fmt.Sprint, which adds a space between two values if neither is a string.
+ */
 function printed(values: readonly unknown[], start: string): string {
   return values.reduce<string>((text, value, at) => {
     const isApart = at > 0 && typeof value !== 'string' && typeof values[at - 1] !== 'string'
@@ -120,7 +123,7 @@ function compare(one: unknown, other: unknown): number {
   throw wrong('incompatible types for comparison')
 }
 
-/** Whether `if` takes it. */
+/** Reports whether a value counts as true in a template's `if`. */
 export function isTrue(value: unknown): boolean {
   if (isNil(value) || value === false || value === 0 || value === '') return false
   if (Array.isArray(value)) return value.length > 0

@@ -1,8 +1,8 @@
-// Values as Go prints them: `map[a:1 b:2]`, `[x y]`, `{a b}`.
+// Formats values as Go prints them, such as `map[a:1 b:2]`, `[x y]` and `{a b}`.
 
 const structTag = Symbol('struct')
 
-/** A value with named fields, as a Go struct: asking for another field is an error. */
+/** A value that behaves like a Go struct. Accessing a field that it does not have is an error. */
 export interface Struct {
   readonly [structTag]: true
   /** The type's name as errors show it, e.g. "*node.nodeContext". */
@@ -10,19 +10,18 @@ export interface Struct {
   readonly fields: Readonly<Record<string, unknown>>
   /** Fields that are called with arguments, e.g. `{{.Label "x"}}`. */
   readonly methods: Readonly<Record<string, (argument: string) => unknown>>
-  /** Types of the fields, for errors about what is not there. */
+  /** The Go types of the fields, which are shown in nil pointer errors. */
   readonly types?: Readonly<Record<string, string>>
-  /** What is printed of it, where that is not all fields in their order. */
+  /** The values to print between braces. Defaults to all fields in order. */
   readonly shown?: readonly unknown[]
-  /** What is printed of it, where that is a text of its own. */
+  /** The text to print instead of the fields, like the result of a String method in Go. */
   readonly text?: string
-  /** What Printf's %s prints of it, where that is another text. */
+  /** The text that the %s verb prints, if it differs from the default format. */
   readonly asText?: string
-  /** What JSON is made of it, where that is not its fields. */
+  /** The value to encode as JSON. Defaults to the fields. */
   readonly json?: unknown
 }
 
-/** Makes a struct. */
 export function makeStruct(
   typeName: string,
   fields: Readonly<Record<string, unknown>>,
@@ -35,7 +34,10 @@ export function isStruct(value: unknown): value is Struct {
   return typeof value === 'object' && value !== null && structTag in value
 }
 
-/** True for an object that is neither a list nor a struct: Go's map. */
+/**
+ * Reports whether a value represents a Go map, that is, an object that is neither a list nor a
+ * struct.
+ */
 export function isMap(value: unknown): value is Readonly<Record<string, unknown>> {
   return typeof value === 'object' && value !== null && !Array.isArray(value) && !isStruct(value)
 }
@@ -44,7 +46,7 @@ export function isNil(value: unknown): value is null | undefined {
   return value === null || value === undefined
 }
 
-/** A value by Go's %v; nil is `<nil>`. */
+/** Formats a value like Go's %v. A nil value prints as `<nil>`. */
 export function formatGo(value: unknown): string {
   if (isNil(value)) return '<nil>'
   if (Array.isArray(value)) return `[${value.map(formatGo).join(' ')}]`
@@ -59,12 +61,15 @@ export function formatGo(value: unknown): string {
   return typeof value === 'number' ? formatNumber(value) : String(value)
 }
 
-/** A number by Go's %v: plain up to 21 digits, then with an exponent of two digits. */
+/**
+ * Formats a number like Go's %v. Numbers with more than 21 digits get an exponent, which has at
+ * least two digits.
+ */
 export function formatNumber(value: number): string {
   return String(value).replace(/e([-+])(\d)$/, 'e$10$2')
 }
 
-/** The name of a value's type in an error. */
+/** Returns the Go type name of a value, for use in error messages. */
 export function typeName(value: unknown): string {
   if (isStruct(value)) return value.typeName
   if (isNil(value)) return '<nil>'
@@ -79,7 +84,7 @@ export function typeName(value: unknown): string {
   return 'string'
 }
 
-/** Struct and list contents as plain JSON values. */
+/** Recursively converts structs to plain JSON values. */
 export function plainValue(value: unknown): unknown {
   if (isStruct(value)) return 'json' in value ? value.json : plainValue(value.fields)
   if (Array.isArray(value)) return value.map(plainValue)

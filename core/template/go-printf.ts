@@ -1,5 +1,6 @@
-// Go's fmt.Sprintf for templates: %v %+v %T %s %q %t %d %b %o %O %x %X %c %U %e %f %g, with flags,
-// width and precision. What does not fit a verb is printed as Go does: %!d(string=x).
+// Implements Go's fmt.Sprintf for templates. It supports %v %+v %T %s %q %t %d %b %o %O %x %X %c %U
+// %e %f and %g, with flags, width and precision. As in Go, a value that does not fit its verb
+// prints as %!d(string=x).
 
 import { formatGo, formatNumber, isNil, isStruct, typeName } from './go-print.ts'
 import { encodeGoText } from './go-text.ts'
@@ -10,7 +11,7 @@ interface Verb {
   readonly digits: number | undefined
 }
 
-/** The text of the format with its values. */
+/** Formats the values according to a Go format string. */
 export function sprintf(format: string, values: readonly unknown[]): string {
   let at = 0
   const text = format.replace(
@@ -27,7 +28,9 @@ export function sprintf(format: string, values: readonly unknown[]): string {
   return `${text}%!(EXTRA ${extra.join(', ')})`
 }
 
-/** Go counts letters, not what they take in memory. */
+/**
+ * Pads a text to the given width. As in Go, the width is measured in code points instead of bytes.
+ */
 function padded(text: string, options: { readonly flags: string; readonly width: number }): string {
   const missing = Math.min(options.width, widthMax) - Array.from(text).length
   if (missing <= 0) return text
@@ -37,7 +40,7 @@ function padded(text: string, options: { readonly flags: string; readonly width:
   return sign + '0'.repeat(missing) + text.slice(sign.length)
 }
 
-/** Go's own bound. */
+/** The largest width that Go accepts. */
 const widthMax = 1_000_000
 
 function formatVerb(verb: Verb, value: unknown): string {
@@ -92,12 +95,12 @@ const numberVerbs: Readonly<Record<string, FormatNumber>> = {
   G: signed((value) => formatNumber(value).toUpperCase()),
 }
 
-/** U+FFFD for a number that is no letter, as in Go. */
+/** Returns the character for a code point. As in Go, an invalid code point gives U+FFFD. */
 function letterOf(code: number): string {
   return code < 0 || code > 0x10_ffff ? '\ufffd' : String.fromCodePoint(code).toWellFormed()
 }
 
-/** Verbs for whole numbers only. */
+/** Wraps a formatter so that it applies only to integers. */
 function whole(format: (value: number, verb: Verb) => string): FormatNumber {
   const withSign = signed(format)
   return (value, verb) => (Number.isInteger(value) ? withSign(value, verb) : undefined)
@@ -127,7 +130,9 @@ const shortEscapes: Readonly<Record<string, string>> = {
   '\v': '\\v',
 }
 
-/** Go's strconv.Quote: letters stay, what cannot be seen is spelled out. */
+/**
+ * Quotes a text like Go's strconv.Quote, which keeps printable characters and escapes all others.
+ */
 function quoteGo(text: string): string {
   const inner = text.replace(/["\\]|\p{C}|[^\P{Z} ]/gu, (letter) => {
     const code = letter.codePointAt(0) ?? 0

@@ -1,16 +1,17 @@
-// Go's texts are bytes, and a secret in a template may be any of them. Here they are ordinary texts, in
-// which a byte that is no UTF-8 is a lone surrogate, U+DC80 to U+DCFF, as Python has it: functions see
-// letters, and every byte comes out as it went in.
+// Converts between bytes and the strings used in templates. Go strings can hold arbitrary bytes,
+// and so can a secret. As with Python's surrogateescape, a byte that is not valid UTF-8 is
+// represented by a lone surrogate from U+DC80 to U+DCFF. Template functions therefore see
+// characters, and every byte survives the round trip.
 
 import { concatBytes } from '../base/bytes.ts'
 import { decodeText, encodeText } from '../base/text.ts'
 
-/** The bytes as a text. */
+/** Decodes bytes as UTF-8, and maps each invalid byte to a lone surrogate. */
 export function decodeGoText(data: Uint8Array): string {
   return decodeText(data) ?? byteText(data).replace(sequences, decodeSequence)
 }
 
-/** The text's bytes. */
+/** Encodes a string as UTF-8, and maps the lone surrogates back to their original bytes. */
 export function encodeGoText(text: string): Uint8Array {
   if (text.isWellFormed()) return encodeText(text)
   const parts = text
@@ -23,7 +24,10 @@ export function encodeGoText(text: string): Uint8Array {
   return concatBytes(parts)
 }
 
-/** One letter of UTF-8 (RFC 3629), or a byte that belongs to none. */
+/**
+ * Matches one multi-byte UTF-8 sequence (RFC 3629), or a single byte that is not part of a valid
+ * sequence.
+ */
 const sequences = new RegExp(
   [
     '[\\xc2-\\xdf][\\x80-\\xbf]',
@@ -41,7 +45,7 @@ function decodeSequence(bytes: string): string {
   return decodeText(data) ?? String.fromCharCode(0xdc00 + bytes.charCodeAt(0))
 }
 
-/** One character for each byte. */
+/** Returns a string with one character for each byte. */
 function byteText(data: Uint8Array): string {
   const parts: string[] = []
   for (let at = 0; at < data.length; at += partBytes) {
@@ -50,5 +54,8 @@ function byteText(data: Uint8Array): string {
   return parts.join('')
 }
 
-/** Each byte is an argument of a call, and a call may have some ten thousand. */
+/**
+ * The number of bytes to convert in one call. Each byte is an argument, and a call is limited to
+ * some tens of thousands of arguments.
+ */
 const partBytes = 8_192

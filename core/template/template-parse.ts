@@ -1,12 +1,15 @@
-// Go's text/template: the text is cut into tokens and built into a tree. Errors have Go's words and name
-// the line.
+// Parses the syntax of Go's text/template. The text is split into tokens, from which a tree is
+// built. Errors use Go's messages and include the line number.
 //
 //   "{{range .A}}{{.B}} {{end}}"  ->  range .A [ action .B, text " " ]
 
 import { CodedError } from '../base/error.ts'
 import { decodeGoText } from './go-text.ts'
 
-/** Something that gives a value; `at` is its place in the text, `source` how an error shows it. */
+/**
+ * An expression that produces a value. `at` is its offset in the template, and `source` is its text
+ * for error messages.
+ */
 export type Operand = { readonly at: number; readonly source: string } & (
   | { readonly type: 'dot' }
   | { readonly type: 'nil' }
@@ -17,14 +20,20 @@ export type Operand = { readonly at: number; readonly source: string } & (
   | { readonly type: 'pipe'; readonly pipe: Pipe; readonly path: readonly string[] }
 )
 
-/** Operands in a row: a value, or a function or field with its arguments. */
+/**
+ * A sequence of operands, which is either a single value or a function or field followed by its
+ * arguments.
+ */
 export interface PipeCommand {
   readonly at: number
   readonly source: string
   readonly operands: readonly Operand[]
 }
 
-/** Commands, each fed with what the one before it gave; `names` receive the result. */
+/**
+ * A pipeline, in which each command receives the result of the previous command. The variables in
+ * `names` receive the final result.
+ */
 export interface Pipe {
   readonly names: readonly string[]
   readonly isAssignment: boolean
@@ -49,12 +58,12 @@ export type TemplateNode =
       readonly source: string
     }
 
-/** A parsed template: its tree, and the text that errors point into. */
+/** A parsed template. The original text is kept so that errors can report positions. */
 export interface Template {
   readonly name: string
   readonly text: string
   readonly nodes: readonly TemplateNode[]
-  /** What `define` and `block` give a name. */
+  /** The named templates created by `define` and `block`. */
   readonly defined: ReadonlyMap<string, readonly TemplateNode[]>
 }
 
@@ -69,12 +78,12 @@ export function parseTemplate(
   return { name, text, nodes, defined: parser.defined }
 }
 
-/** An error about a template, at a place in its text. */
+/** Creates an error for a position in a template's text. */
 export function templateError(where: {
   readonly name: string
   readonly text: string
   readonly at: number
-  /** Where in the line; left out for what is wrong with the line as a whole. */
+  /** The column within the line. It is omitted for errors that concern the whole line. */
   readonly column?: number
   readonly what: string
 }): CodedError {
@@ -90,10 +99,16 @@ interface Token {
   readonly isAfterSpace: boolean
 }
 
-/** `first`: the characters that such a token may begin with; absent: many. */
+/**
+ * A list of token patterns. `first` lists the characters that can start the token, and is absent if
+ * there are too many to list.
+ */
 type TokenPatterns = readonly (readonly [type: Token['type'], pattern: RegExp, first?: string])[]
 
-/** Patterns of tokens inside {{ }}, tried in this order, for a text in ASCII. Each is compiled when it is first tried. */
+/**
+ * The patterns for tokens inside {{ }} in an ASCII template, in the order in which they are tried.
+ * Each regular expression is compiled on first use.
+ */
 const asciiPatterns: TokenPatterns = [
   ['literal', /"(?:[^"\\\n]|\\.)*"|`[^`]*`|'(?:[^'\\\n]|\\.)'/y, `"\`'`],
   ['field', /\.[A-Za-z_]\w*/y, '.'],
@@ -107,7 +122,11 @@ const asciiPatterns: TokenPatterns = [
   ['sign', /:=|[=|(),.]/y],
 ]
 
-/** Names may have any letters. To make a pattern of these takes longer than all else that a list's command does. */
+/**
+ * Returns the token patterns for a template. Names may contain any Unicode letter, but compiling
+ * those patterns takes longer than the rest of a list command, so they are used only for non-ASCII
+ * templates.
+ */
 function patternsFor(text: string): TokenPatterns {
   if (!/[^\0-\x7f]/.test(text)) return asciiPatterns
   const names: Partial<Record<Token['type'], RegExp>> = {
@@ -140,7 +159,10 @@ function lex(text: string, name: string): readonly Token[] {
   return tokens
 }
 
-/** Without Go's white space at the end; a pattern would look again from each blank. */
+/**
+ * Removes trailing white space as Go defines it. A regular expression would take quadratic time on
+ * long runs of spaces.
+ */
 function trimEnd(text: string): string {
   let end = text.length
   while (isSpace(text[end - 1])) end--
@@ -226,7 +248,7 @@ interface Source {
   readonly tokens: readonly Token[]
 }
 
-/** Words that end a list of nodes. */
+/** The keywords that terminate a list of nodes. */
 type Ending = 'end' | 'else'
 
 class Parser {
@@ -289,7 +311,10 @@ class Parser {
     return { nodes, ending: undefined }
   }
 
-  /** `template "name" data`, or `block "name" data`, which defines it on the spot. */
+  /**
+   * Parses `template "name" data`, or `block "name" data`, which also defines the template in
+   * place.
+   */
   #parseCall(type: 'template' | 'block'): TemplateNode {
     const at = this.#peek()?.at ?? 0
     const name = this.#parseName(type)
@@ -314,7 +339,10 @@ class Parser {
     throw this.#fail(`unexpected ${JSON.stringify(token?.text ?? 'EOF')} in ${clause} clause`)
   }
 
-  /** Reads up to its end; a template knows only its own variables. */
+  /**
+   * Parses the body of a named template up to its `end`. The body cannot see variables of the
+   * enclosing template.
+   */
   #define(name: string): void {
     const variables = this.#variables
     this.#variables = ['$']
@@ -374,7 +402,9 @@ class Parser {
     return { ...declared, commands }
   }
 
-  /** `$x :=`, `$x =`, or in a range `$key, $value :=`. */
+  /**
+   * Parses a variable declaration or assignment: `$x :=`, `$x =`, or `$key, $value :=` in a range.
+   */
   #parseDeclaration(isRange: boolean): Pick<Pipe, 'names' | 'isAssignment'> {
     const [first, sign, second, last] = this.#source.tokens.slice(this.#next, this.#next + 4)
     if (first?.type !== 'variable') return { names: [], isAssignment: false }
@@ -404,7 +434,8 @@ class Parser {
   #parseOperand(token: Token): Operand {
     const { at, text } = token
     const second = this.#peek()
-    // A chain stands where its second field stands: so says Go's parser, and so say its errors.
+    // Go's parser reports a field chain at the position of its second field, so errors here do the
+    // same.
     const place = second?.type === 'field' && !second.isAfterSpace ? second.at : at
     switch (token.type) {
       case 'field': {
@@ -445,7 +476,7 @@ class Parser {
     return { type: 'function', name: text, at, source: text }
   }
 
-  /** Fields that follow without a space. */
+  /** Parses the field accesses that follow the current token without a space. */
   #parsePath(): readonly string[] {
     const path: string[] = []
     for (let token = this.#peek(); token?.type === 'field'; token = this.#peek()) {

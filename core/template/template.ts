@@ -1,5 +1,5 @@
-// Runs a parsed template over data. Structs are strict, maps are lenient: see go-print.ts. Functions are
-// Go's own; whoever runs a template may have others besides.
+// Executes a parsed Go template. A missing struct field is an error, whereas a missing map key is
+// allowed by default (see go-print.ts). The caller can add functions to Go's built-in functions.
 
 import { CodedError } from '../base/error.ts'
 import { baseFunctions, isTrue, lazyFunctions, type TemplateFunction } from './functions.ts'
@@ -14,15 +14,18 @@ import {
   templateError,
 } from './template-parse.ts'
 
-/** How a template runs. */
+/** The options for executing a template. */
 export interface RunOptions {
-  /** Functions that stand in for those of the same name. */
+  /** Additional functions. They replace built-in functions of the same name. */
   readonly functions?: Readonly<Record<string, TemplateFunction>>
-  /** A key that a map lacks is an error; else it is `<no value>`. */
+  /** Whether a missing map key is an error. Otherwise it prints as `<no value>`. */
   readonly isStrict?: boolean
 }
 
-/** Parses a template; `functions` are known besides Go's own. */
+/**
+ * Parses a template. `functions` names the functions that are allowed in addition to Go's built-in
+ * functions.
+ */
 export function compileTemplate(
   text: string,
   options: { readonly name?: string; readonly functions?: readonly string[] } = {},
@@ -33,7 +36,7 @@ export function compileTemplate(
   })
 }
 
-/** The text that a template gives for some data. Throws invalid-argument with Go's words. */
+/** Renders a template with the given data. Throws invalid-argument with Go's error message. */
 export function runTemplate(template: Template, data: unknown, options: RunOptions = {}): string {
   const run: Run = {
     template,
@@ -53,7 +56,7 @@ interface Run {
   readonly options: RunOptions
   readonly functions: Readonly<Record<string, TemplateFunction>>
   readonly output: string[]
-  /** Nodes that have run, and rounds of ranges. */
+  /** The number of nodes and range iterations executed so far. */
   steps: number
   /** The defined templates that are running, the innermost last. */
   readonly calls: string[]
@@ -70,9 +73,15 @@ function runNodes(run: Run, nodes: readonly TemplateNode[], dot: unknown): Signa
   return undefined
 }
 
-/** Far more than any list has: an endless template ends with an error, not with the memory. */
+/**
+ * The step limit. It is far more than any list needs, and makes a runaway template fail before it
+ * exhausts memory.
+ */
 const stepsMax = 1_000_000
-/** Go allows 100,000, which no stack here has. */
+/**
+ * The maximum depth of template calls. Go allows 100,000, which would overflow the JavaScript
+ * stack.
+ */
 const callsMax = 500
 
 function countStep(run: Run): void {
@@ -109,7 +118,7 @@ function runNode(run: Run, node: TemplateNode, dot: unknown): Signal {
   }
 }
 
-/** Runs a template that the text defines, with its own variables. */
+/** Executes a named template in a new variable scope. */
 function runDefined(
   run: Run,
   node: Extract<TemplateNode, { readonly type: 'template' }>,

@@ -1,4 +1,5 @@
-// The rows of `agent container` in the table of commands: containers of this node, whoever started them.
+// Defines the `agent container` commands. They act on the containers of this node, whether a
+// service or a user started them.
 
 import { atLeast, type CliCommand, exactly, none } from '../command.ts'
 import {
@@ -32,7 +33,10 @@ const stopFlags: readonly Flag[] = [
 ]
 const severalContainers = '[OPTIONS] CONTAINER [CONTAINER...]'
 
-/** They differ by their flags alone. */
+/**
+ * Builds a command such as `stop` or `kill`. These commands differ only in their name, description
+ * and flags.
+ */
 function signalCommand(name: ContainerVerb, row: Pick<CliCommand, 'short' | 'flags'>): CliCommand {
   const usage = row.flags.length === 0 ? 'CONTAINER [CONTAINER...]' : severalContainers
   return {

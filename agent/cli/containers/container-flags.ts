@@ -1,4 +1,5 @@
-// The flags of `container run`: docker's, as far as the agent's own runtime has what they ask for.
+// Defines the flags of `container run`. They are the flags of `docker run` that the built-in
+// runtime supports.
 
 import { durationUnits } from '../flags/common-flags.ts'
 import type { Flag, FlagKind } from '../flags/flags.ts'

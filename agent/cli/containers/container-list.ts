@@ -1,4 +1,4 @@
-// container ls: the containers of the node that answers, as docker lists them.
+// Implements `container ls`, which lists the containers of the connected node in Docker's format.
 
 import { formatTime } from '../../../core/base/time.ts'
 import { formatFilters } from '../api.ts'
@@ -67,7 +67,7 @@ const containerForm: ListForm = {
 
 const [commandWidthMax, mountWidthMax] = [20, 15]
 
-/** container ls */
+/** Runs `container ls`. */
 export async function listContainers({ api, flags, io }: CommandContext): Promise<undefined> {
   const last = flags.isOn('latest') ? 1 : readInt(flags.text('last') || '-1')
   const format = listFormat(containerForm, {
@@ -76,7 +76,8 @@ export async function listContainers({ api, flags, io }: CommandContext): Promis
   })
   const hasSize = flags.isOn('size') || /\.Size\b/.test(format)
   const shown = { isWhole: flags.isOn('no-trunc'), nowMs: io.now() }
-  // A wrong template is one without any container, too.
+  // Render a dummy row first, so that an invalid template is reported even when there are no
+  // containers.
   const nowhere = { ...io.stdout, write: () => undefined }
   writeList(nowhere, { form: containerForm, format, rows: [rowOf({ Id: '' }, shown)] })
   const containers = await api.get<readonly ContainerJson[]>('/containers/json', {
@@ -106,7 +107,8 @@ function rowOf(
   return {
     fields: {
       ID: isWhole ? id : truncateId(id),
-      // A name with another slash in it is another container's word for this one.
+      // A name that contains a further slash is a link alias, which another container uses for this
+      // container.
       Names: (container.Names ?? [])
         .map((name) => name.replace(/^\//, ''))
         .filter((name) => isWhole || !name.includes('/'))
@@ -129,7 +131,7 @@ function rowOf(
   }
 }
 
-/** Without its digest; one that has lost its name by its short id. */
+/** Returns the image name without its digest, or the short ID of an image that has no name. */
 function shortImage(image: string): string {
   return displayImage(image.replace(/^sha256:(.{12}).*$/, '$1').replace(/@.*/, ''))
 }
@@ -146,7 +148,9 @@ interface PortGroup {
   last: number
 }
 
-/** Ports in a row are shown as one: "0.0.0.0:80-81->80-81/tcp, 90/udp". */
+/**
+ * Formats ports, and combines consecutive ports into ranges: "0.0.0.0:80-81->80-81/tcp, 90/udp".
+ */
 export function formatPorts(ports: readonly PortJson[]): string {
   const sorted = ports.toSorted(
     (a, b) =>
@@ -155,7 +159,8 @@ export function formatPorts(ports: readonly PortJson[]): string {
       (a.PublicPort ?? 0) - (b.PublicPort ?? 0) ||
       compareText(a.Type, b.Type),
   )
-  // Those that go on stand behind those that have ended, in the order in which their kinds came.
+  // `open` holds the range that can still grow for each address and protocol. These ranges are
+  // printed after the closed ranges, in insertion order.
   const open = new Map<string, PortGroup>()
   const closed: PortGroup[] = []
   const moved: string[] = []

@@ -1,5 +1,5 @@
-// `container run`: flags to the JSON of POST /containers/create. What a flag was not given for is left out, so
-// that the daemon's defaults hold.
+// Converts the flags of `container run` to the JSON body of POST /containers/create. Fields whose
+// flags were not given are omitted, so that the daemon's defaults apply.
 
 import { posix } from 'node:path'
 import { parseMemoryBytes, parseNanoCpus } from '../../../core/base/quantity.ts'
@@ -14,17 +14,22 @@ import { readInt } from '../flags/number.ts'
 import { networkValues, parseNetwork } from '../flags/reference.ts'
 import { healthOf, prune, pruneZeros, ulimitsOf } from '../services/service-spec.ts'
 
-/** What the request is built from, besides flags. */
+/** The inputs from which the request is built. */
 export interface ContainerSources {
   readonly flags: FlagValues
   readonly image: string
   readonly command: readonly string[]
-  /** All variables and labels, those of files before those of flags. */
+  /**
+   * All environment variables. Here and in `labels`, entries from files come before entries from
+   * flags.
+   */
   readonly env: readonly string[]
   readonly labels: readonly string[]
-  /** What --security-opt says, with the text of files for their names. */
+  /**
+   * The --security-opt values, with each seccomp profile path replaced by the contents of the file.
+   */
   readonly securityOptions: readonly string[]
-  /** The folder that relative paths start from. */
+  /** The directory against which relative paths are resolved. */
   readonly directory: string
 }
 
@@ -49,7 +54,7 @@ export function buildContainer(sources: ContainerSources): ContainerJson {
       ...attachedOf(flags),
       Image: image,
       Cmd: command,
-      // An empty one takes the image's away.
+      // An empty entrypoint clears the entrypoint of the image.
       Entrypoint: flags.isSet('entrypoint') ? [flags.text('entrypoint')] : undefined,
       Env: env,
       Labels: recordOf(labels),
@@ -64,7 +69,7 @@ export function buildContainer(sources: ContainerSources): ContainerJson {
       ExposedPorts: Object.fromEntries(ports.exposed.map((port) => [port, {}])),
       Volumes: Object.fromEntries(volumes.anonymous.map((path) => [path, {}])),
     }),
-    // 0 is a time, too.
+    // A timeout of 0 is meaningful, so it must not be pruned.
     ...(flags.isSet('stop-timeout') ? { StopTimeout: readInt(flags.text('stop-timeout')) } : {}),
     HostConfig: {
       ...hostConfigOf(sources),
@@ -76,7 +81,10 @@ export function buildContainer(sources: ContainerSources): ContainerJson {
 
 const streams = ['stdin', 'stdout', 'stderr']
 
-/** Which streams are ours: all that there are, unless flags name some, or none. */
+/**
+ * Chooses the streams to attach. The default is stdout and stderr, --attach selects streams,
+ * --interactive adds stdin, and --detach attaches nothing.
+ */
 function attachedOf(flags: FlagValues) {
   const named = flags.all('attach').map((name) => name.toLowerCase())
   const wrong = named.find((name) => !streams.includes(name))
@@ -92,7 +100,7 @@ function attachedOf(flags: FlagValues) {
     AttachStdin: isInput,
     AttachStdout: isOurs('stdout'),
     AttachStderr: isOurs('stderr'),
-    // Its input ends when we do.
+    // The container's stdin is closed when this client disconnects.
     StdinOnce: isInput && flags.isOn('interactive'),
   }
 }
@@ -106,7 +114,7 @@ function hostConfigOf({ flags, directory, securityOptions }: ContainerSources) {
   const integer = (name: string): number | undefined => given(flags, name, readInt)
   const bytes = (name: string): number | undefined => given(flags, name, parseMemoryBytes)
   const swap = flags.text('memory-swap')
-  // Options without a driver are for the daemon's own.
+  // Log options without a driver apply to the daemon's default log driver.
   const log = prune({
     Type: flags.text('log-driver'),
     Config: nonEmpty(Object.entries(recordOf(flags.all('log-opt')))),
@@ -156,7 +164,7 @@ function nonEmpty(pairs: readonly (readonly [string, string] | readonly string[]
   return pairs.length === 0 ? undefined : Object.fromEntries(pairs)
 }
 
-/** "on-failure:3" */
+/** Parses a --restart value such as "on-failure:3". */
 function restartPolicy(
   text: string,
 ): { readonly Name: string; readonly MaximumRetryCount?: number } | undefined {
@@ -180,7 +188,10 @@ function devicesOf(text: string) {
   }))
 }
 
-/** `-v /data` is a volume without a name, the others have a source in front. */
+/**
+ * Splits the -v values into anonymous volumes (`-v /data`) and mounts that have a source (`-v
+ * src:/data`).
+ */
 function volumesOf(flags: FlagValues, directory: string) {
   const all = flags.all('volume')
   return {
@@ -199,7 +210,10 @@ interface PortBinding {
   readonly HostPort: string
 }
 
-/** Ports of -p and --expose. "8000-8010:80" is any one of these outside. */
+/**
+ * Collects the ports of -p and --expose. "8000-8010:80" publishes port 80 on any one host port in
+ * that range.
+ */
 function portsOf(flags: FlagValues): {
   readonly exposed: readonly string[]
   readonly bindings: Readonly<Record<string, readonly PortBinding[]>> | undefined
@@ -232,7 +246,7 @@ function portsOf(flags: FlagValues): {
   }
 }
 
-/** "published=8080,target=80,protocol=udp" in the short form. */
+/** Converts a value such as "published=8080,target=80,protocol=udp" to the short port syntax. */
 function shortPort(text: string): string {
   if (!text.includes('=')) return text
   const fields = new Map(
@@ -248,7 +262,10 @@ function shortPort(text: string): string {
   return `${fields.get('published') ?? ''}:${target}`
 }
 
-/** The first network is the container's mode; what is asked of its place on one stands apart. */
+/**
+ * Returns the container's network mode, which is the first --network, and the endpoint settings for
+ * each network.
+ */
 function networksOf(flags: FlagValues): {
   readonly mode: string
   readonly endpoints: Readonly<Record<string, object>> | undefined
@@ -260,7 +277,10 @@ function networksOf(flags: FlagValues): {
   return { mode, endpoints: { [mode]: first, ...Object.fromEntries(others) } }
 }
 
-/** One --network by its name. Flags such as --ip are for the first one. */
+/**
+ * Returns the network name and endpoint settings of one --network value. Pass `flags` only for the
+ * first network, because flags such as --ip apply only to that network.
+ */
 function endpointOf(text: string, flags?: FlagValues): readonly [string, object] {
   const { Target = '', Aliases = [], DriverOpts } = parseNetwork(text)
   const one = (key: string): string | undefined => {

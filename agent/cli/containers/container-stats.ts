@@ -1,4 +1,5 @@
-// container stats: what containers of the node that answers use, once or again and again.
+// Implements `container stats`, which shows the resource usage of the connected node's containers,
+// once or continuously.
 
 import type { ApiClient } from '../api.ts'
 import { type CommandContext, exitError, messageOf } from '../command.ts'
@@ -51,12 +52,15 @@ const statsForm: ListForm = {
     'table {{.ID}}\t{{.Name}}\t{{.CPUPerc}}\t{{.MemUsage}}\t{{.MemPerc}}\t{{.NetIO}}\t{{.BlockIO}}\t{{.PIDs}}',
 }
 
-/** Cursor to the top left; what was there is overwritten, and the rest erased. */
+/**
+ * Escape sequences that move the cursor to the top left, erase the rest of a line, and erase the
+ * rest of the screen.
+ */
 const [home, eraseLine, eraseBelow] = ['\x1b[H', '\x1b[K', '\x1b[J']
 
 const roundMsMin = 1_000
 
-/** container stats */
+/** Runs `container stats`. */
 export async function showContainerStats(context: CommandContext): Promise<undefined> {
   const { args, flags, io } = context
   const format = listFormat(statsForm, { format: flags.text('format'), isQuiet: false })
@@ -66,7 +70,8 @@ export async function showContainerStats(context: CommandContext): Promise<undef
       const nextMs = io.now() + roundMsMin
       const { rows, errors } = await readRows(context, signal)
       if (signal.aborted) return
-      // Who was there at first may go; who never was is a mistake.
+      // A container that is missing in the first round is an error. A container may disappear in
+      // later rounds.
       if (round === 0 && errors.length > 0) throw exitError(errors.join('\n'), 1)
       if (args.length > 0 && rows.length === 0) return
       const parts: string[] = []
@@ -81,14 +86,15 @@ export async function showContainerStats(context: CommandContext): Promise<undef
       io.stdout.write(isScreen ? shown : text)
       await io.stdout.drained()
       if (isOnce) return
-      // Where none runs there is nothing that takes time.
+      // The daemon responds immediately when no container is running, so sleep to avoid a busy
+      // loop.
       await io.sleep(Math.min(roundMsMin, Math.max(0, nextMs - io.now())), signal)
     }
   })
   return undefined
 }
 
-/** What all containers use now: the daemon looks twice, a second apart. */
+/** Fetches the current usage of each container. The daemon takes two samples, one second apart. */
 async function readRows(
   { api, args, flags }: CommandContext,
   signal: AbortSignal,
@@ -102,7 +108,8 @@ async function readRows(
         const stats = await api.get<StatsJson>(path, { query: { stream: '0' }, signal })
         return [rowOf(stats, { name, isWhole: flags.isOn('no-trunc') })]
       } catch (error) {
-        // One that was listed, and has gone since, is no error.
+        // Only containers that the user named cause errors. A listed container may have been
+        // removed in the meantime.
         if (!signal.aborted && args.length > 0) errors.push(messageOf(error))
         return []
       }
@@ -149,14 +156,17 @@ function rowOf(
   }
 }
 
-/** 100 is one processor. */
+/** Returns the CPU usage in percent, where 100 means one fully used processor. */
 function cpuPercent({ cpu_stats: now = {}, precpu_stats: before = {} }: StatsJson): number {
   const used = (now.cpu_usage?.total_usage ?? 0) - (before.cpu_usage?.total_usage ?? 0)
   const passed = (now.system_cpu_usage ?? 0) - (before.system_cpu_usage ?? 0)
   return used > 0 && passed > 0 ? (used / passed) * (now.online_cpus ?? 1) * 100 : 0
 }
 
-/** Without the pages of files that the kernel can take back: cgroup v1, then v2. */
+/**
+ * Returns the memory usage without the page cache that the kernel can reclaim. The first key is for
+ * cgroup v1, and the second is for cgroup v2.
+ */
 function usedMemory({ usage = 0, stats = {} }: NonNullable<StatsJson['memory_stats']>): number {
   const idle = stats['total_inactive_file'] ?? stats['inactive_file'] ?? 0
   return idle < usage ? usage - idle : usage

@@ -1,4 +1,5 @@
-// Containers of the node that answers: logs, inspect, and what is done with several of them.
+// Implements the simple `container` commands for the connected node, such as logs, inspect, stop
+// and rm.
 
 import { hasCode } from '../../../core/base/error.ts'
 import { readText } from '../../../net/base/streams.ts'
@@ -12,7 +13,7 @@ import { copyBytes, copyFrames } from './conversation.ts'
 
 const pathOf = (name: string): string => `/containers/${encodeURIComponent(name)}`
 
-/** container logs */
+/** Runs `container logs`. */
 export async function showContainerLogs({
   api,
   args,
@@ -44,7 +45,7 @@ export async function showContainerLogs({
   return undefined
 }
 
-/** container inspect */
+/** Runs `container inspect`. */
 export async function inspectContainers({
   api,
   args,
@@ -62,10 +63,13 @@ export async function inspectContainers({
   return undefined
 }
 
-/** What is done to several containers by one request each: the end of the API's path. */
+/**
+ * An action that takes one request for each container. The value is the last segment of the API
+ * path.
+ */
 export type ContainerVerb = 'stop' | 'restart' | 'kill' | 'pause' | 'unpause'
 
-/** container stop, restart, kill, pause, unpause */
+/** Runs `container stop`, `restart`, `kill`, `pause` or `unpause`. */
 export async function signalContainers(
   { api, args, flags, io }: CommandContext,
   verb: ContainerVerb,
@@ -81,7 +85,7 @@ export async function signalContainers(
   return undefined
 }
 
-/** container rm */
+/** Runs `container rm`. */
 export async function removeContainers({
   api,
   args,
@@ -96,7 +100,7 @@ export async function removeContainers({
     try {
       await api.delete(pathOf(name), { query })
     } catch (error) {
-      // Who forces it wants it gone, and it is.
+      // With --force, a missing container is reported but does not fail the command.
       if (!flags.isOn('force') || !hasCode(error, 'not-found')) throw error
       writeLine(io.stderr, messageOf(error))
       return
@@ -106,7 +110,7 @@ export async function removeContainers({
   return undefined
 }
 
-/** container rename */
+/** Runs `container rename`. */
 export async function renameContainer({ api, args }: CommandContext): Promise<undefined> {
   const [from = '', name] = args
   try {
@@ -118,7 +122,10 @@ export async function renameContainer({ api, args }: CommandContext): Promise<un
   return undefined
 }
 
-/** container wait: the exit code of each, in their order. */
+/**
+ * Runs `container wait`, which prints the exit code of each container in the order of the
+ * arguments.
+ */
 export async function waitForContainers({ api, args, io }: CommandContext): Promise<undefined> {
   await forEachName(args, async (name) => {
     const answer = await api.stream('POST', `${pathOf(name)}/wait`)
@@ -130,7 +137,7 @@ export async function waitForContainers({ api, args, io }: CommandContext): Prom
   return undefined
 }
 
-/** container prune */
+/** Runs `container prune`. */
 export async function pruneContainers({ api, flags, io }: CommandContext): Promise<undefined> {
   const warning = 'WARNING! This will remove all stopped containers.'
   if (!flags.isOn('force') && !(await confirm(io, warning))) return undefined

@@ -1,7 +1,8 @@
-// Conversation with a process in a container: what exec, run and start do once the daemon has agreed.
+// Connects the user's terminal to a process in a container. The exec, run and start commands use
+// this file after the daemon has upgraded the HTTP connection.
 //
-//   keys --> stdin ==upgraded HTTP==> process        with a terminal one stream comes back, else frames
-//   sizes -> POST .../resize
+//   keys --> stdin ==upgraded HTTP==> process     output is one raw stream with a TTY, and frames without
+//   terminal size --> POST .../resize
 
 import { CodedError } from '../../../core/base/error.ts'
 import { FrameDecoder } from '../../base/log-frames.ts'
@@ -12,12 +13,15 @@ import { parseDetachKeys, withDetachKeys } from '../flags/detach-keys.ts'
 
 export interface ConversationForm {
   readonly isTerminal: boolean
-  /** Our input is the process's. */
+  /** Whether the CLI's stdin is forwarded to the process. */
   readonly isInput: boolean
   readonly detachKeys: readonly number[]
 }
 
-/** How these flags talk with a process. Throws if a terminal is wanted and we have none. */
+/**
+ * Adds the --detach-keys sequence to the stream settings. Throws if an interactive TTY is requested
+ * but stdin is not a terminal.
+ */
 export function conversationForm(
   { flags, io }: Pick<CommandContext, 'flags' | 'io'>,
   form: Omit<ConversationForm, 'detachKeys'>,
@@ -28,8 +32,9 @@ export function conversationForm(
 }
 
 /**
- * Keeps the process's terminal as large as ours, until the returned function is called. One that runs already shows
- * again what it has on its screen: that takes a change of the size.
+ * Keeps the size of the process's terminal equal to the local terminal until the returned function
+ * is called. For a process that is already running, the size is briefly changed to make the process
+ * redraw its screen.
  */
 export async function forwardSize(
   { api, io }: CommandContext,
@@ -40,7 +45,7 @@ export async function forwardSize(
     const { columns, rows } = io.stdout
     if (columns === undefined || rows === undefined) return
     const query = { h: String(rows + more), w: String(columns + more) }
-    // One size that is not taken is no reason to end.
+    // A failed resize must not stop the session.
     await api.post(`${path}/resize`, { query }).catch(() => undefined)
   }
   if (isRunning) await sendSize(1)
@@ -48,13 +53,16 @@ export async function forwardSize(
   return io.stdout.onResize(() => void sendSize())
 }
 
-/** Copies both directions until the process's output ends; true if it was left running. */
+/**
+ * Copies data in both directions until the process closes its output. Returns true if the user
+ * detached and left the process running.
+ */
 export async function converse(
   io: CliIo,
   { socket, head }: Conversation,
   { isTerminal, isInput, detachKeys }: ConversationForm,
 ): Promise<boolean> {
-  // A process may end before it has read all its input: only its output counts.
+  // A process may exit before it has read all of its input, so write errors are ignored.
   socket.on('error', () => undefined)
   const restore = isTerminal && isInput ? await io.stdin.setRaw() : () => undefined
   let isDetached = false
@@ -80,7 +88,7 @@ export async function converse(
   return isDetached
 }
 
-/** Writes what comes, no faster than it is read. */
+/** Copies a stream to an output, respecting backpressure. */
 export async function copyBytes(
   source: AsyncIterable<Uint8Array>,
   output: CliOutput,
@@ -91,7 +99,7 @@ export async function copyBytes(
   }
 }
 
-/** The same with frames of stdout and stderr. */
+/** Copies a multiplexed stream to stdout and stderr, respecting backpressure. */
 export async function copyFrames(source: AsyncIterable<Uint8Array>, io: CliIo): Promise<void> {
   for await (const { isError, bytes } of readFrames(source)) {
     const output = isError ? io.stderr : io.stdout
@@ -100,13 +108,16 @@ export async function copyFrames(source: AsyncIterable<Uint8Array>, io: CliIo): 
   }
 }
 
-/** A piece of one of the two streams. */
+/** A chunk of stdout or stderr. */
 export interface LogFrame {
   readonly isError: boolean
   readonly bytes: Uint8Array
 }
 
-/** Cuts a multiplexed stream into frames. Throws an error on the system stream. */
+/**
+ * Splits a multiplexed stream into frames. Throws if the daemon sends an error on the system
+ * stream.
+ */
 export async function* readFrames(body: AsyncIterable<Uint8Array>): AsyncGenerator<LogFrame> {
   const decoder = new FrameDecoder()
   for await (const chunk of body) {

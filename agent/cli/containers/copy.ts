@@ -1,9 +1,11 @@
-// container cp: files between this machine and a container, as tar archives both ways.
+// Implements `container cp`, which copies files between this machine and a container. Files travel
+// as tar archives in both directions.
 //
-//   cp web:/etc/x .        GET archive --> named anew --> files here      `-`: the archive itself
-//   cp ./x web:/etc        files here --> named anew --> PUT archive
+//   cp web:/etc/x .     GET archive --> rename --> local files     ("-" writes the archive itself)
+//   cp ./x web:/etc     local files --> rename --> PUT archive
 //
-// Where they go, and by which name, is as with cp: into a folder that is there, else as what is named.
+// As with cp(1), the source is copied into the destination if that is an existing directory.
+// Otherwise the copy takes the destination's name.
 
 import { posix } from 'node:path'
 import { hasCode } from '../../../core/base/error.ts'
@@ -16,12 +18,12 @@ import { formatDecimalBytes } from '../output/units.ts'
 import { copyBytes } from './conversation.ts'
 
 interface Place {
-  /** Undefined: on this machine. */
+  /** The container's name or ID, or undefined for a path on this machine. */
   readonly container?: string
   readonly path: string
 }
 
-/** container cp */
+/** Runs `container cp`. */
 export async function copyFiles(context: CommandContext): Promise<undefined> {
   const [from, to] = context.args.map(parsePlace)
   if (from === undefined || to === undefined || from.path === '') {
@@ -36,7 +38,10 @@ export async function copyFiles(context: CommandContext): Promise<undefined> {
   else throw exitError('must specify at least one container source', 1)
 }
 
-/** "web:/etc"; a path that begins with / or . is one of this machine, whatever is in it. */
+/**
+ * Parses an argument such as "web:/etc". A path that starts with "/" or "." is always local, even
+ * if it contains a colon.
+ */
 function parsePlace(text: string): Place {
   const { before, after, isCut } = cut(text, ':')
   return isCut && !/^[/.]/.test(text) ? { container: before, path: after } : { path: text }
@@ -118,23 +123,29 @@ async function copyIn(
   report(io, flags.isOn('quiet'), shown)
 }
 
-/** "x/." is all that is in x, and not x. */
+/**
+ * Reports whether the path ends in "/.", which means the contents of a directory instead of the
+ * directory itself.
+ */
 function isAllOf(path: string): boolean {
   return /(^|\/)\.$/.test(path)
 }
 
-/** "x/" and "x/." are what x leads to, should it be a link. */
+/** Reports whether the path ends in "/" or "/.". A symbolic link at such a path is followed. */
 function isInside(path: string): boolean {
   return path.endsWith('/') || isAllOf(path)
 }
 
-/** Where a copy goes: into which folder, and by which name there; "." is the folder itself. */
+/**
+ * Returns the directory that receives a copy, and the name of the copy in that directory. The name
+ * "." means the directory itself.
+ */
 export function targetOf(
   source: LocalFile & { readonly name: string; readonly isContents: boolean },
   to: {
-    /** Whole, without a slash at its end. */
+    /** The absolute destination path, without a trailing slash. */
     readonly path: string
-    /** As it was typed. */
+    /** The destination path as the user typed it. */
     readonly given: string
     readonly there: LocalFile | undefined
   },
@@ -149,7 +160,10 @@ export function targetOf(
   return asNamed
 }
 
-/** What is there in a container, a link followed once; undefined: nothing. */
+/**
+ * Looks up a path in a container, following at most one symbolic link. Returns undefined if the
+ * path does not exist.
+ */
 async function findInContainer(
   api: ApiClient,
   archive: string,
@@ -170,7 +184,7 @@ async function findInContainer(
   return { path: target, isDirectory: (await stat(target))?.isDirectory === true }
 }
 
-/** Go's bit of a mode for folders. */
+/** The bit that marks a directory in Go's file mode (os.ModeDir). */
 const directoryBit = 2 ** 31
 
 function statOf(headers: Readonly<Record<string, string | undefined>>): {

@@ -1,5 +1,5 @@
-// exec: runs a command in a container. The daemon finds the node; here are only its streams, and how the
-// command ended.
+// Runs a command in a container. The daemon finds the container's node, so this file only handles
+// the command's streams and exit code.
 
 import { type CommandContext, exitError } from '../command.ts'
 import { readEnvFiles } from '../flags/env-file.ts'
@@ -10,13 +10,16 @@ interface ExecJson {
   readonly ExitCode?: number | null
 }
 
-/** container exec */
+/** Runs `container exec`. */
 export async function execInContainer(context: CommandContext): Promise<number | undefined> {
   const [name = '', ...command] = context.args
   return runExec(context, { find: async () => name, command })
 }
 
-/** Runs a command in the container that is found, by the flags of `exec`; resolves with its exit code. */
+/**
+ * Runs a command in the container that `find` returns, using the flags of `exec`. Resolves to the
+ * command's exit code.
+ */
 export async function runExec(
   context: CommandContext,
   { find, command }: { readonly find: () => Promise<string>; readonly command: readonly string[] },

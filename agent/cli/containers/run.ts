@@ -1,10 +1,10 @@
-// container run, container start: a process of this node, and we with it until it has ended, or somebody
-// types the detach keys.
+// Implements `container run`, `start` and `attach` for containers on this node. An attached CLI
+// stays connected until the container exits or the user types the detach keys.
 //
-//   create --404--> pull, create      attach, wait, start: in this order nothing of it can be missed
+//   create --404--> pull, create again     then attach, wait, start (this order misses no output or exit)
 //
-// Exit codes are docker's: 125 if the daemon refused, 126 and 127 if the command could not be started or
-// was not found, else the command's own.
+// The exit codes are Docker's: 125 if the daemon rejected the request, 126 if the command could not
+// be started, 127 if the command was not found, and otherwise the command's own exit code.
 
 import { hasCode } from '../../../core/base/error.ts'
 import { imageFault, parseImage } from '../../../core/spec/image.ts'
@@ -21,7 +21,7 @@ import { readSmallFile } from '../small-file.ts'
 import { buildContainer, type ContainerJson } from './container-spec.ts'
 import { conversationForm, converse, forwardSize } from './conversation.ts'
 
-/** container run */
+/** Runs `container run`. */
 export async function runContainer(context: CommandContext): Promise<number | undefined> {
   const { flags, io } = context
   const request = await asRun(context, () => readRequest(context), { isAsked: false })
@@ -31,7 +31,7 @@ export async function runContainer(context: CommandContext): Promise<number | un
   const { AttachStdin, AttachStdout, AttachStderr, Tty } = request
   const isAttached = AttachStdin === true || AttachStdout === true || AttachStderr === true
   if (isAttached) {
-    // Asked before anything is made.
+    // Check the terminal and the detach keys before the container is created.
     conversationForm(context, { isTerminal: Tty === true, isInput: AttachStdin === true })
   }
   const id = await asRun(context, () => createNoted(context, request))
@@ -53,7 +53,7 @@ export async function runContainer(context: CommandContext): Promise<number | un
   })
 }
 
-/** container start */
+/** Runs `container start`. */
 export async function startContainers(context: CommandContext): Promise<number | undefined> {
   const { api, args, flags, io } = context
   const isAttached = flags.isOn('attach') || flags.isOn('interactive')
@@ -78,7 +78,7 @@ export async function startContainers(context: CommandContext): Promise<number |
   return startAttached(context, attachedTo(found, { isInput: flags.isOn('interactive') }))
 }
 
-/** container attach */
+/** Runs `container attach`. */
 export async function attachContainer(context: CommandContext): Promise<number> {
   const { api, args, flags } = context
   const found = await inspect(api, args[0] ?? '')
@@ -139,7 +139,7 @@ async function readRequest({ args, flags, io }: CommandContext): Promise<Contain
     command,
     directory: io.directory,
     env: [...(await readEnvFiles(io, flags.all('env-file'))), ...envOf(flags, 'env', io.env)],
-    // A name alone is no variable of ours here.
+    // In a label file, a name without a value must not be looked up in the CLI's environment.
     labels: [
       ...(await readEnvFiles({ ...io, env: {} }, flags.all('label-file'))),
       ...flags.all('label'),
@@ -150,7 +150,9 @@ async function readRequest({ args, flags, io }: CommandContext): Promise<Contain
 
 const pulls = ['always', 'missing', 'never']
 
-/** The same, with the id in the file of --cidfile. */
+/**
+ * Creates the container and writes its ID to the file named by --cidfile, if that flag is given.
+ */
 async function createNoted(context: CommandContext, request: ContainerJson): Promise<string> {
   const path = context.flags.text('cidfile')
   let id = ''
@@ -163,7 +165,7 @@ async function createNoted(context: CommandContext, request: ContainerJson): Pro
   return id
 }
 
-/** Makes the container, and pulls its image if it is not here; the id. */
+/** Creates the container, pulling its image as --pull requires, and returns the container's ID. */
 async function createContainer(context: CommandContext, request: ContainerJson): Promise<string> {
   const { api, args, flags, io } = context
   const [image = ''] = args
@@ -200,12 +202,14 @@ async function createContainer(context: CommandContext, request: ContainerJson):
 
 interface AttachedContainer {
   readonly id: string
-  /** It vanishes when it has ended. */
+  /** Whether the container is removed automatically when it exits. */
   readonly isRemoved: boolean
   readonly isTerminal: boolean
-  /** `run` has made it, which has exit codes of its own. */
+  /**
+   * Whether `run` has just created the container. Start errors then use the exit codes of `run`.
+   */
   readonly isNew?: boolean
-  /** It is not to be started. */
+  /** Whether the container is already running and must not be started. */
   readonly isRunning?: boolean
   readonly streams: Readonly<Record<'stdin' | 'stdout' | 'stderr', boolean>>
 }
@@ -245,7 +249,10 @@ async function startAttached(
   }
 }
 
-/** Resolves once the daemon waits for the end, with a promise of the exit code. */
+/**
+ * Resolves as soon as the daemon has started waiting for the container to exit. The result holds a
+ * promise of the exit code.
+ */
 async function awaitEnd(
   api: ApiClient,
   id: string,
@@ -262,17 +269,20 @@ async function awaitEnd(
     return StatusCode
   }
   const code = read()
-  // Nobody may ask for it: the container was left running.
+  // Prevent an unhandled rejection, because the exit code is never awaited if the user detaches.
   code.catch(() => undefined)
   return { code }
 }
 
-/** Signals that end us at once, whatever the container makes of them. */
+/**
+ * The number of SIGINT or SIGTERM signals after which the CLI exits, even if the container ignores
+ * them.
+ */
 const endingMax = 3
 
 /**
- * What would end us goes to the container instead (`--sig-proxy`), but for the third time that somebody
- * wants an end: then `forced` rejects.
+ * Forwards signals to the container (`--sig-proxy`). The `forced` promise rejects on the third
+ * SIGINT or SIGTERM.
  */
 function forwardSignals(
   { api, flags, io }: CommandContext,
@@ -288,13 +298,13 @@ function forwardSignals(
     if (['SIGINT', 'SIGTERM'].includes(signal) && ++endings === endingMax) {
       reject(exitError(`got ${endingMax} SIGTERM/SIGINTs, forcefully exiting`, 1))
     }
-    // It may have ended by itself.
+    // The container may already have exited.
     api.post(`/containers/${id}/kill`, { query: { signal } }).catch(() => undefined)
   })
   return { stop, forced: promise }
 }
 
-/** Does a part of `run`; an error ends it with docker's exit codes. */
+/** Runs one step of `container run`, and converts any error to Docker's exit codes. */
 async function asRun<T>(
   context: CommandContext,
   work: () => Promise<T>,
@@ -307,7 +317,10 @@ async function asRun<T>(
   }
 }
 
-/** Before the daemon was asked nothing can be missing but files of ours. */
+/**
+ * Maps an error to exit code 125, 126 or 127. Before the daemon has been called (`isAsked` is
+ * false), a missing or unreadable file is local, so the code is always 125.
+ */
 function runError(
   { path }: CommandContext,
   error: unknown,

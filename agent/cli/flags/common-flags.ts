@@ -1,4 +1,4 @@
-// Flags that several commands have: those of lists, of inspections, of logs.
+// Defines the flags that several commands share, such as the flags for lists, inspection and logs.
 
 import type { Flag } from './flags.ts'
 
@@ -67,7 +67,7 @@ export const logFlags: readonly Flag[] = [
   },
 ]
 
-/** Of `exec`, in a task or in a container. */
+/** The flags of `agent exec` and `agent container exec`. */
 export const execFlags: readonly Flag[] = [
   { name: 'detach', short: 'd', kind: 'bool', help: 'Leave the command running in the background' },
   {
@@ -89,17 +89,17 @@ export const execFlags: readonly Flag[] = [
   { name: 'workdir', short: 'w', kind: 'string', help: 'Working directory inside the container' },
 ]
 
-/** Those that the log of an agent has, too. */
+/** The log flags that also apply to the agent's own log. */
 export const nodeLogFlags = logFlags.filter(({ name }) =>
   ['follow', 'since', 'tail'].includes(name),
 )
 
 export const availabilityHelp = 'Availability of the node ("active", "pause", "drain")'
 
-/** Shown behind the help of a duration. */
+/** The units that are appended to the help text of a duration flag. */
 export const durationUnits = '(ns|us|ms|s|m|h)'
 
-/** --quiet of commands that wait. */
+/** The --quiet flag of commands that wait and show progress. */
 export const quietProgressFlag: Flag = {
   name: 'quiet',
   short: 'q',

@@ -1,10 +1,14 @@
-// One line of comma-separated fields with quotes, as Go's encoding/csv reads it: the long form of
-// flags such as --mount and --publish. Its error texts are shown to users, so they are kept.
+// Parses one line of comma-separated values in the same way as Go's encoding/csv. Flags such as
+// --mount and --publish use this syntax in their long form. The error messages match Go's because
+// users see them.
 
 import type { CodedError } from '../../../core/base/error.ts'
 import { invalid } from './invalid.ts'
 
-/** Splits a line into fields. Throws invalid-argument with Go's words, or "EOF" for nothing. */
+/**
+ * Splits a line into fields. Throws invalid-argument with Go's message, which is "EOF" for an empty
+ * line.
+ */
 export function parseCsv(text: string): readonly string[] {
   const line = text.split('\n')[0] ?? ''
   if (line === '') throw invalid('EOF')
@@ -20,7 +24,7 @@ export function parseCsv(text: string): readonly string[] {
 
 interface Field {
   readonly value: string
-  /** Index of the comma after it, or the line's length. */
+  /** The index of the comma after the field, or the length of the line for the last field. */
   readonly end: number
 }
 

@@ -1,14 +1,20 @@
-// Detach keys: a key sequence that leaves a command running instead of reaching it, ctrl-p ctrl-q by
-// default. What may be the beginning of the sequence waits until the next key.
+// Handles the detach keys, a key sequence (ctrl-p ctrl-q by default) that disconnects the CLI and
+// leaves the command running. Input that might start the sequence is held back until the next key
+// arrives.
 
 import { Transform } from 'node:stream'
 import { invalid } from './invalid.ts'
 
 const usual = 'ctrl-p,ctrl-q'
-/** ctrl-@ is 0, ctrl-a is 1, ... */
+/**
+ * The index of a character in this string is its control code: ctrl-@ is 0, ctrl-a is 1, and so on.
+ */
 const controls = '@abcdefghijklmnopqrstuvwxyz[\\]^_'
 
-/** Reads "ctrl-p,ctrl-q" or "a,b"; '' is the usual. Throws invalid-argument. */
+/**
+ * Parses a sequence such as "ctrl-p,ctrl-q" or "a,b". An empty string selects the default. Throws
+ * invalid-argument.
+ */
 export function parseDetachKeys(text: string): readonly number[] {
   return (text === '' ? usual : text).split(',').map((key) => {
     const control = key.startsWith('ctrl-') ? controls.indexOf(key.slice(5)) : -1
@@ -20,7 +26,10 @@ export function parseDetachKeys(text: string): readonly number[] {
   })
 }
 
-/** Passes on what is typed; at the whole sequence it calls the handler, and passes on no more. */
+/**
+ * Returns a stream that forwards input until it sees the whole detach sequence. The stream then
+ * calls `onDetach` and drops all further input.
+ */
 export function withDetachKeys(keys: readonly number[], onDetach: () => void): Transform {
   let matched = 0
   let isOver = false

@@ -1,5 +1,6 @@
-// Files of `NAME=value` lines for --env-file. Blank lines and lines that start with # are skipped; a
-// name alone takes its value from our own environment, and is skipped when it has none.
+// Reads the `NAME=value` files of --env-file. Blank lines and lines that start with # are skipped.
+// A name without a value takes its value from the CLI's environment, and is skipped if that
+// variable is not set.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { decodeTextFile } from '../../../core/base/text-file.ts'
@@ -8,7 +9,10 @@ import { readSmallFile } from '../small-file.ts'
 import { invalid } from './invalid.ts'
 import { cut } from './key-value.ts'
 
-/** The variables of all files, in order. Throws when a file or a line of it cannot be read. */
+/**
+ * Returns the variables of all files, in order. Throws if a file cannot be read or has an invalid
+ * line.
+ */
 export async function readEnvFiles(
   io: CliIo,
   paths: readonly string[],
@@ -21,7 +25,10 @@ export async function readEnvFiles(
   return variables
 }
 
-/** The text of a file; undefined when there is none. Throws when it cannot be read. */
+/**
+ * Returns the text of a file, or undefined if the file does not exist. Throws if the file cannot be
+ * read.
+ */
 export async function readTextIfAny(io: CliIo, path: string): Promise<string | undefined> {
   const fail = (what: string): CodedError => invalid(`invalid env file (${path}): ${what}`)
   try {

@@ -1,6 +1,6 @@
-// Flags as docker's command line has them: `--name=value`, `--name value`, `-abc`, `-p8080:80`,
-// repeated flags, `--` to end them. A table has the check of each kind of value; a value is
-// checked when it is parsed, and kept as text, which the command reads again in its own way.
+// Parses flags in the same way as the Docker CLI: `--name=value`, `--name value`, `-abc`,
+// `-p8080:80`, repeated flags, and `--` to end the flags. Each value is validated according to its
+// kind and then stored as text, which the command converts when it needs the value.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { parseMemoryBytes, parseNanoCpus } from '../../../core/base/quantity.ts'
@@ -27,16 +27,16 @@ import { parseCredentialSpec, parseFileReference, parseNetwork } from './referen
 import { checkAddressRange, checkExternalCa, checkNodeAddress } from './swarm.ts'
 
 interface KindRow {
-  /** The word that help shows for the value. */
+  /** The placeholder that the help text shows for the value. */
   readonly shown: string
-  /** Throws unless the text is of this kind. */
+  /** Throws if the text is not a valid value of this kind. */
   readonly check?: (text: string) => unknown
 }
 
 const listOf = (check?: (text: string) => unknown): KindRow =>
   check === undefined ? { shown: 'list' } : { shown: 'list', check }
 
-/** Kind of flag -> how help shows it and how a value is checked. */
+/** Maps each kind of flag to its help placeholder and its validator. */
 const kinds = {
   bool: { shown: '', check: parseBool },
   string: { shown: 'string' },
@@ -81,34 +81,37 @@ export type FlagKind = keyof typeof kinds
 export interface Flag {
   readonly name: string
   readonly short?: string
-  /** An older name that docker still takes; help does not show it. */
+  /** An older name that Docker still accepts. The help text does not show it. */
   readonly alias?: string
   readonly kind: FlagKind
   readonly help: string
   /** The value when the flag is not given, as text. */
   readonly default?: string
-  /** The API version that knows it. */
+  /** The first API version that supports the flag. */
   readonly since?: string
 }
 
-/** The word that help shows for a flag's value; empty for a switch. */
+/**
+ * Returns the placeholder that the help text shows for a flag's value. It is empty for a boolean
+ * flag.
+ */
 export function shownKind(kind: FlagKind): string {
   return kinds[kind].shown
 }
 
-/** Flags as they were given. Asking for a flag that the command lacks is a bug. */
+/** Gives access to the parsed flags. Querying a flag that the command does not define is a bug. */
 export interface FlagValues {
   readonly isSet: (...names: readonly string[]) => boolean
-  /** The last value, else the default, else ''. */
+  /** Returns the flag's last value. Falls back to the flag's default, and then to ''. */
   readonly text: (name: string) => string
-  /** Every value, in order; empty when not given. */
+  /** Returns all values of the flag in order, or an empty list if the flag was not given. */
   readonly all: (name: string) => readonly string[]
   readonly isOn: (name: string) => boolean
-  /** The flags that were given. */
+  /** Returns the flags that appear on the command line. */
   readonly given: () => readonly Flag[]
 }
 
-/** What a command line holds. */
+/** The flags and remaining arguments of a parsed command line. */
 export interface ParsedLine {
   readonly values: ReadonlyMap<string, readonly string[]>
   readonly rest: readonly string[]
@@ -116,8 +119,9 @@ export interface ParsedLine {
 }
 
 /**
- * Reads flags. With `isInterspersed` flags may follow arguments; else the first argument ends them.
- * Throws invalid-argument with pflag's words.
+ * Parses the flags of a command line. With `isInterspersed`, flags may follow arguments. Otherwise
+ * the first argument ends the flags. Throws invalid-argument with the messages of Go's pflag
+ * library.
  */
 export function parseFlags(
   line: readonly string[],
@@ -135,7 +139,7 @@ export function parseFlags(
   return { ...reader.result(), rest }
 }
 
-/** The values of a parsed line, with the defaults of the table behind them. */
+/** Combines the parsed values with the defaults of the flag definitions. */
 export function flagValues(
   flags: readonly Flag[],
   given: ReadonlyMap<string, readonly string[]>,
@@ -152,7 +156,7 @@ export function flagValues(
   }
 }
 
-/** The value of a flag, read; undefined when the flag was not given. */
+/** Converts a flag's value with `read`. Returns undefined if the flag was not given. */
 export function given<T>(
   flags: FlagValues,
   name: string,

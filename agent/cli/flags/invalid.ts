@@ -1,8 +1,7 @@
-// The error of a value that a flag or an argument cannot have.
+// Creates the error for an invalid flag value or argument.
 
 import { CodedError } from '../../../core/base/error.ts'
 
-/** An invalid-argument with this message. */
 export function invalid(message: string): CodedError {
   return new CodedError('invalid-argument', message)
 }

@@ -1,25 +1,26 @@
-// Flags that are lists of `key=value` and of addresses: labels, environment, hosts, name servers.
-// Each check returns the value as the API wants it, or throws with docker's words.
+// Validates flags whose values are `key=value` pairs or addresses, such as labels, environment
+// variables, hosts and name servers. Each function returns the value in the form that the API
+// expects, or throws Docker's error message.
 
 import { formatIp, parseIp } from '../../../core/base/address.ts'
 import type { FilterValues } from '../api.ts'
 import { invalid } from './invalid.ts'
 
-/** A text cut at the first separator; `isCut` is false when there is none. */
+/** A string split at the first separator. `isCut` is false if the separator does not occur. */
 export interface Cut {
   readonly before: string
   readonly after: string
   readonly isCut: boolean
 }
 
-/** Cuts a text at the first separator. */
+/** Splits a string at the first occurrence of the separator. */
 export function cut(text: string, separator: string): Cut {
   const at = text.indexOf(separator)
   if (at < 0) return { before: text, after: '', isCut: false }
   return { before: text.slice(0, at), after: text.slice(at + separator.length), isCut: true }
 }
 
-/** `key=value` texts as a record; the last of a key wins. */
+/** Converts `key=value` strings to a record. If a key is repeated, its last value wins. */
 export function recordOf(pairs: readonly string[]): Record<string, string> {
   const record: Record<string, string> = {}
   for (const pair of pairs) {
@@ -29,7 +30,9 @@ export function recordOf(pairs: readonly string[]): Record<string, string> {
   return record
 }
 
-/** A label: a key without white space, and any value. */
+/**
+ * Validates a label. The key must not be empty or contain white space, and any value is allowed.
+ */
 export function checkLabel(text: string): string {
   const key = cut(text, '=').before.replace(/^[ \t]+/, '')
   if (key === '') throw invalid(`invalid label '${text}': empty name`)
@@ -37,7 +40,7 @@ export function checkLabel(text: string): string {
   return text
 }
 
-/** A variable: `NAME=value`, or `NAME`, whose value is then taken from our own environment. */
+/** Validates an environment variable. `NAME` without a value takes its value from `env`. */
 export function checkEnv(text: string, env: Readonly<Record<string, string | undefined>>): string {
   const { before, isCut } = cut(text, '=')
   if (before === '') throw invalid(`invalid environment variable: ${text}`)
@@ -46,7 +49,7 @@ export function checkEnv(text: string, env: Readonly<Record<string, string | und
   return value === undefined ? text : `${before}=${value}`
 }
 
-/** An IP address in its usual form. */
+/** Validates an IP address and returns its canonical form. */
 export function checkIp(text: string): string {
   const ip = parseIp(text.trim())
   if (ip === undefined) throw invalid(`IP address is not correctly formatted: ${text}`)
@@ -56,7 +59,7 @@ export function checkIp(text: string): string {
 const domain =
   /^((?:[a-zA-Z0-9]|[a-zA-Z0-9][a-zA-Z0-9-]*[a-zA-Z0-9])(?:\.(?:[a-zA-Z0-9]|[a-zA-Z0-9][a-zA-Z0-9-]*[a-zA-Z0-9]))*)\.?\s*$/
 
-/** A search domain; `.` stands for none. */
+/** Validates a DNS search domain. The value "." means no search domain. */
 export function checkDnsSearch(text: string): string {
   const trimmed = text.replace(/^ +| +$/g, '')
   if (trimmed === '.') return trimmed
@@ -65,7 +68,7 @@ export function checkDnsSearch(text: string): string {
   return name
 }
 
-/** A host and its address, `host:ip` or `host=ip`; the answer is `host:ip`. */
+/** Validates a `host:ip` or `host=ip` mapping, and returns it as `host:ip`. */
 export function checkExtraHost(text: string): string {
   const byEquals = cut(text, '=')
   const { before, after, isCut } = byEquals.isCut ? byEquals : cut(text, ':')
@@ -79,7 +82,7 @@ export function checkExtraHost(text: string): string {
   return `${before}:${ip}`
 }
 
-/** A user-defined resource, `name=value`. */
+/** Validates a user-defined resource of the form `name=value`. */
 export function checkGenericResource(text: string): string {
   if (!text.includes('=')) {
     throw invalid(`invalid generic-resource format \`${text}\` expected \`name=value\``)
@@ -87,7 +90,10 @@ export function checkGenericResource(text: string): string {
   return text
 }
 
-/** A filter, `name=value`; the name in lower case. Empty text is no filter. */
+/**
+ * Parses a `name=value` filter and converts the name to lower case. Returns undefined for an empty
+ * string.
+ */
 export function parseFilter(text: string): { name: string; value: string } | undefined {
   if (text === '') return undefined
   const { before, after, isCut } = cut(text, '=')
@@ -95,7 +101,7 @@ export function parseFilter(text: string): { name: string; value: string } | und
   return { name: before.trim().toLowerCase(), value: after.trim() }
 }
 
-/** --filter flags as the API's filters. */
+/** Converts --filter values to the API's filter format. */
 export function filtersOf(texts: readonly string[]): FilterValues {
   const filters: Record<string, string[]> = {}
   for (const filter of texts.map(parseFilter)) {

@@ -1,4 +1,5 @@
-// --mount: `type=bind,src=/a,dst=/b,readonly` and its relatives for volumes, tmpfs and images.
+// Parses --mount values such as `type=bind,src=/a,dst=/b,readonly`, for bind, volume, tmpfs and
+// image mounts.
 
 import { parseMemoryBytes } from '../../../core/base/quantity.ts'
 import type { MountJson } from '../api-json.ts'
@@ -7,7 +8,7 @@ import { invalid } from './invalid.ts'
 import { cut } from './key-value.ts'
 import { parseBool, parseUint } from './number.ts'
 
-/** Reads one --mount value; a source that starts with `.` is taken from `folder`. */
+/** Parses one --mount value. A source that starts with "." is resolved against `directory`. */
 export function parseMount(text: string, directory: string): MountJson {
   let mount: MountJson = { Type: 'volume' }
   for (const field of parseCsv(text)) {
@@ -43,7 +44,7 @@ const source: FieldReader = (mount, { value, directory }) => ({
 const target: FieldReader = (mount, { value }) => ({ ...mount, Target: value })
 const readOnly: FieldReader = (mount, field) => ({ ...mount, ReadOnly: switchOf(field) })
 
-/** Every key of --mount. */
+/** Maps each key of --mount to the function that applies it. */
 const fields: Readonly<Record<string, FieldReader>> = {
   type: (mount, { value }) => ({ ...mount, Type: value.toLowerCase() }),
   source,
@@ -99,7 +100,10 @@ function bind(mount: MountJson, options: MountJson['BindOptions']): MountJson {
   return { ...mount, BindOptions: { ...mount.BindOptions, ...options } }
 }
 
-/** A driver config is always there, as docker's own CLI sends it. */
+/**
+ * Adds volume options to a mount. `DriverConfig` is always present, because the Docker CLI always
+ * sends it.
+ */
 function volume(mount: MountJson, options: MountJson['VolumeOptions']): MountJson {
   return { ...mount, VolumeOptions: { DriverConfig: {}, ...mount.VolumeOptions, ...options } }
 }
@@ -118,7 +122,10 @@ function switchOf(field: FieldText): boolean {
   }
 }
 
-/** Kind of mount -> the name its options start with, and where they stand. */
+/**
+ * Pairs each mount type, which is also the prefix of its option keys, with the JSON field that
+ * holds those options.
+ */
 const optionKinds = [
   { type: 'bind', field: 'BindOptions' },
   { type: 'volume', field: 'VolumeOptions' },

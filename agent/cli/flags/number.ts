@@ -1,15 +1,20 @@
-// Numbers and switches of flags, read by the rules and with the error texts of Go's strconv.
+// Parses numeric and boolean flag values with the rules and error messages of Go's strconv package.
 
 import type { CodedError } from '../../../core/base/error.ts'
 import { invalid } from './invalid.ts'
 
-/** How a number is read: its base (0: by its prefix) and size in bits. */
+/**
+ * The base and bit size of an integer. Base 0 means that the number's prefix determines the base.
+ */
 export interface NumberForm {
   readonly base: 0 | 8 | 10
   readonly bits: 16 | 32 | 64
 }
 
-/** A whole number of 0 and up. Throws `strconv.ParseUint: parsing "x": invalid syntax`. */
+/**
+ * Parses a non-negative integer. Throws errors such as `strconv.ParseUint: parsing "x": invalid
+ * syntax`.
+ */
 export function parseUint(text: string, form: NumberForm): number {
   const value = wholeNumber(text, form.base)
   if (value === undefined) throw failed('ParseUint', text, 'invalid syntax')
@@ -17,7 +22,7 @@ export function parseUint(text: string, form: NumberForm): number {
   return Number(value)
 }
 
-/** A whole number with an optional sign. */
+/** Parses an integer with an optional sign. */
 export function parseInt64(text: string, form: NumberForm): number {
   const magnitude = wholeNumber(text.replace(/^[-+]/, ''), form.base)
   if (magnitude === undefined) throw failed('ParseInt', text, 'invalid syntax')
@@ -28,9 +33,12 @@ export function parseInt64(text: string, form: NumberForm): number {
 }
 
 const anyBase = { base: 0, bits: 64 } as const
-/** The whole number of a flag such as --replicas; its prefix says the base: 0x, 0o, 0b. */
+/**
+ * Parses the non-negative integer of a flag such as --replicas. The prefixes 0x, 0o and 0b select
+ * the base.
+ */
 export const readUint = (text: string): number => parseUint(text, anyBase)
-/** As `readUint`, with an optional sign. */
+/** Works like `readUint`, but allows a sign. */
 export const readInt = (text: string): number => parseInt64(text, anyBase)
 
 function wholeNumber(text: string, base: 0 | 8 | 10): bigint | undefined {
@@ -42,7 +50,7 @@ function wholeNumber(text: string, base: 0 | 8 | 10): bigint | undefined {
   return /^(0|[1-9]\d*)$/.test(plain) ? BigInt(plain) : undefined
 }
 
-/** A decimal fraction. */
+/** Parses a decimal floating-point number. */
 export function parseFloat32(text: string): number {
   if (!/^[-+]?(\d+\.?\d*|\.\d+)([eE][-+]?\d+)?$/.test(text)) {
     throw failed('ParseFloat', text, 'invalid syntax')
@@ -65,7 +73,7 @@ const switches: Readonly<Record<string, boolean>> = {
   False: false,
 }
 
-/** A switch: true, false, 1, 0, t, f. */
+/** Parses a boolean such as true, false, 1, 0, t or f. */
 export function parseBool(text: string): boolean {
   const value = Object.hasOwn(switches, text) ? switches[text] : undefined
   if (value === undefined) throw failed('ParseBool', text, 'invalid syntax')

@@ -1,4 +1,5 @@
-// --publish: `8080:80`, `8080-8082:80/udp`, or `published=8080,target=80,protocol=tcp,mode=host`.
+// Parses --publish values: `8080:80`, `8080-8082:80/udp`, or
+// `published=8080,target=80,protocol=tcp,mode=host`.
 
 import { defined } from '../../../core/base/defined.ts'
 import { parseShortPorts } from '../../../core/compose/port.ts'
@@ -8,7 +9,7 @@ import { invalid } from './invalid.ts'
 import { cut } from './key-value.ts'
 import { parseUint } from './number.ts'
 
-/** Reads one --publish value; a range gives several ports. Throws invalid-argument. */
+/** Parses one --publish value. A range produces several ports. Throws invalid-argument. */
 export function parsePorts(text: string): readonly PortJson[] {
   return /\w+=\w+(,\w+=\w+)*/.test(text) ? [longForm(text)] : shortForm(text)
 }
@@ -65,7 +66,7 @@ function shortForm(text: string): readonly PortJson[] {
   }))
 }
 
-/** A port as docker compares ports: "8080:80/tcp/ingress". */
+/** Formats a port as the key that Docker uses to compare ports, such as "8080:80/tcp/ingress". */
 export function formatPort(port: PortJson): string {
   return `${port.PublishedPort ?? 0}:${port.TargetPort ?? 0}/${port.Protocol ?? ''}/${port.PublishMode ?? ''}`
 }

@@ -1,4 +1,5 @@
-// Flags about the process of a task and where it runs: --ulimit, --placement-pref, --generic-resource.
+// Parses the flags that set a task's limits and placement: --ulimit, --placement-pref and
+// --generic-resource.
 
 import type { GenericResourceJson, PlacementPreferenceJson, UlimitJson } from '../api-json.ts'
 import { invalid } from './invalid.ts'
@@ -23,7 +24,7 @@ const ulimitNames = [
   'stack',
 ]
 
-/** Reads `name=soft[:hard]`; -1 is unlimited. */
+/** Parses `name=soft[:hard]`. A limit of -1 means unlimited. */
 export function parseUlimit(text: string): UlimitJson {
   const { before: name, after, isCut } = cut(text, '=')
   if (!isCut) throw invalid(`invalid ulimit argument: ${text}`)
@@ -43,7 +44,7 @@ export function parseUlimit(text: string): UlimitJson {
   return { Name: name, Hard: hard, Soft: soft }
 }
 
-/** Reads `spread=node.labels.zone`. */
+/** Parses a placement preference such as `spread=node.labels.zone`. */
 export function parsePlacementPreference(text: string): PlacementPreferenceJson {
   const { before, after, isCut } = cut(text, '=')
   if (!isCut || before === '') {
@@ -55,7 +56,10 @@ export function parsePlacementPreference(text: string): PlacementPreferenceJson 
   return { Spread: { SpreadDescriptor: after } }
 }
 
-/** Reads all --generic-resource values of a service; only counted ones (`gpu=2`) are allowed. */
+/**
+ * Parses all --generic-resource values of a service. Only discrete resources such as `gpu=2` are
+ * allowed.
+ */
 export function parseGenericResources(texts: readonly string[]): readonly GenericResourceJson[] {
   const counts = new Map<string, string[]>()
   for (const text of texts) {

@@ -1,5 +1,5 @@
-// Flags that name other objects: --secret, --config, --network, --credential-spec. The names are
-// turned into ids later, by asking the API.
+// Parses the flags that refer to other objects: --secret, --config, --network and
+// --credential-spec. The names are resolved to IDs later, through the API.
 
 import { reasonOf } from '../../../core/base/error.ts'
 import type { CredentialSpecJson, FileTargetJson, NetworkAttachmentJson } from '../api-json.ts'
@@ -8,13 +8,16 @@ import { invalid } from './invalid.ts'
 import { cut } from './key-value.ts'
 import { parseUint } from './number.ts'
 
-/** A secret or config by name, and the file it shall be. */
+/** The name of a secret or config, and the file as which it is mounted. */
 export interface FileOption {
   readonly name: string
   readonly file: FileTargetJson
 }
 
-/** Reads one --secret or --config value: `name`, or `source=name,target=file,uid=0,mode=0400`. */
+/**
+ * Parses one --secret or --config value, either `name` or
+ * `source=name,target=file,uid=0,mode=0400`.
+ */
 export function parseFileReference(text: string, kind: 'secret' | 'config'): FileOption {
   const fields = parseCsv(text)
   let file: FileTargetJson = { Name: '', UID: '0', GID: '0', Mode: 0o444 }
@@ -61,7 +64,7 @@ function fileMode(text: string): number {
   }
 }
 
-/** Reads one --network value: `name`, or `name=net,alias=a,driver-opt=k=v`. */
+/** Parses one --network value, either `name` or `name=net,alias=a,driver-opt=k=v`. */
 export function parseNetwork(text: string): NetworkAttachmentJson {
   if (!/\w+=\w+(,\w+=\w+)*/.test(text)) return { Target: text }
   let network: NetworkAttachmentJson = { Target: '' }
@@ -74,7 +77,7 @@ export function parseNetwork(text: string): NetworkAttachmentJson {
   return network
 }
 
-/** What one --network value says for a key that only containers have. */
+/** Returns the values that one --network flag gives for a container-only key, such as `ip`. */
 export function networkValues(text: string, key: string): readonly string[] {
   const fields = parseCsv(text.toLowerCase()).map((field) => cut(field, '='))
   return fields
@@ -82,7 +85,7 @@ export function networkValues(text: string, key: string): readonly string[] {
     .map(({ after }) => after.trim())
 }
 
-/** Keys of --network that docker takes for containers; a service has no use for them. */
+/** The keys of --network that apply only to standalone containers. Services ignore these keys. */
 const containerOnly = ['ip', 'ip6', 'mac-address', 'link-local-ip', 'gw-priority']
 
 function networkField(
@@ -101,7 +104,10 @@ function networkField(
   throw invalid(`invalid field key ${key}`)
 }
 
-/** Reads --credential-spec: `config://`, `file://` or `registry://`; empty text removes it. */
+/**
+ * Parses a --credential-spec value that starts with `config://`, `file://` or `registry://`. An
+ * empty string clears the credential spec.
+ */
 export function parseCredentialSpec(text: string): CredentialSpecJson {
   const { before, after, isCut } = cut(text, '://')
   if (text === '') return { Config: '', File: '', Registry: '' }

@@ -1,4 +1,5 @@
-// Flags of the cluster: listen addresses, address pools, external certificate authorities.
+// Parses the flags of cluster commands: listen addresses, address pools and external certificate
+// authorities.
 
 import { formatCidr, parseCidr } from '../../../core/base/address.ts'
 import type { ExternalCaJson } from '../api-json.ts'
@@ -6,10 +7,10 @@ import { parseCsv } from './csv.ts'
 import { invalid } from './invalid.ts'
 import { cut } from './key-value.ts'
 
-/** Where a node listens by default. */
+/** The address on which a node listens by default. */
 export const defaultListenAddress = '0.0.0.0:2377'
 
-/** Reads `host[:port]`, either part missing, as host:port. */
+/** Parses `host[:port]` and returns `host:port`. A missing host or port gets its default. */
 export function parseNodeAddress(text: string): string {
   const bare = text.replace(/^tcp:\/\//, '')
   if (text === '' || text === 'tcp://') return defaultListenAddress
@@ -20,17 +21,17 @@ export function parseNodeAddress(text: string): string {
   return `${parts[1] || '0.0.0.0'}:${port}`
 }
 
-/** Throws unless the text is an address to listen on. */
+/** Throws if the text is not a valid listen address. */
 export function checkNodeAddress(text: string): void {
   parseNodeAddress(text)
 }
 
-/** Throws unless every part of the list is `ip/bits`. */
+/** Throws if any item of the comma-separated list is not a CIDR range. */
 export function checkAddressRange(text: string): void {
   parseAddressRanges(text)
 }
 
-/** Reads `10.0.0.0/8,172.16.0.0/12`. */
+/** Parses a list of CIDR ranges such as `10.0.0.0/8,172.16.0.0/12`. */
 export function parseAddressRanges(text: string): readonly string[] {
   return parseCsv(text).map((part) => {
     const range = parseCidr(part.trim())
@@ -39,7 +40,10 @@ export function parseAddressRanges(text: string): readonly string[] {
   })
 }
 
-/** Reads `protocol=cfssl,url=https://...`; `cacert` names a file that the caller reads. */
+/**
+ * Parses `protocol=cfssl,url=https://...`. The `cacert` key names a file, which the caller must
+ * read.
+ */
 export function parseExternalCa(text: string): ExternalCaJson & { readonly caFile?: string } {
   let ca: ExternalCaJson & { readonly caFile?: string } = { Options: {} }
   for (const field of parseCsv(text)) {
@@ -62,7 +66,7 @@ export function parseExternalCa(text: string): ExternalCaJson & { readonly caFil
   return ca
 }
 
-/** Throws unless the text describes an external certificate authority. */
+/** Throws if the text is not a valid --external-ca value. */
 export function checkExternalCa(text: string): void {
   parseExternalCa(text)
 }

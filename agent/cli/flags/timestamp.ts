@@ -1,4 +1,5 @@
-// Times on the command line: "42m" ago, RFC 3339 with parts left out, or seconds since 1970.
+// Parses times on the command line. A time is a duration before now ("42m"), a full or partial RFC
+// 3339 date, or a Unix timestamp.
 
 import { nsPerMs, parseDuration } from '../../../core/base/time.ts'
 import { invalid } from './invalid.ts'
@@ -6,7 +7,10 @@ import { invalid } from './invalid.ts'
 const form =
   /^(\d{4})-(\d\d)-(\d\d)(?:T(\d\d)(?::(\d\d)(?::(\d\d)(?:\.(\d{1,9}))?)?)?)?(Z|[-+]\d\d:\d\d)?$/i
 
-/** A time as the API wants it: seconds, or seconds with nine decimals. Throws invalid-argument. */
+/**
+ * Converts a time to the API's format, which is Unix seconds with an optional fraction. Throws
+ * invalid-argument.
+ */
 export function parseTimestamp(text: string, nowMs: number): string {
   const ago = text === '0' ? undefined : durationOf(text)
   if (ago !== undefined) return String(Math.floor((nowMs - ago / nsPerMs) / 1000))
@@ -31,7 +35,10 @@ function durationOf(text: string): number | undefined {
   }
 }
 
-/** The zone of this machine on a day, for a time that names none. */
+/**
+ * Returns this machine's UTC offset on the given date. The offset is used for times that have no
+ * zone.
+ */
 function localZone(text: string): string {
   const minutes = -new Date(`${text.slice(0, 10)}T12:00:00`).getTimezoneOffset()
   const [hours, rest] = [Math.trunc(Math.abs(minutes) / 60), Math.abs(minutes) % 60]

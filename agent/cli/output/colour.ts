@@ -1,5 +1,5 @@
-// Colours for terminals, and for nothing else: what goes to a file or a pipe stays plain, and so does
-// all for whoever set NO_COLOR (no-color.org) or has a terminal that knows none.
+// Colours text on terminals. Output stays plain if it goes to a file or pipe, if NO_COLOR is set
+// (no-color.org), or if TERM is "dumb".
 
 import type { CliIo, CliOutput } from '../cli-io.ts'
 
@@ -7,7 +7,7 @@ const codes = { red: 31, green: 32, yellow: 33 } as const
 
 export type Colour = keyof typeof codes
 
-/** The text in a colour, where the output can show it. */
+/** Returns the text in the given colour, or unchanged if the output does not support colour. */
 export function paint(
   { env }: Pick<CliIo, 'env'>,
   output: CliOutput,

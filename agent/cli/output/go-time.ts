@@ -1,4 +1,5 @@
-// Times of templates: Go writes the form of a time as an example, `{{.CreatedAt.Format "2006-01-02"}}`.
+// Formats times in --format templates. Go describes a time layout by writing out a reference date,
+// as in `{{.CreatedAt.Format "2006-01-02"}}`.
 
 import { makeStruct, type Struct } from '../../../core/template/go-print.ts'
 
@@ -8,11 +9,14 @@ const months = [
 ]
 const days = ['Sunday', 'Monday', 'Tuesday', 'Wednesday', 'Thursday', 'Friday', 'Saturday']
 
-/** Parts of the example, the longer of two that begin alike first. */
+/**
+ * Matches the elements of a Go time layout. Where two elements share a prefix, the longer element
+ * comes first.
+ */
 const parts =
   /January|Jan|Monday|Mon|MST|2006|-07:00|-0700|-07|Z07:00|Z0700|[.,](?:0+|9+)(?!\d)|0[1-6]|15|PM|pm|_2|[1-5]/g
 
-/** A time of RFC 3339 in the form of the example. */
+/** Formats an RFC 3339 time according to a Go time layout. */
 export function formatTimeAs(time: string, layout: string): string {
   const { year, month, day, hour, minute, second, fraction, zone, weekday } = partsOf(time)
   const two = (number: number): string => String(number).padStart(2, '0')
@@ -73,7 +77,7 @@ function partsOf(time: string) {
   }
 }
 
-/** A time of RFC 3339 as Go's time.Time: what is printed, and what templates may ask of it. */
+/** Converts an RFC 3339 time to a struct that behaves like Go's time.Time in templates. */
 export function makeTime(time: string): Struct {
   const { year, month, day, hour, minute, second, weekday } = partsOf(time)
   const ms = Date.parse(time)
@@ -94,7 +98,7 @@ export function makeTime(time: string): Struct {
   return { ...makeStruct('time.Time', fields, methods), text: formatGoTime(time), json: time }
 }
 
-/** A time of RFC 3339 as Go prints it: "2026-11-22 14:21:23.8183 +0000 UTC". */
+/** Formats an RFC 3339 time as Go prints it by default: "2026-11-22 14:21:23.8183 +0000 UTC". */
 export function formatGoTime(time: string): string {
   const isTime = /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[-+]\d\d:\d\d)$/.test(time)
   return isTime ? formatTimeAs(time, '2006-01-02 15:04:05.999999999 -0700 MST') : time

@@ -1,6 +1,7 @@
-// What the API's objects are in docker's own program: Go structs. A template of `inspect` sees them, not
-// JSON: a field that the daemon left out is there with its zero value, and a field that no object has is
-// an error. Each row is a struct: its fields with their types, in Go's order. `@T` embeds T.
+// Describes the Go structs into which the Docker CLI decodes API objects. An `inspect` template
+// operates on these structs instead of the JSON. A field that the daemon omitted therefore has its
+// zero value, and an unknown field is an error. Each row lists the fields and types of one struct
+// in Go's order, and `@T` embeds the struct T.
 
 import { formatDuration } from '../../../core/base/time.ts'
 import { isMap, makeStruct, type Struct } from '../../../core/template/go-print.ts'
@@ -91,7 +92,7 @@ const structs: Readonly<Record<string, string>> = {
   'network.PeerInfo': 'Name:string IP:string',
 }
 
-/** Values of the types that are no structs, when the daemon says nothing. */
+/** The zero values of the non-struct types, which are used for fields that the daemon omitted. */
 const zeros: Readonly<Record<string, unknown>> = {
   string: '',
   bool: false,
@@ -103,10 +104,10 @@ const zeros: Readonly<Record<string, unknown>> = {
   map: {},
 }
 
-/** A value of the API's JSON as the Go type that docker reads it into. */
+/** Converts a JSON value from the API to the Go type into which Docker decodes it. */
 export function goValue(value: unknown, type: string): unknown {
   const isMissing = value === undefined || value === null
-  // null is Go's nil pointer; undefined, elsewhere, is no value at all.
+  // `null` represents Go's nil pointer, whereas `undefined` means that there is no value.
   if (type.startsWith('*')) return isMissing ? null : goValue(value, type.slice(1))
   if (type.startsWith('[]')) {
     return Array.isArray(value) ? value.map((one) => goValue(one, type.slice(2))) : []
@@ -141,11 +142,14 @@ function goStruct(value: Readonly<Record<string, unknown>>, type: string): Struc
     shown.push(fields[name])
   }
   const made = { ...makeStruct(type, fields), types, shown, json: value }
-  // A version prints as its number.
+  // Go prints a swarm.Version as its index.
   return type === 'swarm.Version' ? { ...made, text: String(fields['Index']) } : made
 }
 
-/** Bytes, base64 in JSON: Go prints them as numbers, and as text where a template asks for text. */
+/**
+ * Converts base64 data to a Go byte slice, which prints as a list of numbers by default and as text
+ * with %s.
+ */
 function goBytes(value: unknown): Struct {
   const bytes = Buffer.from(typeof value === 'string' ? value : '', 'base64')
   const numbers = `[${[...bytes].join(' ')}]`
@@ -157,7 +161,9 @@ function goBytes(value: unknown): Struct {
   }
 }
 
-/** Nanoseconds, which Go prints as a duration and writes to JSON as a number. */
+/**
+ * Converts nanoseconds to a Go time.Duration, which prints like "1m30s" and is a number in JSON.
+ */
 function goDuration(value: unknown): Struct {
   const ns = typeof value === 'number' ? value : 0
   const fields = {

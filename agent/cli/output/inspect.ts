@@ -1,4 +1,5 @@
-// Inspections in docker's forms: the daemon's JSON indented, on one line, or through a template.
+// Prints the output of `inspect` commands in Docker's formats: indented JSON, single-line JSON, or
+// a template.
 
 import type { Template } from '../../../core/template/template-parse.ts'
 import type { CliOutput } from '../cli-io.ts'
@@ -7,33 +8,36 @@ import { goValue } from './go-types.ts'
 import { compactJson, indentJson } from './json-text.ts'
 import { compileTemplate, runTemplate, withTemplateError } from './template.ts'
 
-/** An object to inspect: its value for templates, its JSON text for the rest. */
+/**
+ * An object to inspect. Templates use the parsed `value`, and JSON output uses the original `text`.
+ */
 export interface InspectedObject {
   readonly value: unknown
   readonly text: string
-  /** Its own Go type, where objects of several kinds are inspected. */
+  /** The object's Go type. It is set when one command inspects objects of several kinds. */
   readonly type?: string
 }
 
 /**
- * Inspects objects one by one: all that are found are written, then the errors of the others are
- * thrown as one. `format` is '', "json", or a template.
+ * Prints every named object that exists, and then throws a single error for the objects that could
+ * not be printed. `format` is '', "json" or a template.
  */
 export async function inspectAll(
   output: CliOutput,
   inspection: {
     readonly names: readonly string[]
     readonly format: string
-    /** The Go type that a template sees. */
+    /** The Go type on which a template operates. */
     readonly type: string
-    /** Where the type lacks what a template asks for, it gets the JSON as it is. */
+    /** Whether a template that fails on the Go type is run again on the raw JSON. */
     readonly isRawToo?: boolean
     readonly find: (name: string) => Promise<InspectedObject>
   },
 ): Promise<void> {
   const { format } = inspection
   const isTemplate = format !== '' && format !== 'json'
-  // What docker checks inside of a command's own loop ends with 1, the rest with 64.
+  // For an invalid template, Docker exits with 64 in the commands that fall back to raw JSON, and
+  // with 1 in the other commands.
   const badExitCode = inspection.isRawToo === true ? 64 : 1
   const template = isTemplate ? inspectTemplate(format, badExitCode) : undefined
   const found: string[] = []

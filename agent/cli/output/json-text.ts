@@ -1,7 +1,11 @@
-// JSON as Go writes it: `&`, `<` and `>` escaped where Go escapes them, and an indenter that works on
-// the text itself, so that `inspect` shows the daemon's own bytes: numbers of any size, keys in order.
+// Formats JSON in the same way as Go, including its escapes for `&`, `<` and `>`. Indentation works
+// on the JSON text instead of parsed values, so `inspect` preserves large numbers and the order of
+// keys.
 
-/** A value as JSON in one line. `isHtmlSafe` escapes &, <, > as Go's encoder does by default. */
+/**
+ * Encodes a value as single-line JSON. `isHtmlSafe` escapes &, < and >, as Go's encoder does by
+ * default.
+ */
 export function formatJson(value: unknown, options: { isHtmlSafe: boolean }): string {
   const text = JSON.stringify(value) ?? 'null'
   const lines = text.replaceAll('\u2028', '\\u2028').replaceAll('\u2029', '\\u2029')
@@ -12,7 +16,7 @@ function escapeHtml(character: string): string {
   return `\\u00${character.charCodeAt(0).toString(16)}`
 }
 
-/** Spreads JSON over lines with four spaces a level; empty lists and objects stay `[]` and `{}`. */
+/** Indents JSON by four spaces for each level. Empty lists and objects stay `[]` and `{}`. */
 export function indentJson(text: string): string {
   let output = ''
   let depth = 0
@@ -34,7 +38,7 @@ export function indentJson(text: string): string {
   return output
 }
 
-/** Takes white space out of JSON text. */
+/** Removes the white space between the tokens of a JSON text. */
 export function compactJson(text: string): string {
   return tokensOf(text).join('')
 }

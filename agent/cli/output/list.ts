@@ -1,4 +1,4 @@
-// Lists and inspections in docker's forms: a table, JSON, a raw list, or the user's own template.
+// Prints lists in Docker's formats: a table, JSON, the "raw" format, or a template from the user.
 
 import type { TemplateFunction } from '../../../core/template/functions.ts'
 import { isStruct, makeStruct, type Struct } from '../../../core/template/go-print.ts'
@@ -8,23 +8,26 @@ import { formatJson } from './json-text.ts'
 import { alignColumns, listShape } from './table.ts'
 import { compileTemplate, runTemplate, withTemplateError } from './template.ts'
 
-/** A kind of list: what it is called in Go, its columns, its usual formats. */
+/**
+ * Describes one kind of list: the Go type name of its rows, its column headings and its default
+ * formats.
+ */
 export interface ListForm {
   /** The name of the row's type in template errors. */
   readonly typeName: string
-  /** Field -> heading of its column. */
+  /** Maps each field name to its column heading. */
   readonly headings: Readonly<Record<string, string>>
   readonly table: string
   readonly raw?: { readonly full: string; readonly quiet: string }
 }
 
-/** One row: fields, and fields that take an argument. */
+/** One row of a list. `methods` holds the fields that take an argument, such as `.Label "x"`. */
 export interface ListRow {
   readonly fields: Readonly<Record<string, unknown>>
   readonly methods?: Readonly<Record<string, (argument: string) => unknown>>
 }
 
-/** The format text that a list uses, from its flags. */
+/** Returns the template that a list uses, based on its --format and --quiet flags. */
 export function listFormat(form: ListForm, flags: { format: string; isQuiet: boolean }): string {
   const format = flags.format === '' ? 'table' : flags.format
   if (format === 'table') return flags.isQuiet ? '{{.ID}}' : form.table
@@ -34,12 +37,12 @@ export function listFormat(form: ListForm, flags: { format: string; isQuiet: boo
   return format
 }
 
-/** True for a format that draws a table. */
+/** Reports whether the format produces a table. */
 export function isTableFormat(format: string): boolean {
   return format.startsWith('table')
 }
 
-/** Writes rows in a format. Nothing is written when the template is wrong. */
+/** Writes rows in the given format. Nothing is written if the template is invalid. */
 export function writeList(
   output: Pick<CliOutput, 'write'>,
   list: { readonly form: ListForm; readonly format: string; readonly rows: readonly ListRow[] },
@@ -62,7 +65,10 @@ function runRow(template: Template, row: Struct): string {
   return runTemplate(template, row, { functions: { json: rowJson } })
 }
 
-/** A row as JSON has its fields by name, and Go escapes & < > in it; a field alone has not. */
+/**
+ * Implements the `json` template function for lists. As in Docker, a whole row has sorted keys and
+ * escapes &, < and >, but a single field is not escaped.
+ */
 const rowJson: TemplateFunction = (value) => {
   if (!isStruct(value)) return formatJson(value ?? null, { isHtmlSafe: false })
   const fields = Object.keys(value.fields).toSorted()
@@ -70,7 +76,10 @@ const rowJson: TemplateFunction = (value) => {
   return formatJson(sorted, { isHtmlSafe: true })
 }
 
-/** A heading is shown as it is, whatever the template does to the column. */
+/**
+ * Replacements for the template functions that return their input, so that column headings are
+ * printed unchanged.
+ */
 const headingFunctions: Readonly<Record<string, TemplateFunction>> = Object.fromEntries(
   ['json', 'split', 'join', 'title', 'lower', 'upper', 'truncate'].map((name) => [
     name,
@@ -87,13 +96,16 @@ function templateText(format: string): string {
     .replaceAll('\\n', '\n')
 }
 
-/** The first letter in upper case, the rest in lower case, as docker shows states. */
+/**
+ * Converts the first letter to upper case and the rest to lower case, which is how Docker shows
+ * states.
+ */
 export function capitalize(text: string): string {
   if (text.length < 2) return text.toLowerCase()
   return text.charAt(0).toUpperCase() + text.slice(1).toLowerCase()
 }
 
-/** Labels as one text, by key: "a=1,b=2". */
+/** Formats labels as a sorted, comma-separated string such as "a=1,b=2". */
 export function formatLabels(labels: Readonly<Record<string, string>> | null | undefined): string {
   return Object.entries(labels ?? {})
     .map(([key, value]) => `${key}=${value}`)

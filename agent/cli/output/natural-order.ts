@@ -1,7 +1,7 @@
-// Order of names as people read them: web.2 before web.10. Digits stand before other characters,
-// runs of digits are compared as numbers, and leading zeros only break ties.
+// Sorts names in natural order, so that web.2 comes before web.10. Digits sort before other
+// characters, runs of digits are compared as numbers, and leading zeros only break ties.
 
-/** Compares two texts; negative when the first comes first. */
+/** Compares two strings in natural order. The result is negative if `one` sorts first. */
 export function compareNatural(one: string, other: string): number {
   const ones = one.match(parts) ?? []
   const others = other.match(parts) ?? []
@@ -12,7 +12,7 @@ export function compareNatural(one: string, other: string): number {
   return ones.length - others.length
 }
 
-/** A run of digits, or one other character. */
+/** Matches a run of digits or a single other character. */
 const parts = /\d+|[^\d]/gu
 
 function comparePart(one: string, other: string): number {

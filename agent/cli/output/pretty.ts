@@ -1,17 +1,23 @@
-// What all objects share in --pretty: the flag itself, labels and times.
+// Contains the helpers that all `inspect --pretty` commands share, for the flag itself, labels and
+// times.
 
 import { exitError } from '../command.ts'
 import type { FlagValues } from '../flags/flags.ts'
 import { formatGoTime } from './go-time.ts'
 
-/** The format that `inspect` was asked for: 'pretty', 'json', a template, or '' for indented JSON. */
+/**
+ * Returns the requested `inspect` format: 'pretty', 'json', a template, or '' for indented JSON.
+ */
 export function inspectFormat(flags: FlagValues): string {
   const format = flags.isOn('pretty') ? 'pretty' : flags.text('format')
   if (!format.startsWith('pretty') || format === 'pretty') return format
   throw exitError('cannot supply extra formatting options to the pretty template', 1)
 }
 
-/** Labels under a title, by key, one a line; '' when there are none. */
+/**
+ * Formats labels under a title, sorted by key and one on each line. Returns '' if there are no
+ * labels.
+ */
 export function formatLabelRows(
   title: string,
   labels: Readonly<Record<string, string>> | null | undefined,
@@ -22,7 +28,7 @@ export function formatLabelRows(
   return rows.length === 0 ? '' : `\n${title}:${rows.join('')}`
 }
 
-/** A time as Go prints it, in lower case as docker shows it. */
+/** Formats a time in Go's default layout, in lower case as Docker shows it. */
 export function formatPrettyTime(time: string | undefined): string {
   return formatGoTime(time ?? '').toLowerCase()
 }

@@ -1,32 +1,35 @@
-// Lines of progress. On a terminal each id has a line of its own, rewritten in place: the cursor goes up
-// to the line, erases it, writes, and comes down again. Elsewhere each change of a line without a bar is
-// printed once more, and bars are left out.
+// Draws progress lines. On a terminal, each ID has its own line, which is rewritten in place: the
+// cursor moves up, erases the line, writes the new text and moves back down. On other outputs, a
+// line is printed again whenever it changes, and lines with a progress bar are omitted.
 //
 //   ESC[3A ESC[2K \r 1/3: running   [=====>     ] \r ESC[3B
 
 import type { CliOutput } from '../cli-io.ts'
 
-/** A change of one line. A `message` has no line of its own and ends the lines before it. */
+/**
+ * An update to one progress line. A `message` is printed once below the existing lines, which are
+ * then no longer updated.
+ */
 export interface ProgressLine {
   readonly id: string
   readonly action?: string
   readonly current?: number
   readonly total?: number
-  /** What is counted; the counts are shown only with it. */
+  /** The unit of `current` and `total`. The counts are shown only if a unit is given. */
   readonly units?: string
   readonly message?: string
 }
 
-/** Writes changes to an output, and remembers which line is whose. */
+/** Writes progress updates to an output, and remembers which line belongs to each ID. */
 export type ProgressWriter = (progress: ProgressLine) => void
 
-/** Narrower terminals get no bars. */
+/** Progress bars are drawn only on terminals that are wider than this. */
 const barColumnsMin = 110
 const barWidth = 50
-/** Where the width is not known, or absurd. */
+/** The width that is assumed if the terminal's width is unknown or implausibly small. */
 const columnsMin = 80
 
-/** Makes a writer. A quiet one writes nothing. */
+/** Creates a progress writer. A quiet writer writes nothing. */
 export function progressWriter(output: CliOutput, options: { isQuiet: boolean }): ProgressWriter {
   if (options.isQuiet) return () => {}
   let lines: readonly string[] = []
@@ -53,13 +56,17 @@ export function progressWriter(output: CliOutput, options: { isQuiet: boolean })
   }
 }
 
-/** One that runs over the end of the terminal would move all others. */
+/**
+ * Truncates a line to the terminal's width, because a line that wraps would shift all other lines.
+ */
 function fitLine(text: string, columns = columnsMin): string {
   const most = Math.max(columns, columnsMin) - 1
   return text.length > most ? `${text.slice(0, most - 1)}…` : text
 }
 
-/** After Ctrl-C: the work goes on, and this command shows how. */
+/**
+ * Tells the user after Ctrl-C that the operation continues, and which command shows its progress.
+ */
 export function writeContinuing(write: ProgressWriter, command: string): void {
   write({ id: '', message: 'Operation continuing in background.' })
   write({ id: '', message: `Use \`${command}\` to check progress.` })

@@ -1,22 +1,23 @@
-// Columns of text, aligned as Go's text/tabwriter aligns them, for that is what docker's tables are.
-// A cell ends with a tab; what follows the last tab of a line is not in a column. A column is a run
-// of lines that all have a cell there: a line without one ends the run, and widths start anew.
+// Aligns columns of text in the same way as Go's text/tabwriter, which Docker uses for its tables.
+// A tab terminates each cell, so the text after the last tab of a line is not part of a column. A
+// column consists of consecutive lines that all have a cell at that position. A line without that
+// cell ends the column, and the following lines get a new width.
 //
 //     ID \t NAME \t PORTS        ->  ID        NAME      PORTS
 //     k1 \t web  \t                  k1        web
 
-/** Least width of a column, with its padding. */
+/** The minimum width of a column, including its padding, and the padding between columns. */
 export interface TableShape {
   readonly widthMin: number
   readonly padding: number
 }
 
-/** Shape of docker's lists. */
+/** The column layout of Docker's lists. */
 export const listShape: TableShape = { widthMin: 10, padding: 3 }
-/** Shape of `version`. */
+/** The column layout of the `version` command. */
 export const versionShape: TableShape = { widthMin: 20, padding: 1 }
 
-/** Replaces tabs by spaces so that columns align. Lines end with \n. */
+/** Replaces tabs with spaces so that the columns align. Lines are separated by \n. */
 export function alignColumns(text: string, shape: TableShape): string {
   const lines = text.split('\n').map((line) => line.split('\t'))
   const output: string[] = []
@@ -67,14 +68,17 @@ function writeLines(work: Work, from: number, to: number): void {
 const wide =
   /[\u1100-\u115f\u2e80-\u303e\u3041-\u33ff\u3400-\u4dbf\u4e00-\u9fff\ua000-\ua4cf\uac00-\ud7a3\uf900-\ufaff\ufe30-\ufe6f\uff00-\uff60\uffe0-\uffe6]/u
 
-/** Columns of a terminal that a text takes: East Asian wide characters take two. */
+/**
+ * Returns the number of terminal columns that a text occupies. East Asian wide characters occupy
+ * two columns.
+ */
 export function displayWidth(text: string): number {
   let width = 0
   for (const character of text) width += character >= '\u1100' && wide.test(character) ? 2 : 1
   return width
 }
 
-/** Cuts a text to a width, the last column an ellipsis. */
+/** Truncates a text to `widthMax` columns. A truncated text ends with an ellipsis. */
 export function ellipsis(text: string, widthMax: number): string {
   if (displayWidth(text) <= widthMax) return text
   let [kept, width] = ['', 0]
@@ -86,7 +90,7 @@ export function ellipsis(text: string, widthMax: number): string {
   return `${kept}…`
 }
 
-/** The first twelve characters of an id. */
+/** Returns the first twelve characters of an ID, without a prefix such as "sha256:". */
 export function truncateId(id: string): string {
   return id.replace(/^.*:/, '').slice(0, 12)
 }

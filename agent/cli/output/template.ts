@@ -1,5 +1,5 @@
-// Templates of --format: Go's, with docker's functions json, split, join, title, lower, upper, pad and
-// truncate.
+// Runs --format templates. These are Go templates with Docker's extra functions: json, split, join,
+// title, lower, upper, pad and truncate.
 
 import type { TemplateFunction } from '../../../core/template/functions.ts'
 import { formatGo, isMap, isNil, plainValue, typeName } from '../../../core/template/go-print.ts'
@@ -13,7 +13,9 @@ import { messageOf } from '../command.ts'
 import { invalid } from '../flags/invalid.ts'
 import { formatJson } from './json-text.ts'
 
-/** Parses a --format text; `functions` are known besides the usual ones. */
+/**
+ * Parses a --format template. `functions` names additional functions that the template may call.
+ */
 export function compileTemplate(
   text: string,
   options: { readonly name?: string; readonly functions?: readonly string[] } = {},
@@ -22,7 +24,7 @@ export function compileTemplate(
   return compile(text, { ...options, functions })
 }
 
-/** The text that a template gives for some data. Throws invalid-argument with Go's words. */
+/** Renders a template with the given data. Throws invalid-argument with Go's error message. */
 export function runTemplate(template: Template, data: unknown, options: RunOptions = {}): string {
   const functions = { ...dockerFunctions, ...options.functions }
   return run(template, data, { ...options, functions })
@@ -48,7 +50,7 @@ function joinValues(list: unknown, separator: string): string {
   throw invalid(`expected slice, got ${typeName(list)}`)
 }
 
-/** Runs `work`; an error says that it is one of the template. */
+/** Runs `work`, and prefixes any error with "template parsing error", as Docker does. */
 export function withTemplateError<T>(work: () => T): T {
   try {
     return work()

@@ -1,16 +1,16 @@
-// Human units as the docker CLI prints them: "About a minute", "23.54GiB".
+// Formats durations and sizes as the Docker CLI does, for example "About a minute" and "23.54GiB".
 
 export { formatHumanDuration } from '../../../core/base/time.ts'
 
 const binaryUnits = ['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB', 'EiB', 'ZiB', 'YiB']
 const decimalUnits = ['B', 'kB', 'MB', 'GB', 'TB', 'PB', 'EB', 'ZB', 'YB']
 
-/** Bytes in units of 1024 with four significant digits: "23.54GiB". */
+/** Formats a size in units of 1024 with four significant digits, such as "23.54GiB". */
 export function formatBytes(sizeBytes: number): string {
   return scaled(sizeBytes, { base: 1024, units: binaryUnits, digits: 4 })
 }
 
-/** Bytes in units of 1000 with so many significant digits: "1.5kB". */
+/** Formats a size in units of 1000 with the given number of significant digits, such as "1.5kB". */
 export function formatDecimalBytes(sizeBytes: number, digits = 4): string {
   return scaled(sizeBytes, { base: 1000, units: decimalUnits, digits })
 }
@@ -27,7 +27,10 @@ function scaled(
   return `${formatSignificant(value, scale.digits)}${scale.units[at]}`
 }
 
-/** A number as C's %.Ng: N significant digits, no trailing zeros, an exponent when it is large. */
+/**
+ * Formats a number like C's %.Ng, with N significant digits, no trailing zeros, and an exponent for
+ * very large or small values.
+ */
 export function formatSignificant(value: number, digits: number): string {
   if (value === 0) return '0'
   const exponent = Number(value.toExponential(digits - 1).split('e')[1])

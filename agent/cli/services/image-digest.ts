@@ -1,4 +1,5 @@
-// The image of a service gets the digest that its registry knows, so that every node runs the same one.
+// Pins the image of a service to the digest in its registry, so that every node runs the same
+// image.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { parseImage } from '../../../core/spec/image.ts'
@@ -15,8 +16,9 @@ interface DistributionJson {
 }
 
 /**
- * The spec with its image tagged and, when `isResolving` and a registry answers, pinned by digest with
- * the platforms it runs on. Without an answer the warning says why, and then what Swarm does.
+ * Returns the spec with a tag on its image. If `isResolving` is set and the registry responds, the
+ * image is also pinned by digest and the spec lists the image's platforms. If the lookup fails, a
+ * warning gives the cause, followed by Swarm's standard warning.
  */
 export async function resolveImage(
   api: ApiClient,
@@ -50,7 +52,10 @@ export async function resolveImage(
   }
 }
 
-/** A name that means no registry, of an image that the manager has: all nodes will run that one. */
+/**
+ * Reports whether the image has a "localhost/" name and exists on the manager. Such an image needs
+ * no registry, because all nodes run the manager's copy.
+ */
 async function isPushed(api: ApiClient, image: string): Promise<boolean> {
   if (parseImage(image)?.domain !== 'localhost') return false
   try {
@@ -62,12 +67,18 @@ async function isPushed(api: ApiClient, image: string): Promise<boolean> {
   }
 }
 
-/** A name stands in the path with its slashes; what is no name is for the daemon to refuse. */
+/**
+ * Encodes an image name for a URL path and keeps its slashes. Rejecting invalid names is left to
+ * the daemon.
+ */
 function encodePath(image: string): string {
   return encodeURI(image).replaceAll('?', '%3F').replaceAll('#', '%23')
 }
 
-/** Platforms without doubles and attestations; "arm" is left open, as nodes name its variants. */
+/**
+ * Returns the image's platforms without duplicates and attestation manifests. The architecture
+ * "arm" is omitted, because nodes report a specific ARM variant that would not match it.
+ */
 function platformsOf(answer: DistributionJson): readonly PlatformJson[] {
   const platforms = new Map<string, PlatformJson>()
   for (const { architecture = '', os = '' } of answer.Platforms ?? []) {

@@ -1,5 +1,6 @@
-// What progress shows of a service's tasks: one line for all, and one for each slot or node. One such
-// view for each mode of service. A view keeps what it has drawn, and says when the service has converged.
+// Shows the progress of a service's tasks, with one summary line and one line for each slot or
+// node. Each service mode has its own view. A view remembers what it has drawn, and reports when
+// the service has converged.
 
 import type { ServiceJson, TaskJson } from '../api-json.ts'
 import { exitError } from '../command.ts'
@@ -7,19 +8,19 @@ import { invalid } from '../flags/invalid.ts'
 import type { ProgressWriter } from '../output/progress-lines.ts'
 import { truncateId } from '../output/table.ts'
 
-/** What is seen of a service at one moment: only tasks of its present version. */
+/** A snapshot of a service. It includes only the tasks that match the service's current spec. */
 export interface ServiceProgress {
   readonly service: ServiceJson
   readonly tasks: readonly TaskJson[]
-  /** Ids of the nodes that are not down. */
+  /** The IDs of the nodes that are not down. */
   readonly nodes: ReadonlySet<string>
   readonly isRollback: boolean
 }
 
-/** Draws what is seen; true when the service has converged. */
+/** Draws a snapshot, and returns true if the service has converged. */
 export type ProgressView = (progress: ServiceProgress) => boolean
 
-/** States in the order in which a task goes through them. */
+/** Numbers the task states in the order in which a task passes through them. */
 const stateNumbers: Readonly<Record<string, number>> = {
   new: 1,
   allocated: 2,
@@ -38,10 +39,10 @@ const stateNumbers: Readonly<Record<string, number>> = {
 const stateWidth = 9
 const serviceTotal = 9
 const jobTotal = 10
-/** More tasks than this get no line each. */
+/** A service with more tasks than this shows only the summary line. */
 const linesMax = 20
 
-/** The view for a service's mode. */
+/** Returns the progress view for the service's mode. */
 export function progressView(service: ServiceJson, write: ProgressWriter): ProgressView {
   const mode = service.Spec?.Mode
   if (mode?.Replicated?.Replicas !== undefined) return replicatedView(write)
@@ -126,8 +127,9 @@ function globalView(write: ProgressWriter): ProgressView {
 }
 
 /**
- * One task for each slot or node: that with the lowest desired state, as after a restart the old task
- * is on its way out; among equals that with the lowest state, as with start-first.
+ * Chooses one task to show for each slot or node. The task with the earliest desired state wins,
+ * because after a restart the old task is shutting down. If the desired states are equal, as in a
+ * start-first update, the task with the earliest actual state wins.
  */
 function foremost<Key extends string | number>(
   tasks: readonly TaskJson[],
@@ -164,7 +166,7 @@ function writeTask(
     readonly id: string
     readonly task: TaskJson
     readonly total: number
-    /** A job's tasks are shown to their end. */
+    /** Whether the task belongs to a job. The final state of a job's task is shown too. */
     readonly isJob?: boolean
   },
 ): void {
@@ -183,7 +185,7 @@ function isOfIteration(task: TaskJson, iteration: number): boolean {
   return task.JobIteration !== undefined && (task.JobIteration.Index ?? 0) === iteration
 }
 
-/** Of two tasks in one place, the one that has come less far. */
+/** Returns whichever of two tasks is in the earlier state. */
 function earlier(one: TaskJson | undefined, other: TaskJson): TaskJson {
   return one !== undefined && numberOf(one.Status?.State) <= numberOf(other.Status?.State)
     ? one
@@ -231,7 +233,8 @@ function replicatedJobView(job: ServiceJson, write: ProgressWriter): ProgressVie
 
 function globalJobView(job: ServiceJson, write: ProgressWriter): ProgressView {
   const iteration = job.JobStatus?.JobIteration?.Index ?? 0
-  // Nodes that join later run the job too; here only those of the start are waited for.
+  // Nodes that join later also run the job, but the CLI waits only for the nodes that had a task at
+  // the start.
   let jobNodes: ReadonlySet<string> | undefined
   return ({ tasks, nodes }) => {
     if (jobNodes === undefined) {
@@ -265,7 +268,10 @@ function isOver(task: TaskJson): boolean {
   return numberOf(task.Status?.State) > jobTotal
 }
 
-/** A failed task that is restarted has a successor already, so these will not complete any more. */
+/**
+ * Throws if every task of a job has finished and some have failed. A failed task that will be
+ * restarted already has a successor, so the failures counted here are final.
+ */
 function checkFailed(job: {
   readonly complete: number
   readonly failed: number

@@ -1,4 +1,5 @@
-// Names to ids: secrets, configs and networks that a service refers to by name, as the API wants ids.
+// Resolves the names of the secrets, configs and networks that a service uses to the IDs that the
+// API requires.
 
 import { type ApiClient, formatFilters } from '../api.ts'
 import type {
@@ -12,13 +13,13 @@ import { invalid } from '../flags/invalid.ts'
 import type { FileOption } from '../flags/reference.ts'
 import { compareText } from '../output/natural-order.ts'
 
-/** The id of a network of the swarm, by name or id. */
+/** Returns the ID of a swarm-scoped network, given its name or ID. */
 export async function networkId(api: ApiClient, name: string): Promise<string> {
   const query = { scope: 'swarm' }
   return (await api.get<NetworkJson>(`/networks/${encodeURIComponent(name)}`, { query })).Id
 }
 
-/** Networks with ids for names, sorted by id. */
+/** Replaces network names with IDs, and sorts the attachments by ID. */
 export async function resolveNetworks(
   api: ApiClient,
   networks: readonly NetworkAttachmentJson[],
@@ -30,7 +31,7 @@ export async function resolveNetworks(
   return resolved.toSorted((one, other) => compareText(one.Target ?? '', other.Target ?? ''))
 }
 
-/** Secrets with their ids. Throws when a target is named twice or a secret does not exist. */
+/** Looks up the IDs of secrets. Throws if a target is used twice or a secret does not exist. */
 export async function resolveSecrets(
   api: ApiClient,
   references: readonly FileOption[],
@@ -44,7 +45,10 @@ export async function resolveSecrets(
   }))
 }
 
-/** Configs with their ids; `runtime` names a config that is no file but a credential spec. */
+/**
+ * Looks up the IDs of configs. `runtime` names a config that is used as a credential spec instead
+ * of being mounted as a file.
+ */
 export async function resolveConfigs(
   api: ApiClient,
   references: readonly FileOption[],

@@ -1,4 +1,4 @@
-// The rows of `agent service` in the table of commands.
+// Defines the `agent service` commands.
 
 import {
   atLeast,

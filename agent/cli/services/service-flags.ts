@@ -1,9 +1,9 @@
-// The flags of `service create` and `service update`: those of both, then each one's own.
+// Defines the flags of `service create` and `service update`. The shared flags come first.
 
 import { durationUnits, quietProgressFlag } from '../flags/common-flags.ts'
 import type { Flag, FlagKind } from '../flags/flags.ts'
 
-/** name, kind, help; `more` adds a short form, a default, the API version. */
+/** Defines a flag. `more` can add a short form, a default value and a minimum API version. */
 function flag(
   name: string,
   kind: FlagKind,
@@ -13,7 +13,7 @@ function flag(
   return { name, kind, help, ...more }
 }
 
-/** --detach of commands that change a service. */
+/** The --detach flag of commands that change a service. */
 export const detachFlag = flag(
   'detach',
   'bool',
@@ -21,7 +21,7 @@ export const detachFlag = flag(
   { short: 'd', since: '1.29' },
 )
 
-/** Where help of `create` adds what holds when the flag is not given. */
+/** Defaults that the manager applies. They appear only in the help text of `service create`. */
 const defaults: Readonly<Record<string, string>> = {
   'stop-grace-period': '10s',
   'restart-condition': '"any"',
@@ -37,7 +37,7 @@ const defaults: Readonly<Record<string, string>> = {
   'rollback-max-failure-ratio': '0',
   'rollback-order': '"stop-first"',
 }
-/** Defaults of `create` that the flag itself has. */
+/** Defaults that the flags of `service create` carry themselves. */
 const flagDefaults: Readonly<Record<string, string>> = {
   'update-parallelism': '1',
   'rollback-parallelism': '1',
@@ -46,7 +46,7 @@ const flagDefaults: Readonly<Record<string, string>> = {
 
 const healthUnits = '(ms|s|m|h)'
 
-/** Flags that both commands have. */
+/** The flags that `service create` and `service update` share. */
 const commonFlags: readonly Flag[] = [
   detachFlag,
   quietProgressFlag,
@@ -194,7 +194,6 @@ const commonFlags: readonly Flag[] = [
   flag('shm-size', 'bytes', 'Size of /dev/shm (0 = the default, 64m)'),
 ]
 
-/** Every flag of `service create`. */
 export const createFlags: readonly Flag[] = [
   ...commonFlags.map(withDefault),
   flag('mode', 'string', 'Service mode ("replicated", "global", "replicated-job", "global-job")', {
@@ -226,7 +225,6 @@ export const createFlags: readonly Flag[] = [
   flag('generic-resource', 'genericList', 'User defined resources'),
 ]
 
-/** Every flag of `service update`. */
 export const updateCommandFlags: readonly Flag[] = [
   ...commonFlags,
   flag('image', 'string', 'Service image tag'),

@@ -1,4 +1,5 @@
-// service inspect, and its form for people: --pretty. The layout is docker's to the blank, tabs included.
+// Implements `service inspect` and its --pretty format. The layout matches Docker's exactly,
+// including spaces and tabs.
 
 import { hasCode } from '../../../core/base/error.ts'
 import { formatDuration } from '../../../core/base/time.ts'
@@ -21,7 +22,7 @@ import { inspectFormat } from '../output/pretty.ts'
 import { truncateId } from '../output/table.ts'
 import { formatBytes, formatDecimalBytes, formatHumanDuration } from '../output/units.ts'
 
-/** service inspect */
+/** Runs `service inspect`. */
 export async function inspectServices(context: CommandContext): Promise<undefined> {
   const { api, args, flags, io } = context
   if (flags.isOn('pretty') && flags.text('format') !== '') {
@@ -33,7 +34,7 @@ export async function inspectServices(context: CommandContext): Promise<undefine
       names: args,
       format,
       type: 'swarm.Service',
-      // A template knows nothing of what is asked of all nodes.
+      // Templates cannot access the ingress statistics, so avoid collecting them from every node.
       find: (name) => findService(api, name, { isCounted: format === '' || format === 'json' }),
     })
     return undefined
@@ -80,12 +81,12 @@ async function networkNames(
   return names
 }
 
-/** A service for people. Starts with an empty line and ends with one, as docker's does. */
+/** Formats a service for --pretty. As in Docker, the text starts and ends with an empty line. */
 export function formatService(
   service: ServiceJson,
   context: {
     readonly networks: ReadonlyMap<string, string>
-    /** The section on its host names. */
+    /** The formatted section about the service's host names. */
     readonly hosts?: string
     readonly nowMs: number
   },
@@ -281,7 +282,10 @@ function formatPorts(service: ServiceJson): string {
   return `\nPorts:${rows.join('')} `
 }
 
-/** Ours: who came in by which node, and where they went. */
+/**
+ * Formats the Ingress section, which Docker does not have. It shows how many connections each node
+ * accepted and which tasks received them.
+ */
 function formatIngress(ingress: IngressJson | undefined): string {
   if (ingress === undefined) return ''
   const rows = (ingress.Ports ?? []).flatMap((port) => {

@@ -1,4 +1,4 @@
-// service ls, service ps, and ps.
+// Implements `service ls`, `service ps` and `ps`.
 
 import { type ApiClient, type FilterValues, formatFilters } from '../api.ts'
 import type { ModeJson, PortJson, ServiceJson, TaskJson } from '../api-json.ts'
@@ -31,7 +31,7 @@ const serviceForm: ListForm = {
   },
 }
 
-/** service ls */
+/** Runs `service ls`. */
 export async function listServices(context: CommandContext): Promise<undefined> {
   const isQuiet = context.flags.isOn('quiet')
   const filters = formatFilters(filtersOf(context.flags.all('filter')))
@@ -42,7 +42,7 @@ export async function listServices(context: CommandContext): Promise<undefined> 
   return undefined
 }
 
-/** Writes services by the flags --format and --quiet. */
+/** Prints services according to the --format and --quiet flags. */
 export function writeServices(
   { flags, io }: CommandContext,
   services: readonly ServiceJson[],
@@ -58,7 +58,7 @@ export function writeServices(
   })
 }
 
-/** What a list shows of a service. */
+/** Returns the fields that a list shows for a service. */
 export function serviceFields(service: ServiceJson): Readonly<Record<string, unknown>> {
   return {
     ID: truncateId(service.ID),
@@ -96,14 +96,18 @@ function replicas(service: ServiceJson): string {
   return `${running}/${desired}${limit}`
 }
 
-/** Ports of one protocol in a row: published from..to, target from..to. */
+/**
+ * A range of consecutive ports with the same protocol. Each pair holds the first and the last port.
+ */
 interface PortRun {
   readonly protocol: string
   readonly published: readonly [number, number]
   readonly target: readonly [number, number]
 }
 
-/** Ports of the ingress network, runs of them as one: "*:80-82->8080-8082/tcp". */
+/**
+ * Formats the ingress ports, and combines consecutive ports into ranges: "*:80-82->8080-8082/tcp".
+ */
 function formatPorts(ports: readonly PortJson[]): string {
   const sorted = ports
     .filter((port) => port.PublishMode === 'ingress')
@@ -133,7 +137,8 @@ function joins(
 ): boolean {
   const [first, last] = run.target
   if (port.protocol !== run.protocol || port.published - run.published[1] > 1) return false
-  // Published ports may run over one target, or each over its own; a run does one of the two.
+  // A range either maps all published ports to one target port or maps them to consecutive target
+  // ports. It cannot mix the two.
   if (port.target < last || port.target - last > 1) return false
   return first === last || port.target > last
 }
@@ -145,7 +150,9 @@ function formatRun({ published, target, protocol }: PortRun): string {
   return `*:${from}->${to}/${protocol}`
 }
 
-/** service ps: services by id, by name, then by the start of an id. */
+/**
+ * Runs `service ps`. Each argument is matched as an ID, then as a name, and then as an ID prefix.
+ */
 export async function listServiceTasks(context: CommandContext): Promise<undefined> {
   const { api, args, flags } = context
   const found = await findServices(api, args)
@@ -153,7 +160,7 @@ export async function listServiceTasks(context: CommandContext): Promise<undefin
   const filters = { ...filtersOf(flags.all('filter')), service: found.ids }
   const tasks = await printFiltered(context, filters)
   if (!flags.isOn('quiet')) {
-    // Who has given a format wants that and no more.
+    // Omit the explanation of task errors if the user chose a custom format.
     if (flags.text('format') === '' && tasks.some(({ Status }) => (Status?.Err ?? '') !== '')) {
       await (await import('../status/status.ts')).warnOfTasks(context, found.ids)
     }
@@ -164,7 +171,7 @@ export async function listServiceTasks(context: CommandContext): Promise<undefin
   return undefined
 }
 
-/** ps: the tasks of all services. */
+/** Runs `ps`, which lists the tasks of all services. */
 export async function listTasks(context: CommandContext): Promise<undefined> {
   await printFiltered(context, filtersOf(context.flags.all('filter')))
   return undefined

@@ -1,5 +1,6 @@
-// `service create`: flags to the JSON of a service. What a flag was not given for is left out, so that
-// the manager's defaults hold. Names of networks, secrets and configs are turned into ids by the caller.
+// Converts the flags of `service create` to a service spec. Fields whose flags were not given are
+// omitted, so that the manager's defaults apply. The caller resolves the names of networks, secrets
+// and configs to IDs.
 
 import { parseMemoryBytes, parseNanoCpus } from '../../../core/base/quantity.ts'
 import { parseDuration } from '../../../core/base/time.ts'
@@ -32,15 +33,15 @@ import { parseGenericResources, parsePlacementPreference, parseUlimit } from '..
 import { parseCredentialSpec, parseNetwork } from '../flags/reference.ts'
 import { compareText } from '../output/natural-order.ts'
 
-/** What a spec is built from, besides flags. */
+/** The inputs from which a service spec is built. */
 export interface SpecSources {
   readonly flags: FlagValues
   readonly image: string
   readonly args: readonly string[]
-  /** Lines of all --env-file files, in order. */
+  /** The lines of all --env-file files, in order. */
   readonly envFile: readonly string[]
   readonly env: Readonly<Record<string, string | undefined>>
-  /** The folder that relative paths start from. */
+  /** The directory against which relative paths are resolved. */
   readonly directory: string
 }
 
@@ -82,8 +83,8 @@ export function buildServiceSpec(sources: SpecSources): ServiceSpecJson {
 export type Pruned<T> = { [K in keyof T]?: Exclude<T[K], undefined> }
 
 /**
- * Takes out fields that are undefined, '' or an empty list, as the API's own JSON leaves them out.
- * Numbers, switches and objects stay.
+ * Removes fields that are undefined, '' or an empty list, because the API's JSON omits such fields.
+ * Numbers, booleans and objects are kept.
  */
 export function prune<T extends object>(object: T): Pruned<T> {
   const kept = Object.entries(object).filter(
@@ -93,7 +94,7 @@ export function prune<T extends object>(object: T): Pruned<T> {
   return Object.fromEntries(kept) as Pruned<T>
 }
 
-/** As `prune`, and without zeros and switches that are off. */
+/** Works like `prune`, but also removes fields that are 0 or false. */
 export function pruneZeros<T extends object>(object: T): Pruned<T> {
   const kept = Object.entries(prune(object)).filter(([, value]) => value !== 0 && value !== false)
   return Object.fromEntries(kept) as Pruned<T>
@@ -138,7 +139,8 @@ function containerOf(
     OomScoreAdj: readInt(flags.text('oom-score-adj') || '0'),
     ShmSize: given(flags, 'shm-size', parseMemoryBytes),
   })
-  // A grace period of 0 and an init that is off are sent: without them the daemon chooses.
+  // A grace period of 0 and `Init: false` must be sent, because the daemon would otherwise apply
+  // its defaults.
   return prune({
     ...container,
     Init: flags.isOn('init'),
@@ -146,7 +148,7 @@ function containerOf(
   })
 }
 
-/** Privileges with nothing in them but a credential spec. */
+/** Returns a Privileges object that contains only a credential spec. */
 export function privilegesOf(credentials: CredentialSpecJson) {
   return { CredentialSpec: credentials, SELinuxContext: null, NoNewPrivileges: false }
 }
@@ -155,7 +157,10 @@ function nonEmpty<T extends object>(record: T): T | undefined {
   return Object.keys(record).length === 0 ? undefined : record
 }
 
-/** Variables of a flag; one without a value takes it from our own environment. */
+/**
+ * Returns the environment variables given by a flag. A name without a value takes its value from
+ * `env`.
+ */
 export function envOf(
   flags: FlagValues,
   name: string,
@@ -164,7 +169,7 @@ export function envOf(
   return flags.all(name).map((text) => checkEnv(text, env))
 }
 
-/** Variables in order, the last of each name kept where it stands. */
+/** Removes duplicate variables. The last value of each name wins. */
 function mergeEnv(variables: readonly string[]): readonly string[] {
   let merged: string[] = []
   for (const variable of variables) {
@@ -175,13 +180,13 @@ function mergeEnv(variables: readonly string[]): readonly string[] {
   return merged
 }
 
-/** `host:ip` as swarm wants it: `ip host`. */
+/** Converts `host:ip` to Swarm's format, `ip host`. */
 export function swarmHost(text: string): string {
   const { before, after } = cut(checkExtraHost(text), ':')
   return `${after} ${before}`
 }
 
-/** Limits of --ulimit, the last of each name, by name. */
+/** Parses --ulimit values and sorts them by name. The last value of each name wins. */
 export function ulimitsOf(texts: readonly string[]) {
   const byName = new Map(texts.map(parseUlimit).map((limit) => [limit.Name, limit]))
   return [...byName.values()].toSorted((one, other) => compareText(one.Name, other.Name))
@@ -202,14 +207,14 @@ function resourcesOf(flags: FlagValues): ResourcesJson {
   }
 }
 
-/** Swarm's restart policy, which flags change. */
+/** Swarm's default restart policy. The --restart-* flags override its fields. */
 export const restartDefaults: RestartPolicyJson = {
   Condition: 'any',
   Delay: 5_000_000_000,
   MaxAttempts: 0,
 }
 
-/** Flags of the restart policy as its fields. */
+/** Returns the restart policy fields that were set by --restart-* flags. */
 export function restartFlags(flags: FlagValues): RestartPolicyJson {
   return prune({
     Condition: given(flags, 'restart-condition', String),
@@ -232,7 +237,9 @@ function placementOf(flags: FlagValues) {
   })
 }
 
-/** The log driver of --log-driver and --log-opt; none without a driver. */
+/**
+ * Returns the log driver given by --log-driver and --log-opt, or undefined if no driver is named.
+ */
 export function logDriverOf(flags: FlagValues) {
   const name = flags.text('log-driver')
   if (name === '') return undefined
@@ -249,7 +256,9 @@ export const healthFlags = [
   'health-start-interval',
 ]
 
-/** The health check that these flags ask for; undefined: that of the image. */
+/**
+ * Returns the health check that the flags describe, or undefined to use the image's health check.
+ */
 export function healthOf(flags: FlagValues): HealthJson | undefined {
   const isSet = healthFlags.some((name) => flags.isSet(name) && flags.text(name) !== '')
   if (flags.isOn('no-healthcheck')) {
@@ -301,7 +310,10 @@ function modeOf(flags: FlagValues): ModeJson {
   }
 }
 
-/** Swarm's update and rollback configuration, which flags change. */
+/**
+ * Swarm's default update and rollback configuration. The --update-* and --rollback-* flags override
+ * its fields.
+ */
 export const updateDefaults: UpdateConfigJson = {
   Parallelism: 1,
   FailureAction: 'pause',
@@ -310,7 +322,7 @@ export const updateDefaults: UpdateConfigJson = {
   Order: 'stop-first',
 }
 
-/** Flags `--update-*` or `--rollback-*` as fields. */
+/** Returns the configuration fields that were set by `--update-*` or `--rollback-*` flags. */
 export function updateFlags(flags: FlagValues, kind: 'update' | 'rollback'): UpdateConfigJson {
   return prune({
     Parallelism: given(flags, `${kind}-parallelism`, readUint),
@@ -322,7 +334,7 @@ export function updateFlags(flags: FlagValues, kind: 'update' | 'rollback'): Upd
   })
 }
 
-/** An update configuration as the API's JSON leaves out its empty fields. */
+/** Removes the empty fields of an update configuration, as the API's JSON does. */
 export function tidyUpdateConfig(config: UpdateConfigJson): UpdateConfigJson {
   const { Delay, Monitor, ...others } = config
   return prune({

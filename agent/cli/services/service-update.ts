@@ -1,6 +1,6 @@
-// `service update`: flags laid over the spec that a service has. `--x-add` and `--x-rm` change lists and
-// maps one entry at a time; the rest replaces a field. Lists are sorted, so that an update that changes
-// nothing starts no new tasks.
+// Applies the flags of `service update` to a service's current spec. The `--x-add` and `--x-rm`
+// flags change single entries of lists and maps, and all other flags replace a field. Lists are
+// sorted, so that an update that changes nothing does not restart any tasks.
 
 import { defined } from '../../../core/base/defined.ts'
 import { parseMemoryBytes, parseNanoCpus } from '../../../core/base/quantity.ts'
@@ -40,7 +40,7 @@ import {
   updateFlags,
 } from './service-spec.ts'
 
-/** What an update is made of, besides the spec. */
+/** The inputs of an update, other than the current spec. */
 export interface UpdateSources {
   readonly flags: FlagValues
   readonly env: Readonly<Record<string, string | undefined>>
@@ -48,8 +48,8 @@ export interface UpdateSources {
 }
 
 /**
- * The spec that the flags make of `spec`; it is not changed itself. Networks, secrets, configs and
- * credential specs need ids and are the caller's. Throws invalid-argument.
+ * Returns a copy of `spec` with the flags applied. The caller handles networks, secrets, configs
+ * and credential specs, because those need ID lookups. Throws invalid-argument.
  */
 export function updateServiceSpec(spec: ServiceSpecJson, sources: UpdateSources): ServiceSpecJson {
   const { flags } = sources
@@ -111,7 +111,8 @@ function updateContainer(container: ContainerSpecJson, sources: UpdateSources): 
     ...capabilitiesChange(container, flags),
     ...healthChange(container, flags),
   }
-  // As in the API's own JSON, what is empty is left out; these say something even when empty.
+  // Empty fields are omitted, as in the API's JSON. The fields after the pruning are meaningful
+  // even when they are zero or empty.
   return {
     ...pruneZeros({ ...container, ...changes }),
     ...defined({
@@ -124,7 +125,10 @@ function updateContainer(container: ContainerSpecJson, sources: UpdateSources): 
   }
 }
 
-/** `--NAME-add key=value` and `--NAME-rm key` on a record; nothing when neither is given. */
+/**
+ * Applies `--NAME-add key=value` and `--NAME-rm key` to a record. Returns no change if neither flag
+ * is given.
+ */
 function labelsChange<Field extends string>(
   flags: FlagValues,
   labels: {
@@ -212,7 +216,10 @@ function dnsChange(container: ContainerSpecJson, flags: FlagValues) {
   }
 }
 
-/** Entries are `ip name alias...`; a name is removed with its address, or wherever it stands. */
+/**
+ * Applies --host-add and --host-rm to entries of the form `ip name alias...`. Removing `name:ip`
+ * affects only that address, and removing `name` affects every entry.
+ */
 function hostsChange(container: ContainerSpecJson, flags: FlagValues) {
   if (!flags.isSet('host-add', 'host-rm')) return {}
   const removals = flags.all('host-rm').map((text) => cut(text, ':'))
@@ -228,8 +235,9 @@ function hostsChange(container: ContainerSpecJson, flags: FlagValues) {
 }
 
 /**
- * A capability that was dropped and is added, or the other way, goes back to the default: it leaves
- * one list and does not enter the other. RESET empties a list first.
+ * Applies --cap-add and --cap-drop. Adding a dropped capability, or dropping an added capability,
+ * restores its default, so the capability appears in neither list. The value RESET empties a list
+ * first.
  */
 function capabilitiesChange(container: ContainerSpecJson, flags: FlagValues) {
   if (!flags.isSet('cap-add', 'cap-drop')) return {}
@@ -406,7 +414,10 @@ function endpointChange(
   }
 }
 
-/** A port is removed by its target, protocol and mode, whatever it is published as. */
+/**
+ * Applies --publish-add and --publish-rm. A port to remove is matched by its target, protocol and
+ * mode, regardless of its published port.
+ */
 function updatePorts(old: readonly PortJson[], flags: FlagValues): readonly PortJson[] {
   const removed = flags.all('publish-rm').flatMap(parsePorts)
   const isRemoved = (port: PortJson): boolean =>

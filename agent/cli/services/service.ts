@@ -1,4 +1,4 @@
-// service create, update, rollback, scale, rm: what changes services.
+// Implements the commands that change services: create, update, rollback, scale, rebalance and rm.
 
 import type { ApiClient } from '../api.ts'
 import type {
@@ -28,12 +28,12 @@ interface ServiceAnswer {
   readonly Warnings?: readonly string[] | null
 }
 
-/** One service, by id, name, or the start of an id. */
+/** Fetches a service by its ID, name or ID prefix. */
 export function getService(api: ApiClient, name: string): Promise<ServiceJson> {
   return api.get<ServiceJson>(`/services/${encodeURIComponent(name)}`)
 }
 
-/** service create */
+/** Runs `service create`. */
 export async function createService(context: CommandContext): Promise<undefined> {
   const { api, flags, io } = context
   const [image = '', ...args] = context.args
@@ -80,11 +80,14 @@ export async function createService(context: CommandContext): Promise<undefined>
   return undefined
 }
 
-/** After a change: waits for the service unless that is detached, and says what has become of its host names. */
+/**
+ * Waits for a changed service unless --detach is given, and then reports the state of its host
+ * names.
+ */
 async function follow(context: CommandContext, name: string, service: ServiceJson): Promise<void> {
   const options = { isQuiet: context.flags.isOn('quiet') }
   const hasWaited = !context.flags.isOn('detach') && (await waitOnService(context, name, options))
-  // Names stand in labels, after a rollback in those of before.
+  // Host names are stored in labels. After a rollback, the labels of the previous spec apply.
   const labels = { ...service.Spec?.Labels, ...service.PreviousSpec?.Labels }
   if (Object.keys(labels).length === 0) return
   await (hasWaited ? showHosts(context, [service.ID], options) : warnOfHosts(context, [service.ID]))
@@ -94,7 +97,7 @@ function fileReferences({ flags }: CommandContext, kind: 'secret' | 'config', su
   return flags.all(`${kind}${suffix}`).map((text) => parseFileReference(text, kind))
 }
 
-/** Privileges with the id of the config that holds the credential spec. */
+/** Returns a Privileges field whose credential spec refers to its config by ID. */
 function credentialsChange(
   credentials: ReturnType<typeof parseCredentialSpec>,
   configs: readonly ConfigReferenceJson[],
@@ -104,12 +107,13 @@ function credentialsChange(
   return { Privileges: privilegesOf({ ...credentials, Config: id }) }
 }
 
-/** service update */
+/** Runs `service update`. */
 export async function updateService(context: CommandContext): Promise<undefined> {
   const { flags, io } = context
   const name = context.args[0] ?? ''
   const isRollback = flags.isOn('rollback')
-  // Rolled back by somebody else meanwhile, a second time would undo that.
+  // A rollback is not retried after a conflict. If another client has just rolled the service back,
+  // a second rollback would undo that.
   const service = await (isRollback
     ? changeService(context, name)
     : retryOnConflict(() => changeService(context, name)))
@@ -118,7 +122,10 @@ export async function updateService(context: CommandContext): Promise<undefined>
   return undefined
 }
 
-/** Reads a service, and sends it back as the flags want it. Resolves to it with the spec that was sent. */
+/**
+ * Fetches a service, applies the flags and submits the update. Resolves to the service with the
+ * spec that was sent.
+ */
 async function changeService(context: CommandContext, name: string): Promise<ServiceJson> {
   const { api, flags, io } = context
   const service = await getService(api, name)
@@ -157,7 +164,7 @@ interface Update {
   readonly query?: Readonly<Record<string, string>>
 }
 
-/** Sends a spec for a service as it was read, and writes the warnings. */
+/** Submits a new spec against the service version that was fetched, and prints any warnings. */
 async function sendUpdate({ api, io }: CommandContext, update: Update): Promise<void> {
   const { auth = '' } = update
   const answer = await api.post<ServiceAnswer | undefined>(
@@ -180,7 +187,8 @@ async function changeNetworks(
   if (!flags.isSet('network-add', 'network-rm')) return spec
   const removed: string[] = []
   for (const name of flags.all('network-rm')) removed.push(await networkId(api, name))
-  // Left in the spec, those of the old place would count again once the task has none.
+  // Drop the deprecated top-level Networks field. It would take effect again if the task template
+  // had no networks left.
   const { Networks: legacy = [], ...rest } = spec
   const { Networks: old = legacy, ...task } = spec.TaskTemplate ?? {}
   let networks = old.filter((network) => !removed.includes(network.Target ?? ''))
@@ -200,7 +208,10 @@ async function changeNetworks(
   }
 }
 
-/** Secrets, configs and the credential spec, which may itself be a config. */
+/**
+ * Applies the flags for secrets, configs and the credential spec, which may itself be stored in a
+ * config.
+ */
 async function changeFiles(
   context: CommandContext,
   spec: ServiceSpecJson,
@@ -256,7 +267,10 @@ interface Named {
   readonly name?: string | undefined
 }
 
-/** Which one somebody means by its name or, where none is called so, by its id or the start of that. */
+/**
+ * Reports whether any typed argument refers to the secret or config `one`. An argument is matched
+ * as a name if any object has that name, and otherwise as an ID or ID prefix.
+ */
 function isMeant(typed: readonly string[], one: Named, all: readonly Named[]): boolean {
   return typed.some((word) => {
     if (word === '') return false
@@ -281,7 +295,7 @@ function changedCredentials(
   return { Privileges: { ...old, ...changed } }
 }
 
-/** service rollback */
+/** Runs `service rollback`. */
 export async function rollbackService(context: CommandContext): Promise<undefined> {
   const name = context.args[0] ?? ''
   const service = await getService(context.api, name)
@@ -291,7 +305,10 @@ export async function rollbackService(context: CommandContext): Promise<undefine
   return undefined
 }
 
-/** service scale: each service by itself; the errors of all come at the end. */
+/**
+ * Runs `service scale`. Each service is scaled independently, and all errors are reported at the
+ * end.
+ */
 export async function scaleServices(context: CommandContext): Promise<undefined> {
   const errors: string[] = []
   const scaled: string[] = []
@@ -335,7 +352,10 @@ function replicaCount(text: string): number {
   }
 }
 
-/** service rebalance: asks only; the moves take as long as the services' update policies say. */
+/**
+ * Runs `service rebalance`. The command does not wait, and the tasks move at the pace of each
+ * service's update policy.
+ */
 export async function rebalanceServices({ api, args, io }: CommandContext): Promise<undefined> {
   await forEachName(args, async (name) => {
     await api.post(`/skep/services/${encodeURIComponent(name)}/rebalance`)
@@ -344,7 +364,7 @@ export async function rebalanceServices({ api, args, io }: CommandContext): Prom
   return undefined
 }
 
-/** service rm */
+/** Runs `service rm`. */
 export async function removeServices({ api, args, io }: CommandContext): Promise<undefined> {
   await forEachName(args, async (name) => {
     await api.delete(`/services/${encodeURIComponent(name)}`)

@@ -1,5 +1,5 @@
-// Compose files as texts: read with the line of everything in them, so that errors can name it, and
-// written by `stack config`. What the files mean is core's affair (core/compose).
+// Loads the Compose files of a command and implements `stack config`. Line numbers are kept so that
+// errors can point to them. The code in core/compose interprets the contents of the files.
 
 import type { CodedError } from '../../../core/base/error.ts'
 import type { ComposeFile } from '../../../core/compose/compose-file.ts'
@@ -18,32 +18,44 @@ import { behind, readServiceVariables, withVariables, writeFound } from './proje
 import { allWrong, explained, locate } from './source-file.ts'
 import { formatYaml } from './yaml.ts'
 
-/** The files of a command as one. */
+/** The merged result of all Compose files of a command. */
 export interface LoadedFiles {
-  /** Its name: that of the command line, or else that of the file; '' when nobody has given it one. */
+  /**
+   * The stack name from the command line, or else from the file. It is '' if neither gives a name.
+   */
   readonly stack: string
   readonly file: ComposeFile
-  /** Services that are left out, as nobody has asked for their profiles: what is there of them stays. */
+  /**
+   * The services that were skipped because their profiles are not enabled. If they are already
+   * deployed, they stay unchanged.
+   */
   readonly leftOut: readonly string[]
-  /** Values of secrets and configs that variables hold, by "secrets.key": no file shows them. */
+  /**
+   * The contents of secrets and configs that come from environment variables, keyed like
+   * "secrets.key". They are kept out of `file` so that they are never printed.
+   */
   readonly values: ReadonlyMap<string, string>
-  /** Gives an error about a place its file and line. */
+  /** Adds the file name and line number to an error that refers to a document path. */
   readonly explain: (error: unknown) => unknown
-  /** All problems as one error, each with its file and line. */
+  /** Combines problems into one error that gives the file name and line number of each. */
   readonly refuse: (problems: readonly Finding[]) => CodedError
 }
 
-/** stack config */
+/** Runs `stack config`. */
 export async function showConfig(context: CommandContext): Promise<undefined> {
   const isPlain = context.flags.isOn('skip-interpolation')
   const { file } = await loadFiles(context, { isInterpolating: !isPlain })
-  // Only when asked: scripts read values from it, or double each $ themselves, as they do for docker's stacks.
+  // Escaping is optional because scripts written for Docker read values from this output or double
+  // each $ themselves.
   const isEscaped = context.flags.isOn('escape-dollars') && !isPlain
   context.io.stdout.write(formatYaml(isEscaped ? escapeVariables(file) : file))
   return undefined
 }
 
-/** Reads the files of --compose-file. Throws all that is wrong with them as one error. */
+/**
+ * Loads the files named by --compose-file. Throws a single error that lists all problems in the
+ * files.
+ */
 export async function loadFiles(
   { args, flags, io }: CommandContext,
   options: { readonly isInterpolating: boolean },
@@ -89,7 +101,10 @@ export async function loadFiles(
   }
 }
 
-/** A later file has its own word for a secret or config, also when that is no variable. */
+/**
+ * Records the values of secrets and configs that come from environment variables. A later file's
+ * definition replaces an earlier value, even if that definition does not use a variable.
+ */
 function takeValues(values: Map<string, string>, file: ComposeFile, env: Environment): void {
   for (const kind of ['secrets', 'configs'] as const) {
     for (const [key, { environment }] of Object.entries(file[kind] ?? {})) {
@@ -110,7 +125,9 @@ function writeLeftOut(io: CliIo, leftOut: Readonly<Record<string, readonly strin
   )
 }
 
-/** Warns of the options that have no meaning in a cluster. */
+/**
+ * Prints a warning about the options that are ignored because they have no meaning in a cluster.
+ */
 export function writeIgnored(io: CliIo, { file, stack }: LoadedFiles): void {
   const text = ignoredOptions(file, stack)
   if (text !== '') io.stderr.write(text)

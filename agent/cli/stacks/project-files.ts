@@ -1,5 +1,6 @@
-// All files of a stack: those of the command line, and what they include and extend. Each is read with variables and a
-// folder of its own. Core says which ones are needed (core/compose/include.ts, extend.ts); here they are read.
+// Reads all files of a stack: the files on the command line, and the files that they include or
+// extend. Each file has its own variables and base directory. The code in core/compose/include.ts
+// and extend.ts decides which files are needed.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { limits } from '../../../core/base/limits.ts'
@@ -30,41 +31,44 @@ import {
   type Source,
 } from './source-file.ts'
 
-/** How files that belong together are read. */
+/** The base directory and variables that a group of files shares. */
 export interface ProjectPart {
-  /** Where their paths begin. */
+  /** The directory against which relative paths in the files are resolved. */
   readonly directory: string
   readonly env: Environment
 }
 
-/** One file of the stack, with what it extends. */
+/** One file of the stack, with `extends` already resolved. */
 export interface ProjectFile extends ProjectPart {
   readonly file: ComposeFile
 }
 
-/** How a file came to be read. */
+/** Describes how a file was reached through `include` entries. */
 interface Inclusion {
-  /** The files whose includes have led here. */
+  /** The chain of files whose `include` entries led to this file. */
   readonly chain: readonly string[]
-  /** Where the files of its include begin: it resets nothing of those before. */
+  /**
+   * The index in `files` of the first file of the same `include` entry. A reset does not affect
+   * files before that index.
+   */
   readonly firstIndex: number
 }
 
 export class ProjectFiles {
-  /** In the order in which they are merged. */
+  /** The files, in the order in which they are merged. */
   readonly files: ProjectFile[] = []
-  /** All that were read; a file stands behind those that it needs. */
+  /** Every source that was read. A file comes after the files that it depends on. */
   readonly sources: ReadSource[] = []
-  /** What the last file of the command line that has a name calls the stack. */
+  /** The stack name from the last command-line file that has a `name`. */
   name: string | undefined
-  /** Variables that the environment lacked. */
+  /** The variables that were taken from env files because the environment did not set them. */
   readonly found: FoundVariables = new Map()
   readonly #io: CliIo
   readonly #isInterpolating: boolean
   #filesRead = 0
-  /** What was included already: two files may need the same one. */
+  /** The includes that were already processed. Two files may include the same file. */
   readonly #included = new Set<string>()
-  /** Files that others extend, by their paths. */
+  /** The files that `extends` refers to, cached by path. */
   readonly #extended = new Map<string, Source>()
 
   constructor(io: CliIo, { isInterpolating }: { readonly isInterpolating: boolean }) {
@@ -72,7 +76,10 @@ export class ProjectFiles {
     this.#isInterpolating = isInterpolating
   }
 
-  /** Reads a file and all that it needs. Throws all that is wrong with one file as one error. */
+  /**
+   * Reads a file and everything that it includes or extends. All problems of one file are thrown as
+   * a single error.
+   */
   async add(
     path: string,
     part: ProjectPart,
@@ -121,10 +128,13 @@ export class ProjectFiles {
     this.sources.push({ source, variables })
   }
 
-  /** Names what the last file turns off in vain. */
+  /**
+   * Warns about each false, 0 or empty value in the latest file that fails to override an earlier
+   * value.
+   */
   #warnOfPassedOver(source: Source, file: ComposeFile): void {
     for (const place of emptiedPlaces(source.data, file)) {
-      // Each of these is taken whole from the later file.
+      // These values are replaced as a whole by the later file, so the override works.
       const isWhole =
         place[0] !== 'services' || /^(networks|ulimits|depends_on)$/.test(`${place[2]}`)
       if (isWhole || hasPlace(file, place)) continue
@@ -134,11 +144,13 @@ export class ProjectFiles {
     }
   }
 
-  /** What a file takes back of earlier ones. */
+  /** Returns the paths that a file removes from earlier files. */
   #resetsOf({ data, resets }: Source, file: ComposeFile): readonly DocumentPath[] {
-    // Docker's stacks pass over a later `false`; but neither they nor Compose would leave the service privileged.
+    // `docker stack` ignores a later `false`, but neither `docker stack` nor Compose would leave
+    // the service privileged, so `privileged: false` counts as a reset.
     const privileges = emptiedPlaces(data, file).filter((place) => place[2] === 'privileged')
-    // What is external has its key for a name, unless somebody wrote one.
+    // An external object gets its key as its default name. Resetting `external` also resets that
+    // name, unless a file sets the name explicitly.
     const names = resets
       .filter((place) => place[2] === 'external')
       .map((place) => place.with(2, 'name'))
@@ -180,7 +192,10 @@ export class ProjectFiles {
     }
   }
 
-  /** Only this service counts: the file may have others that nobody can deploy. */
+  /**
+   * Reads a single service from another file. The file's other services are not validated, because
+   * they may not be deployable.
+   */
   async #serviceOf(
     { path, service }: WantedService,
     part: ProjectPart,
@@ -188,7 +203,7 @@ export class ProjectFiles {
     const source =
       this.#extended.get(path) ??
       (await this.#read(path).catch((error: unknown) => {
-        // There is no such service in it either, which is told with the line that asks for it.
+        // A missing file is reported as a missing service, at the line of the `extends` key.
         if (!isMissing(error)) throw error
       }))
     if (source === undefined) return undefined
@@ -206,7 +221,10 @@ function isMissing(error: unknown): error is CodedError {
   return error instanceof CodedError && error.detail['isMissing'] === true
 }
 
-/** The name is known before other variables, which may ask for it. What is wrong with it is told with the file. */
+/**
+ * Returns the file's `name`. The name is resolved first because other values may use it through
+ * COMPOSE_PROJECT_NAME. An invalid name is reported later, with the file's other problems.
+ */
 function nameOf({ data }: Source, { env }: ProjectPart): string | undefined {
   const name = isMapping(data) ? data['name'] : undefined
   try {

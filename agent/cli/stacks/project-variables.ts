@@ -1,5 +1,6 @@
-// Variables of compose files: those of the environment, and behind them those of files. Docker's stacks do not read
-// `.env`: what was empty there may have a value here, so people are told which variables came from where.
+// Provides the variables for Compose files. The environment takes precedence over env files.
+// `docker stack` does not read `.env`, so a variable that was empty with Docker may have a value
+// here. A warning therefore lists the variables that came from each file.
 
 import { CodedError } from '../../../core/base/error.ts'
 import type { ComposeFile } from '../../../core/compose/compose-file.ts'
@@ -11,15 +12,19 @@ import { exitError } from '../command.ts'
 import { readEnvFiles, readTextIfAny } from '../flags/env-file.ts'
 import { writeWarning } from '../messages.ts'
 
-/** Set to 1, it leaves out each `.env` that nobody has named, as Compose has it. */
+/**
+ * As in Compose, setting this variable to 1 disables every `.env` file that is not named
+ * explicitly.
+ */
 const disablingVariable = 'COMPOSE_DISABLE_ENV_FILE'
 
-/** Names of the variables that were asked for and not in the environment, by the file that gave them. */
+/** Maps the path of an env file to the names of the variables that were taken from it. */
 export type FoundVariables = Map<string, Set<string>>
 
 /**
- * The variables with those of a file behind them, which are told to `found` when somebody asks for them. A file that
- * must be there is one that somebody has named: he is told what is wrong with it, where `.env` is passed over.
+ * Returns `env` with the variables of a file added as fallbacks. Each fallback is recorded in
+ * `found` when it is used. A missing or invalid file is an error if the user named it (`isNamed`).
+ * An invalid implicit `.env` only causes a warning.
  */
 export async function withVariables(
   io: CliIo,
@@ -28,7 +33,7 @@ export async function withVariables(
     readonly path: string
     readonly isNamed: boolean
     readonly found: FoundVariables
-    /** `env` with the files before this one, whose variables it may use and replace. */
+    /** `env` combined with the earlier env files. This file may use and replace their variables. */
     readonly earlier?: Environment
   },
 ): Promise<Environment> {
@@ -56,7 +61,7 @@ export async function withVariables(
   return behind(env, Object.fromEntries([...before, ...told]))
 }
 
-/** The variables with others behind them, which give way to those that are there. */
+/** Returns `env` with lazily evaluated fallbacks for the variables that `env` does not define. */
 export function behind(
   env: Environment,
   others: Readonly<Record<string, () => string | undefined>>,
@@ -72,7 +77,7 @@ export function behind(
   return all
 }
 
-/** One line for each file that has given something. */
+/** Prints one warning for each env file that supplied a variable. */
 export function writeFound(io: CliIo, found: FoundVariables): void {
   for (const [path, names] of found) {
     const what = [...names].sort().join(', ')
@@ -84,7 +89,10 @@ export function writeFound(io: CliIo, found: FoundVariables): void {
   }
 }
 
-/** What the files say that services name for variables and labels, by their keys. */
+/**
+ * Reads the `env_file` and `label_file` files of all services. Returns the `NAME=value` lines of
+ * each file by its key.
+ */
 export async function readServiceVariables(
   io: CliIo,
   file: ComposeFile,
@@ -107,7 +115,10 @@ export async function readServiceVariables(
   return all
 }
 
-/** Compose takes them off, and a password with quotes is another one. */
+/**
+ * Warns about quoted values. Compose strips the quotes but `docker stack` keeps them, which would
+ * change a value such as a password.
+ */
 function warnOfQuotes(io: CliIo, path: string, lines: readonly string[]): void {
   const quoted = lines.filter((line) => /^[^=]+=(["']).*\1$/.test(line))
   if (quoted.length === 0) return

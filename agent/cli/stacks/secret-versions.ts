@@ -1,8 +1,10 @@
-// Secrets and configs of a stack. They cannot be changed once they are made. Where docker gives up on a
-// changed one, a new version of it is made, with a digest behind its name, and the services move on to that:
+// Deploys the secrets and configs of a stack. Their contents are immutable, so Docker fails when a
+// file has changed. Skep instead creates a new version, with a digest appended to the name, and
+// updates the services to use that version.
 //
-//   shop_motd  --changed file-->  shop_motd.3f2a9c1b07   the old one stays as long as a service uses it
-//                                                        or would roll back to it
+//   shop_motd  --changed file-->  shop_motd.3f2a9c1b07
+//
+// The old version is kept as long as a service uses it or could roll back to it.
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import type { ComposeFile } from '../../../core/compose/compose-file.ts'
@@ -22,13 +24,22 @@ import type { LoadedFiles } from './compose-files.ts'
 import { stackServices } from './stack-list.ts'
 import { versionDigest } from './version-digest.ts'
 
-/** What managers say to an update that would change the content of a secret or config. */
+/**
+ * The message with which managers reject an update that would change the contents of a secret or
+ * config.
+ */
 export const contentChangeRefusal = 'only updates to Labels are allowed'
 
-/** In base64: what secrets and configs hold, by "secrets.key", and seccomp profiles, by their paths. */
+/**
+ * File contents in base64. Secrets and configs are keyed like "secrets.key", and seccomp profiles
+ * are keyed by path.
+ */
 export type Contents = ReadonlyMap<string, string>
 
-/** Reads all that a deployment sends besides the compose file. Throws when something is not there. */
+/**
+ * Reads the secrets, configs and seccomp profiles that a deployment sends. Throws if a file or
+ * variable is missing.
+ */
 export async function readContents(
   io: CliIo,
   { explain, file, values }: Pick<LoadedFiles, 'explain' | 'file' | 'values'>,
@@ -66,11 +77,11 @@ export async function readContents(
   return contents
 }
 
-/** The secrets or configs of a file, as they are after a deployment. */
+/** The secrets or configs of a Compose file after they have been deployed. */
 interface DeployedFiles {
-  /** By the key in the file. */
+  /** The current version of each object, by its key in the Compose file. */
   readonly current: ReadonlyMap<string, NamedId>
-  /** Versions that the services of this file have left behind. */
+  /** The older versions, which the Compose file no longer refers to. */
   readonly superseded: readonly Version[]
 }
 
@@ -78,7 +89,10 @@ interface Version extends NamedId {
   readonly kind: DataObjectKind
 }
 
-/** Secrets or configs that others made, by their keys in the file. Throws when one is missing. */
+/**
+ * Looks up the external secrets or configs, and returns them by their keys in the Compose file.
+ * Throws if one is missing.
+ */
 export async function findOutside(
   context: CommandContext,
   { file, kind }: { readonly file: ComposeFile; readonly kind: DataObjectKind },
@@ -103,7 +117,7 @@ export async function findOutside(
   return found
 }
 
-/** The secrets of a stack, or its configs. */
+/** Selects either the secrets or the configs of a stack. */
 export interface WantedFiles {
   readonly stack: string
   readonly file: ComposeFile
@@ -114,7 +128,7 @@ export interface WantedFiles {
 export async function deployFiles(
   context: CommandContext,
   options: WantedFiles & {
-    /** Those that others made. */
+    /** The external secrets or configs, by their keys in the Compose file. */
     readonly outside: ReadonlyMap<string, NamedId>
   },
 ): Promise<DeployedFiles> {
@@ -135,7 +149,10 @@ export async function deployFiles(
   return { current, superseded }
 }
 
-/** Objects with these names, and the versions of them: the API finds names by their start. */
+/**
+ * Returns the objects with these names. The result includes their versions, because the API matches
+ * names by prefix.
+ */
 export function findObjects(
   { api }: CommandContext,
   kind: DataObjectKind,
@@ -148,7 +165,10 @@ function namedId({ ID: id, Spec: spec }: ObjectJson): NamedId {
   return { id, name: spec?.Name ?? '' }
 }
 
-/** The object itself counts as its first version. */
+/**
+ * Reports whether an object is a version of the named secret or config. The original object counts
+ * as the first version.
+ */
 export function isVersion(
   { Spec: spec }: ObjectJson,
   of: { readonly stack: string; readonly name: string },
@@ -160,7 +180,10 @@ export function isVersion(
   )
 }
 
-/** Makes sure that the content is there, under the name or as a version of it. */
+/**
+ * Ensures that an object with the desired contents exists, either under its plain name or as a
+ * version.
+ */
 async function deployObject(
   context: CommandContext,
   options: {
@@ -185,10 +208,10 @@ async function deployObject(
   return namedId(same)
 }
 
-/** The longest name that secrets and configs may have. */
+/** The maximum length of a secret or config name. */
 const nameCharactersMax = 64
 
-/** The object under a name of its own for this content. */
+/** Returns a copy of the object whose name ends with a digest of its contents. */
 export function versionOf(kind: DataObjectKind, object: StackObject): StackObject {
   const data = Buffer.from(String(object.body['Data'] ?? ''), 'base64')
   const digest = versionDigest(kind, { name: object.name, data })
@@ -210,8 +233,8 @@ async function createObject(
 }
 
 /**
- * Sends the labels; false when the content is another one. The API never shows a secret's content, but
- * refuses a change of it.
+ * Updates an object's labels, and returns false if the object has different contents. The API never
+ * reveals a secret, so a rejected update is the only sign of a difference.
  */
 async function updateObject(
   { api }: CommandContext,
@@ -231,7 +254,10 @@ async function updateObject(
   }
 }
 
-/** Removes versions that no service has, nor would have after a rollback. */
+/**
+ * Removes the superseded versions that appear in neither the current nor the previous spec of any
+ * service in the stack.
+ */
 export async function removeVersions(
   context: CommandContext,
   stack: string,
@@ -250,7 +276,8 @@ export async function removeVersions(
       await context.api.delete(`/${kind}s/${id}`)
       writeLine(context.io.stdout, `Removing ${kind} ${name}`)
     } catch (error) {
-      // Somebody else uses it, or an update still goes on: the next deployment looks again.
+      // Another service may use the version, or an update may still be running. The next deployment
+      // tries again.
       if (!hasCode(error, 'bad-request', 'not-found')) throw error
     }
   }

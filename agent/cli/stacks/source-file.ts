@@ -1,4 +1,4 @@
-// One compose file as it was read, and messages that name its lines.
+// Reads a single Compose file, and formats messages with their file name and line number.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { limits } from '../../../core/base/limits.ts'
@@ -15,15 +15,18 @@ import { exitError } from '../command.ts'
 import { writeWarning } from '../messages.ts'
 import { parseYaml, type YamlText } from './yaml.ts'
 
-/** More than this is no file that people write. */
+/** The size limit of a Compose file. Handwritten files are far smaller. */
 const fileBytesMax = 4 * 1024 * 1024
 
-/** A file as it was read. */
+/** A parsed Compose file and its path. */
 export interface Source extends YamlText {
   readonly path: string
 }
 
-/** What a source means, and what is said of its variables, by place. */
+/**
+ * A source file, with notes about the variables used at each document path. The notes are appended
+ * to error messages.
+ */
 export interface ReadSource {
   readonly source: Source
   readonly variables: ReadonlyMap<string, string>
@@ -54,12 +57,15 @@ function readText(bytes: Uint8Array, path: string): YamlText {
   throw exitError(`${path}:1: top-level object must be a mapping`, 1)
 }
 
-/** Many volumes may have the same option that is passed over: the first one is enough. */
+/**
+ * Keeps only the first finding with each message. For example, many volumes may have the same
+ * ignored option.
+ */
 export function onceEach(findings: readonly Finding[]): readonly Finding[] {
   return [...new Map(findings.toReversed().map((each) => [each.message, each])).values()].reverse()
 }
 
-/** All problems as one error, but for what nobody would read. */
+/** Combines problems into one error. Problems beyond the limit are only counted. */
 export function allWrong(problems: readonly string[]): CodedError {
   const rest = problems.length - limits.problemsMax
   const shown = problems.slice(0, limits.problemsMax)
@@ -71,14 +77,20 @@ export function formatFinding({ path, lineOf }: Source, { place, message }: Find
   return `${path}${line === undefined ? '' : `:${line}`}: ${message}`
 }
 
-/** An error about a place, with its file and line. */
+/**
+ * Adds the file name and line number to an error that refers to a document path. Other errors are
+ * returned unchanged.
+ */
 export function explained(error: unknown, files: readonly ReadSource[]): unknown {
   const place = error instanceof CodedError ? placeOf(error) : undefined
   if (!(error instanceof CodedError) || place === undefined) return error
   return exitError(locate({ place, message: error.message }, files), 1)
 }
 
-/** The last file that has the place is the one whose value was used. */
+/**
+ * Formats a finding with its file and line. The last file that defines the path is used, because
+ * that file's value won the merge.
+ */
 export function locate({ place, message }: Finding, files: readonly ReadSource[]): string {
   const read = files.findLast(({ source }) => hasPlace(source.data, place)) ?? files.at(-1)
   if (read === undefined) return message
@@ -86,7 +98,7 @@ export function locate({ place, message }: Finding, files: readonly ReadSource[]
   return formatFinding(read.source, { place, message: `${message}${note}` })
 }
 
-/** Whether the document says anything there. */
+/** Reports whether the document has a value at the given path. */
 export function hasPlace(document: unknown, place: DocumentPath): boolean {
   let value = document
   for (const key of place) {

@@ -1,5 +1,6 @@
-// What `stack deploy` makes sure of before it changes anything: that managers will take all of the
-// stack, that what others made is there, that its ports and names are free, and that its services keep their modes.
+// Contains the checks that `stack deploy` runs before it changes anything. The managers must accept
+// every object, external objects must exist, ports and host names must be free, and no service may
+// change its mode.
 
 import { hasCode } from '../../../core/base/error.ts'
 import { findStackProblems } from '../../../core/compose/check.ts'
@@ -14,20 +15,23 @@ import { type Contents, findOutside } from './secret-versions.ts'
 import { findHostProblems } from './stack-hosts.ts'
 import { stackServices } from './stack-list.ts'
 
-/** Throws all that is wrong with the stack itself; needs no manager. */
+/** Validates the stack without contacting a manager, and throws all problems as one error. */
 export function checkStack({ file, refuse, stack }: LoadedFiles, contents: Contents): void {
   const data = (key: string): string => contents.get(key) ?? ''
   const problems = [...findStackProblems({ stack, file, data })]
   if (problems.length > 0) throw refuse(problems)
 }
 
-/** Secrets and configs that others made, by their keys in the file. */
+/** The external secrets and configs, by their keys in the Compose file. */
 export interface Outside {
   readonly secrets: ReadonlyMap<string, NamedId>
   readonly configs: ReadonlyMap<string, NamedId>
 }
 
-/** Finds what the stack needs of the cluster. Throws when something is missing or taken. */
+/**
+ * Checks the stack against the cluster and returns its external secrets and configs. Throws if an
+ * object is missing or a port or host name is taken.
+ */
 export async function checkCluster(
   context: CommandContext,
   { file, leftOut, refuse, stack }: LoadedFiles,
@@ -47,7 +51,7 @@ export async function checkCluster(
   return { secrets, configs }
 }
 
-/** Networks that every engine has: they are not looked for. */
+/** The networks that exist on every engine, and therefore need no lookup. */
 const predefinedNetworks = ['default', 'bridge', 'host', 'none']
 
 async function checkExternal({ api }: CommandContext, name: string): Promise<void> {
@@ -68,7 +72,10 @@ async function checkExternal({ api }: CommandContext, name: string): Promise<voi
   )
 }
 
-/** Ports that services of other stacks have published, or two of the file want. Those that this stack has may change hands. */
+/**
+ * Finds ports that a service outside the stack has published, or that two services in the file both
+ * request. Ports that the stack already uses may move between its services.
+ */
 async function findTakenPorts(
   { api }: CommandContext,
   { stack, file }: { readonly stack: string; readonly file: ComposeFile },
@@ -101,7 +108,7 @@ async function findTakenPorts(
   })
 }
 
-/** Modes in the API -> in a compose file. */
+/** Maps the API's mode names to those of Compose files. */
 const modeNames: Readonly<Record<string, string>> = {
   Replicated: 'replicated',
   Global: 'global',
@@ -109,7 +116,10 @@ const modeNames: Readonly<Record<string, string>> = {
   GlobalJob: 'global-job',
 }
 
-/** Services that are there in another mode, which no update can change. */
+/**
+ * Finds services that are already deployed in a different mode. An update cannot change the mode of
+ * a service.
+ */
 async function findModeChanges(
   { api }: CommandContext,
   { stack, file }: { readonly stack: string; readonly file: ComposeFile },

@@ -1,4 +1,4 @@
-// The rows of `agent stack` in the table of commands.
+// Defines the `agent stack` commands.
 
 import { atLeast, between, type CliCommand, exactly, none } from '../command.ts'
 import { listFlags, listFormatFlag, taskFlags } from '../flags/common-flags.ts'

@@ -1,5 +1,5 @@
-// stack deploy: makes what the files ask for, in docker's order: networks, secrets, configs, services;
-// but only when all of it has been checked (stack-check.ts).
+// Implements `stack deploy`. After the whole stack has passed the checks in stack-check.ts, the
+// objects are created or updated in Docker's order: networks, secrets, configs and services.
 
 import { defined } from '../../../core/base/defined.ts'
 import { equal } from '../../../core/base/equal.ts'
@@ -27,10 +27,12 @@ import { checkCluster, checkStack } from './stack-check.ts'
 import { releaseRoutes } from './stack-hosts.ts'
 import { checkStackName, removeAll, stackFilter, stackServices } from './stack-list.ts'
 
-/** When to ask a registry for the digest of an image. */
+/**
+ * The values of --resolve-image, which controls when a registry is queried for an image's digest.
+ */
 const resolveModes = ['always', 'changed', 'never']
 
-/** stack deploy */
+/** Runs `stack deploy`. */
 export async function deployStack(context: CommandContext): Promise<undefined> {
   const { api, flags, io } = context
   for (const name of context.args) checkStackName(name)
@@ -92,7 +94,9 @@ async function waitOnStack(context: CommandContext, ids: readonly string[]): Pro
   if (!isInterrupted) await showHosts(context, ids, options)
 }
 
-/** X-Registry-Auth by image, with --with-registry-auth. */
+/**
+ * Returns the X-Registry-Auth header for each image. The map is empty without --with-registry-auth.
+ */
 async function readLogins(
   { flags, io }: CommandContext,
   { services }: ComposeFile,
@@ -105,7 +109,10 @@ async function readLogins(
   return logins
 }
 
-/** Says what of depends_on is passed over. Throws for what could never start. */
+/**
+ * Warns about `depends_on` entries that are ignored. Throws if a dependency could never be
+ * satisfied.
+ */
 function writeOrder(io: CliIo, { file, explain }: LoadedFiles): void {
   try {
     const { warning } = startOrder(file)
@@ -155,7 +162,7 @@ interface ServicesOptions extends StackFile {
   readonly configs: ReadonlyMap<string, NamedId>
 }
 
-/** Creates and updates services, each after those that it waits for; returns their ids. */
+/** Creates or updates each service after the services that it depends on. */
 async function deployServices(
   context: CommandContext,
   options: ServicesOptions,
@@ -167,7 +174,7 @@ async function deployServices(
   const ids: string[] = []
   for (const key of startOrder(file).keys) {
     const old = existing.get(scopedName(stack, key))
-    // What is left are those that are still as they were.
+    // `existing` keeps only the services that this deployment has not updated yet.
     existing.delete(scopedName(stack, key))
     const release = (): Promise<void> => releaseRoutes(context, { stack, file, key, existing })
     ids.push(await deployService(context, { ...options, key, old, release }))
@@ -180,7 +187,10 @@ async function deployService(
   options: ServicesOptions & {
     readonly key: string
     readonly old: ServiceJson | undefined
-    /** Frees its host names. Nobody has them meanwhile, so it is called last. */
+    /**
+     * Takes the service's host names away from other services of the stack. Call it just before the
+     * update, because no service serves those names in between.
+     */
     readonly release: () => Promise<void>
   },
 ): Promise<string> {
@@ -194,7 +204,8 @@ async function deployService(
     io.stdout,
     old === undefined ? `Creating service ${name}` : `Updating service ${name} (id: ${old.ID})`,
   )
-  // Who wants what a node has already wants no digest from a registry.
+  // A pull policy that prefers the node's local image must not be overridden by a digest from the
+  // registry.
   const isLocal = ['missing', 'if_not_present', 'never'].includes(
     file.services[key]?.pull_policy ?? '',
   )
@@ -234,19 +245,28 @@ async function deployService(
   return old?.ID ?? answer?.ID ?? ''
 }
 
-/** The version to change: how an update goes is part of it, and moves on while other services are deployed. */
+/**
+ * Returns the service version to update. Update progress also increments the version while other
+ * services are being deployed, so the latest version is used if the spec is unchanged.
+ */
 async function versionOf({ api }: CommandContext, old: ServiceJson): Promise<number> {
   const now = await api.get<ServiceJson>(`/services/${old.ID}`)
   return (equal(now.Spec, old.Spec) ? now : old).Version?.Index ?? 0
 }
 
-/** Labels that leaders of the first release refuse -> what becomes of a service without them. */
+/**
+ * Maps the labels that leaders of the first release reject to the consequence of deploying without
+ * each label.
+ */
 const newLabels: Readonly<Record<string, string>> = {
   [dependsOnLabel]: 'starts without waiting for others',
   [pullPolicyLabel]: 'asks a registry for its image',
 }
 
-/** What a leader takes that refuses a label since it does not know it; undefined: that was not why. */
+/**
+ * Returns the spec without the labels that an older leader rejected as unknown. Returns undefined
+ * if the error had another cause.
+ */
 function withoutNewLabels(
   body: Json,
   error: unknown,
@@ -261,7 +281,10 @@ function withoutNewLabels(
   return { body: { ...body, Labels }, loss: lost.join(' and ') }
 }
 
-/** The image as the service gets it: by digest, if a registry was asked and knows one. */
+/**
+ * Returns the image reference for a service, pinned by digest if the registry was queried and knows
+ * the image.
+ */
 async function pinImage(
   { api }: CommandContext,
   options: {
@@ -278,7 +301,8 @@ async function pinImage(
   const { image, old, resolveMode, auth } = options
   const task = old?.Spec?.TaskTemplate
   if (resolveMode !== 'always' && image === old?.Spec?.Labels?.[imageLabel]) {
-    // What a registry said last time still holds, platforms too: tasks would restart without them.
+    // Reuse the previously resolved digest and platforms, because dropping either would restart the
+    // tasks.
     const { Platforms: platforms } = task?.Placement ?? {}
     return {
       image: task?.ContainerSpec?.Image ?? withDefaultTag(image),

@@ -1,4 +1,4 @@
-// stack diff: what `stack deploy` of the same files would change, without changing it.
+// Implements `stack diff`, which shows what `stack deploy` would change without changing anything.
 //
 //   + config shop_motd
 //   ~ service shop_web
@@ -34,7 +34,7 @@ import {
 import { checkStack } from './stack-check.ts'
 import { checkStackName, stackObjects } from './stack-list.ts'
 
-/** One line of the plan, and what changes inside of the object. */
+/** One object that would be added, changed or removed. `details` lists the changed fields. */
 interface Change {
   readonly sign: '+' | '~' | '-'
   readonly what: string
@@ -47,7 +47,7 @@ const colours: Readonly<Record<Change['sign'], Colour>> = {
   '-': 'red',
 }
 
-/** stack diff */
+/** Runs `stack diff`. */
 export async function diffStack(context: CommandContext): Promise<number> {
   const { api, flags, io } = context
   for (const name of context.args) checkStackName(name)
@@ -103,7 +103,10 @@ function diffNetworks({ stack, file }: Plan, existing: readonly NetworkJson[]): 
     .map(({ name }) => ({ sign: '+', what: `network ${name}` }))
 }
 
-/** Which secrets or configs are new, and under which names the services will find them. */
+/**
+ * Determines which secrets or configs would be created, and the names by which services would refer
+ * to them.
+ */
 async function diffFiles(
   context: CommandContext,
   { stack, file, contents, kind }: WantedFiles,
@@ -132,7 +135,7 @@ async function diffFiles(
   return { current, changes }
 }
 
-/** The name of the version that has the content of the file. */
+/** Returns the name of the existing version that has the desired contents, if there is one. */
 async function findSame(
   context: CommandContext,
   options: {
@@ -148,8 +151,9 @@ async function findSame(
 }
 
 /**
- * True if the object has the content of the file. The API never shows a secret, but an update with other
- * content is refused for that reason, and one with the same for its version 0, which never exists.
+ * Reports whether an existing object has the desired contents. The API never reveals a secret, so
+ * this function sends an update with version 0, which always fails. The error message shows whether
+ * the contents or only the version was rejected.
  */
 async function hasContent(
   { api }: CommandContext,
@@ -194,7 +198,7 @@ function diffServices(
   ]
 }
 
-/** What managers fill in where a spec leaves it out. */
+/** The defaults that managers fill in for fields that a spec omits. */
 const defaults: Readonly<Record<string, unknown>> = {
   'TaskTemplate.Runtime': 'container',
   'TaskTemplate.ContainerSpec.Isolation': 'default',
@@ -211,7 +215,10 @@ const defaults: Readonly<Record<string, unknown>> = {
   'RollbackConfig.Order': 'stop-first',
 }
 
-/** Path -> value of all that a spec says; what only managers or registries add is left out. */
+/**
+ * Flattens a spec to a map from field path to value. Values that only managers or registries add
+ * are omitted.
+ */
 function comparable(
   spec: object,
   networks: ReadonlyMap<string, string>,

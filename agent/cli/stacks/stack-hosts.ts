@@ -1,5 +1,6 @@
-// Host names of a stack: that they are free and their secrets there, before anything is made; and how one goes from
-// one service of the stack to another. Managers give no name to two, so who has it lets go first.
+// Handles the host names of a stack. Before a deployment, it checks that the names are free and
+// that their certificate secrets exist. It also moves a name between two services of the stack.
+// Managers never assign a name to two services, so the old service must release the name first.
 
 import type { ComposeFile } from '../../../core/compose/compose-file.ts'
 import type { Finding } from '../../../core/compose/place.ts'
@@ -19,7 +20,10 @@ import { retryOnConflict } from '../retry-on-conflict.ts'
 import type { LoadedFiles } from './compose-files.ts'
 import { findObjects } from './secret-versions.ts'
 
-/** Routes that a service outside of the file keeps, or two of the file want; and secrets that nobody has made. */
+/**
+ * Finds routes that another service keeps, routes that two services in the file both request, and
+ * missing certificate secrets.
+ */
 export async function findHostProblems(
   context: CommandContext,
   { stack, file, leftOut }: Pick<LoadedFiles, 'stack' | 'file' | 'leftOut'>,
@@ -53,7 +57,10 @@ export async function findHostProblems(
   return problems
 }
 
-/** The secret that the service's `skep.host.https` names, if neither the file nor the cluster has it. */
+/**
+ * Returns the name of the secret in the service's `skep.host.https` label, if that secret exists in
+ * neither the file nor the cluster.
+ */
 async function findMissingSecret(
   context: CommandContext,
   {
@@ -76,8 +83,9 @@ async function findMissingSecret(
 }
 
 /**
- * Takes the routes that service `key` is to have from those others of the stack that have them now, and changes nothing
- * else of these. `existing` has the others by name, and is kept up to date.
+ * Removes the routes that service `key` requests from the other services of the stack, and changes
+ * nothing else about those services. `existing` holds the other services by name, and is updated in
+ * place.
  */
 export async function releaseRoutes(
   { api, io }: CommandContext,

@@ -1,5 +1,5 @@
-// stack ls, ps, services and rm: what needs no compose file. A stack is no object of its own: it is
-// all that carries its name in the label of stacks.
+// Implements the stack commands that need no Compose file: ls, ps, services and rm. A stack is not
+// stored as an object. It consists of all objects whose namespace label has the stack's name.
 
 import { namespaceLabel } from '../../../core/compose/stack-json.ts'
 import { type ApiClient, type FilterValues, formatFilters } from '../api.ts'
@@ -22,7 +22,7 @@ const stackForm: ListForm = {
   table: 'table {{.Name}}\t{{.Services}}',
 }
 
-/** Refuses names that are nothing but quotes and white space. */
+/** Throws if a stack name is empty or consists only of quotes and white space. */
 export function checkStackName(name: string): void {
   if (name === '')
     throw exitError('Name the stack: behind the command, or as "name" in the file', 1)
@@ -30,12 +30,12 @@ export function checkStackName(name: string): void {
   throw exitError(`invalid stack name: ${JSON.stringify(name)}`, 1)
 }
 
-/** Filters that only objects of the stack pass. */
+/** Adds a label filter that matches only the objects of the stack. */
 export function stackFilter(stack: string, filters: FilterValues = {}): FilterValues {
   return { ...filters, label: [...(filters['label'] ?? []), `${namespaceLabel}=${stack}`] }
 }
 
-/** Names of all stacks, and how many services each has. */
+/** Returns the number of services in each stack, by stack name. */
 export async function stackSizes(api: ApiClient): Promise<ReadonlyMap<string, number>> {
   const services = await api.get<readonly ServiceJson[]>('/services', {
     query: { filters: formatFilters({ label: [namespaceLabel] }) },
@@ -48,12 +48,12 @@ export async function stackSizes(api: ApiClient): Promise<ReadonlyMap<string, nu
   return sizes
 }
 
-/** Services of the stack that the cluster has. */
+/** Returns the deployed services of the stack. */
 export function stackServices(api: ApiClient, stack: string): Promise<readonly ServiceJson[]> {
   return api.get('/services', { query: { filters: formatFilters(stackFilter(stack)) } })
 }
 
-/** stack ls */
+/** Runs `stack ls`. */
 export async function listStacks({ api, flags, io }: CommandContext): Promise<undefined> {
   const stacks = [...(await stackSizes(api))]
   writeList(io.stdout, {
@@ -66,7 +66,7 @@ export async function listStacks({ api, flags, io }: CommandContext): Promise<un
   return undefined
 }
 
-/** stack ps */
+/** Runs `stack ps`. */
 export async function listStackTasks(context: CommandContext): Promise<undefined> {
   const stack = context.args[0] ?? ''
   checkStackName(stack)
@@ -81,7 +81,7 @@ export async function listStackTasks(context: CommandContext): Promise<undefined
   return undefined
 }
 
-/** stack services */
+/** Runs `stack services`. */
 export async function listStackServices(context: CommandContext): Promise<undefined> {
   const { api, flags, io } = context
   const stack = context.args[0] ?? ''
@@ -98,7 +98,7 @@ export async function listStackServices(context: CommandContext): Promise<undefi
   return undefined
 }
 
-/** What belongs to a stack. */
+/** The objects that belong to a stack. */
 export interface StackObjects {
   readonly services: readonly ServiceJson[]
   readonly networks: readonly NetworkJson[]
@@ -106,7 +106,7 @@ export interface StackObjects {
   readonly configs: readonly ObjectJson[]
 }
 
-/** All objects with the stack's label. */
+/** Returns all objects that carry the stack's label. */
 export async function stackObjects(api: ApiClient, stack: string): Promise<StackObjects> {
   const query = { filters: formatFilters(stackFilter(stack)) }
   return {
@@ -117,7 +117,7 @@ export async function stackObjects(api: ApiClient, stack: string): Promise<Stack
   }
 }
 
-/** stack rm */
+/** Runs `stack rm`. */
 export async function removeStacks(context: CommandContext): Promise<undefined> {
   const { api, args, flags, io } = context
   for (const stack of args) checkStackName(stack)
@@ -142,7 +142,7 @@ export async function removeStacks(context: CommandContext): Promise<undefined> 
   return undefined
 }
 
-/** An object to remove, of whatever kind. */
+/** A service, network, secret or config that is to be removed. */
 export interface RemovableObject {
   readonly kind: string
   readonly id: string
@@ -158,7 +158,10 @@ function named(
     .toSorted((one, other) => compareText(one.name, other.name))
 }
 
-/** Removes objects one by one and says so; false when one of them stayed. */
+/**
+ * Removes objects one at a time and prints each name. Returns false if any object could not be
+ * removed.
+ */
 export async function removeAll(
   { api, io }: { readonly api: ApiClient; readonly io: CliIo },
   all: readonly RemovableObject[],
@@ -178,7 +181,7 @@ export async function removeAll(
 
 const overStates = ['complete', 'shutdown', 'failed', 'rejected', 'orphaned']
 
-/** Waits until no task of the stack runs, or Ctrl-C. */
+/** Waits until all tasks of the stack have stopped, or until the user presses Ctrl-C. */
 async function waitForEnd({ api, io }: CommandContext, stack: string): Promise<void> {
   await interruptible(io, async (signal) => {
     while (!signal.aborted) {

@@ -1,11 +1,12 @@
-// Short digests for names of versions. That of a secret is slow to compute on purpose: names are seen
-// by more people than secrets are, and a weak secret must not be found by brute force.
+// Computes the short digests in the names of secret and config versions. The digest of a secret is
+// deliberately slow to compute (scrypt), because names are more widely visible than secrets and
+// must not reveal a weak secret to a brute-force search.
 
 import { createHash, scryptSync } from 'node:crypto'
 
 const digits = 10
 
-/** Ten hexadecimal digits that tell this content of the object from others. */
+/** Returns ten hexadecimal digits that identify the contents of a secret or config. */
 export function versionDigest(
   kind: 'secret' | 'config',
   content: { readonly name: string; readonly data: Uint8Array },

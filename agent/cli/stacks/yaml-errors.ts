@@ -1,11 +1,17 @@
-// What is wrong with the syntax of a YAML file, in words for who wrote it. The parser's own are for
-// programmers, and what follows from the first error is not worth reading.
+// Explains YAML syntax errors to the author of the file, because the parser's own messages are
+// written for programmers. Only the first error is explained, since later errors usually follow
+// from it.
 
-/** More than people write by hand, and fewer than would overflow a stack. */
+/**
+ * The maximum nesting depth. It is deeper than any handwritten file, and shallow enough to avoid a
+ * stack overflow.
+ */
 export const depthMax = 100
 export const tooDeep = `nested more than ${depthMax} levels deep`
 
-/** An error of the parser: its kind, and its words for those that are not in the table. */
+/**
+ * An error from the YAML parser. Its message is shown if this file has no explanation for its code.
+ */
 interface SyntaxError {
   readonly code: string
   readonly message: string
@@ -13,14 +19,17 @@ interface SyntaxError {
 
 interface Where {
   readonly text: string
-  /** From 1. */
+  /** The line number, starting at 1. */
   readonly line: number
 }
 
-/** Spaces that are none for YAML: web pages and word processors have them. */
+/**
+ * Matches Unicode spaces that YAML does not treat as white space. They are often pasted from web
+ * pages and word processors.
+ */
 const oddSpace = /[\u00a0\u1680\u2000-\u200b\u202f\u205f\u3000\ufeff]/
 
-/** Says what to change in the line. */
+/** Returns a message that tells the user what to change in the line. */
 export function explainSyntax({ code, message }: SyntaxError, { text, line }: Where): string {
   const lines = text.split('\n')
   const here = lines[line - 1] ?? ''

@@ -1,8 +1,10 @@
-// YAML as docker reads it, into plain data that knows its lines. The one file that has the parser.
+// Parses YAML into plain data in the same way as Docker, and remembers the line of each value. This
+// is the only file that imports the YAML parser.
 //
-// The parser gives nodes; what they mean is decided here: scalars keep their digits (core's numeral.ts),
-// an anchor is read once and shared by all its aliases, `<<` takes the keys of others. Of Compose's tags !reset and
-// !override the places are noted (core's reset.ts).
+// The parser produces nodes, and this file interprets them. Numbers keep their digits (see
+// core/compose/numeral.ts), an anchor is read once and shared by all its aliases, and `<<` merges
+// other mappings. The paths of Compose's !reset and !override tags are recorded for
+// core/compose/reset.ts.
 
 import {
   type Document,
@@ -23,20 +25,27 @@ import type { DocumentPath } from '../../../core/compose/place.ts'
 import { isMapping } from '../../../core/compose/reader.ts'
 import { depthMax, explainSyntax, tooDeep } from './yaml-errors.ts'
 
-/** A text as it was read: its data, and where each part of it stands. */
+/** A parsed YAML document, with the line numbers of its values. */
 export interface YamlText {
   readonly data: unknown
-  /** The line of the deepest part of a place that exists. */
+  /** Returns the line number of a path, or of its deepest ancestor that exists. */
   readonly lineOf: (place: DocumentPath) => number | undefined
-  /** The keys whose values have !reset, which the data lacks, or !override. */
+  /**
+   * The paths tagged with !reset or !override. Values tagged with !reset are omitted from `data`.
+   */
   readonly resets: readonly DocumentPath[]
   readonly warnings: readonly { readonly line: number; readonly message: string }[]
 }
 
-/** Values of a document with all aliases written out, more than 4 MB have without them. */
+/**
+ * The maximum number of values after aliases are expanded. A 4 MB file without aliases stays below
+ * this limit.
+ */
 const valuesMax = 2_000_000
 
-/** Reads the one document of a text. Throws invalid-argument with `detail.line`. */
+/**
+ * Parses a text that contains a single YAML document. Throws invalid-argument with `detail.line`.
+ */
 export function parseYaml(text: string): YamlText {
   const lines = new LineCounter()
   const lineAt = (offset: number): number => lines.linePos(offset).line
@@ -44,7 +53,8 @@ export function parseYaml(text: string): YamlText {
     lineCounter: lines,
     prettyErrors: false,
     logLevel: 'silent',
-    // Texts only, also in a file that says %YAML 1.1, where "n" would be a switch.
+    // Parse every scalar as a string, even in a %YAML 1.1 file, where "n" would otherwise be a
+    // boolean.
     schema: 'failsafe',
     resolveKnownTags: false,
     uniqueKeys: false,
@@ -77,7 +87,7 @@ function invalidAt(line: number, message: string): CodedError {
 
 type Key = string | number
 
-/** What an anchor stands for, once it is read; `size` counts the values in it. */
+/** The parsed value of an anchor. `size` is the number of values that it contains. */
 interface Anchored {
   readonly value: unknown
   readonly size: number
@@ -86,13 +96,13 @@ interface Anchored {
 
 const resetTags: ReadonlySet<string | undefined> = new Set(['!reset', '!override'])
 
-/** Turns the nodes of one document into data. */
+/** Converts the nodes of one YAML document to plain data. */
 class NodeReader {
   readonly warnings: { readonly line: number; readonly message: string }[] = []
   readonly #lineAt: (offset: number) => number
-  /** By name; undefined while its own node is being read. */
+  /** The anchors by name. An entry is undefined while the anchor's own node is still being read. */
   readonly #anchors = new Map<string, Anchored | undefined>()
-  /** Where the keys and items of each mapping and list begin. */
+  /** The source offsets of the keys of each mapping and the items of each list. */
   readonly #offsets = new WeakMap<object, ReadonlyMap<Key, number>>()
   /** The keys of each mapping that have !reset or !override. */
   readonly #resets = new WeakMap<object, ReadonlySet<string>>()
@@ -128,7 +138,10 @@ class NodeReader {
     return offset === undefined ? undefined : this.#lineAt(offset)
   }
 
-  /** Lists are not looked into: an item has no place in an earlier file. */
+  /**
+   * Returns the paths tagged with !reset or !override. Lists are not searched, because a list item
+   * has no counterpart in an earlier file.
+   */
   resetsIn(value: unknown): readonly DocumentPath[] {
     if (!isMapping(value)) return []
     const own = this.#resets.get(value) ?? new Set()
@@ -138,7 +151,7 @@ class NodeReader {
     return [...[...own].map((key) => [key]), ...deeper]
   }
 
-  /** An alias has the tag of its anchor. */
+  /** Returns the tag of a node. An alias has the tag of its anchor. */
   #tagOf(node: unknown): string | undefined {
     return isAlias(node) ? this.#anchors.get(node.source)?.tag : (node as Node | null)?.tag
   }
@@ -171,7 +184,10 @@ class NodeReader {
     return text
   }
 
-  /** Docker passes over tags that it does not know. Mostly somebody forgot the quotes of `!text`. */
+  /**
+   * Warns about an unknown tag, which Docker ignores. The usual cause is an unquoted value that
+   * starts with "!".
+   */
   #checkTag(node: Node): void {
     const { tag = '!' } = node as { readonly tag?: string }
     const name = tag.replace('tag:yaml.org,2002:', '!!')
@@ -218,7 +234,7 @@ class NodeReader {
     return result
   }
 
-  /** Keys are texts as they are written; they may have an anchor, or be an alias. */
+  /** Returns a mapping key as a string. A key may have an anchor or be an alias. */
   #key(node: unknown, depth: number): string {
     if (isScalar(node) && node.anchor === undefined) return String(node.value)
     const value = isScalar(node) || isAlias(node) ? this.read(node, depth + 1) : undefined
@@ -226,7 +242,7 @@ class NodeReader {
     throw this.#wrong(node, complexKey)
   }
 
-  /** The mappings whose keys `<<` takes. */
+  /** Returns the mappings that a `<<` key merges. */
   #sources(node: unknown, depth: number): readonly object[] {
     const value = this.read(node, depth + 1)
     const sources: readonly unknown[] = Array.isArray(value) ? value : [value]
@@ -267,7 +283,10 @@ function offsetOf(node: unknown): number | undefined {
   return (node as Node | null)?.range?.[0]
 }
 
-/** Data as docker prints it: quotes wherever an older reader might see a number or a switch. */
+/**
+ * Formats data as YAML in the same way as Docker. Strings are quoted wherever a YAML 1.1 parser
+ * might read a number or a boolean.
+ */
 export function formatYaml(value: unknown): string {
   return stringify(value, {
     version: '1.1',

@@ -1,4 +1,5 @@
-// exec in a task, wherever in the cluster it runs: which container is meant by its name.
+// Implements `agent exec`, which runs a command in a task on any node. This file resolves the given
+// name to a container.
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import type { ApiClient } from '../api.ts'
@@ -7,13 +8,13 @@ import { type CommandContext, exitError } from '../command.ts'
 import { runExec } from '../containers/exec.ts'
 import { slotTasks } from './slot-tasks.ts'
 
-/** exec */
+/** Runs `agent exec`. */
 export async function execInTask(context: CommandContext): Promise<number | undefined> {
   const [name = '', ...command] = context.args
   return runExec(context, { find: () => containerOf(context.api, name), command })
 }
 
-/** The container of a task, or of the one task that runs in a slot. */
+/** Returns the container ID of the named task, or of the running task in the named slot. */
 async function containerOf(api: ApiClient, name: string): Promise<string> {
   const task = await findTask(api, name)
   const id = task.Status?.ContainerStatus?.ContainerID
@@ -31,7 +32,8 @@ async function findTask(api: ApiClient, name: string): Promise<TaskJson> {
     if (!hasCode(error, 'not-found')) throw error
   }
   const tasks = await slotTasks(api, name, { isRunningOnly: true })
-  // An update has two in one slot, and so has a task that waits for a node with its predecessor.
+  // A slot has two tasks during an update, and also while a new task waits for its predecessor's
+  // node. Prefer the running task.
   const isSlot = /\.[^.]+$/.test(name)
   const running = isSlot ? tasks.filter(({ Status }) => Status?.State === 'running') : []
   const found = running.length > 0 ? running : tasks

@@ -1,10 +1,14 @@
-// Tasks by the name that lists show: SERVICE.SLOT, or a service alone for all of its slots.
+// Finds tasks by the name that task lists show. SERVICE.SLOT selects one slot, and a service name
+// alone selects all slots.
 
 import { hasCode } from '../../../core/base/error.ts'
 import { type ApiClient, formatFilters } from '../api.ts'
 import type { TaskJson } from '../api-json.ts'
 
-/** None if there is no such service. A slot is a number, or for a global service its node. */
+/**
+ * Returns the matching tasks, or an empty list if the service does not exist. SLOT is a number, or
+ * a node ID for a global service.
+ */
 export async function slotTasks(
   api: ApiClient,
   name: string,

@@ -1,4 +1,4 @@
-// The rows of `agent ps`, `agent logs` and `agent exec` in the table of commands.
+// Defines the `agent ps`, `agent logs` and `agent exec` commands.
 
 import { atLeast, between, type CliCommand, none } from '../command.ts'
 import { execFlags, logFlags, nodeLogFlags, taskFlags } from '../flags/common-flags.ts'

@@ -1,5 +1,5 @@
-// The list of tasks that service ps, node ps and ps print: tasks of one slot together, the newest first,
-// its predecessors indented under it.
+// Prints the task list of `service ps`, `node ps` and `ps`. Tasks are grouped by slot, with the
+// newest task first and its predecessors indented below it.
 
 import { hasCode } from '../../../core/base/error.ts'
 import type { ApiClient } from '../api.ts'
@@ -33,7 +33,7 @@ const taskForm: ListForm = {
 
 const errorWidthMax = 30
 
-/** Prints tasks by the flags --format, --quiet, --no-trunc and --no-resolve. */
+/** Prints tasks according to the --format, --quiet, --no-trunc and --no-resolve flags. */
 export async function printTasks(
   context: CommandContext,
   tasks: readonly TaskJson[],
@@ -41,7 +41,7 @@ export async function printTasks(
 ): Promise<void> {
   const { flags, io } = context
   const isQuiet = flags.isOn('quiet')
-  // service ps -q prints whole ids, node ps -q does not: so docker has it.
+  // As in Docker, `service ps -q` prints full IDs, whereas `node ps -q` truncates them.
   const isWhole = isQuiet && options.isQuietTruncated !== true
   const isTruncated = !flags.isOn('no-trunc') && !isWhole
   const format = listFormat(taskForm, { format: flags.text('format'), isQuiet })
@@ -67,7 +67,7 @@ export async function printTasks(
   writeList(io.stdout, { form: taskForm, format, rows })
 }
 
-/** "web.1", or "web.NODE" of a global service. */
+/** Returns a task's display name, such as "web.1", or "web.NODE" for a global service. */
 export async function taskName(names: NameResolver, task: TaskJson): Promise<string> {
   const service = await names.service(task.ServiceID ?? '')
   const place = task.Slot === undefined || task.Slot === 0 ? (task.NodeID ?? '') : task.Slot
@@ -103,13 +103,16 @@ function formatTaskPort(port: PortJson): string {
   return `*:${port.PublishedPort ?? 0}->${port.TargetPort ?? 0}/${port.Protocol ?? ''}`
 }
 
-/** Names for ids of services and nodes, each asked for once. */
+/** Resolves service and node IDs to names, and caches the results. */
 export interface NameResolver {
   readonly service: (id: string) => Promise<string>
   readonly node: (id: string) => Promise<string>
 }
 
-/** Makes a resolver; without resolving, an id is its own name, as it is when the object is gone. */
+/**
+ * Creates a name resolver. The resolver returns the ID itself if `isResolving` is false or the
+ * lookup fails.
+ */
 export function nameResolver(api: ApiClient, options: { isResolving: boolean }): NameResolver {
   const cache = new Map<string, string>()
   const resolve = async (id: string, find: () => Promise<string>): Promise<string> => {

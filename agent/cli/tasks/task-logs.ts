@@ -1,5 +1,6 @@
-// service logs: lines of all tasks of a service, each with the task and node that it comes from. The
-// daemon sends frames of stdout and stderr (agent/base/log-frames.ts), each a line that starts with who wrote it.
+// Implements `service logs`, which prints the log lines of a service's tasks, each prefixed with
+// its task and node. The daemon sends stdout and stderr frames (agent/base/log-frames.ts). Each
+// frame holds one line, which starts with the IDs of its source.
 //
 //   line:  [timestamp ] com.docker.swarm.node.id=..,..task.id=.. text
 
@@ -16,7 +17,7 @@ import { truncateId } from '../output/table.ts'
 import { slotTasks } from './slot-tasks.ts'
 import { type NameResolver, nameResolver } from './task-list.ts'
 
-/** service logs, logs. The signal gives them up. */
+/** Runs `service logs` and `logs`. Aborting the signal stops the stream. */
 export async function showLogs(
   context: CommandContext,
   signal = new AbortController().signal,
@@ -57,7 +58,7 @@ export async function showLogs(
 interface LogSource {
   readonly path: string
   readonly isTty: boolean
-  /** Digits of the highest slot: prefixes are padded to it. */
+  /** The number of digits in the highest slot number. Line prefixes are padded to this width. */
   readonly slotWidth: number
 }
 
@@ -92,7 +93,10 @@ async function findTask(api: ApiClient, encoded: string): Promise<TaskJson | und
   }
 }
 
-/** The last one that came to have a container: its successor has said nothing yet. */
+/**
+ * Returns the newest task of a slot that had a container. A newer task without a container has no
+ * logs yet.
+ */
 async function newestOfSlot(api: ApiClient, name: string): Promise<TaskJson | undefined> {
   const tasks = await slotTasks(api, name, { isRunningOnly: false })
   return tasks
@@ -138,7 +142,8 @@ async function writeLogLine(
   },
 ): Promise<void> {
   const { flags } = entry.context
-  // Bytes stay bytes: a line need not be UTF-8. latin1 maps each byte to one character and back.
+  // A log line need not be valid UTF-8. Decoding as latin1 maps each byte to one character, so the
+  // bytes are preserved.
   const line = Buffer.from(entry.line).toString('latin1')
   const hasTime = flags.isOn('timestamps')
   const stamped = hasTime ? cut(line, ' ') : { before: '', after: line, isCut: true }
@@ -159,7 +164,10 @@ const contextKeys = {
   task: 'com.docker.swarm.task.id',
 } as const
 
-/** The ids that the daemon puts in front of a line, and the other details, sorted. */
+/**
+ * Parses the prefix of a log line into the node, service and task IDs and a sorted list of the
+ * other details.
+ */
 export function parseContext(text: string): {
   readonly from: Record<keyof typeof contextKeys, string>
   readonly details: readonly string[]

@@ -1,4 +1,4 @@
-// depends_on of compose files: in which order the services are made, what their labels say, what is told and what refused.
+// Tests `depends_on`, including the creation order, the resulting labels, warnings and errors.
 
 import t from 'tap'
 import type { ComposeFile } from '../../../core/compose/compose-file.ts'
@@ -6,7 +6,7 @@ import { startOrder } from '../../../core/compose/depends-on.ts'
 import { mergeResolved, readComposeFile } from '../../../core/compose/read.ts'
 import { type ServiceSurroundings, stackService } from '../../../core/compose/stack.ts'
 
-/** The services, each with an image and what it depends on. */
+/** Builds a Compose file from a map of service names to their `depends_on` values. */
 function fileOf(dependencies: Readonly<Record<string, unknown>>): ComposeFile {
   const services = Object.entries(dependencies).map(([name, depends_on]) => [
     name,

@@ -1,5 +1,5 @@
-// Files of variables by Compose's rules. Most rows are those of compose-go's own tests
-// (dotenv/godotenv_test.go), whose results are wanted here too.
+// Tests the parser for Compose's dotenv format. Most cases and their expected results come from
+// compose-go (dotenv/godotenv_test.go).
 
 import t from 'tap'
 import { parseDotenv } from '../../../core/compose/dotenv.ts'

@@ -1,4 +1,4 @@
-// Variables in compose files.
+// Tests variable interpolation in Compose files.
 
 import t from 'tap'
 import { interpolate, substitute } from '../../../core/compose/interpolate.ts'

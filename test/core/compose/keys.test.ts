@@ -1,4 +1,5 @@
-// Every key of the Compose Specification has an answer, and docs/compose.md says the one that the code gives.
+// Checks that the code recognizes every key of the Compose Specification, and that docs/compose.md
+// describes each key correctly.
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -7,7 +8,7 @@ import { composeKeys } from '../../../core/compose/format.ts'
 import { ignoredOptions } from '../../../core/compose/ignored.ts'
 import { readComposeFile } from '../../../core/compose/read.ts'
 
-/** What schema/compose-spec.json has at compose-spec 170098b, and 05-services.md besides. */
+/** The keys in schema/compose-spec.json and 05-services.md, at compose-spec commit 170098b. */
 const specification: Readonly<Record<keyof typeof composeKeys, string>> = {
   top: 'version name include services models networks volumes secrets configs',
   services:
@@ -29,7 +30,7 @@ const sections: Readonly<Record<string, keyof typeof composeKeys>> = {
   'Secrets and configs': 'files',
 }
 
-/** Section -> key -> what the page says of it. */
+/** Parses docs/compose.md, and returns the description of each key by section. */
 function readPage(): ReadonlyMap<string, ReadonlyMap<string, string>> {
   const page = readFileSync(join(import.meta.dirname, '../../../docs/compose.md'), 'utf8')
   const tables = new Map<string, Map<string, string>>()
@@ -58,7 +59,7 @@ for (const [section, known] of Object.entries(composeKeys)) {
   })
 }
 
-/** A value that the key can have, for those that are read. */
+/** Valid sample values for the keys that do not accept an arbitrary string. */
 const values: Readonly<Record<string, unknown>> = {
   attach: false,
   expose: ['80'],

@@ -1,4 +1,4 @@
-// Scalars without quotes, as docker's YAML reads them, but for fractions, which keep their digits.
+// Tests that unquoted scalars are parsed as in Docker, except that fractions keep their digits.
 
 import t from 'tap'
 import { Numeral, readPlain } from '../../../core/compose/numeral.ts'

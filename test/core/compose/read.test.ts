@@ -1,4 +1,4 @@
-// Reading compose files: every short form into its long one, and words for what cannot be read.
+// Tests that the Compose reader expands short forms and explains invalid values.
 
 import { deepStrictEqual } from 'node:assert/strict'
 import fc from 'fast-check'
@@ -7,7 +7,7 @@ import { ignoredOptions } from '../../../core/compose/ignored.ts'
 import { mergeResolved, readComposeFile } from '../../../core/compose/read.ts'
 import { resolveFile } from '../../../core/compose/resolve.ts'
 
-/** A service as it is read. */
+/** Reads a single service, and returns it with the messages of its problems. */
 function readService(service: unknown) {
   const { file, problems } = readComposeFile({ services: { web: service } }, {})
   return { service: file.services['web'], problems: problems.map(({ message }) => message) }

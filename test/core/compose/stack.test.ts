@@ -1,11 +1,12 @@
-// Services of compose files as the cluster is asked for them: what docker passes over, and what
-// contradicts itself. What both send alike is in test/agent/cli/stacks/stack-requests.test.ts.
+// Tests the service specs for Compose options that Docker ignores, and the errors for contradictory
+// options. The options that Docker also supports are tested in
+// test/agent/cli/stacks/stack-requests.test.ts.
 
 import t from 'tap'
 import { readComposeFile } from '../../../core/compose/read.ts'
 import { stackNetworks, stackService } from '../../../core/compose/stack.ts'
 
-/** The spec of a service that has an image besides what is given. */
+/** Returns the spec for a service with the given options and a default image. */
 function specOf(service: object, around: { readonly hasShmSize?: boolean } = {}) {
   const document = { services: { web: { image: 'a', ...service } }, volumes: { v: null } }
   const { file, problems } = readComposeFile(document, {})
@@ -49,7 +50,10 @@ t.test('the size of /dev/shm, which an update must take away by name', async (t)
   t.equal(sizeOf({}, { hasShmSize: true }), 0)
 })
 
-/** What Compose has words for, and docker's stacks have not. */
+/**
+ * Options that Compose supports and `docker stack` does not, each with the expected part of the
+ * spec.
+ */
 const asked: readonly (readonly [service: object, spec: object])[] = [
   [{ scale: 3 }, { Mode: { Replicated: { Replicas: 3 } } }],
   [{ scale: 0 }, { Mode: { Replicated: { Replicas: 0 } } }],

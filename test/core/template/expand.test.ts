@@ -1,4 +1,5 @@
-// Templates in specs, secrets and configs: what a real Swarm made of the same ones, word for word.
+// Tests templates in specs, secrets and configs. The expected texts match the output of a real
+// Swarm exactly.
 
 import t from 'tap'
 import { CodedError } from '../../../core/base/error.ts'

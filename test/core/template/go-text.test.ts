@@ -1,4 +1,4 @@
-// Texts of templates that are bytes.
+// Tests the conversion between arbitrary bytes and template strings.
 
 import { deepStrictEqual } from 'node:assert/strict'
 import fc from 'fast-check'

@@ -1,5 +1,6 @@
-// Six realistic stacks on a real engine: deployed, updated, rolled back and removed, by our CLI and by
-// docker's through our socket. One image of busybox stands for all that the files name.
+// Deploys, updates, rolls back and removes six realistic stacks on a real engine, with both the
+// agent CLI and the Docker CLI. A single busybox image is tagged with every image name that the
+// files use.
 
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -12,7 +13,7 @@ import { openOneNode, type TaskJson } from '../support/one-node.ts'
 import { normalise, printed } from '../support/transcript.ts'
 
 const directory = join(import.meta.dirname, '../../agent/cli/fixtures/stacks')
-/** What database.yml asks of the environment. */
+/** database.yml requires this environment variable. */
 process.env['DB_NAME'] = 'shop'
 
 const images = [
@@ -21,7 +22,7 @@ const images = [
   ...['prom/node-exporter:v1.8.1', 'eclipse-mosquitto:2', 'edge/serial:2.1'],
 ]
 
-/** Stack -> its files, and how many tasks it has when all is well. */
+/** The files of each stack, and the number of tasks that the stack has when it is healthy. */
 const stacks = {
   web: { files: ['web.yml'], tasks: 5 },
   proxy: { files: ['proxy.yml', 'proxy.lab.yml'], tasks: 3 },
@@ -47,7 +48,7 @@ function deploy(cli: Cli, stack: Stack): Promise<Ended> {
   return cli('stack', 'deploy', '--detach=true', '--resolve-image=never', ...paths, stack)
 }
 
-/** Waits until all tasks of the stack run, or have done their work. */
+/** Waits until all tasks of the stack are running or complete. */
 async function awaitTasks(stack: Stack): Promise<void> {
   const { tasks: count } = stacks[stack]
   const filters = JSON.stringify({ label: [`com.docker.stack.namespace=${stack}`] })
@@ -100,7 +101,10 @@ for (const [name, cli] of [
   })
 }
 
-/** Both CLIs show the same; one stack of those with most in their lists stands for all. */
+/**
+ * Checks that both CLIs print the same lists. The web stack is used because its lists have the most
+ * entries.
+ */
 async function sameLists(t: Test): Promise<void> {
   for (const verb of ['services', 'ps']) {
     const [ours, theirs] = [await agent('stack', verb, 'web'), await docker('stack', verb, 'web')]
@@ -108,7 +112,7 @@ async function sameLists(t: Test): Promise<void> {
   }
 }
 
-/** A new image comes, and goes again by a rollback. */
+/** Deploys a new image for the web service, and then rolls the service back. */
 async function changeWeb(t: Test): Promise<void> {
   const image = async (): Promise<string> =>
     await node.must(

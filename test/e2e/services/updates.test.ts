@@ -1,5 +1,5 @@
-// Updates: new tasks take the place of old ones while requests go on, and none is lost; what fails
-// stops, goes on, or goes back, as was asked.
+// Tests rolling updates. New tasks must replace old tasks without losing requests, and a failed
+// update must pause, continue or roll back as configured.
 
 import t, { type Test } from 'tap'
 import { waitFor } from '../../support/wait.ts'
@@ -10,7 +10,10 @@ const node = await openOneNode(t)
 const url = `http://${node.host.address}:8080/`
 const quick = ['--update-monitor', '500ms', '--rollback-monitor', '500ms']
 
-/** Runs the change while two clients ask 120 times a second each; nothing may be lost. */
+/**
+ * Runs a change while two clients each send 120 requests per second, and asserts that no request is
+ * lost.
+ */
 async function underTraffic(t: Test, change: () => Promise<unknown>): Promise<readonly Traffic[]> {
   const kinds = ['fresh', 'kept'] as const
   const start = (kind: 'fresh' | 'kept'): ReturnType<typeof startTraffic> =>
@@ -152,7 +155,8 @@ t.test('a broken image stops no task that runs', async (t) => {
 })
 
 t.test('a task that ends right after its start fails the update', async (t) => {
-  // Without a delay the next one is touched as soon as the first runs, were it for a moment only.
+  // Without a delay, the second task would be replaced as soon as the first task runs, however
+  // briefly.
   const slowly = ['--update-monitor', '3s', '--update-delay', '3s']
   await node.create('c', '--replicas', '2', ...slowly, shell)
   const before = (await node.awaitRunning('c', { count: 2 })).map((task) => task.ID)

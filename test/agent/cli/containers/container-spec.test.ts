@@ -1,4 +1,5 @@
-// container run: what its flags ask the daemon for, and what they cannot be.
+// Tests the request that the flags of `container run` produce, and the flag combinations that are
+// rejected.
 
 import t from 'tap'
 import { runFlags } from '../../../../agent/cli/containers/container-flags.ts'

@@ -1,4 +1,5 @@
-// Containers of this node: how they are listed, where copies go, and what the daemon is asked.
+// Tests the `container` commands: list formatting, copy destinations and the requests sent to the
+// daemon.
 
 import t from 'tap'
 import { formatPorts } from '../../../../agent/cli/containers/container-list.ts'

@@ -1,9 +1,12 @@
-// Detach keys: what is typed comes through, except for the one sequence.
+// Tests that all input is forwarded except for the detach key sequence.
 
 import t from 'tap'
 import { parseDetachKeys, withDetachKeys } from '../../../../agent/cli/flags/detach-keys.ts'
 
-/** What comes through of these pieces; "!" at the end if the row of keys was among them. */
+/**
+ * Returns the input that is forwarded from these chunks, followed by "!" if they contained the
+ * detach sequence.
+ */
 async function typed(keys: string, pieces: readonly string[]): Promise<string> {
   let isDetached = false
   const stream = withDetachKeys(parseDetachKeys(keys), () => {

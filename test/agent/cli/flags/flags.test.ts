@@ -1,4 +1,4 @@
-// Flags of a command line: their forms, and the errors of wrong ones.
+// Tests the syntax of command-line flags and the errors for invalid flags.
 
 import t from 'tap'
 import { type Flag, flagValues, parseFlags } from '../../../../agent/cli/flags/flags.ts'

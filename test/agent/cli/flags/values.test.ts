@@ -1,4 +1,4 @@
-// Values of flags with a grammar of their own, and the words for those that break it.
+// Tests the parsers for structured flag values, and their error messages.
 
 import t from 'tap'
 import { parseCsv } from '../../../../agent/cli/flags/csv.ts'

@@ -1,5 +1,5 @@
-// Go templates of --format: their output, and the errors of wrong ones. All wanted texts were seen
-// from the docker CLI.
+// Tests the output and errors of --format templates. The expected texts were observed with the
+// Docker CLI.
 
 import t from 'tap'
 import { goValue } from '../../../../agent/cli/output/go-types.ts'

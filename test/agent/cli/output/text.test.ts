@@ -1,4 +1,4 @@
-// The small texts: human units, columns, natural order, JSON.
+// Tests the text formatting helpers for units, columns, natural order and JSON.
 
 import t from 'tap'
 import { compactJson, formatJson, indentJson } from '../../../../agent/cli/output/json-text.ts'

@@ -1,4 +1,4 @@
-// Progress of services: the lines and the bars, drawn from lists of tasks as a manager gives them.
+// Tests the progress display and the exit status of commands that wait for a service.
 
 import t from 'tap'
 import type { ServiceJson, TaskJson } from '../../../../agent/cli/api-json.ts'
@@ -134,7 +134,9 @@ t.test('a global service waits for its tasks, a job for its completions', async 
   t.equal(taken(), 'job progress: waiting for tasks\n')
 })
 
-/** A manager whose service is running after so many looks. */
+/**
+ * Starts a fake manager whose task is running after the service has been fetched `runningAt` times.
+ */
 async function startManager(runningAt: number, fields: (look: number) => object = () => ({})) {
   let looks = 0
   return startApiServer({

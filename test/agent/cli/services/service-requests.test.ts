@@ -1,5 +1,5 @@
-// Every flag of service create and update, against the requests that the docker CLI 28 made for the same
-// command lines, recorded on a socket (fixtures/service-requests.json).
+// Compares the requests for every flag of `service create` and `service update` with requests
+// recorded from Docker CLI 28 (fixtures/service-requests.json).
 
 import { readFileSync } from 'node:fs'
 import t from 'tap'
@@ -18,7 +18,7 @@ const recorded: { readonly service: unknown; readonly requests: readonly Recorde
   readFileSync(file, 'utf8'),
 )
 
-/** Objects whose ids are their names with -id behind. */
+/** The routes of a fake manager. The ID of each object is its name followed by "-id". */
 const routes: Routes = {
   'POST /services/create': () => ({ status: 201, body: { ID: 'newid' } }),
   'POST /services/': () => ({ body: {} }),
@@ -35,7 +35,9 @@ function named(query: URLSearchParams): unknown {
   return Object.keys(filters.name ?? {}).map((name) => ({ ID: `${name}-id`, Spec: { Name: name } }))
 }
 
-/** The body with lists in an order, where docker's own order is that of a map. */
+/**
+ * Sorts the lists in a request body that Docker builds from Go maps, because their order is random.
+ */
 function ordered(body: unknown): unknown {
   return JSON.parse(JSON.stringify(body), (key, value) =>
     ['Env', 'Secrets', 'Configs', 'Ports', 'GenericResources'].includes(key) && Array.isArray(value)

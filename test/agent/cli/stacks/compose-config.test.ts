@@ -1,6 +1,7 @@
-// A file of today's Compose (fixtures/compose) against what `docker compose config` 2.40 makes of it, recorded in
-// printed.yaml: both have to be deployed alike, the second also because people pipe it into a stack. REWRITE=1 records
-// it again with the docker-compose of Debian forky, as root.
+// Checks that a modern Compose file (fixtures/compose) deploys in the same way as the output of
+// `docker compose config` 2.40 for that file (printed.yaml). Users often pipe that output into
+// `stack deploy`. Run as root with REWRITE=1 to record it again with docker-compose from Debian
+// forky.
 
 import { mkdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -13,7 +14,7 @@ import { changesOf, stackRoutes } from '../support/stack-server.ts'
 
 const directory = join(import.meta.dirname, '../fixtures/compose')
 const printed = join(directory, 'printed.yaml')
-/** Where the files lie in the recording. */
+/** The directory that contained the files when the output was recorded. */
 const recordedDirectory = '/tmp/shop'
 
 if (process.env['REWRITE'] === '1') {
@@ -37,12 +38,12 @@ if (process.env['REWRITE'] === '1') {
 
 const env = { TOKEN: 'a $b' }
 
-/** All that a deployment of the file changes. */
+/** Deploys a file and returns all requests that change the cluster. */
 async function deployed(t: Tap, path: string, files: Readonly<Record<string, string>> = {}) {
   const server = await startApiServer(stackRoutes())
   t.teardown(server.close)
   const words = ['-H', server.host, 'stack', 'deploy', '-c', path, '-c', 'ports.yaml']
-  // With all else, jobs has the ports of web, which no manager would take.
+  // The jobs service inherits the ports of web, which a manager would reject as a conflict.
   const ports = { 'ports.yaml': 'services: {jobs: {ports: !reset []}}' }
   const ended = await run(words, { env, files: { ...files, ...ports }, isReadingFiles: true })
   t.equal(ended.exitCode, 0, ended.err)
@@ -55,7 +56,8 @@ t.test('a file of today and what Compose prints of it are deployed alike', async
   const text = readFileSync(printed, 'utf8').replaceAll(recordedDirectory, directory)
   const ours = await deployed(t, join(directory, 'compose.yaml'))
   const theirs = await deployed(t, '/printed/compose.yaml', { '/printed/compose.yaml': text })
-  // Compose makes missing folders of the host for short binds too; a cluster has them on one node at best.
+  // Compose also creates missing host directories for short bind mounts. Skep does not, because in
+  // a cluster the data would exist on one node at most.
   const alike = theirs.changes.map((each) =>
     each.replace(/"BindOptions":\{"CreateMountpoint":true\},/g, ''),
   )

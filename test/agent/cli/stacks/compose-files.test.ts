@@ -1,5 +1,5 @@
-// Compose files as people write them and as programs save them: what is read, and what is said of the
-// rest. All by `stack config`, which needs no manager.
+// Tests how handwritten and generated Compose files are parsed, including warnings and errors. The
+// tests use `stack config`, which needs no manager.
 
 import t from 'tap'
 import { run } from '../support/memory-io.ts'
@@ -8,7 +8,7 @@ interface Case {
   readonly name: string
   readonly text: string | Uint8Array
   readonly env?: Readonly<Record<string, string>>
-  /** What the printed file has, or what the error says: whole lines. */
+  /** Whole lines that the printed file must contain. `err` is the expected text on stderr. */
   readonly has?: readonly string[]
   readonly err?: string
 }
@@ -245,7 +245,8 @@ for (const [name, text, err] of refused) check({ name: `${name} is refused`, tex
 t.test('a date stays as it is written', async (t) => {
   const files = { 'a.yml': `${web}    labels: {day: 2024-01-02, at: 2024-01-02T10:11:12Z}\n` }
   const { out } = await run(['stack', 'config', '-c', 'a.yml'], { files })
-  // The test runner changes how the parser's package quotes dates.
+  // Quotes are removed before the comparison, because the test runner changes how the YAML package
+  // quotes dates.
   t.match(out.replaceAll('"', ''), 'at: 2024-01-02T10:11:12Z\n      day: 2024-01-02\n')
 })
 

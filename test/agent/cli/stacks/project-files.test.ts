@@ -1,4 +1,5 @@
-// Files that bring others along: include, extends, env files, `.env`; what is said of them, and where it ends.
+// Tests Compose files that refer to other files through include, extends, env_file and `.env`,
+// including warnings and limits.
 
 import t from 'tap'
 import { startApiServer } from '../support/api-server.ts'
@@ -7,7 +8,7 @@ import { changesOf, stackRoutes } from '../support/stack-server.ts'
 
 type Files = Readonly<Record<string, string>>
 
-/** `stack config` of a.yml in /app. */
+/** Runs `stack config` on /app/a.yml, with the given files in /app. */
 function config(files: Files, env: Files = {}, ...words: readonly string[]) {
   const inside = Object.entries(files).map(([name, text]) => [`/app/${name}`, text])
   return run(['stack', 'config', '-c', '/app/a.yml', ...words], {

@@ -1,4 +1,5 @@
-// !reset and !override: two files mean the same as one that was written without what the second takes back.
+// Tests !reset and !override. Each case checks that merging two files gives the same result as a
+// single expected file.
 
 import t from 'tap'
 import { run } from '../support/memory-io.ts'

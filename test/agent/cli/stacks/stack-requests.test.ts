@@ -1,6 +1,6 @@
-// `stack deploy` of realistic files, against the requests that the docker CLI 28 made for the same ones,
-// recorded on a socket (fixtures/stack-requests.json). REWRITE=1 records them again with the docker
-// that is installed.
+// Compares the requests of `stack deploy` for realistic files with requests recorded from Docker
+// CLI 28 (fixtures/stack-requests.json). Set REWRITE=1 to record them again with the installed
+// Docker CLI.
 
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -14,7 +14,10 @@ const directory = join(import.meta.dirname, '../fixtures/stacks')
 const fixture = join(import.meta.dirname, '../fixtures/stack-requests.json')
 const env = { DB_NAME: 'shop', DEBUG: '1' }
 
-/** What is deployed: each twice, so that the second time updates. */
+/**
+ * The sets of files to deploy. Each set is deployed twice, so that the second deployment is an
+ * update.
+ */
 const deployments: readonly (readonly string[])[] = [
   ['web.yml'],
   ['proxy.yml'],
@@ -27,7 +30,10 @@ const deployments: readonly (readonly string[])[] = [
 
 interface Recorded {
   readonly files: readonly string[]
-  /** Method and path with query -> bodies, in no order: docker's is that of a map. */
+  /**
+   * The method, path, query and body of each changing request. The list is sorted, because Docker's
+   * order is random.
+   */
   readonly changes: readonly string[]
 }
 
@@ -68,7 +74,7 @@ for (const { files, changes } of recorded) {
       const ended = await run(argsOf(server.host, files), { env, isReadingFiles: true })
       t.equal(ended.exitCode, 0, ended.err)
     }
-    // Docker passes over the size of /dev/shm.
+    // Docker ignores the size of /dev/shm.
     const asked = changesOf(server.requests).map((each) => each.replace(/"ShmSize":\d+,/, ''))
     t.strictSame(asked, changes)
   })

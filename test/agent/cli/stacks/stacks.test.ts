@@ -1,4 +1,5 @@
-// The stack commands: what they print, what they say of a bad file, how changed configs are rolled.
+// Tests the stack commands, including their output, their errors for invalid files, and the
+// versioning of changed configs.
 
 import t from 'tap'
 import { type SeenRequest, startApiServer } from '../support/api-server.ts'
@@ -361,7 +362,7 @@ t.test('an older leader, which refuses the order, gets the services without it',
     'POST /services/create': (request) => {
       const { Labels: labels } = request.body as { readonly Labels: object }
       if (!('skep.depends-on' in labels)) return routes['POST /services/create']?.(request) ?? {}
-      // As the first release said it.
+      // This is the message of the first release.
       const message =
         'label skep.depends-on: labels that begin with skep. are wishes to the agent, and it does not know this one; there are skep.schedule'
       return { status: 400, body: { message } }

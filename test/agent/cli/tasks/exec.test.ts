@@ -1,4 +1,4 @@
-// exec: which container the command runs in, its streams and its exit code.
+// Tests how `agent exec` chooses a container, and how it handles streams and the exit code.
 
 import type { Duplex } from 'node:stream'
 import t, { type Test } from 'tap'

@@ -1,4 +1,4 @@
-// Logs of services, tasks and nodes: frames of the API as lines of a terminal.
+// Tests how log frames from the API are printed for services, tasks and nodes.
 
 import t from 'tap'
 import { readFrames } from '../../../../agent/cli/containers/conversation.ts'
