@@ -22,12 +22,12 @@ const specification: Readonly<Record<keyof typeof composeKeys, string>> = {
 }
 
 const sections: Readonly<Record<string, keyof typeof composeKeys>> = {
-  'The file': 'top',
-  Services: 'services',
-  deploy: 'deploy',
-  Networks: 'networks',
-  Volumes: 'volumes',
-  'Secrets and configs': 'files',
+  'Top-level keys': 'top',
+  'Service keys': 'services',
+  'Deploy keys': 'deploy',
+  'Network keys': 'networks',
+  'Volume keys': 'volumes',
+  'Secret and config keys': 'files',
 }
 
 /** Parses docs/compose.md, and returns the description of each key by section. */
@@ -69,13 +69,13 @@ const values: Readonly<Record<string, unknown>> = {
   depends_on: ['db'],
 }
 
-t.test('what the page says is passed over or refused, is', async (t) => {
+t.test('the keys that the page lists as ignored or rejected behave that way', async (t) => {
   for (const [key, what] of page.get('services') ?? []) {
     const document = { services: { web: { image: 'a', [key]: values[key] ?? 'x' } } }
     const { file, problems } = readComposeFile(document, {})
     const isRefused = problems.some(({ message }) => message.includes(`${key} is not supported`))
-    t.equal(isRefused, what.startsWith('refused'), `${key}: ${what}`)
-    if (what.startsWith('passed over')) {
+    t.equal(isRefused, what.startsWith('Rejected'), `${key}: ${what}`)
+    if (what.startsWith('Ignored')) {
       t.match(ignoredOptions(file), key, `${key}: ${what}`)
     }
   }
