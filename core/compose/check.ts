@@ -59,7 +59,7 @@ function checkNetwork(body: Json): void {
   if (isClusterNetwork(body)) return validateNetwork(parseNetworkSpec(body))
   throw new CodedError(
     'invalid-argument',
-    `driver ${body['Driver']} makes a network of one node, which services cannot be on: leave driver out`,
+    `driver ${body['Driver']} creates a single-node network, which services cannot use: remove the driver option`,
   )
 }
 
@@ -82,7 +82,7 @@ function* checkService(key: string, { stack, file, data }: Stack): Findings {
   if (parseImage(image) === undefined) {
     const isToBuild = file.services[key]?.build !== undefined
     const remedy = isToBuild
-      ? ': nothing is built here, so build it, push or load it, and name it'
+      ? '; Skep does not build images, so build the image, push or load it, and set "image"'
       : ''
     const why = image === '' ? `no image specified${remedy}` : imageFault(image)
     const message = `invalid image reference for service ${key}: ${why}`

@@ -86,7 +86,7 @@ export function startOrder({ services }: Pick<ComposeFile, 'services'>): StartOr
       const { condition: word = 'service_started', required: isRequired = true } = said
       const condition = conditions[word] ?? 'started'
       const isOptional = condition === 'started' || !isRequired
-      if (said.restart === true) notes.push(`restart of ${service} in ${from}`)
+      if (said.restart === true) notes.push(`the restart option of ${service} in ${from}`)
       if (Object.hasOwn(services, service)) {
         return [{ from, service, condition, isOptional }]
       }
@@ -94,7 +94,7 @@ export function startOrder({ services }: Pick<ComposeFile, 'services'>): StartOr
         const message = `there is no service ${JSON.stringify(service)} in the file`
         throw misplaced(['services', from, 'depends_on', service], message)
       }
-      if (isRequired) notes.push(`${service} in ${from}, which is not in the file`)
+      if (isRequired) notes.push(`${service} in ${from} (no such service in the file)`)
       return []
     }),
   )
@@ -108,9 +108,9 @@ export function startOrder({ services }: Pick<ComposeFile, 'services'>): StartOr
     const names = [...circle.map(({ from }) => from), circle[0]?.from].join(' -> ')
     if (!circle.some(({ isOptional }) => isOptional)) {
       const place = ['services', circle[0]?.from ?? '', 'depends_on']
-      throw misplaced(place, `these services wait for each other, and none would start: ${names}`)
+      throw misplaced(place, `circular dependency, so none of these services could start: ${names}`)
     }
-    notes.push(`${names}, which wait for each other`)
+    notes.push(`${names} (circular dependency)`)
     edges = edges.filter((edge) => !(edge.isOptional && circle.includes(edge)))
   }
 }

@@ -54,7 +54,7 @@ export function parseDotenv(
     const [start, written = '', sign] = /^(?:export[^\S\n]+)?([^=:\n]*)([=:]?)/.exec(rest) ?? ['']
     const name = written.trim()
     if (!/^[\p{L}\p{N}_.[\]-]+$/u.test(name)) {
-      throw fail('does not begin with NAME=: put a value of several lines in quotes')
+      throw fail('expected NAME=value; a value that spans several lines must be quoted')
     }
     if (sign === '') {
       const outside = Object.hasOwn(known, name) ? known[name] : undefined
@@ -152,7 +152,7 @@ function expandBraces(inside: string, of: Parameters<typeof expandValue>[1]): st
   const [, variable, colon, how, rest = ''] =
     /^([_a-z]\w*)(?:(:?)([-?+])(.*))?$/is.exec(inside) ?? []
   if (variable === undefined) {
-    const text = `the value of ${of.name} has a "\${" without a variable: write $$ for a plain $`
+    const text = `the value of ${of.name} contains "\${" without a variable name: write $$ for a literal $`
     throw new CodedError('invalid-argument', text)
   }
   const value = of.env[variable]

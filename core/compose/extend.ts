@@ -81,12 +81,10 @@ function* followExtends(
     const shown = `service ${JSON.stringify(service)}${path === at.path ? '' : ` in ${path}`}`
     if (chain.some((link) => link.path === path && link.service === service)) {
       const way = chain.slice(1).map((link) => JSON.stringify(link.service))
-      throw wrong(
-        `${shown} extends itself${way.length === 0 ? '' : `, by way of ${way.join(', ')}`}`,
-      )
+      throw wrong(`${shown} extends itself${way.length === 0 ? '' : ` through ${way.join(', ')}`}`)
     }
     if (chain.length > limits.composeDepthMax) {
-      throw wrong(`goes over more than ${limits.composeDepthMax} services`)
+      throw wrong(`the chain of extended services is longer than ${limits.composeDepthMax}`)
     }
     const found: ExtendingFile | undefined = path === at.path ? own : yield { path, service }
     const said: ComposeService | undefined = found?.file.services[service]

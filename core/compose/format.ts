@@ -22,7 +22,7 @@ import { labels } from './syntax.ts'
 /** The rule for the names of services, networks, volumes, secrets and configs. */
 const names: Names = {
   pattern: /^[a-zA-Z0-9._-]+$/,
-  allowed: 'letters, digits, ".", "_" and "-" are allowed',
+  allowed: 'only letters, digits, ".", "_" and "-" are allowed',
 }
 
 const addressPool = table({
@@ -73,7 +73,10 @@ const config = external(table(fileFields, { kept: ['content'] }))
 const { content: _, ...secretFields } = fileFields
 const secret = external(
   table(secretFields, {
-    refused: { content: 'a secret in the file is none: name a file, or a variable in environment' },
+    refused: {
+      content:
+        'a secret must not be stored in the Compose file; use "file" or "environment" instead',
+    },
   }),
 )
 
@@ -88,7 +91,7 @@ const topFields = {
   secrets: named(orEmpty(secret), names),
   configs: named(orEmpty(config), names),
 }
-const refused = { models: 'run the model as a service, and give its address in environment' }
+const refused = { models: 'run the model as a service, and pass its address in "environment"' }
 
 export const composeFile: Reader<Readonly<Record<string, unknown>>> = table(topFields, { refused })
 
@@ -114,7 +117,7 @@ function version(value: unknown, spot: Parameters<Reader>[1]): string | undefine
   const said = String(value)
   if (/^3\.(\d|1[0-3])$/.test(said)) return said
   if (/^([23](\.\d+)?)?$/.test(said)) return versionNewest
-  return spot.wrong(`${said} is not supported: leave it out`)
+  return spot.wrong(`${said} is not supported: remove the version key`)
 }
 
 /** Reads `external: true`, or the older form `external: { name: other }`. */
@@ -135,7 +138,7 @@ function external(read: Reader<Readonly<Record<string, unknown>>>, makers: reado
     if (maker !== undefined) spot.wrong(`cannot have both external and ${maker}`)
     const older = isMapping(said) ? said['name'] : undefined
     if (older !== undefined && object['name'] !== undefined) {
-      spot.wrong('has both external.name and name: only use name')
+      spot.wrong('cannot have both external.name and name: use only name')
     }
     const name = older ?? object['name'] ?? spot.place.at(-1)
     return { name, ...object, ...(older === undefined ? {} : { name }), external: true }

@@ -53,7 +53,7 @@ export function ignoredOptions(file: ComposeFile, stack = ''): string {
       : `Ignoring deprecated options:\n\n${old.map((name) => `${name}: ${deprecated[name]}`).join('\n\n')}\n\n`,
     bridges.length === 0
       ? ''
-      : `Using driver overlay, which reaches all nodes, for networks of driver bridge: ${bridges.map(([name]) => name).join(', ')}\n\n`,
+      : `Using the overlay driver instead of bridge, so that these networks reach all nodes: ${bridges.map(([name]) => name).join(', ')}\n\n`,
   ].join('')
 }
 

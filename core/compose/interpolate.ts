@@ -29,12 +29,12 @@ export function interpolate(document: unknown, env: Environment, findings: Findi
       const swallowed = /(?<!\$)(?:\$\$)*\$([_a-z][_a-z0-9]*)(:?[-?][^}]*)/i.exec(text)
       if (swallowed !== null) {
         const [, variable, rest] = swallowed
-        const message = `${name}: $${variable}${rest} is read as \${${variable}${rest}}; write \${${variable}} to end the name there`
+        const message = `${name}: $${variable}${rest} is interpreted as \${${variable}${rest}}; write \${${variable}} if the variable name ends there`
         findings.warnings.push({ place, message })
       }
       const [, outer] = /(?<!\$)(?:\$\$)*\$\{(\w+):?-[^}$]*\$[{_a-z]/i.exec(text) ?? []
       if (outer !== undefined) {
-        const message = `${name}: the default of ${outer} has a variable, which docker's stacks take for text up to the first "}": give ${outer} its default in .env`
+        const message = `${name}: the default of ${outer} contains a variable, but is treated as literal text up to the first "}", as in "docker stack"; set the default of ${outer} in .env instead`
         findings.warnings.push({ place, message })
       }
       const missing = new Set<string>()
@@ -62,7 +62,7 @@ export function interpolate(document: unknown, env: Environment, findings: Findi
   const replaced = visit(document, [])
   const [first] = unset.values()
   if (first !== undefined) {
-    const message = `${notSet([...unset.keys()])}, and so empty`
+    const message = `${notSet([...unset.keys()])}; using an empty string`
     findings.warnings.push({ place: first, message })
   }
   return replaced

@@ -11,7 +11,7 @@ import { textOrList } from './syntax.ts'
 const localPath: Reader<string> = (value, spot) => {
   const path = text(value, spot)
   if (path === undefined || !isRemote(path)) return path
-  return spot.wrong(`is not on this machine (${path}): fetch it first, and name the file`)
+  return spot.wrong(`is not a local file (${path}): download it first, and give its local path`)
 }
 
 const localPaths: Reader<readonly string[]> = (value, spot) =>
@@ -33,7 +33,7 @@ export const envFiles: Reader<readonly (string | ComposeEnvFile)[]> = (value, sp
     if (!isMapping(item)) return text(item, here)
     const file = longEnvFile(item, here) as ComposeEnvFile | undefined
     if (file?.format === undefined || file.format === 'raw') return file
-    return here.at('format').wrong(`must be raw, or left out, not ${JSON.stringify(file.format)}`)
+    return here.at('format').wrong(`must be "raw" or omitted, not ${JSON.stringify(file.format)}`)
   })(value, spot)
 }
 
@@ -71,7 +71,7 @@ export const device: Reader<string> = (value, spot) => {
     : value
   if (typeof short === 'string' && /^[^/]+\/[^/=]+=/.test(short)) {
     return spot.wrong(
-      `${short} is chosen by a driver (CDI), which services have none of: name its files in /dev`,
+      `${short} is a CDI device, which services do not support: list its device files in /dev instead`,
     )
   }
   return parsed((string) => {
@@ -93,7 +93,9 @@ export const pullWish: Reader<string> = (value, spot) => {
 export const platform: Reader<string> = (value, spot) => {
   const name = text(value, spot)
   if (name === undefined || name === '' || /^[a-z]+(\/\w+){0,2}$/.test(name)) return name
-  return spot.wrong(`must be SYSTEM/ARCHITECTURE such as linux/arm64, not ${JSON.stringify(name)}`)
+  return spot.wrong(
+    `must have the form OS/ARCHITECTURE, such as linux/arm64, not ${JSON.stringify(name)}`,
+  )
 }
 
 /**

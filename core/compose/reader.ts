@@ -59,7 +59,7 @@ function shownValue(value: unknown): string {
   const short =
     value.length > shownCharactersMax ? `${value.slice(0, shownCharactersMax)}...` : value
   const isOdd = /:[\u00a0\u2000-\u200b\u3000]/.test(value)
-  return `${JSON.stringify(short)}${isOdd ? ', whose space after the colon is none for YAML: type it again' : ''}`
+  return `${JSON.stringify(short)}${isOdd ? ' (the colon is followed by a special space character; replace it with a normal space)' : ''}`
 }
 
 const shownCharactersMax = 80
@@ -87,7 +87,7 @@ export const scalar: Reader<string> = (value, spot) => {
   if (value instanceof Numeral && /^[-+]?0\w|_/.test(value.written)) {
     const name = formatPlace(spot.place)
     spot.warn(
-      `${name}: ${value.written} is the number ${value}; put it in quotes to keep it as it is`,
+      `${name}: ${value.written} is read as the number ${value}; put it in quotes to keep it as written`,
     )
   }
   return String(value)
@@ -180,7 +180,7 @@ export interface Names {
   readonly allowed: string
 }
 
-const anyName: Names = { pattern: /^[\s\S]+$/, allowed: 'it cannot be empty' }
+const anyName: Names = { pattern: /^[\s\S]+$/, allowed: 'the name cannot be empty' }
 
 /**
  * Creates a reader for a mapping whose keys are chosen by the user. The result is sorted by key.
@@ -193,7 +193,7 @@ export function named<T>(
     if (!isMapping(value)) return spot.expected('a mapping', value)
     const entries = Object.entries(value).flatMap(([key, each]) => {
       if (!pattern.test(key)) {
-        spot.at(key).wrong(`is no valid name: ${allowed}`)
+        spot.at(key).wrong(`is not a valid name: ${allowed}`)
         return []
       }
       const read = item(each, spot.at(key))
@@ -245,7 +245,8 @@ export function table(
       // warning.
       else here.warn(`ignoring ${spot.place.findLast((part) => typeof part === 'string')}.${key}`)
     }
-    for (const key of required) if (value[key] === undefined) spot.wrong(`lacks ${key}`)
+    for (const key of required)
+      if (value[key] === undefined) spot.wrong(`is missing the required key ${key}`)
     const read = Object.entries(fields).flatMap(([key, reader]) => {
       // A key without a value, such as `ports:`, is treated as absent.
       if (!Object.hasOwn(value, key) || value[key] === null) return []

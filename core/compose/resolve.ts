@@ -186,7 +186,7 @@ function resolveVolume(
   if (source === '') throw misplaced(place, 'a bind mount needs a source')
   const home = env['HOME']
   if (source.startsWith('~') && home === undefined) {
-    throw misplaced(place, `${source}: there is no HOME in the environment`)
+    throw misplaced(place, `cannot expand ${source}: the HOME variable is not set`)
   }
   const path = source.startsWith('~') ? `${home}${source.slice(1)}` : source
   return { ...volume, source: absolutePath(directory, path) }
@@ -203,7 +203,7 @@ function resolveObjects(
       (way) => object[way] !== undefined,
     )
     if (given.length === 0) {
-      throw misplaced([kind, name], 'lacks file, environment, or external: true')
+      throw misplaced([kind, name], 'one of file, environment or "external: true" is required')
     }
     if (given.length > 1) throw misplaced([kind, name], `cannot have both ${given.join(' and ')}`)
     const { file: path } = object

@@ -38,7 +38,7 @@ import {
 
 const limitNames: Names = {
   pattern: /^[a-z]+$/,
-  allowed: 'write it in small letters, as in nofile',
+  allowed: 'use lower-case letters, as in nofile',
 }
 
 const updateConfig = table(
@@ -58,7 +58,7 @@ const genericResource = table({
 })
 
 const useGenericResources =
-  'reserve generic_resources, which nodes offer by --node-generic-resource, and give the service its files in devices'
+  'reserve "generic_resources", which nodes advertise with --node-generic-resource, and list the device files in "devices"'
 
 const resources = table(
   {
@@ -108,21 +108,21 @@ const healthCheck = table(
 )
 
 const useVolumes =
-  'define a volume in the top-level volumes, and name it in the volumes of each service that has it'
+  'define a volume in the top-level volumes section, and mount it in each service that needs it'
 const useCommand = 'make it part of the command, as in sh -c "prepare && exec serve"'
-const useAddress = 'run it as a service, or give its address in environment'
+const useAddress = 'run it as a service, or pass its address in "environment"'
 
 /** Maps each field that a cluster cannot support to the suggested alternative. */
 const refused = {
   volume_driver: useVolumes,
   volumes_from: useVolumes,
-  device_cgroup_rules: 'name the files in devices',
+  device_cgroup_rules: 'list the device files in "devices"',
   gpus: useGenericResources,
   models: useAddress,
   provider: useAddress,
   pre_start: useCommand,
   post_start: useCommand,
-  pre_stop: 'have the container do it when it gets its stop_signal',
+  pre_stop: 'make the container run the hook when it receives its stop_signal',
   use_api_socket: 'mount /run/skep/agent.sock in volumes, and place the service on managers',
 } as const
 

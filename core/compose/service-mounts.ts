@@ -87,7 +87,7 @@ function sizeBytes(size: string, place: DocumentPath): number {
   try {
     return parseMemoryBytes(size)
   } catch {
-    throw misplaced(place, `size must be one such as 64m or 50%, not ${JSON.stringify(size)}`)
+    throw misplaced(place, `size must be a value such as 64m or 50%, not ${JSON.stringify(size)}`)
   }
 }
 
@@ -102,7 +102,8 @@ function mount(volume: ServiceVolume, place: DocumentPath, around: MountSurround
   if (other !== undefined) {
     throw misplaced(place, `${other} options are incompatible with type ${type}`)
   }
-  if (type === 'tmpfs' && source !== '') throw misplaced(place, 'a tmpfs has no source')
+  if (type === 'tmpfs' && source !== '')
+    throw misplaced(place, 'a tmpfs mount cannot have a source')
   if (type !== 'tmpfs' && type !== 'volume' && source === '') {
     throw misplaced(place, `type ${type} needs a source`)
   }
@@ -152,7 +153,7 @@ function mountOptions(
   if (named === undefined) {
     throw misplaced(
       place,
-      `undefined volume ${JSON.stringify(source)}: add it to the volumes of the file`,
+      `undefined volume ${JSON.stringify(source)}: define it in the top-level volumes section`,
     )
   }
   const { nocopy, subpath, labels } = volume.volume ?? {}

@@ -25,7 +25,10 @@ export function resources(service: ComposeService, place: DocumentPath): Json {
   const same = (key: string, values: readonly (number | undefined)[]): number => {
     const [first = 0, second = first] = values.filter((value) => value !== undefined && value > 0)
     if (first === second) return first
-    throw misplaced([...place, key], 'deploy.resources says something else: leave one of them out')
+    throw misplaced(
+      [...place, key],
+      'conflicts with the value in deploy.resources; remove one of them',
+    )
   }
   const bytes = (text: string | undefined): number => parseMemoryBytes(text ?? '0')
   const quotaCpus = quota > 0 ? Math.round((quota / period) * 1e9) : 0
@@ -69,6 +72,6 @@ function swapBytes(
   if (both >= memory) return both - memory
   throw misplaced(
     [...place, 'memswap_limit'],
-    `${written} is less than the memory limit: it counts memory and swap together`,
+    `${written} is less than the memory limit; the value is the sum of memory and swap`,
   )
 }

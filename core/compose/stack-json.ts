@@ -40,7 +40,10 @@ export function undefinedName(
   at: string | number,
 ): Error {
   const what = `undefined ${kind.slice(0, -1)} ${JSON.stringify(name)}`
-  return misplaced(['services', service, kind, at], `${what}: add it to the ${kind} of the file`)
+  return misplaced(
+    ['services', service, kind, at],
+    `${what}: define it in the top-level ${kind} section`,
+  )
 }
 
 /** Converts a duration such as "1m30s" to nanoseconds, the unit that the API uses. */

@@ -409,7 +409,7 @@ function restartPolicy(
     if (!['any', 'on-failure', 'none'].includes(condition)) {
       throw misplaced(
         [...place, 'deploy', 'restart_policy', 'condition'],
-        `unknown condition ${JSON.stringify(condition)}: any, on-failure and none are known`,
+        `unknown condition ${JSON.stringify(condition)}: use any, on-failure or none`,
       )
     }
     return defined({
@@ -425,7 +425,7 @@ function restartPolicy(
   if (name === 'on-failure') return { Condition: 'on-failure', MaxAttempts: Number(attempts) }
   throw misplaced(
     [...place, 'restart'],
-    `unknown policy ${JSON.stringify(restart)}: no, always, unless-stopped and on-failure[:COUNT] are known`,
+    `unknown policy ${JSON.stringify(restart)}: use no, always, unless-stopped or on-failure[:COUNT]`,
   )
 }
 
@@ -447,7 +447,7 @@ function mode({ deploy = {}, scale }: ComposeService, service: DocumentPath): Js
   const { mode: name, replicas = scale } = deploy
   const place = [...service, 'deploy']
   if (scale !== undefined && scale !== replicas) {
-    throw misplaced([...service, 'scale'], 'deploy.replicas says something else: leave one out')
+    throw misplaced([...service, 'scale'], 'conflicts with deploy.replicas; remove one of them')
   }
   switch (name) {
     case 'replicated':
@@ -466,7 +466,7 @@ function mode({ deploy = {}, scale }: ComposeService, service: DocumentPath): Js
     default:
       throw misplaced(
         [...place, 'mode'],
-        `unknown mode ${JSON.stringify(name)}: replicated, global, replicated-job and global-job are known`,
+        `unknown mode ${JSON.stringify(name)}: use replicated, global, replicated-job or global-job`,
       )
   }
 }

@@ -39,7 +39,7 @@ export const duration: Reader<string> = (value, spot) => {
   if (written === undefined) return undefined
   const isBare = /^\d+(\.\d+)?$/.test(written) && Number(written) !== 0
   if (isBare)
-    return spot.wrong(`lacks a unit: write ${written}s for seconds, ${written}m for minutes`)
+    return spot.wrong(`has no unit: write ${written}s for seconds or ${written}m for minutes`)
   return writtenDuration(written, spot)
 }
 
@@ -158,7 +158,7 @@ const longPort = table({
 function publishedPort(value: unknown, spot: Spot): number | undefined {
   if (typeof value !== 'string' || !/^\d+-\d+$/.test(value)) return count(value, spot)
   return spot.wrong(
-    `is a range (${value}): name one port, or leave it out for one of the cluster's`,
+    `cannot be a range (${value}): give one port, or omit it to let the cluster choose`,
   )
 }
 
@@ -225,7 +225,7 @@ const fileMode: Reader<number> = (value, spot) => {
     const octal = mode?.toString(8).padStart(4, '0')
     const name = formatPlace(spot.place)
     spot.warn(
-      `${name}: ${value} is decimal, which makes the mode ${octal}; write 0${value} if you mean that`,
+      `${name}: ${value} is read as a decimal number, which gives mode ${octal}; write 0${value} for an octal mode`,
     )
   }
   return mode
@@ -277,7 +277,7 @@ function isWindowsPath(text: string): boolean {
 }
 
 function windowsPath(text: string): string {
-  return `has a Windows path, ${JSON.stringify(text)}: the nodes run Linux, write a path of theirs`
+  return `contains a Windows path, ${JSON.stringify(text)}: use a path on the Linux nodes`
 }
 
 const propagations = ['rprivate', 'private', 'rshared', 'shared', 'rslave', 'slave']
@@ -289,9 +289,9 @@ const propagations = ['rprivate', 'private', 'rshared', 'shared', 'rslave', 'sla
 function shortVolume(string: string, spot: Spot): ServiceVolume | undefined {
   const parts = string.split(':')
   if (parts.includes(''))
-    return spot.wrong(`is no volume: empty section in ${JSON.stringify(string)}`)
+    return spot.wrong(`is not a valid volume: empty section in ${JSON.stringify(string)}`)
   if (parts.length > 3)
-    return spot.wrong(`is no volume: too many colons in ${JSON.stringify(string)}`)
+    return spot.wrong(`is not a valid volume: too many colons in ${JSON.stringify(string)}`)
   const [first = '', target, options = ''] = parts
   if (target === undefined) return { type: 'volume', target: first }
   const wishes = options.split(',')

@@ -205,7 +205,7 @@ export function checkTemplating({
   if (templating.name !== templateDriver) {
     throw new CodedError(
       'not-supported',
-      `--template-driver ${templating.name}: there is no such template driver; use ${templateDriver}`,
+      `--template-driver ${templating.name}: unknown template driver; use ${templateDriver}`,
       { detail: { path: 'Spec.Templating' } },
     )
   }
@@ -213,7 +213,7 @@ export function checkTemplating({
   if (first + second === 0xff + 0xfe && Math.abs(first - second) === 1) {
     throw new CodedError(
       'invalid-argument',
-      'a template in UTF-16 would stay as it is: save it as UTF-8',
+      'a template in UTF-16 cannot be expanded: save the file as UTF-8',
     )
   }
   const known = [...Object.keys(functions), 'secret', 'config', 'env']

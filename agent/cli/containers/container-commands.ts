@@ -78,7 +78,8 @@ export const containerCommands: readonly CliCommand[] = [
     type: 'command',
     name: 'cp',
     usage: '[OPTIONS] CONTAINER:PATH|file|- CONTAINER:PATH|file|-',
-    short: 'Copy files between a container and this machine; - is a tar archive',
+    short:
+      'Copy files between a container and this machine (use "-" for a tar archive on stdin or stdout)',
     arguments: exactly(2),
     flags: [
       {
@@ -93,7 +94,12 @@ export const containerCommands: readonly CliCommand[] = [
         kind: 'bool',
         help: 'Always follow symbol link in SRC_PATH',
       },
-      { name: 'quiet', short: 'q', kind: 'bool', help: 'Do not say what was copied' },
+      {
+        name: 'quiet',
+        short: 'q',
+        kind: 'bool',
+        help: 'Do not print a summary of the copied files',
+      },
     ],
     run: async (context) => (await import('./copy.ts')).copyFiles(context),
   },

@@ -63,7 +63,7 @@ const rows: readonly Row[] = [
   ['no-healthcheck', 'bool', 'Disable any container-specified HEALTHCHECK'],
   ['oom-score-adj', 'int', "Tune host's OOM preferences (-1000 to 1000)"],
   ['pids-limit', 'int', 'Tune container pids limit (set -1 for unlimited)'],
-  ['platform', 'string', 'Platform of the image, as linux/arm64'],
+  ['platform', 'string', 'Platform of the image (e.g., linux/arm64)'],
   ['privileged', 'bool', 'Give extended privileges to this container'],
   ['publish', 'list', "Publish a container's port(s) to the host", { short: 'p' }],
   ['publish-all', 'bool', 'Publish all exposed ports to random ports', { short: 'P' }],

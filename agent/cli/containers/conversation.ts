@@ -79,7 +79,7 @@ export async function converse(
   } catch (error) {
     if (error instanceof CodedError) throw error
     if (!isDetached)
-      throw new CodedError('unavailable', `the connection to the command broke: ${error}`)
+      throw new CodedError('unavailable', `the connection to the command was lost: ${error}`)
   } finally {
     stopReading()
     restore()

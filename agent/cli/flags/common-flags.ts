@@ -69,7 +69,7 @@ export const logFlags: readonly Flag[] = [
 
 /** The flags of `agent exec` and `agent container exec`. */
 export const execFlags: readonly Flag[] = [
-  { name: 'detach', short: 'd', kind: 'bool', help: 'Leave the command running in the background' },
+  { name: 'detach', short: 'd', kind: 'bool', help: 'Run the command in the background' },
   {
     name: 'detach-keys',
     kind: 'string',

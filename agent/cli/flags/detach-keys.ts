@@ -21,7 +21,7 @@ export function parseDetachKeys(text: string): readonly number[] {
     if (control >= 0 && key.length === 6) return control
     if (key.length === 1) return key.charCodeAt(0)
     throw invalid(
-      `invalid detach keys (${text}): ${key} is neither one character nor ctrl- and one of a-z@[\\]^_`,
+      `invalid detach keys (${text}): ${key} must be a single character, or ctrl- followed by one of a-z@[\\]^_`,
     )
   })
 }

@@ -71,7 +71,7 @@ export const serviceCommands: readonly CliCommand[] = [
     type: 'command',
     name: 'rebalance',
     usage: 'SERVICE [SERVICE...]',
-    short: 'Move tasks to nodes that have fewer of them, one after the other',
+    short: 'Spread the tasks of one or more services evenly across the nodes',
     arguments: atLeast(1),
     flags: [],
     run: async (context) => (await import('./service.ts')).rebalanceServices(context),

@@ -191,7 +191,7 @@ const commonFlags: readonly Flag[] = [
     { since: '1.37' },
   ),
   flag('oom-score-adj', 'int', "Tune host's OOM preferences (-1000 to 1000) ", { since: '1.46' }),
-  flag('shm-size', 'bytes', 'Size of /dev/shm (0 = the default, 64m)'),
+  flag('shm-size', 'bytes', 'Size of /dev/shm (0 uses the default of 64m)'),
 ]
 
 export const createFlags: readonly Flag[] = [

@@ -295,8 +295,8 @@ function formatIngress(ingress: IngressJson | undefined): string {
       ` ${name}: ${formatPortStats(port)}, ${port.Retries ?? 0} retried, ${port.Refused ?? 0} refused`,
       ...(port.Nodes ?? []).map((node) => {
         const isWell = node.State === 'listening'
-        const state = isWell ? `${node.Connections ?? 0} came in` : (node.Reason ?? node.State)
-        return `  by ${node.Hostname ?? ''}: ${state}`
+        const state = isWell ? `${node.Connections ?? 0} accepted` : (node.Reason ?? node.State)
+        return `  via ${node.Hostname ?? ''}: ${state}`
       }),
       ...(port.Tasks ?? []).flatMap((task) => {
         const place = names.get(task.NodeID) ?? task.NodeID ?? ''
@@ -310,7 +310,7 @@ function formatIngress(ingress: IngressJson | undefined): string {
     ]
   })
   const missed = (ingress.Missed ?? []).map(
-    ({ Hostname, Reason }) => ` not counted: ${Hostname ?? ''}: ${Reason ?? ''}`,
+    ({ Hostname, Reason }) => ` no statistics from ${Hostname ?? ''}: ${Reason ?? ''}`,
   )
   return `\nIngress:${[...rows, ...missed].map((row) => `\n${row}`).join('')}`
 }

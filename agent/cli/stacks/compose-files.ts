@@ -121,7 +121,7 @@ function writeLeftOut(io: CliIo, leftOut: Readonly<Record<string, readonly strin
   const names = services.map(([name, profiles]) => `${name} (${profiles.join(', ')})`)
   writeWarning(
     io,
-    `left out, as their profiles are not asked for: ${names.join(', ')}; --profile NAME asks for one, --profile '*' for all`,
+    `Skipping services whose profiles are not enabled: ${names.join(', ')}. Use --profile NAME to enable a profile, or --profile '*' to enable all profiles.`,
   )
 }
 

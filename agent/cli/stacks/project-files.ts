@@ -98,10 +98,10 @@ export class ProjectFiles {
         allWrong([formatFinding(source, { place: ['include', index], message })])
       const next = [...chain, whole]
       if (included.paths.some((one) => next.includes(one))) {
-        throw fail(`${included.paths.join(', ')} includes itself, by way of ${next.join(', ')}`)
+        throw fail(`${included.paths.join(', ')} includes itself through ${next.join(', ')}`)
       }
       if (next.length > limits.composeDepthMax) {
-        throw fail(`files include each other more than ${limits.composeDepthMax} deep`)
+        throw fail(`includes are nested more than ${limits.composeDepthMax} levels deep`)
       }
       const key = JSON.stringify(included)
       if (this.#included.has(key)) continue
@@ -139,7 +139,7 @@ export class ProjectFiles {
         place[0] !== 'services' || /^(networks|ulimits|depends_on)$/.test(`${place[2]}`)
       if (isWhole || hasPlace(file, place)) continue
       if (!this.files.some((earlier) => hasPlace(earlier.file, place))) continue
-      const message = `${formatPlace(place)} keeps its earlier value, as docker's stacks pass over what is false, 0 or empty: write !override before the value`
+      const message = `${formatPlace(place)} keeps its earlier value because false, 0 and empty values do not override, as in "docker stack". Write !override before the value.`
       writeWarning(this.#io, formatFinding(source, { place, message }))
     }
   }
@@ -161,7 +161,10 @@ export class ProjectFiles {
   async #read(path: string): Promise<Source> {
     this.#filesRead += 1
     if (this.#filesRead > limits.composeFilesMax) {
-      throw exitError(`${path}: a stack has at most ${limits.composeFilesMax} compose files`, 1)
+      throw exitError(
+        `${path}: a stack can have at most ${limits.composeFilesMax} Compose files`,
+        1,
+      )
     }
     return await readSource(this.#io, path)
   }

@@ -42,12 +42,12 @@ export async function withVariables(
   let variables: Readonly<Record<string, string>>
   try {
     const text = await readTextIfAny(io, path)
-    if (text === undefined && isNamed) throw exitError('there is no such file', 1)
+    if (text === undefined && isNamed) throw exitError('no such file', 1)
     variables = text === undefined ? {} : parseDotenv(text, env, { earlier })
   } catch (error) {
     if (!(error instanceof CodedError)) throw error
     if (isNamed) throw exitError(`${path}: ${error.message}`, 1)
-    writeWarning(io, `${path} is passed over: ${error.message}`)
+    writeWarning(io, `Ignoring ${path}: ${error.message}`)
     return env
   }
   const told = Object.entries(variables).map(([name, value]) => {
@@ -81,11 +81,8 @@ export function behind(
 export function writeFound(io: CliIo, found: FoundVariables): void {
   for (const [path, names] of found) {
     const what = [...names].sort().join(', ')
-    const way = `${disablingVariable}=1 leaves it out`
-    writeWarning(
-      io,
-      `from ${path}, as the environment has no ${what}: docker's stacks do not read that file; ${way}`,
-    )
+    const way = `Set ${disablingVariable}=1 to ignore it.`
+    writeWarning(io, `Using ${what} from ${path}. "docker stack" does not read this file. ${way}`)
   }
 }
 
@@ -126,7 +123,7 @@ function warnOfQuotes(io: CliIo, path: string, lines: readonly string[]): void {
   if (quoted.length > names.length) names.push('...')
   writeWarning(
     io,
-    `${path}: the quotes are part of ${names.join(', ')}, as docker's stacks have it; "env_file: [{path: ...}]" reads the file as Compose does`,
+    `${path}: The quotes are kept as part of the value of ${names.join(', ')}, as in "docker stack". Use "env_file: [{path: ...}]" to read the file as Compose does.`,
   )
 }
 

@@ -38,7 +38,7 @@ export async function readSource(io: CliIo, path: string): Promise<Source> {
       ? await io.stdin.readAll(fileBytesMax + 1)
       : await io.readFile(path, fileBytesMax + 1)
   if (bytes.length > fileBytesMax) {
-    throw exitError(`${path}: a compose file has at most ${fileBytesMax} bytes`, 1)
+    throw exitError(`${path}: a Compose file must not be larger than ${fileBytesMax} bytes`, 1)
   }
   const shown = path === '-' ? 'stdin' : path
   const text = readText(bytes, shown)

@@ -132,7 +132,7 @@ async function findModeChanges(
     const before = modeNames[field]
     const after = modeName(key, { file, hasReplicas: before === 'replicated' })
     if (before === undefined || before === after) return []
-    const message = `services.${key}.deploy.mode: service mode change is not allowed, from ${before} to ${after}: remove it first, with "agent service rm ${name}"`
+    const message = `services.${key}.deploy.mode: service mode change is not allowed (from ${before} to ${after}); remove the service first with "agent service rm ${name}"`
     return [{ place: ['services', key, 'deploy', 'mode'], message }]
   })
 }

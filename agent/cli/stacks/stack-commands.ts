@@ -14,7 +14,7 @@ const composeFileFlag: Flag = {
 const profileFlag: Flag = {
   name: 'profile',
   kind: 'list',
-  help: 'Also services of this profile; "*" is all (default: COMPOSE_PROFILES)',
+  help: 'Enable the services of a profile, or "*" for all profiles (default: COMPOSE_PROFILES)',
 }
 
 export const stackCommands: readonly CliCommand[] = [
@@ -77,12 +77,16 @@ export const stackCommands: readonly CliCommand[] = [
     type: 'command',
     name: 'diff',
     usage: '[OPTIONS] [STACK]',
-    short: 'Show what a deployment of the same files would change',
+    short: 'Show what deploying the Compose files would change',
     arguments: between(0, 1),
     flags: [
       composeFileFlag,
       profileFlag,
-      { name: 'exit-code', kind: 'bool', help: 'Exit with 1 if anything would change' },
+      {
+        name: 'exit-code',
+        kind: 'bool',
+        help: 'Exit with status 1 if the deployment would change anything',
+      },
     ],
     run: async (context) => (await import('./stack-diff.ts')).diffStack(context),
   },

@@ -235,8 +235,11 @@ async function deployService(
     send(body).catch((error: unknown) => {
       const older = withoutNewLabels(body, error)
       if (older === undefined) throw error
-      const help = 'deploy again once the agents of all managers are upgraded'
-      writeWarning(io, `${name} ${older.loss}: the leader is too old; ${help}`)
+      const help = 'Deploy again after all managers have been upgraded.'
+      writeWarning(
+        io,
+        `${name} ${older.loss} because the leader runs an older version of Skep. ${help}`,
+      )
       return send(older.body)
     }),
   )
@@ -259,8 +262,8 @@ async function versionOf({ api }: CommandContext, old: ServiceJson): Promise<num
  * each label.
  */
 const newLabels: Readonly<Record<string, string>> = {
-  [dependsOnLabel]: 'starts without waiting for others',
-  [pullPolicyLabel]: 'asks a registry for its image',
+  [dependsOnLabel]: 'starts without waiting for its dependencies',
+  [pullPolicyLabel]: 'ignores its pull policy',
 }
 
 /**

@@ -52,7 +52,7 @@ export async function findHostProblems(
     }
     const missing = await findMissingSecret(context, { stack, file, key })
     if (missing !== undefined)
-      refuse(`secret not found: ${missing}; add it to the secrets of the file`)
+      refuse(`secret not found: ${missing}; define it in the top-level secrets section`)
   }
   return problems
 }

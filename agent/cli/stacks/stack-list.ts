@@ -25,7 +25,10 @@ const stackForm: ListForm = {
 /** Throws if a stack name is empty or consists only of quotes and white space. */
 export function checkStackName(name: string): void {
   if (name === '')
-    throw exitError('Name the stack: behind the command, or as "name" in the file', 1)
+    throw exitError(
+      'no stack name given: pass the name as an argument, or set "name" in the Compose file',
+      1,
+    )
   if (name.replace(/[\s"']/g, '') !== '') return
   throw exitError(`invalid stack name: ${JSON.stringify(name)}`, 1)
 }
@@ -173,7 +176,7 @@ export async function removeAll(
       await api.delete(`/${kind}s/${id}`)
     } catch (error) {
       isWhole = false
-      writeLine(io.stderr, `Failed to remove ${kind} ${id}: ${messageOf(error)}`)
+      writeLine(io.stderr, `Failed to remove ${kind} ${name}: ${messageOf(error)}`)
     }
   }
   return isWhole

@@ -34,42 +34,41 @@ export function explainSyntax({ code, message }: SyntaxError, { text, line }: Wh
   const lines = text.split('\n')
   const here = lines[line - 1] ?? ''
   if (/^\s*(```|~~~)/.test(here)) {
-    return `${here.trim()} is Markdown, not YAML: take the lines with ${here.trim().slice(0, 3)} away`
+    return `${here.trim()} is Markdown, not YAML: remove the lines that start with ${here.trim().slice(0, 3)}`
   }
   const odd = [here, lines[line - 2] ?? ''].find((each) => oddSpace.test(each))
   if (odd !== undefined) return oddSpaceIn(odd)
-  return words[code]?.(here.trim(), message) ?? `cannot be read as YAML: ${message}`
+  return words[code]?.(here.trim(), message) ?? `invalid YAML: ${message}`
 }
 
 function oddSpaceIn(text: string): string {
   const code = oddSpace.exec(text)?.[0].charCodeAt(0).toString(16).toUpperCase().padStart(4, '0')
-  return `a space that is none for YAML (U+${code}, as web pages have): type it again`
+  return `found a special space character (U+${code}), probably copied from a web page: replace it with a normal space`
 }
 
-const indentation =
-  'is indented differently from the lines that it belongs to: give them the same spaces'
+const indentation = 'inconsistent indentation: indent this line like the other lines of its block'
 
 const words: Readonly<Record<string, (line: string, message: string) => string>> = {
-  TAB_AS_INDENT: () => 'begins with a tab: indent with spaces',
+  TAB_AS_INDENT: () => 'the line is indented with a tab: use spaces instead',
   BAD_INDENT: (_, message) =>
     message.startsWith('Flow')
       ? `a ${/map/.test(message) ? '{' : '['} before this line is not closed, or this line is not indented`
       : indentation,
   MULTILINE_IMPLICIT_KEY: (line) =>
-    `could not find the ":" behind ${JSON.stringify(line)}: write ${JSON.stringify(`${line}:`)}, or indent what follows`,
+    `missing ":" after ${JSON.stringify(line)}: write ${JSON.stringify(`${line}:`)}, or indent the following lines`,
   BLOCK_AS_IMPLICIT_KEY: () =>
-    'a value cannot have ": " in it, nor indented lines below it: put the value in quotes, or correct the indentation',
+    'an unquoted value cannot contain ": " or be followed by indented lines: put the value in quotes, or correct the indentation',
   BAD_SCALAR_START: (_, message) =>
     `a value cannot begin with ${message.at(-1)}: put the whole value in quotes`,
   BAD_ALIAS: () => 'a value that begins with * or & has to be in quotes',
   BAD_DQ_ESCAPE: (_, message) =>
-    `${message.split(' ').at(-1)} means nothing in double quotes: write \\\\ for a backslash, or use single quotes`,
+    `${message.split(' ').at(-1)} is not a valid escape sequence in double quotes: write \\\\ for a backslash, or use single quotes`,
   MISSING_CHAR: (line, message) =>
     message.startsWith('Missing closing')
       ? `a ${message.includes('"') ? 'double' : 'single'} quote before this line is not closed`
-      : `${JSON.stringify(line)} lacks a colon, a comma or a line end`,
+      : `${JSON.stringify(line)} is missing a colon, a comma or a line break`,
   UNEXPECTED_TOKEN: (line) =>
-    `there is something behind the end of a value in ${JSON.stringify(line)}: put the whole value in quotes`,
+    `unexpected text after the end of a value in ${JSON.stringify(line)}: put the whole value in quotes`,
   RESOURCE_EXHAUSTION: () => tooDeep,
   KEY_OVER_1024_CHARS: () => 'a key has more than 1024 characters',
 }

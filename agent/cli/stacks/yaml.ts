@@ -68,8 +68,8 @@ export function parseYaml(text: string): YamlText {
   const [document, second] = all.filter(isFull)
   if (second !== undefined) {
     const line = lineAt(second.contents?.range?.[0] ?? 0)
-    const remedy = 'make it a file of its own, and name both with --compose-file'
-    throw invalidAt(line, `a second document begins here, behind "---": ${remedy}`)
+    const remedy = 'move it to a separate file, and pass both files with --compose-file'
+    throw invalidAt(line, `a second YAML document starts here, after "---": ${remedy}`)
   }
   const reader = new NodeReader(lineAt)
   const data = document === undefined ? null : reader.read(document.contents, 0)
@@ -160,7 +160,7 @@ class NodeReader {
     if (isScalar(node)) return this.#scalar(node)
     this.#checkTag(node)
     if (isMap(node)) return this.#mapping(node, depth)
-    if (!isSeq(node)) throw this.#wrong(node, 'there is no value here')
+    if (!isSeq(node)) throw this.#wrong(node, 'a value is missing here')
     const items: unknown[] = []
     const offsets = new Map<Key, number>()
     for (const item of node.items) {
@@ -220,7 +220,7 @@ class NodeReader {
       }
       if (values.has(name) && !merged.delete(name)) {
         const line = this.#lineAt(offsets.get(name) ?? 0)
-        throw this.#wrong(key, `${name} stands here a second time, the first is in line ${line}`)
+        throw this.#wrong(key, `duplicate key ${name}: it is already defined on line ${line}`)
       }
       const read = this.read(value, depth + 1)
       const tag = this.#tagOf(value)
@@ -250,15 +250,17 @@ class NodeReader {
       if (typeof source === 'object' && source !== null && !(source instanceof Numeral)) {
         return source
       }
-      throw this.#wrong(node as Node, '<< takes a mapping, or a list of them')
+      throw this.#wrong(node as Node, 'the value of << must be a mapping or a list of mappings')
     })
   }
 
   #resolve(node: Node, name: string): unknown {
     const anchored = this.#anchors.get(name)
     if (anchored === undefined) {
-      const why = this.#anchors.has(name) ? 'is part of its own anchor' : 'has no anchor before it'
-      const remedy = `if it is text, put the value in quotes; else write &${name} where it begins`
+      const why = this.#anchors.has(name)
+        ? 'refers to an anchor that contains it'
+        : 'refers to an undefined anchor'
+      const remedy = `put the value in quotes if it is text, or define &${name} earlier in the file`
       throw this.#wrong(node, `*${name} ${why}: ${remedy}`)
     }
     this.#count(node, anchored.size)
@@ -268,7 +270,10 @@ class NodeReader {
   #count(node: Node, size: number): void {
     this.#size += size
     if (this.#size <= valuesMax) return
-    throw this.#wrong(node, `with its aliases the file has more than ${valuesMax} values`)
+    throw this.#wrong(
+      node,
+      `the file has more than ${valuesMax} values after its aliases are expanded`,
+    )
   }
 
   #wrong(node: unknown, message: string): CodedError {

@@ -21,7 +21,7 @@ async function containerOf(api: ApiClient, name: string): Promise<string> {
   if (id !== undefined && task.Status?.State === 'running') return id
   throw new CodedError(
     'failed-precondition',
-    `task ${task.ID} is ${task.Status?.State}: a command can only be run in one that is running`,
+    `task ${task.ID} is ${task.Status?.State}: commands can only be run in a running task`,
   )
 }
 
@@ -42,5 +42,5 @@ async function findTask(api: ApiClient, name: string): Promise<TaskJson> {
   if (found.length === 1 || (isSlot && running.length === 0)) return first
   const names = found.map(({ ID, Slot, NodeID }) => (isSlot ? ID : `${name}.${Slot || NodeID}`))
   const list = names.toSorted().join(', ')
-  throw exitError(`${name} has ${found.length} tasks, name one of them: ${list}`, 1)
+  throw exitError(`${name} has ${found.length} tasks; specify one of them: ${list}`, 1)
 }

@@ -17,7 +17,7 @@ export const taskCommands: readonly CliCommand[] = [
     type: 'command',
     name: 'logs',
     usage: '[OPTIONS] [SERVICE|SERVICE.SLOT|TASK]',
-    short: "Fetch the logs of a service or task, or this node's own",
+    short: "Fetch the logs of a service, a task or this node's agent",
     arguments: between(0, 1),
     flags: logFlags,
     run: async (context) =>
@@ -29,7 +29,7 @@ export const taskCommands: readonly CliCommand[] = [
     type: 'command',
     name: 'exec',
     usage: '[OPTIONS] TASK|SERVICE.SLOT COMMAND [ARG...]',
-    short: 'Run a command in a running task, on whatever node it is',
+    short: 'Run a command in a running task on any node',
     arguments: atLeast(2),
     isInterspersed: false,
     flags: execFlags,

@@ -32,12 +32,12 @@ const completed = { condition: 'service_completed_successfully' }
 
 const rows = [
   {
-    name: 'a list is an order',
+    name: 'a list of dependencies sets the start order',
     given: { api: ['db', 'cache'], cache: undefined, db: undefined },
     want: { keys: 'db cache api', label: 'shop_db,shop_cache', warning: '' },
   },
   {
-    name: 'conditions, as docker compose config prints them',
+    name: 'conditions in the format of docker compose config are supported',
     given: {
       api: {
         cache: { condition: 'service_started', required: true },
@@ -57,31 +57,31 @@ const rows = [
     },
   },
   {
-    name: 'a list may name what is not there, or go round, as it could before',
+    name: 'a list may name missing services or form a cycle, as in docker stack',
     given: { api: ['gone', 'web'], db: undefined, web: ['db', 'api'] },
     want: {
       keys: 'api db web',
       label: '',
       warning:
-        'depends_on is ignored for gone in api, which is not in the file; api -> web -> api, which wait for each other',
+        'depends_on is ignored for gone in api (no such service in the file); api -> web -> api (circular dependency)',
     },
   },
   {
-    name: 'where a circle has conditions too, these are kept',
+    name: 'breaking a cycle keeps the dependencies that have conditions',
     given: { api: { db: healthy }, db: ['api'] },
     want: {
       keys: 'db api',
       label: 'shop_db:healthy',
-      warning: 'depends_on is ignored for api -> db -> api, which wait for each other',
+      warning: 'depends_on is ignored for api -> db -> api (circular dependency)',
     },
   },
   {
-    name: 'what has no effect is told, what is not required may be missing',
+    name: 'the restart option causes a warning, and an optional dependency may be missing',
     given: { api: { db: { restart: true }, gone: { ...healthy, required: false } }, db: null },
     want: {
       keys: 'db api',
       label: 'shop_db',
-      warning: 'depends_on is ignored for restart of db in api',
+      warning: 'depends_on is ignored for the restart option of db in api',
     },
   },
 ] as const
@@ -94,13 +94,13 @@ for (const { name, given, want } of rows) {
   })
 }
 
-t.test('a condition that can never be met is refused', async (t) => {
+t.test('a condition that can never be met is rejected', async (t) => {
   t.throws(() => startOrder(fileOf({ api: { gone: healthy } })), {
     message: 'services.api.depends_on.gone: there is no service "gone" in the file',
   })
   t.throws(() => startOrder(fileOf({ api: { db: healthy }, db: { api: completed } })), {
     message:
-      'services.api.depends_on: these services wait for each other, and none would start: api -> db -> api',
+      'services.api.depends_on: circular dependency, so none of these services could start: api -> db -> api',
   })
   const odd = { services: { api: { depends_on: { db: { condition: 'healthy' } } } } }
   t.match(readComposeFile(odd, {}).problems, [
@@ -108,7 +108,7 @@ t.test('a condition that can never be met is refused', async (t) => {
   ])
 })
 
-t.test('a service that is to complete is a job, which runs once', async (t) => {
+t.test('a service that others wait on to complete becomes a job that runs once', async (t) => {
   const file = fileOf({ api: { migrate: completed }, migrate: undefined })
   const { Mode: mode, TaskTemplate: template } = specOf(file, 'migrate')
   t.strictSame(mode, { ReplicatedJob: {} })
@@ -117,7 +117,7 @@ t.test('a service that is to complete is a job, which runs once', async (t) => {
   t.strictSame(specOf(file, 'api').Mode, { Replicated: {} })
 })
 
-t.test('files are merged service by service', async (t) => {
+t.test('the dependencies of several files are merged by service name', async (t) => {
   const merged = (one: unknown, other: unknown): unknown =>
     mergeResolved([fileOf({ api: one }), fileOf({ api: other })]).services['api']?.depends_on
   t.strictSame(merged(['db'], ['db', 'cache']), ['db', 'cache'])

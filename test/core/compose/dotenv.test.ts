@@ -32,24 +32,27 @@ const rows: readonly (readonly [text: string, want: Readonly<Record<string, stri
   ['__proto__=1', JSON.parse('{"__proto__":"1"}')],
 ]
 for (const [text, want] of rows) {
-  t.test(`${JSON.stringify(text)} is read`, async (t) => {
+  t.test(`${JSON.stringify(text)} is parsed correctly`, async (t) => {
     t.same(Object.entries(parseDotenv(text, env)), Object.entries(want))
   })
 }
 
 const noName = (line: number): string =>
-  `line ${line}: does not begin with NAME=: put a value of several lines in quotes`
+  `line ${line}: expected NAME=value; a value that spans several lines must be quoted`
 
 const wrong: readonly (readonly [text: string, message: string])[] = [
   ['A=1\nlol$wut', noName(2)],
   ['\n# x\nA B=1', noName(3)],
   ['A="value\\"', 'line 1: the value of A has no closing quote'],
   ["B=1\nA='value\n", 'line 2: the value of A has no closing quote'],
-  ['A=pass${word', 'line 1: the value of A has a "${" without a variable: write $$ for a plain $'],
+  [
+    'A=pass${word',
+    'line 1: the value of A contains "${" without a variable name: write $$ for a literal $',
+  ],
   ['A=${NO:?say it}', 'line 1: required variable NO is missing a value: say it'],
 ]
 for (const [text, message] of wrong) {
-  t.test(`${JSON.stringify(text)} is refused`, async (t) => {
+  t.test(`${JSON.stringify(text)} is rejected`, async (t) => {
     t.throws(() => parseDotenv(text, env), { message, code: 'invalid-argument' })
   })
 }

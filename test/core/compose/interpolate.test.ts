@@ -30,27 +30,31 @@ const refused = [
   ['${1X}', 'invalid interpolation format "${1X}"; you may need to escape any $ with another $'],
 ] as const
 for (const [given, message] of refused) {
-  t.test(`${given} is refused`, async (t) => {
+  t.test(`${given} is rejected`, async (t) => {
     t.throws(() => substitute(given, env), { message })
   })
 }
 
-t.test('values are replaced at every depth, keys never, and all problems are told', async (t) => {
-  const findings = noFindings()
-  const document = { $SET: ['$SET', { a: '${MISSING:?x}', b: 5 }], c: '${', d: 'app:$SET-slim' }
-  t.strictSame(interpolate(document, env, findings), {
-    $SET: ['one', { a: '${MISSING:?x}', b: 5 }],
-    c: '${',
-    d: 'app:one',
-  })
-  t.strictSame(
-    findings.problems.map(({ place }) => place),
-    [['$SET', 1, 'a'], ['c']],
-  )
-  t.strictSame(findings.warnings, [
-    {
-      place: ['d'],
-      message: 'd: $SET-slim is read as ${SET-slim}; write ${SET} to end the name there',
-    },
-  ])
-})
+t.test(
+  'values at every depth are interpolated, keys are not, and all problems are reported',
+  async (t) => {
+    const findings = noFindings()
+    const document = { $SET: ['$SET', { a: '${MISSING:?x}', b: 5 }], c: '${', d: 'app:$SET-slim' }
+    t.strictSame(interpolate(document, env, findings), {
+      $SET: ['one', { a: '${MISSING:?x}', b: 5 }],
+      c: '${',
+      d: 'app:one',
+    })
+    t.strictSame(
+      findings.problems.map(({ place }) => place),
+      [['$SET', 1, 'a'], ['c']],
+    )
+    t.strictSame(findings.warnings, [
+      {
+        place: ['d'],
+        message:
+          'd: $SET-slim is interpreted as ${SET-slim}; write ${SET} if the variable name ends there',
+      },
+    ])
+  },
+)

@@ -58,7 +58,7 @@ for (const text of texts) {
   t.test(`${text} is text`, async (t) => t.equal(readPlain(text), text))
 }
 
-t.test('switches and nothing are spelled in three ways', async (t) => {
+t.test('booleans and null are accepted in lower, title and upper case', async (t) => {
   t.strictSame(['true', 'True', 'FALSE', '', '~', 'null', 'NULL'].map(readPlain), [
     ...[true, true, false],
     ...[null, null, null, null],

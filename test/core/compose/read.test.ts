@@ -74,7 +74,7 @@ const forms = [
   { given: { image: 'a', ports: null, 'x-any': [1] }, want: { image: 'a', 'x-any': [1] } },
 ]
 for (const { given, want } of forms) {
-  t.test(`${JSON.stringify(given)} is read`, async (t) => {
+  t.test(`${JSON.stringify(given)} is normalized`, async (t) => {
     t.same(readService(given), { service: want, problems: [] })
   })
 }
@@ -93,20 +93,23 @@ const wrong = [
     { deploy: { update_config: { order: 'x' } } },
     'services.web.deploy.update_config.order must be one of "start-first", "stop-first"',
   ],
-  [{ stop_grace_period: '5' }, /stop_grace_period lacks a unit: write 5s for seconds/],
-  [{ volumes: ['a:b:c:d'] }, /volumes\[0\] is no volume: too many colons/],
-  [{ volumes: ['a::b'] }, /volumes\[0\] is no volume: empty section/],
-  [{ volumes: [{ source: 'a' }] }, 'services.web.volumes[0] lacks type'],
-  [{ ulimits: { nofile: { soft: 1 } } }, 'services.web.ulimits.nofile lacks hard'],
+  [{ stop_grace_period: '5' }, /stop_grace_period has no unit: write 5s for seconds/],
+  [{ volumes: ['a:b:c:d'] }, /volumes\[0\] is not a valid volume: too many colons/],
+  [{ volumes: ['a::b'] }, /volumes\[0\] is not a valid volume: empty section/],
+  [{ volumes: [{ source: 'a' }] }, 'services.web.volumes[0] is missing the required key type'],
+  [
+    { ulimits: { nofile: { soft: 1 } } },
+    'services.web.ulimits.nofile is missing the required key hard',
+  ],
   [[], 'services.web must be a mapping'],
 ] as const
 for (const [given, message] of wrong) {
-  t.test(`${JSON.stringify(given)} is refused`, async (t) => {
+  t.test(`${JSON.stringify(given)} is rejected`, async (t) => {
     t.match(readService(given).problems, [message])
   })
 }
 
-t.test('a file tells all its problems at once, each with its place', async (t) => {
+t.test('all problems of a file are reported at once, each with its path', async (t) => {
   const document = {
     version: '1.0',
     services: { 'a b': {}, web: { image: '$', ports: [true] } },
@@ -130,30 +133,33 @@ const around = {
   envFiles: new Map(),
 }
 
-t.test('paths start at the folder, and empty variables come from outside', async (t) => {
-  const envFiles = new Map([['/srv/shop/a.env', ['A=file', 'B=', 'C=file']]])
-  const document = {
-    services: {
-      web: {
-        env_file: 'a.env',
-        environment: { C: 'own', D: null },
-        volumes: ['../x:/x', '~/y:/y', '/z:/z'],
+t.test(
+  "paths are resolved against the file's directory, and empty variables come from the environment",
+  async (t) => {
+    const envFiles = new Map([['/srv/shop/a.env', ['A=file', 'B=', 'C=file']]])
+    const document = {
+      services: {
+        web: {
+          env_file: 'a.env',
+          environment: { C: 'own', D: null },
+          volumes: ['../x:/x', '~/y:/y', '/z:/z'],
+        },
       },
-    },
-    secrets: { s: { file: './s' }, t: { external: true } },
-  }
-  const { file, problems } = readComposeFile(document, {})
-  t.strictSame(problems, [])
-  const { services, secrets } = mergeResolved([resolveFile(file, { ...around, envFiles })])
-  t.strictSame(services['web']?.environment, { A: 'file', B: 'outside', C: 'own', D: null })
-  t.strictSame(
-    services['web']?.volumes?.map(({ source }) => source),
-    ['/srv/x', '/home/me/y', '/z'],
-  )
-  t.strictSame(secrets, { s: { file: '/srv/shop/s' }, t: { name: 't', external: true } })
-})
+      secrets: { s: { file: './s' }, t: { external: true } },
+    }
+    const { file, problems } = readComposeFile(document, {})
+    t.strictSame(problems, [])
+    const { services, secrets } = mergeResolved([resolveFile(file, { ...around, envFiles })])
+    t.strictSame(services['web']?.environment, { A: 'file', B: 'outside', C: 'own', D: null })
+    t.strictSame(
+      services['web']?.volumes?.map(({ source }) => source),
+      ['/srv/x', '/home/me/y', '/z'],
+    )
+    t.strictSame(secrets, { s: { file: '/srv/shop/s' }, t: { name: 't', external: true } })
+  },
+)
 
-t.test('a later file goes before an earlier one', async (t) => {
+t.test('a later file overrides an earlier file', async (t) => {
   const old = {
     command: 'a b',
     dns: '1.1.1.1',
@@ -204,7 +210,7 @@ t.test('a later file goes before an earlier one', async (t) => {
   )
 })
 
-t.test('what a cluster has no use for is named', async (t) => {
+t.test('options that have no meaning in a cluster are listed in a warning', async (t) => {
   const web = { build: '.', tmpfs: '/run', restart: 'always', expose: [80], privileged: true }
   const { file } = readComposeFile({ name: 'shop', services: { web } }, {})
   t.equal(
@@ -221,7 +227,7 @@ t.test('what a cluster has no use for is named', async (t) => {
   )
 })
 
-t.test('no document breaks the reader, and what it gives is read the same again', async () => {
+t.test('the reader never throws, and reading its output again changes nothing', async () => {
   const fields = ['image', 'ports', 'volumes', 'environment', 'deploy', 'networks', 'healthcheck']
   const short = fc.constantFrom('80:80', 'a=b', '5s', '$X', '', 'a:/b:ro', 'é', '1/x')
   const value = fc.oneof(short, fc.jsonValue({ maxDepth: 3 }))

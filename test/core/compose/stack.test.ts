@@ -31,13 +31,13 @@ t.test('devices and privileges become labels of the service', async (t) => {
   t.notMatch(JSON.stringify(specOf({ privileged: false })), 'skep.')
 })
 
-t.test('a score for the out-of-memory killer is passed on', async (t) => {
+t.test('oom_score_adj is passed to the container spec', async (t) => {
   t.match(specOf({ oom_score_adj: -500 }), {
     TaskTemplate: { ContainerSpec: { OomScoreAdj: -500 } },
   })
 })
 
-t.test('the size of /dev/shm, which an update must take away by name', async (t) => {
+t.test('shm_size sets the size of /dev/shm, and removing the key sends 0', async (t) => {
   const sizeOf = (service: object, around = {}): unknown => {
     const { TaskTemplate } = specOf(service, around) as unknown as {
       readonly TaskTemplate: { readonly ContainerSpec: { readonly ShmSize?: number } }
@@ -171,12 +171,12 @@ function placed(Platforms: readonly object[]): object {
 }
 
 for (const [service, spec] of asked) {
-  t.test(`${JSON.stringify(service)} is asked for`, async (t) => {
+  t.test(`${JSON.stringify(service)} is converted to the expected spec`, async (t) => {
     t.match(specOf(service), spec)
   })
 }
 
-t.test('networks are overlays, whatever they are on one machine', async (t) => {
+t.test('a bridge network becomes an overlay network', async (t) => {
   const pool = { subnet: '10.9.0.0/24', gateway: '10.9.0.9', ip_range: '10.9.0.0/25' }
   const document = {
     services: { web: { image: 'a', networks: ['n'] } },
@@ -214,33 +214,36 @@ t.test('networks are overlays, whatever they are on one machine', async (t) => {
 })
 
 const refused = [
-  [{ scale: 2, deploy: { replicas: 3 } }, /scale: deploy.replicas says something else/],
+  [{ scale: 2, deploy: { replicas: 3 } }, /scale: conflicts with deploy.replicas/],
   [
     { mem_limit: '1g', deploy: { resources: { limits: { memory: '2G' } } } },
-    /mem_limit: deploy.resources says something else/,
+    /mem_limit: conflicts with the value in deploy.resources/,
   ],
   [{ mem_limit: '1g', memswap_limit: '512m' }, /memswap_limit: 512m is less than the memory limit/],
   [{ deploy: { mode: 'global', replicas: 2 } }, /deploy\.replicas: replicas can only be used/],
   [{ deploy: { mode: 'odd' } }, /deploy\.mode: unknown mode "odd"/],
   [{ tmpfs: 'run' }, /tmpfs\[0\]: must be an absolute path, not run/],
-  [{ tmpfs: ['/a:size=big'] }, /tmpfs\[0\]: size must be one such as 64m or 50%, not "big"/],
+  [{ tmpfs: ['/a:size=big'] }, /tmpfs\[0\]: size must be a value such as 64m or 50%, not "big"/],
   [{ tmpfs: ['/a:mode=rwx'] }, /tmpfs\[0\]: mode must be octal digits such as 1777, not "rwx"/],
   [
     { deploy: { restart_policy: { condition: 'always' } } },
-    /restart_policy\.condition: unknown condition "always": any, on-failure and none are known/,
+    /restart_policy\.condition: unknown condition "always": use any, on-failure or none/,
   ],
   [{ restart: 'sometimes' }, /services\.web\.restart: unknown policy "sometimes"/],
   [{ healthcheck: { test: 'a', disable: true } }, /cannot have both test and disable/],
   [{ networks: ['n'] }, /networks\.n: undefined network "n"/],
   [{ configs: ['c'] }, /configs\[0\]: undefined config "c"/],
   [{ volumes: ['w:/w'] }, /volumes\[0\]: undefined volume "w"/],
-  [{ volumes: [{ type: 'tmpfs', source: 'v', target: '/v' }] }, /a tmpfs has no source/],
+  [
+    { volumes: [{ type: 'tmpfs', source: 'v', target: '/v' }] },
+    /a tmpfs mount cannot have a source/,
+  ],
   [{ volumes: [{ type: 'volume', source: 'v', tmpfs: {} }] }, /tmpfs options are incompatible/],
   [{ volumes: [{ type: 'image', target: '/v' }] }, /type image needs a source/],
   [{ volumes: [{ type: 'odd', target: '/v' }] }, /type must be volume, bind or tmpfs/],
 ] as const
 for (const [service, message] of refused) {
-  t.test(`${JSON.stringify(service)} is refused`, async (t) => {
+  t.test(`${JSON.stringify(service)} is rejected`, async (t) => {
     t.throws(() => specOf(service), { message })
   })
 }

@@ -30,7 +30,7 @@ function task(container: Partial<ContainerSpec>, more: Partial<TemplateTask> = {
 }
 
 t.test(
-  'variables, mounts and the host name are filled in, names of variables are not',
+  'templates are expanded in variable values, mounts and the host name, but not in variable names',
   async (t) => {
     const mount = {
       type: 'volume',
@@ -78,7 +78,7 @@ t.test(
   },
 )
 
-t.test('a task is told which generic resources it got', async (t) => {
+t.test('a task receives its generic resources as environment variables', async (t) => {
   const genericResources = [
     { type: 'named', kind: 'gpu', value: 'GPU-a' },
     { type: 'named', kind: 'gpu', value: 'GPU-b' },
@@ -88,7 +88,7 @@ t.test('a task is told which generic resources it got', async (t) => {
   t.same(env, ['A=1', 'DOCKER_RESOURCE_GPU=GPU-a,GPU-b', 'DOCKER_RESOURCE_SSD=2'])
 })
 
-t.test('a template that cannot be filled in is refused in the words of Swarm', async (t) => {
+t.test("an invalid template is rejected with Swarm's message", async (t) => {
   const rows: readonly (readonly [env: string, message: string])[] = [
     [
       'A={{.Nope}}',
@@ -108,43 +108,46 @@ t.test('a template that cannot be filled in is refused in the words of Swarm', a
   }
 })
 
-t.test('secrets and configs may hold each other, and bytes that are no text', async (t) => {
-  const binary = Uint8Array.of(0, 200, 255, 10)
-  const sources: PayloadSources = {
-    secret: (target) => (target === 's1' ? binary : undefined),
-    config: (target) => (target === '/c1' ? encodeText('plain é') : undefined),
-  }
-  const expand = (text: string): Uint8Array =>
-    expandPayload(encodeText(text), {
-      task: task({ env: ['X=é'] }, { serviceLabels: { a: 'ü' } }),
-      node,
-      sources,
+t.test(
+  'a templated secret or config can embed other secrets and configs, including binary data',
+  async (t) => {
+    const binary = Uint8Array.of(0, 200, 255, 10)
+    const sources: PayloadSources = {
+      secret: (target) => (target === 's1' ? binary : undefined),
+      config: (target) => (target === '/c1' ? encodeText('plain é') : undefined),
+    }
+    const expand = (text: string): Uint8Array =>
+      expandPayload(encodeText(text), {
+        task: task({ env: ['X=é'] }, { serviceLabels: { a: 'ü' } }),
+        node,
+        sources,
+      })
+    t.equal(
+      decodeText(expand('ö {{config "/c1"}} {{env "X"}}|{{env "NONE"}} {{.Service.Labels.a}}')),
+      'ö plain é é| ü',
+    )
+    t.same(expand('{{secret "s1"}}'), binary)
+    t.same(expand('{{"\\x00\\xc8\\xff\\n"}}'), binary, 'a hexadecimal escape produces that byte')
+    const letters: readonly (readonly [string, string])[] = [
+      ['voilà {{- if true }}\nx{{ end }} Р {{- "y"}}', 'voilà\nx Рy'],
+      ['{{urlquery (config "/c1")}} {{len (config "/c1")}}', 'plain+%C3%A9 8'],
+      ['{{config "/c1" | printf "%q %9s"}}', '"plain é" %!s(MISSING)'],
+      ['{{js "\\u0027é"}} {{slice (config "/c1") 6 8}}', "\\'é é"],
+    ]
+    for (const [text, want] of letters) t.equal(decodeText(expand(text)), want, text)
+    t.throws(() => expand('{{secret "zz"}}'), {
+      message:
+        'template: expansion:1:2: executing "expansion" at <secret "zz">: error calling secret: secret target zz not found',
     })
-  t.equal(
-    decodeText(expand('ö {{config "/c1"}} {{env "X"}}|{{env "NONE"}} {{.Service.Labels.a}}')),
-    'ö plain é é| ü',
-  )
-  t.same(expand('{{secret "s1"}}'), binary)
-  t.same(expand('{{"\\x00\\xc8\\xff\\n"}}'), binary, 'an escape of a byte is that byte')
-  const letters: readonly (readonly [string, string])[] = [
-    ['voilà {{- if true }}\nx{{ end }} Р {{- "y"}}', 'voilà\nx Рy'],
-    ['{{urlquery (config "/c1")}} {{len (config "/c1")}}', 'plain+%C3%A9 8'],
-    ['{{config "/c1" | printf "%q %9s"}}', '"plain é" %!s(MISSING)'],
-    ['{{js "\\u0027é"}} {{slice (config "/c1") 6 8}}', "\\'é é"],
-  ]
-  for (const [text, want] of letters) t.equal(decodeText(expand(text)), want, text)
-  t.throws(() => expand('{{secret "zz"}}'), {
-    message:
-      'template: expansion:1:2: executing "expansion" at <secret "zz">: error calling secret: secret target zz not found',
-  })
-  const check = (data: Uint8Array): void =>
-    checkTemplating({ templating: { name: 'golang' }, data })
-  t.throws(() => check(encodeText('{{')), CodedError)
-  t.throws(() => check(Buffer.from('\ufeff{{.Task.ID}}', 'utf16le')), { message: /UTF-16/ })
-  t.doesNotThrow(() => check(encodeText('{{secret "x"}}{{.Task.Slot}}')))
-})
+    const check = (data: Uint8Array): void =>
+      checkTemplating({ templating: { name: 'golang' }, data })
+    t.throws(() => check(encodeText('{{')), CodedError)
+    t.throws(() => check(Buffer.from('\ufeff{{.Task.ID}}', 'utf16le')), { message: /UTF-16/ })
+    t.doesNotThrow(() => check(encodeText('{{secret "x"}}{{.Task.Slot}}')))
+  },
+)
 
-t.test('half a letter in the name of a volume is a text that the log can hold', async (t) => {
+t.test('a partial UTF-8 sequence in a volume name becomes a replacement character', async (t) => {
   const mounts = [{ type: 'volume', source: '{{slice "bé" 0 2}}', target: '/data' }] as const
   t.equal(expandContainer(task({ mounts }), node).mounts?.[0]?.source, 'b\ufffd')
 })

@@ -6,22 +6,25 @@ import t from 'tap'
 import { decodeGoText, encodeGoText } from '../../../core/template/go-text.ts'
 import { compileTemplate, runTemplate } from '../../../core/template/template.ts'
 
-t.test('every byte comes out as it went in, also when texts are joined', async () => {
-  const piece = fc.oneof(
-    fc.uint8Array({ maxLength: 8 }),
-    fc.string({ unit: 'binary' }).map((text) => new TextEncoder().encode(text)),
-    fc.constantFrom(Uint8Array.of(0xed, 0xa0, 0x80), Uint8Array.of(0xc3), Uint8Array.of(0xa4)),
-  )
-  fc.assert(
-    fc.property(fc.array(piece), (pieces) => {
-      const text = pieces.map(decodeGoText).join('')
-      deepStrictEqual(Buffer.from(encodeGoText(text)), Buffer.concat(pieces))
-    }),
-    { numRuns: 1000 },
-  )
-})
+t.test(
+  'every byte survives decoding and encoding, even when strings are concatenated',
+  async () => {
+    const piece = fc.oneof(
+      fc.uint8Array({ maxLength: 8 }),
+      fc.string({ unit: 'binary' }).map((text) => new TextEncoder().encode(text)),
+      fc.constantFrom(Uint8Array.of(0xed, 0xa0, 0x80), Uint8Array.of(0xc3), Uint8Array.of(0xa4)),
+    )
+    fc.assert(
+      fc.property(fc.array(piece), (pieces) => {
+        const text = pieces.map(decodeGoText).join('')
+        deepStrictEqual(Buffer.from(encodeGoText(text)), Buffer.concat(pieces))
+      }),
+      { numRuns: 1000 },
+    )
+  },
+)
 
-t.test('letters are letters, though a byte beside them is none', async (t) => {
+t.test('valid characters are decoded even next to an invalid byte', async (t) => {
   t.equal(decodeGoText(Buffer.from('pä😀\xff', 'latin1')).length, 'pä😀\xff'.length)
   const bytes = Buffer.concat([Buffer.from('pä😀'), Buffer.of(0xff)])
   t.equal(decodeGoText(bytes), 'pä😀\udcff')

@@ -69,12 +69,12 @@ for (const [name, cli] of [
   ['agent', agent],
   ['docker', docker],
 ] as const) {
-  t.test(`six stacks come up and go by ${name}`, async (t) => {
+  t.test(`the ${name} CLI deploys and removes six stacks`, async (t) => {
     const deployed: Stack[] = []
     for (const stack of Object.keys(stacks) as Stack[]) {
       const ended = await deploy(cli, stack)
       if (/not available in this version/.test(ended.stderr)) {
-        t.comment(`${stack} is left out: ${ended.stderr.trim()}`)
+        t.comment(`${stack} is skipped: ${ended.stderr.trim()}`)
         await cli('stack', 'rm', stack)
         continue
       }
@@ -89,7 +89,7 @@ for (const [name, cli] of [
     }
     const removed = await cli('stack', 'rm', '--detach=false', ...deployed)
     t.equal(removed.code, 0, removed.stderr)
-    await waitFor({ what: 'end of all containers', timeoutMs: 60_000 }, async () => {
+    await waitFor({ what: 'removal of all containers', timeoutMs: 60_000 }, async () => {
       const left = await node.engineMust(
         'ps',
         '-aq',
@@ -135,27 +135,30 @@ async function changeWeb(t: Test): Promise<void> {
   await node.awaitRunning('web_web', { count: 2, image: 'shop/web:1.0' })
 }
 
-t.test('a file of today runs as it says', async (t) => {
-  const made = await mkdtemp(join(tmpdir(), 'skep-today-'))
-  t.teardown(() => rm(made, { recursive: true, force: true }))
-  Object.assign(process.env, { MADE: made, TODAY_TOKEN: 'from outside' })
-  const deployed = await agent('stack', 'deploy', '-c', join(directory, 'today.yaml'))
-  t.equal(deployed.code, 0, deployed.stderr)
-  t.match(deployed.stderr, /left out, as their profiles are not asked for: shell \(debug\)/)
-  await node.awaitRunning('today_web', { count: 1, image: 'shop/web:1.0' })
-  const look = [
-    'grep -E "^(Groups|NoNewPrivs|Seccomp):" /proc/1/status',
-    'stat -c "%a %u %F" /cache /made /dev/zap',
-    'cat /run/secrets/key /motd',
-  ]
-  const { stdout: seen, stderr } = await agent('exec', 'today_web.1', 'sh', '-c', look.join('; '))
-  t.equal(stderr, '')
-  t.match(seen, /^Groups:.*\b4242\b/m)
-  t.match(seen, /^NoNewPrivs:\s+1$/m)
-  t.match(seen, /^Seccomp:\s+0$/m)
-  t.match(seen, /^750 5 directory\n\d+ 0 directory\n\d+ 0 character special file$/m)
-  t.match(seen, /^from outsidehello today$/m)
-  const diff = await agent('stack', 'diff', '-c', join(directory, 'today.yaml'))
-  t.equal(diff.stdout, 'Nothing would change in stack today\n')
-  t.equal((await agent('stack', 'rm', '--detach=false', 'today')).code, 0)
-})
+t.test(
+  'a file with current Compose features runs with the settings that it specifies',
+  async (t) => {
+    const made = await mkdtemp(join(tmpdir(), 'skep-today-'))
+    t.teardown(() => rm(made, { recursive: true, force: true }))
+    Object.assign(process.env, { MADE: made, TODAY_TOKEN: 'from outside' })
+    const deployed = await agent('stack', 'deploy', '-c', join(directory, 'today.yaml'))
+    t.equal(deployed.code, 0, deployed.stderr)
+    t.match(deployed.stderr, /Skipping services whose profiles are not enabled: shell \(debug\)/)
+    await node.awaitRunning('today_web', { count: 1, image: 'shop/web:1.0' })
+    const look = [
+      'grep -E "^(Groups|NoNewPrivs|Seccomp):" /proc/1/status',
+      'stat -c "%a %u %F" /cache /made /dev/zap',
+      'cat /run/secrets/key /motd',
+    ]
+    const { stdout: seen, stderr } = await agent('exec', 'today_web.1', 'sh', '-c', look.join('; '))
+    t.equal(stderr, '')
+    t.match(seen, /^Groups:.*\b4242\b/m)
+    t.match(seen, /^NoNewPrivs:\s+1$/m)
+    t.match(seen, /^Seccomp:\s+0$/m)
+    t.match(seen, /^750 5 directory\n\d+ 0 directory\n\d+ 0 character special file$/m)
+    t.match(seen, /^from outsidehello today$/m)
+    const diff = await agent('stack', 'diff', '-c', join(directory, 'today.yaml'))
+    t.equal(diff.stdout, 'Nothing would change in stack today\n')
+    t.equal((await agent('stack', 'rm', '--detach=false', 'today')).code, 0)
+  },
+)

@@ -40,7 +40,7 @@ async function awaitUpdate(name: string, state: string, timeoutMs = 60_000): Pro
   )
 }
 
-t.test('an update under requests loses none', async (t) => {
+t.test('a rolling update loses no requests', async (t) => {
   await node.create('web', '--replicas', '4', '-p', '8080:8080', ...quick, web1)
   await node.awaitRunning('web', { count: 4 })
 
@@ -48,7 +48,7 @@ t.test('an update under requests loses none', async (t) => {
     { order: 'stop-first', image: web2, version: '2.0' },
     { order: 'start-first', image: web1, version: '1.0' },
   ]) {
-    await t.test(`with ${order}`, async (t) => {
+    await t.test(`a ${order} update loses no requests`, async (t) => {
       const seen = await underTraffic(t, async () => {
         const flags = ['--update-order', order, '--update-parallelism', '2', '--detach']
         await node.must('service', 'update', '--image', image, ...flags, 'web')
@@ -59,7 +59,7 @@ t.test('an update under requests loses none', async (t) => {
     })
   }
 
-  await t.test('of nothing but --force', async (t) => {
+  await t.test('a forced update without changes loses no requests', async (t) => {
     const before = (await node.running('web')).map((task) => task.ID)
     await underTraffic(t, async () => {
       await node.must('service', 'update', '--force', '--detach', 'web')
@@ -70,13 +70,13 @@ t.test('an update under requests loses none', async (t) => {
     })
   })
 
-  await t.test('nor does scaling from 10 to 3', async (t) => {
+  await t.test('scaling from 10 to 3 replicas loses no requests', async (t) => {
     await node.must('service', 'scale', '--detach', 'web=10')
     await node.awaitRunning('web', { count: 10 })
     await underTraffic(t, async () => {
       await node.must('service', 'scale', '--detach', 'web=3')
       await node.awaitRunning('web', { count: 3 })
-      await waitFor({ what: 'end of seven containers', timeoutMs: 60_000 }, async () => {
+      await waitFor({ what: 'removal of seven containers', timeoutMs: 60_000 }, async () => {
         const text = await node.engineMust('ps', '--format', '{{.Names}}')
         return text.split('\n').length === 3
       })
@@ -85,7 +85,7 @@ t.test('an update under requests loses none', async (t) => {
   await node.remove('web')
 })
 
-t.test('--update-delay keeps the steps apart', async (t) => {
+t.test('--update-delay separates the steps of an update', async (t) => {
   await node.create('slow', '--replicas', '3', ...quick, shell)
   await node.awaitRunning('slow', { count: 3 })
   const flags = ['--update-delay', '2s', '--env-add', 'A=b', '--detach']
@@ -97,12 +97,12 @@ t.test('--update-delay keeps the steps apart', async (t) => {
   const gaps = starts.slice(1).map((at, index) => at - (starts[index] ?? 0))
   t.equal(gaps.length, 2)
   for (const gap of gaps) {
-    t.ok(gap >= 2_000, `${gap} ms lie between two steps`)
+    t.ok(gap >= 2_000, `two steps are ${gap} ms apart`)
   }
   await node.remove('slow')
 })
 
-t.test('a broken image stops no task that runs', async (t) => {
+t.test('an update to a missing image does not stop running tasks', async (t) => {
   await node.create('b', '--replicas', '3', ...quick, web1)
   const before = (await node.awaitRunning('b', { count: 3 })).map((task) => task.ID)
   const still = async (): Promise<readonly string[]> => {
@@ -111,33 +111,41 @@ t.test('a broken image stops no task that runs', async (t) => {
   }
   const broken = ['--image', 'does/not:exist', '--detach']
 
-  await t.test('pause: the update says which task failed, and waits', async (t) => {
-    await node.must('service', 'update', ...broken, 'b')
-    const message = await awaitUpdate('b', 'paused')
-    const id = /^update paused due to failure or early termination of task (\w{25}): /.exec(message)
-    t.not(id, null, message)
-    const failed = (await node.tasks('b')).find((task) => task.ID === id?.[1])
-    t.match(failed?.Status, {
-      State: 'rejected',
-      Err: /^registry-1.docker.io refuses connections: /,
-    })
-    t.same(await still(), before)
-    await node.awaitPs('b', /Rejected .*"registry-1.docker.io refuses connections: /)
-  })
+  await t.test(
+    'with failure action pause, the update pauses and names the failed task',
+    async (t) => {
+      await node.must('service', 'update', ...broken, 'b')
+      const message = await awaitUpdate('b', 'paused')
+      const id = /^update paused due to failure or early termination of task (\w{25}): /.exec(
+        message,
+      )
+      t.not(id, null, message)
+      const failed = (await node.tasks('b')).find((task) => task.ID === id?.[1])
+      t.match(failed?.Status, {
+        State: 'rejected',
+        Err: /^registry-1.docker.io refuses connections: /,
+      })
+      t.same(await still(), before)
+      await node.awaitPs('b', /Rejected .*"registry-1.docker.io refuses connections: /)
+    },
+  )
 
-  await t.test('rollback: the former spec comes back by itself', async (t) => {
-    await node.must('service', 'update', '--image', web1, '--detach', 'b')
-    t.equal((await node.service('b')).UpdateStatus, undefined, 'nothing is to be done')
-    t.same(await still(), before)
-    const flags = ['--update-failure-action', 'rollback', ...broken]
-    await node.must('service', 'update', ...flags, 'b')
-    t.equal(await awaitUpdate('b', 'rollback_completed'), 'rollback completed')
-    t.same(await still(), before)
-    await node.awaitRunning('b', { count: 3, image: web1 })
-    t.match(await node.must('service', 'inspect', '--pretty', 'b'), `Image:\t\t${web1}`)
-  })
+  await t.test(
+    'with failure action rollback, the previous spec is restored automatically',
+    async (t) => {
+      await node.must('service', 'update', '--image', web1, '--detach', 'b')
+      t.equal((await node.service('b')).UpdateStatus, undefined, 'no update is needed')
+      t.same(await still(), before)
+      const flags = ['--update-failure-action', 'rollback', ...broken]
+      await node.must('service', 'update', ...flags, 'b')
+      t.equal(await awaitUpdate('b', 'rollback_completed'), 'rollback completed')
+      t.same(await still(), before)
+      await node.awaitRunning('b', { count: 3, image: web1 })
+      t.match(await node.must('service', 'inspect', '--pretty', 'b'), `Image:\t\t${web1}`)
+    },
+  )
 
-  await t.test('continue: it goes on to the end', async (t) => {
+  await t.test('with failure action continue, the update tries every slot', async (t) => {
     const flags = ['--update-failure-action', 'continue', ...broken]
     await node.must('service', 'update', ...flags, 'b')
     await waitFor(
@@ -154,7 +162,7 @@ t.test('a broken image stops no task that runs', async (t) => {
   await node.remove('b')
 })
 
-t.test('a task that ends right after its start fails the update', async (t) => {
+t.test('a task that exits right after starting fails the update', async (t) => {
   // Without a delay, the second task would be replaced as soon as the first task runs, however
   // briefly.
   const slowly = ['--update-monitor', '3s', '--update-delay', '3s']
@@ -172,43 +180,46 @@ t.test('a task that ends right after its start fails the update', async (t) => {
   await node.remove('c')
 })
 
-t.test('nobody notices a release that dies later, nor a drain of the only copy', async (t) => {
-  const other = await openBareNode(node.lab, node.client)
-  await other.must(
-    'swarm',
-    'join',
-    '--token',
-    await node.must('swarm', 'join-token', '-q', 'worker'),
-    node.host.address,
-  )
-  const safely = ['--update-order', 'start-first', '--update-monitor', '4s']
-  await node.create(
-    'only',
-    '-p',
-    '8080:8080',
-    ...safely,
-    '--update-failure-action',
-    'rollback',
-    web1,
-  )
-  const [old] = await node.awaitRunning('only', { count: 1 })
-  await underTraffic(t, async () => {
-    await node.must('service', 'update', '--detach', '--args', 'sleep 2', 'only')
-    await awaitUpdate('only', 'rollback_completed')
-  })
-  t.same(
-    (await node.running('only')).map((task) => task.ID),
-    [old?.ID],
-  )
-
-  const at = old?.NodeID ?? ''
-  await underTraffic(t, async () => {
-    await node.must('node', 'update', '--availability', 'drain', at)
-    await waitFor({ what: 'end of the drained task', timeoutMs: 60_000 }, async () => {
-      const tasks = await node.running('only')
-      return tasks.length === 1 && tasks[0]?.NodeID !== at
+t.test(
+  'no request is lost when a new version crashes later or the only replica is drained',
+  async (t) => {
+    const other = await openBareNode(node.lab, node.client)
+    await other.must(
+      'swarm',
+      'join',
+      '--token',
+      await node.must('swarm', 'join-token', '-q', 'worker'),
+      node.host.address,
+    )
+    const safely = ['--update-order', 'start-first', '--update-monitor', '4s']
+    await node.create(
+      'only',
+      '-p',
+      '8080:8080',
+      ...safely,
+      '--update-failure-action',
+      'rollback',
+      web1,
+    )
+    const [old] = await node.awaitRunning('only', { count: 1 })
+    await underTraffic(t, async () => {
+      await node.must('service', 'update', '--detach', '--args', 'sleep 2', 'only')
+      await awaitUpdate('only', 'rollback_completed')
     })
-  })
-  await node.must('node', 'update', '--availability', 'active', at)
-  await node.remove('only')
-})
+    t.same(
+      (await node.running('only')).map((task) => task.ID),
+      [old?.ID],
+    )
+
+    const at = old?.NodeID ?? ''
+    await underTraffic(t, async () => {
+      await node.must('node', 'update', '--availability', 'drain', at)
+      await waitFor({ what: 'replacement of the drained task', timeoutMs: 60_000 }, async () => {
+        const tasks = await node.running('only')
+        return tasks.length === 1 && tasks[0]?.NodeID !== at
+      })
+    })
+    await node.must('node', 'update', '--availability', 'active', at)
+    await node.remove('only')
+  },
+)

@@ -14,7 +14,7 @@ function build(...line: readonly string[]): Readonly<Record<string, unknown>> {
   return buildContainer({ flags, image, command, directory: '/home/me', ...own })
 }
 
-t.test('streams are ours unless flags say otherwise', async (t) => {
+t.test('stdout and stderr are attached unless flags select other streams', async (t) => {
   const rows: readonly (readonly [line: string, want: string])[] = [
     ['box', 'out err'],
     ['-i box', 'in out err once'],
@@ -35,7 +35,7 @@ t.test('streams are ours unless flags say otherwise', async (t) => {
   })
 })
 
-t.test('ports, volumes and networks are what docker makes of them', async (t) => {
+t.test('port, volume and network flags produce the same request as in Docker', async (t) => {
   const made = build(
     ...['-p', '8080:80', '-p', '127.0.0.1::53/udp', '-p', '9000-9010:90', '-p', '70-71:70-71'],
     ...['-p', 'published=81,target=80', '--expose', '100-101', '-v', '/data', '-v', './x:/x:ro'],
@@ -62,7 +62,7 @@ t.test('ports, volumes and networks are what docker makes of them', async (t) =>
   t.notOk('NetworkingConfig' in build('--network', 'host', 'box'))
 })
 
-t.test('what is 0, off or empty is said where that means something', async (t) => {
+t.test('zero, false and empty values are sent when they are meaningful', async (t) => {
   const line = [
     '--stop-timeout',
     '0',
@@ -88,7 +88,7 @@ t.test('what is 0, off or empty is said where that means something', async (t) =
   })
 })
 
-t.test('a policy is a word and a count', async (t) => {
+t.test('a restart policy consists of a name and an optional retry count', async (t) => {
   const policy = { Name: 'on-failure', MaximumRetryCount: 3 }
   t.match(build('--restart', 'on-failure:3', 'box'), { HostConfig: { RestartPolicy: policy } })
   t.throws(() => build('--restart', ':3', 'box'), { message: /no policy provided before colon/ })

@@ -7,7 +7,7 @@ import { targetOf } from '../../../../agent/cli/containers/copy.ts'
 import { startApiServer } from '../support/api-server.ts'
 import { type MemoryOptions, run } from '../support/memory-io.ts'
 
-t.test('ports in a row are one, and those that are another outside stand behind', async (t) => {
+t.test('consecutive ports form a range, and remapped ports are listed last', async (t) => {
   const port = (inside: number, outside?: number, ip = '0.0.0.0', type = 'tcp') => ({
     PrivatePort: inside,
     Type: type,
@@ -26,27 +26,30 @@ t.test('ports in a row are one, and those that are another outside stand behind'
   for (const [ports, want] of rows) t.equal(formatPorts(ports), want)
 })
 
-t.test('a copy goes into a folder that is there, else by the name that is given', async (t) => {
-  const file = { isDirectory: false, isContents: false, name: 'a' }
-  const directory = { isDirectory: true, isContents: false, name: 'a' }
-  const rows = [
-    [file, '/to', directory, '/to a'],
-    [directory, '/to', directory, '/to a'],
-    [{ ...directory, isContents: true }, '/to', directory, '/to .'],
-    [file, '/to', file, '/ to'],
-    [directory, '/to', file, /cannot copy directory/],
-    [file, '/to', undefined, '/ to'],
-    [directory, '/to/', undefined, '/ to'],
-    [file, '/to/', undefined, /no such directory/],
-    [file, '/', directory, '/ a'],
-  ] as const
-  for (const [source, given, there, want] of rows) {
-    const path = given.replace(/(.)\/$/, '$1')
-    const find = (): string => Object.values(targetOf(source, { path, given, there })).join(' ')
-    if (typeof want === 'string') t.equal(find(), want)
-    else t.throws(find, { message: want })
-  }
-})
+t.test(
+  'a copy goes into an existing directory, and otherwise takes the destination name',
+  async (t) => {
+    const file = { isDirectory: false, isContents: false, name: 'a' }
+    const directory = { isDirectory: true, isContents: false, name: 'a' }
+    const rows = [
+      [file, '/to', directory, '/to a'],
+      [directory, '/to', directory, '/to a'],
+      [{ ...directory, isContents: true }, '/to', directory, '/to .'],
+      [file, '/to', file, '/ to'],
+      [directory, '/to', file, /cannot copy directory/],
+      [file, '/to', undefined, '/ to'],
+      [directory, '/to/', undefined, '/ to'],
+      [file, '/to/', undefined, /no such directory/],
+      [file, '/', directory, '/ a'],
+    ] as const
+    for (const [source, given, there, want] of rows) {
+      const path = given.replace(/(.)\/$/, '$1')
+      const find = (): string => Object.values(targetOf(source, { path, given, there })).join(' ')
+      if (typeof want === 'string') t.equal(find(), want)
+      else t.throws(find, { message: want })
+    }
+  },
+)
 
 const digest = `sha256:${'a'.repeat(64)}`
 const server = await startApiServer(
@@ -73,28 +76,31 @@ t.teardown(server.close)
 const container = (line: string, options?: MemoryOptions) =>
   run(['-H', server.host, 'container', ...line.split(' ')], options)
 
-t.test('run sends all that its flags say, and no variable as a label', async (t) => {
-  const networks =
-    '--network name=n,ip=10.0.0.9,driver-opt=a=b --network name=m,ip6=fd00::9,gw-priority=2'
-  await container(`run --log-opt max-size=1m --label-file l -v ./a,b:/x ${networks} box`, {
-    files: { l: 'TOKEN\na=b\n' },
-    env: { TOKEN: 'secret' },
-  })
-  const body = server.requests.at(-1)?.body
-  t.has(body, {
-    Labels: { a: 'b' },
-    HostConfig: { LogConfig: { Config: { 'max-size': '1m' } }, Binds: ['/home/me/a,b:/x'] },
-    NetworkingConfig: {
-      EndpointsConfig: {
-        n: { IPAMConfig: { IPv4Address: '10.0.0.9' }, DriverOpts: { a: 'b' } },
-        m: { IPAMConfig: { IPv6Address: 'fd00::9' }, GwPriority: 2 },
+t.test(
+  'run sends all flag values and does not leak environment variables into labels',
+  async (t) => {
+    const networks =
+      '--network name=n,ip=10.0.0.9,driver-opt=a=b --network name=m,ip6=fd00::9,gw-priority=2'
+    await container(`run --log-opt max-size=1m --label-file l -v ./a,b:/x ${networks} box`, {
+      files: { l: 'TOKEN\na=b\n' },
+      env: { TOKEN: 'secret' },
+    })
+    const body = server.requests.at(-1)?.body
+    t.has(body, {
+      Labels: { a: 'b' },
+      HostConfig: { LogConfig: { Config: { 'max-size': '1m' } }, Binds: ['/home/me/a,b:/x'] },
+      NetworkingConfig: {
+        EndpointsConfig: {
+          n: { IPAMConfig: { IPv4Address: '10.0.0.9' }, DriverOpts: { a: 'b' } },
+          m: { IPAMConfig: { IPv6Address: 'fd00::9' }, GwPriority: 2 },
+        },
       },
-    },
-  })
-  t.notMatch(JSON.stringify(body), 'secret')
-})
+    })
+    t.notMatch(JSON.stringify(body), 'secret')
+  },
+)
 
-t.test('ls asks for sizes that a template shows, and leaves digests out', async (t) => {
+t.test('ls requests sizes when the template uses them, and omits image digests', async (t) => {
   t.equal(
     (await container('ls --format {{.Size}},{{.Image}}')).out,
     '0B,n:1\n0B,n\n0B,aaaaaaaaaaaa\n',
@@ -102,18 +108,18 @@ t.test('ls asks for sizes that a template shows, and leaves digests out', async 
   t.equal(server.requests.at(-1)?.query.get('size'), '1')
 })
 
-t.test('start ends with 1, also when it attaches', async (t) => {
+t.test('a failed start exits with status 1, even with --attach', async (t) => {
   t.has(await container('start -a c'), {
     exitCode: 1,
     err: 'Error response from daemon: executable file not found\n',
   })
 })
 
-t.test('stats waits between answers that come at once', async (t) => {
+t.test('stats sleeps between rounds when the daemon responds immediately', async (t) => {
   t.equal((await container('stats --format {{.ID}} c', { interruptAtSleep: 2 })).out, 'c\nc\n')
 })
 
-t.test('flags are known by their older names too', async (t) => {
+t.test('older flag names are accepted as aliases', async (t) => {
   await container('run --net n --net-alias=a --network-alias b --dns-opt ndots:1 box')
   t.has(server.requests.at(-1)?.body, {
     HostConfig: { NetworkMode: 'n', DnsOptions: ['ndots:1'] },

@@ -20,7 +20,7 @@ async function typed(keys: string, pieces: readonly string[]): Promise<string> {
 }
 
 t.test(
-  'the row of keys is found in one piece or in several, and nothing else is lost',
+  'the detach sequence is detected across chunks, and earlier input is preserved',
   async (t) => {
     const rows = [
       { keys: '', pieces: ['ls\r', 'exit\r'], want: 'ls\rexit\r' },
@@ -34,7 +34,7 @@ t.test(
   },
 )
 
-t.test('keys that are none are refused', async (t) => {
+t.test('invalid detach keys are rejected', async (t) => {
   t.throws(() => parseDetachKeys('ctrl-p,ctrl-1'), { message: /invalid detach keys .*ctrl-1/ })
   t.throws(() => parseDetachKeys('ctrl-p,,'), { code: 'invalid-argument' })
 })

@@ -20,7 +20,7 @@ function parse(line: string, isInterspersed = true) {
   return { values: Object.fromEntries(values), rest, isHelp }
 }
 
-t.test('a flag has the forms of pflag', async (t) => {
+t.test('flags can be written in all forms that pflag accepts', async (t) => {
   const cases: readonly (readonly [string, Record<string, string[]>, string[]])[] = [
     ['', {}, []],
     ['-q', { quiet: ['true'] }, []],
@@ -40,7 +40,7 @@ t.test('a flag has the forms of pflag', async (t) => {
   }
 })
 
-t.test('the first argument ends the flags where a command line follows', async (t) => {
+t.test('the first argument ends the flags of a command that takes a command line', async (t) => {
   t.strictSame(parse('-q image -q --nope', false), {
     values: { quiet: ['true'] },
     rest: ['image', '-q', '--nope'],
@@ -48,12 +48,12 @@ t.test('the first argument ends the flags where a command line follows', async (
   })
 })
 
-t.test('--help and -h ask for help in any place', async (t) => {
+t.test('--help and -h request help at any position', async (t) => {
   for (const line of ['--help', 'x --help', '-h', '-qh']) t.ok(parse(line).isHelp, line)
   t.notOk(parse('--help=false').isHelp)
 })
 
-t.test('a wrong flag is refused in the words of pflag', async (t) => {
+t.test("an invalid flag is rejected with pflag's message", async (t) => {
   const cases: readonly (readonly [string, string])[] = [
     ['--nope', 'unknown flag: --nope'],
     ['-qx', "unknown shorthand flag: 'x' in -x"],
@@ -89,12 +89,12 @@ t.test('a wrong flag is refused in the words of pflag', async (t) => {
   for (const [line, message] of cases) t.throws(() => parse(line), { message }, line)
 })
 
-t.test('a value not given is the default of its flag', async (t) => {
+t.test('a flag that is not given has its default value', async (t) => {
   const { values } = parseFlags(['-q', '--quiet=false'], { flags, isInterspersed: true })
   const got = flagValues(flags, values)
   t.equal(got.text('tail'), 'all')
   t.notOk(got.isSet('tail'))
-  t.notOk(got.isOn('quiet'), 'the last one counts')
+  t.notOk(got.isOn('quiet'), 'the last value wins')
   t.strictSame(got.all('env'), [])
   t.strictSame(
     got.given().map((flag) => flag.name),

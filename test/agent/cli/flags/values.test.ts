@@ -20,7 +20,7 @@ const mount = (text: string): unknown => parseMount(text, '/home/me')
 const secret = (text: string): unknown => parseFileReference(text, 'secret')
 const tcp = { Protocol: 'tcp', PublishMode: 'ingress' }
 
-t.test('a value is read as docker reads it', async (t) => {
+t.test('flag values are parsed in the same way as in Docker', async (t) => {
   const cases: readonly (readonly [(text: string) => unknown, string, unknown])[] = [
     [parsePorts, '80', [{ ...tcp, TargetPort: 80 }]],
     [parsePorts, '53:5353/UDP', [{ ...tcp, Protocol: 'udp', TargetPort: 5353, PublishedPort: 53 }]],
@@ -61,7 +61,7 @@ t.test('a value is read as docker reads it', async (t) => {
   for (const [read, text, want] of cases) t.strictSame(read(text), want, `${read.name} ${text}`)
 })
 
-t.test('a malformed value is refused in the words of docker', async (t) => {
+t.test("a malformed value is rejected with Docker's message", async (t) => {
   const cases: readonly (readonly [(text: string) => unknown, string, string])[] = [
     [parsePorts, '1.2.3.4:80:80', 'hostip is not supported'],
     [parsePorts, '80/xyz', 'invalid proto: xyz'],
@@ -96,7 +96,7 @@ t.test('a malformed value is refused in the words of docker', async (t) => {
   }
 })
 
-t.test('a time is ago, a date with parts left out, or seconds', async (t) => {
+t.test('a time can be a duration before now, a partial date or a Unix timestamp', async (t) => {
   const nowMs = Date.parse('2026-11-22T17:00:00Z')
   const seconds = (text: string): string => String(Date.parse(text) / 1000)
   t.equal(parseTimestamp('10m', nowMs), seconds('2026-11-22T16:50:00Z'))

@@ -22,7 +22,7 @@ const row = makeStruct(
 
 const format = (text: string): string => runTemplate(compileTemplate(text), row)
 
-t.test('a template gives the text that Go gives', async (t) => {
+t.test('a template produces the same output as in Go', async (t) => {
   const cases: readonly (readonly [string, string])[] = [
     ['{{.ID}} {{.Self}} {{.Count}}', 'dbcde true 3'],
     [
@@ -66,7 +66,7 @@ t.test('a template gives the text that Go gives', async (t) => {
   for (const [text, want] of cases) t.equal(format(text), want, text)
 })
 
-t.test('the error of a wrong template has its position', async (t) => {
+t.test('the error for an invalid template includes its position', async (t) => {
   const cases: readonly (readonly [string, string])[] = [
     ['{{.Foo', 'template: :1: unclosed action'],
     ['{{foo}}', 'template: :1: function "foo" not defined'],
@@ -109,7 +109,7 @@ t.test('the error of a wrong template has its position', async (t) => {
   for (const [text, message] of cases) t.throws(() => format(text), { message }, text)
 })
 
-t.test('a template without end ends with an error', async (t) => {
+t.test('a template that would never finish fails with an error', async (t) => {
   t.throws(() => format('{{define "a"}}{{template "a"}}{{end}}{{template "a"}}'), {
     message: /exceeded maximum template depth \(500\)/,
   })
@@ -118,7 +118,7 @@ t.test('a template without end ends with an error', async (t) => {
   })
 })
 
-t.test('a key that a map lacks is an error only in strict mode', async (t) => {
+t.test('a missing map key is an error only in strict mode', async (t) => {
   const template = compileTemplate('{{.a.b}}')
   t.equal(runTemplate(template, { a: {} }), '<no value>')
   t.throws(() => runTemplate(template, { a: {} }, { isStrict: true }), {
@@ -126,7 +126,7 @@ t.test('a key that a map lacks is an error only in strict mode', async (t) => {
   })
 })
 
-t.test('inspect sees the structs of docker, with zeros for what is left out', async (t) => {
+t.test("inspect templates see Docker's structs, with zero values for omitted fields", async (t) => {
   const service = goValue(
     {
       ID: 'x',

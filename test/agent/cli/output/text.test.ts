@@ -11,7 +11,7 @@ import {
 } from '../../../../agent/cli/output/units.ts'
 import { parseMemoryBytes, parseNanoCpus } from '../../../../core/base/quantity.ts'
 
-t.test('a duration is rounded as people say it', async (t) => {
+t.test('a duration is rounded to a human-readable phrase', async (t) => {
   const [second, minute, hour] = [1000, 60_000, 3_600_000]
   const cases: readonly (readonly [number, string])[] = [
     [0, 'Less than a second'],
@@ -34,7 +34,7 @@ t.test('a duration is rounded as people say it', async (t) => {
   for (const [ms, want] of cases) t.equal(formatHumanDuration(ms), want, String(ms))
 })
 
-t.test('sizes are read and written in both scales', async (t) => {
+t.test('sizes are parsed and formatted in binary and decimal units', async (t) => {
   t.equal(formatBytes(25_276_502_016), '23.54GiB')
   t.equal(formatBytes(64 * 1024 ** 2), '64MiB')
   t.equal(formatBytes(0), '0B')
@@ -58,7 +58,7 @@ t.test('sizes are read and written in both scales', async (t) => {
   t.throws(() => parseNanoCpus('x'), { message: 'failed to parse x as a rational number' })
 })
 
-t.test('columns are as wide as their widest cell, ten at least', async (t) => {
+t.test('a column is as wide as its widest cell, and at least ten characters wide', async (t) => {
   const text = 'ID\tNAME\tPORTS\nabc\ta-long-name-here\t\nnone\n1\t2\t3\n'
   t.equal(
     alignColumns(text, listShape),
@@ -74,7 +74,7 @@ t.test('columns are as wide as their widest cell, ten at least', async (t) => {
   t.equal(ellipsis('no suitable node (host-mode port)', 30), 'no suitable node (host-mode p…')
 })
 
-t.test('names are ordered as people read them', async (t) => {
+t.test('names are sorted in natural order', async (t) => {
   const names = ['web.10', 'web.2', 'Web', 'web', 'web.02', '2', 'a2b', 'a2', 'a-1']
   t.strictSame(names.toSorted(compareNatural), [
     '2',
@@ -89,7 +89,7 @@ t.test('names are ordered as people read them', async (t) => {
   ])
 })
 
-t.test('JSON keeps the bytes of the daemon', async (t) => {
+t.test("reformatting JSON preserves the daemon's values exactly", async (t) => {
   const text = '{"a":[],"b":{},"c":[1,{"d":"x, {y}: \\"z\\""}],"n":12345678901234567890}'
   t.equal(
     indentJson(text),

@@ -41,7 +41,7 @@ const service = (mode: object, fields: object = {}): ServiceJson => ({
 })
 const nodes = new Set(['n1', 'n2'])
 
-t.test('a replicated service has a line for all and one for each slot', async (t) => {
+t.test('a replicated service shows a summary line and one line for each slot', async (t) => {
   const { write, taken } = screen({ isTty: false })
   const web = service({ Replicated: { Replicas: 2 } })
   const view = progressView(web, write)
@@ -59,19 +59,22 @@ t.test('a replicated service has a line for all and one for each slot', async (t
   t.ok(look([task(4, 'running'), task(7, 'running')], true))
   t.equal(taken(), 'overall progress: rolling back update: 2 out of 2 tasks\n')
   t.ok(look([task(4, 'running'), task(7, 'running')]))
-  t.equal(taken(), '', 'what is done is not drawn again')
+  t.equal(taken(), '', 'a converged service is not drawn again')
   t.notOk(look([task(4, 'running'), task(7, 'starting')]))
   t.equal(taken(), 'overall progress: 1 out of 2 tasks\n')
 })
 
-t.test('of two tasks in a slot the one that is wanted longer counts', async (t) => {
+t.test('when a slot has two tasks, the task that is not shutting down counts', async (t) => {
   const { write, taken } = screen({ isTty: false })
   const web = service({ Replicated: { Replicas: 1 } })
   const view = progressView(web, write)
   const leaving = task(1, 'running', { DesiredState: 'shutdown' })
   const input = { service: web, nodes, isRollback: false }
   t.notOk(view({ ...input, tasks: [leaving, task(1, 'ready')] }))
-  t.notOk(view({ ...input, tasks: [task(1, 'running', { NodeID: 'gone' })] }), 'its node is down')
+  t.notOk(
+    view({ ...input, tasks: [task(1, 'running', { NodeID: 'gone' })] }),
+    'a task on a down node does not count',
+  )
   t.ok(view({ ...input, tasks: [task(1, 'running'), leaving] }))
   t.match(taken(), 'overall progress: 1 out of 1 tasks\n')
 })
@@ -94,45 +97,48 @@ t.test('on a terminal each line is rewritten in place', async (t) => {
   )
   const narrow = screen({ isTty: true, columns: 80 })
   narrow.write({ id: 'a', action: 'x', current: 1, total: 9 })
-  t.equal(narrow.taken(), '\n\x1b[1A\x1b[2K\ra: x \r\x1b[1B', 'no bar')
+  t.equal(narrow.taken(), '\n\x1b[1A\x1b[2K\ra: x \r\x1b[1B', 'a narrow terminal shows no bar')
 })
 
-t.test('a global service waits for its tasks, a job for its completions', async (t) => {
-  const { write, taken } = screen({ isTty: false })
-  const input = { nodes, isRollback: false }
-  const everywhere = service({ Global: {} })
-  const global = progressView(everywhere, write)
-  t.notOk(global({ ...input, service: everywhere, tasks: [] }))
-  t.equal(taken(), 'overall progress: waiting for new tasks\n')
-  const both = [task(0, 'running'), task(0, 'running', { NodeID: 'n2' })]
-  t.ok(global({ ...input, service: everywhere, tasks: both }))
-  t.equal(taken(), 'overall progress: 0 out of 2 tasks\noverall progress: 2 out of 2 tasks\n')
+t.test(
+  'a global service converges when its tasks run, and a job when its tasks complete',
+  async (t) => {
+    const { write, taken } = screen({ isTty: false })
+    const input = { nodes, isRollback: false }
+    const everywhere = service({ Global: {} })
+    const global = progressView(everywhere, write)
+    t.notOk(global({ ...input, service: everywhere, tasks: [] }))
+    t.equal(taken(), 'overall progress: waiting for new tasks\n')
+    const both = [task(0, 'running'), task(0, 'running', { NodeID: 'n2' })]
+    t.ok(global({ ...input, service: everywhere, tasks: both }))
+    t.equal(taken(), 'overall progress: 0 out of 2 tasks\noverall progress: 2 out of 2 tasks\n')
 
-  const status = { JobStatus: { JobIteration: { Index: 3 } } }
-  const once = { JobIteration: { Index: 3 } }
-  const job = service({ ReplicatedJob: { MaxConcurrent: 1, TotalCompletions: 2 } }, status)
-  const view = progressView(job, write)
-  t.notOk(view({ ...input, service: job, tasks: [task(0, 'running', once), task(1, 'new', {})] }))
-  t.equal(
-    taken(),
-    'active tasks: 0 out of 1 tasks\n1/2:  \n2/2:  \nactive tasks: 1 out of 1 tasks\n',
-  )
-  const ended = [task(0, 'complete', once), task(1, 'complete', once)]
-  t.ok(view({ ...input, service: job, tasks: ended }))
-  t.equal(taken(), 'active tasks: 0 out of 0 tasks\n')
-  const half = [task(0, 'complete', once), task(1, 'failed', once)]
-  t.throws(() => view({ ...input, service: job, tasks: half }), {
-    message: 'job failed: 1 of 2 tasks did not complete',
-  })
-  taken()
+    const status = { JobStatus: { JobIteration: { Index: 3 } } }
+    const once = { JobIteration: { Index: 3 } }
+    const job = service({ ReplicatedJob: { MaxConcurrent: 1, TotalCompletions: 2 } }, status)
+    const view = progressView(job, write)
+    t.notOk(view({ ...input, service: job, tasks: [task(0, 'running', once), task(1, 'new', {})] }))
+    t.equal(
+      taken(),
+      'active tasks: 0 out of 1 tasks\n1/2:  \n2/2:  \nactive tasks: 1 out of 1 tasks\n',
+    )
+    const ended = [task(0, 'complete', once), task(1, 'complete', once)]
+    t.ok(view({ ...input, service: job, tasks: ended }))
+    t.equal(taken(), 'active tasks: 0 out of 0 tasks\n')
+    const half = [task(0, 'complete', once), task(1, 'failed', once)]
+    t.throws(() => view({ ...input, service: job, tasks: half }), {
+      message: 'job failed: 1 of 2 tasks did not complete',
+    })
+    taken()
 
-  const all = service({ GlobalJob: {} }, status)
-  const each = progressView(all, write)
-  t.notOk(each({ ...input, service: all, tasks: [] }))
-  t.notOk(each({ ...input, service: all, tasks: [task(0, 'running', once)] }))
-  t.ok(each({ ...input, service: all, tasks: [task(0, 'complete', once)] }))
-  t.equal(taken(), 'job progress: waiting for tasks\n')
-})
+    const all = service({ GlobalJob: {} }, status)
+    const each = progressView(all, write)
+    t.notOk(each({ ...input, service: all, tasks: [] }))
+    t.notOk(each({ ...input, service: all, tasks: [task(0, 'running', once)] }))
+    t.ok(each({ ...input, service: all, tasks: [task(0, 'complete', once)] }))
+    t.equal(taken(), 'job progress: waiting for tasks\n')
+  },
+)
 
 /**
  * Starts a fake manager whose task is running after the service has been fetched `runningAt` times.
@@ -164,19 +170,22 @@ t.test('a command waits until the service has been stable for five seconds', asy
   t.ok(out.endsWith('tasks are stable...\nverify: Service web converged\n'))
 })
 
-t.test('Ctrl-C leaves the work going on and says where to look', async (t) => {
-  const server = await startManager(99)
-  t.teardown(server.close)
-  const args = ['-H', server.host, 'service', 'update', '--force', 'web']
-  const { exitCode, out } = await run(args, { interruptAtSleep: 2 })
-  t.equal(exitCode, 0)
-  t.match(
-    out,
-    'Operation continuing in background.\nUse `agent service ps web` to check progress.\n',
-  )
-})
+t.test(
+  'Ctrl-C leaves the update running and prints the command that shows its progress',
+  async (t) => {
+    const server = await startManager(99)
+    t.teardown(server.close)
+    const args = ['-H', server.host, 'service', 'update', '--force', 'web']
+    const { exitCode, out } = await run(args, { interruptAtSleep: 2 })
+    t.equal(exitCode, 0)
+    t.match(
+      out,
+      'Operation continuing in background.\nUse `agent service ps web` to check progress.\n',
+    )
+  },
+)
 
-t.test('one Ctrl-C ends the waiting for all services that were scaled', async (t) => {
+t.test('a single Ctrl-C stops waiting for all scaled services', async (t) => {
   const server = await startManager(99)
   t.teardown(server.close)
   const args = ['-H', server.host, 'service', 'scale', 'web=1', 'db=1']
@@ -186,7 +195,7 @@ t.test('one Ctrl-C ends the waiting for all services that were scaled', async (t
   t.match(out, /Use `agent service ps web` to check progress\.\n$/)
 })
 
-t.test('a paused update is an error, a rollback is shown', async (t) => {
+t.test('a paused update is an error, and a rollback is shown in the progress', async (t) => {
   const status = (State: string, Message: string) => ({ UpdateStatus: { State, Message } })
   const paused = await startManager(99, (look) =>
     look > 2 ? status('paused', 'task x failed') : {},

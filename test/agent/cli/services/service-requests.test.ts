@@ -51,7 +51,7 @@ function sortedText(value: unknown): string {
   return JSON.stringify(isObject ? Object.entries(value).toSorted() : value)
 }
 
-t.test('a command line gives the request that docker makes of it', async (t) => {
+t.test('each command line produces the same request as in Docker', async (t) => {
   const server = await startApiServer(routes)
   t.teardown(server.close)
   for (const { args, path, body } of recorded.requests) {
@@ -75,7 +75,7 @@ t.test('update honours --health-start-interval, which docker 28 drops', async (t
   t.match(body, '"StartInterval":3000000000')
 })
 
-t.test('--shm-size, which docker has for containers only', async (t) => {
+t.test('services support --shm-size, which Docker offers only for containers', async (t) => {
   const container = { ShmSize: 64 * 1024 * 1024 }
   const Spec = { Name: 'web', TaskTemplate: { ContainerSpec: container } }
   const server = await startApiServer({ ...routes, 'GET /services/': () => ({ body: { Spec } }) })
@@ -88,39 +88,46 @@ t.test('--shm-size, which docker has for containers only', async (t) => {
   t.equal(await sizeAfter('create', '-d', 'web'), undefined)
   t.equal(await sizeAfter('create', '-d', '--shm-size', '1g', 'web'), 1024 ** 3)
   t.equal(await sizeAfter('update', '-d', '--shm-size', '128m', 'web'), 128 * 1024 * 1024)
-  t.equal(await sizeAfter('update', '-d', '--shm-size', '0', 'web'), 0, 'as it was by default')
+  t.equal(
+    await sizeAfter('update', '-d', '--shm-size', '0', 'web'),
+    0,
+    'a size of 0 restores the default',
+  )
   t.equal(await sizeAfter('update', '-d', '--force', 'web'), container.ShmSize)
   const { out } = await run(['-H', server.host, 'service', 'inspect', '--pretty', 'web'])
   t.match(out, /\n ShmSize:\t64MiB\n/)
 })
 
-t.test('an image that a registry knows is pinned, and its platforms are asked for', async (t) => {
-  const server = await startApiServer({
-    ...routes,
-    'GET /distribution/': () => ({
-      body: {
-        Descriptor: { digest: `sha256:${'a'.repeat(64)}` },
-        Platforms: [
-          { architecture: 'amd64', os: 'linux' },
-          { architecture: 'arm', os: 'linux', variant: 'v7' },
-          { architecture: 'arm', os: 'linux', variant: 'v6' },
-          { architecture: 'unknown', os: 'unknown' },
-        ],
+t.test(
+  'an image found in a registry is pinned by digest and restricted to its platforms',
+  async (t) => {
+    const server = await startApiServer({
+      ...routes,
+      'GET /distribution/': () => ({
+        body: {
+          Descriptor: { digest: `sha256:${'a'.repeat(64)}` },
+          Platforms: [
+            { architecture: 'amd64', os: 'linux' },
+            { architecture: 'arm', os: 'linux', variant: 'v7' },
+            { architecture: 'arm', os: 'linux', variant: 'v6' },
+            { architecture: 'unknown', os: 'unknown' },
+          ],
+        },
+      }),
+    })
+    t.teardown(server.close)
+    await run(['-H', server.host, 'service', 'create', '-d', 'docker.io/library/web'])
+    const body: unknown = server.requests.at(-1)?.body
+    t.match(body, {
+      TaskTemplate: {
+        ContainerSpec: { Image: `web:latest@sha256:${'a'.repeat(64)}` },
+        Placement: { Platforms: [{ Architecture: 'amd64', OS: 'linux' }, { OS: 'linux' }] },
       },
-    }),
-  })
-  t.teardown(server.close)
-  await run(['-H', server.host, 'service', 'create', '-d', 'docker.io/library/web'])
-  const body: unknown = server.requests.at(-1)?.body
-  t.match(body, {
-    TaskTemplate: {
-      ContainerSpec: { Image: `web:latest@sha256:${'a'.repeat(64)}` },
-      Placement: { Platforms: [{ Architecture: 'amd64', OS: 'linux' }, { OS: 'linux' }] },
-    },
-  })
-})
+    })
+  },
+)
 
-t.test('what contradicts itself is refused before anything is sent', async (t) => {
+t.test('contradictory flags are rejected before any change is sent', async (t) => {
   const server = await startApiServer(routes)
   t.teardown(server.close)
   const create = ['service', 'create']
@@ -159,7 +166,7 @@ t.test('what contradicts itself is refused before anything is sent', async (t) =
   t.notOk(server.requests.some((request) => request.method === 'POST'))
 })
 
-t.test('a secret is taken out by its name, its id, or the start of that', async (t) => {
+t.test('a secret can be removed by name, ID or ID prefix', async (t) => {
   const reference = { SecretID: 'k2xw7id', SecretName: 'old', File: { Name: 'key' } }
   const ContainerSpec = { Image: 'web', Secrets: [reference] }
   const service = { ID: 'w', Version: { Index: 1 }, Spec: { TaskTemplate: { ContainerSpec } } }
@@ -178,17 +185,23 @@ t.test('a secret is taken out by its name, its id, or the start of that', async 
   }
 })
 
-t.test('the last network is removed where the spec has it in the old place', async (t) => {
-  const Networks = [{ Target: 'back-id' }]
-  for (const task of [{ Networks }, {}]) {
-    const Spec = { Networks, TaskTemplate: { ContainerSpec: { Image: 'web' }, ...task } }
-    const server = await startApiServer({ ...routes, 'GET /services/': () => ({ body: { Spec } }) })
-    t.teardown(server.close)
-    const countAfter = async (...flags: readonly string[]): Promise<number> => {
-      await run(['-H', server.host, 'service', 'update', '-d', ...flags, 'web'])
-      return parseServiceSpec(server.requests.at(-1)?.body).task.networks.length
+t.test(
+  'the last network can be removed from a spec that uses the deprecated Networks field',
+  async (t) => {
+    const Networks = [{ Target: 'back-id' }]
+    for (const task of [{ Networks }, {}]) {
+      const Spec = { Networks, TaskTemplate: { ContainerSpec: { Image: 'web' }, ...task } }
+      const server = await startApiServer({
+        ...routes,
+        'GET /services/': () => ({ body: { Spec } }),
+      })
+      t.teardown(server.close)
+      const countAfter = async (...flags: readonly string[]): Promise<number> => {
+        await run(['-H', server.host, 'service', 'update', '-d', ...flags, 'web'])
+        return parseServiceSpec(server.requests.at(-1)?.body).task.networks.length
+      }
+      t.equal(await countAfter('--network-rm', 'back'), 0)
+      t.equal(await countAfter('--network-add', 'front'), 2)
     }
-    t.equal(await countAfter('--network-rm', 'back'), 0)
-    t.equal(await countAfter('--network-add', 'front'), 2)
-  }
-})
+  },
+)

@@ -52,22 +52,25 @@ async function deployed(t: Tap, path: string, files: Readonly<Record<string, str
 
 type Tap = Parameters<Parameters<typeof t.test>[1]>[0]
 
-t.test('a file of today and what Compose prints of it are deployed alike', async (t) => {
-  const text = readFileSync(printed, 'utf8').replaceAll(recordedDirectory, directory)
-  const ours = await deployed(t, join(directory, 'compose.yaml'))
-  const theirs = await deployed(t, '/printed/compose.yaml', { '/printed/compose.yaml': text })
-  // Compose also creates missing host directories for short bind mounts. Skep does not, because in
-  // a cluster the data would exist on one node at most.
-  const alike = theirs.changes.map((each) =>
-    each.replace(/"BindOptions":\{"CreateMountpoint":true\},/g, ''),
-  )
-  t.strictSame(ours.changes, alike)
-  t.match(ours.err, /\.env, as the environment has no TAG: docker's stacks do not read that file/)
-  t.match(ours.err, /left out, as their profiles are not asked for: shell \(tools\)/)
-  t.match(ours.err, 'Ignoring unsupported options: attach, develop, networks.priority\n')
-})
+t.test(
+  'a modern Compose file and the output of docker compose config deploy identically',
+  async (t) => {
+    const text = readFileSync(printed, 'utf8').replaceAll(recordedDirectory, directory)
+    const ours = await deployed(t, join(directory, 'compose.yaml'))
+    const theirs = await deployed(t, '/printed/compose.yaml', { '/printed/compose.yaml': text })
+    // Compose also creates missing host directories for short bind mounts. Skep does not, because in
+    // a cluster the data would exist on one node at most.
+    const alike = theirs.changes.map((each) =>
+      each.replace(/"BindOptions":\{"CreateMountpoint":true\},/g, ''),
+    )
+    t.strictSame(ours.changes, alike)
+    t.match(ours.err, /Using TAG from .*\.env\. "docker stack" does not read this file/)
+    t.match(ours.err, /Skipping services whose profiles are not enabled: shell \(tools\)/)
+    t.match(ours.err, 'Ignoring unsupported options: attach, develop, networks.priority\n')
+  },
+)
 
-t.test('what our own config prints is deployed alike', async (t) => {
+t.test('the output of stack config deploys identically to the original file', async (t) => {
   const path = join(directory, 'compose.yaml')
   const words = ['stack', 'config', '--escape-dollars', '-c', path]
   const { out } = await run(words, { env, isReadingFiles: true })

@@ -34,7 +34,7 @@ const read: readonly Case[] = [
     ],
   },
   {
-    name: 'numbers keep their digits in options, sysctls and fields of others, and in JSON too',
+    name: 'numbers keep their digits in options, sysctls and extension fields of a JSON file',
     text: JSON.stringify({
       'x-id': 0,
       services: {
@@ -55,22 +55,22 @@ const read: readonly Case[] = [
     has: ['        mode: 256', '        mode: 288'],
   },
   {
-    name: 'UTF-16 with Windows line ends is read',
+    name: 'UTF-16 with Windows line endings is accepted',
     text: Buffer.from(`\ufeff${web}    hostname: ä\n`.replaceAll('\n', '\r\n'), 'utf16le'),
     has: ['    hostname: ä'],
   },
   {
-    name: 'the line ends of old Macs are read',
+    name: 'classic Mac line endings are accepted',
     text: web.replaceAll('\n', '\r'),
     has: ['    image: nginx'],
   },
   {
-    name: 'an anchor may be used a thousand times, also inside of another',
+    name: 'an anchor can be used a thousand times, even inside another anchor',
     text: `x-a: &a {driver: json-file}\nx-b: &b {image: nginx, logging: *a}\nservices:\n${Array.from({ length: 1000 }, (_, at) => `  s${at}: {<<: *b, hostname: h${at}}\n`).join('')}`,
     has: ['    hostname: h999\n    image: nginx\n    logging:\n      driver: json-file'],
   },
   {
-    name: 'own keys go before merged ones, and the first of several before the others',
+    name: 'explicit keys override merged keys, and the first merged mapping wins',
     text: `x-a: &a {hostname: a, user: a}\nx-b: &b {hostname: b, user: b, domainname: b}\nservices:\n  web: {user: own, <<: [*a, *b], image: nginx}\n`,
     has: ['    domainname: b\n    hostname: a\n    image: nginx\n    user: own'],
   },
@@ -80,17 +80,17 @@ const read: readonly Case[] = [
     has: ['  web:\n    hostname: image\n    image: nginx'],
   },
   {
-    name: 'a document may end with ---, and say that it is YAML 1.1',
+    name: 'a document may declare YAML 1.1 and end with ---',
     text: `%YAML 1.1\n---\nservices:\n  web:\n    image: n\n---\n`,
     has: ['    image: "n"'],
   },
   {
-    name: 'an empty first line of a script stays',
+    name: 'the empty first line of a script is preserved',
     text: `${web}    command:\n      - |\n\n        echo hello\n`,
     has: ['      - |\n        \n        echo hello'],
   },
   {
-    name: 'a volume may have a name of one letter',
+    name: 'a volume may have a one-letter name',
     text: `${web}    volumes: ["v:/data:ro", "c:/x"]\nvolumes: {v: , c: }\n`,
     has: ['        source: v\n        target: /data\n        read_only: true', '        source: c'],
   },
@@ -99,31 +99,31 @@ for (const each of read) check(each)
 
 const warned: readonly Case[] = [
   {
-    name: 'numbers that are no longer what was written are named',
+    name: 'a number that changes when it is parsed causes a warning',
     text: `${web}    environment: {UMASK: 022}\n`,
     has: ['      UMASK: "18"'],
-    err: 'WARNING: a.yml:4: services.web.environment.UMASK: 022 is the number 18; put it in quotes to keep it as it is',
+    err: 'WARNING: a.yml:4: services.web.environment.UMASK: 022 is read as the number 18; put it in quotes to keep it as written',
   },
   {
-    name: 'a decimal mode that looks octal is named',
+    name: 'a decimal mode that looks octal causes a warning',
     text: `${web}    secrets: [{source: k, mode: 400}, {source: l, mode: 256}]\nsecrets: {k: {external: true}, l: {external: true}}\n`,
     has: ['        mode: 400', '        mode: 256'],
-    err: 'WARNING: a.yml:4: services.web.secrets[0].mode: 400 is decimal, which makes the mode 0620; write 0400 if you mean that',
+    err: 'WARNING: a.yml:4: services.web.secrets[0].mode: 400 is read as a decimal number, which gives mode 0620; write 0400 for an octal mode',
   },
   {
-    name: 'variables that are not set are named in one line',
+    name: 'unset variables are listed in a single warning',
     text: `${web}    hostname: a\${A}\${B:-}\n    user: "$C$A"\n`,
     has: ['    hostname: a'],
-    err: 'WARNING: a.yml:4: A, C are not set, and so empty',
+    err: 'WARNING: a.yml:4: A, C are not set; using an empty string',
   },
   {
-    name: 'options of other tools are named once',
+    name: 'an unknown option from another tool is reported only once',
     text: `${web}    volumes:\n${'      - {type: bind, source: /a, target: /a, bind: {relabel: true}}\n'.repeat(3)}`,
     has: ['        target: /a\n        bind: {}'],
     err: 'WARNING: a.yml:5: ignoring bind.relabel',
   },
   {
-    name: 'text that looks like a tag is named',
+    name: 'text that looks like a tag causes a warning',
     text: `${web}    hostname: !me you\n`,
     has: ['    hostname: you'],
     err: 'WARNING: a.yml:4: the tag !me is ignored; if it is text, put the whole value in quotes',
@@ -133,61 +133,61 @@ for (const each of warned) check(each)
 
 const refused: readonly (readonly [string, string | Uint8Array, string])[] = [
   [
-    'Latin-1',
+    'Latin-1 encoding',
     Buffer.from(`${web}    hostname: p\xe4\n`, 'latin1'),
     'a.yml:4: the byte 0xE4 is no UTF-8 ("ä" in Windows-1252 and Latin-1): save the file as UTF-8',
   ],
-  ['a binary', 'a\0b', 'a.yml:1: a NUL byte: this is no text file in UTF-8'],
+  ['binary data', 'a\0b', 'a.yml:1: a NUL byte: this is no text file in UTF-8'],
   [
-    'a key that stands twice',
+    'a duplicate key',
     `${web}    user: a\n    image: b\n`,
-    'a.yml:5: image stands here a second time, the first is in line 3',
+    'a.yml:5: duplicate key image: it is already defined on line 3',
   ],
   [
     'a forgotten colon',
     'services:\n  web:\n    image: a\nnetworks:\n  front:\n  back\n    external: true\n',
-    'a.yml:6: could not find the ":" behind "back": write "back:", or indent what follows',
+    'a.yml:6: missing ":" after "back": write "back:", or indent the following lines',
   ],
   [
-    'a tab, and nothing that follows from it',
+    'a tab, without follow-up errors',
     'services:\n  web:\n    image: a\n\tenvironment:\n      A: b\n    ports:\n      - 80:80\n    ports: []\n',
-    'a.yml:4: begins with a tab: indent with spaces',
+    'a.yml:4: the line is indented with a tab: use spaces instead',
   ],
   [
     'Markdown',
     `\`\`\`yaml\n${web}\`\`\`\n`,
-    'a.yml:1: ```yaml is Markdown, not YAML: take the lines with ``` away',
+    'a.yml:1: ```yaml is Markdown, not YAML: remove the lines that start with ```',
   ],
   [
     'a no-break space',
     `${web}    user:\u00a0me\n    hostname: a\n`,
-    'a.yml:4: a space that is none for YAML (U+00A0, as web pages have): type it again',
+    'a.yml:4: found a special space character (U+00A0), probably copied from a web page: replace it with a normal space',
   ],
   [
     'a second document',
     `${web}---\n${web}`,
-    'a.yml:5: a second document begins here, behind "---": make it a file of its own, and name both with --compose-file',
+    'a.yml:5: a second YAML document starts here, after "---": move it to a separate file, and pass both files with --compose-file',
   ],
   [
-    'an anchor in itself',
+    'a recursive anchor',
     'x-a: &a\n  b: *a\n',
-    'a.yml:2: *a is part of its own anchor: if it is text, put the value in quotes; else write &a where it begins',
+    'a.yml:2: *a refers to an anchor that contains it: put the value in quotes if it is text, or define &a earlier in the file',
   ],
   [
     'a star without quotes',
     `${web}    labels:\n      hosts: *.example.com\n`,
-    'a.yml:5: *.example.com has no anchor before it: if it is text, put the value in quotes; else write &.example.com where it begins',
+    'a.yml:5: *.example.com refers to an undefined anchor: put the value in quotes if it is text, or define &.example.com earlier in the file',
   ],
   [
     'braces without quotes',
     'services:\n  web:\n    image: {{IMAGE}}\n',
     'a.yml:3: a mapping or list cannot be a key: put a value that begins with { or [ in quotes',
   ],
-  ['nesting without end', `a: ${'['.repeat(5000)}`, 'a.yml:1: nested more than 100 levels deep'],
+  ['excessive nesting', `a: ${'['.repeat(5000)}`, 'a.yml:1: nested more than 100 levels deep'],
   [
-    'aliases that multiply',
+    'exponential alias expansion',
     `x0: &x0 [a,a,a,a,a,a,a,a,a,a]\n${Array.from({ length: 9 }, (_, at) => `x${at + 1}: &x${at + 1} [${Array.from({ length: 10 }, () => `*x${at}`)}]\n`).join('')}`,
-    'a.yml:7: with its aliases the file has more than 2000000 values',
+    'a.yml:7: the file has more than 2000000 values after its aliases are expanded',
   ],
   [
     'a number whose variable is not set',
@@ -202,7 +202,7 @@ const refused: readonly (readonly [string, string | Uint8Array, string])[] = [
   [
     'a duration without its unit',
     `${web}    stop_grace_period: 30\n`,
-    'a.yml:4: services.web.stop_grace_period lacks a unit: write 30s for seconds, 30m for minutes',
+    'a.yml:4: services.web.stop_grace_period has no unit: write 30s for seconds or 30m for minutes',
   ],
   [
     'a list for a duration',
@@ -210,37 +210,38 @@ const refused: readonly (readonly [string, string | Uint8Array, string])[] = [
     'a.yml:4: services.web.stop_grace_period must be a string, not a list',
   ],
   [
-    'a size that is none',
+    'an invalid size',
     `${web}    deploy: {resources: {limits: {memory: lots}}}\n`,
     'a.yml:4: services.web.deploy.resources.limits.memory must be a size such as 512M, not "lots"',
   ],
   [
-    'a limit in capitals',
+    'an upper-case ulimit name',
     `${web}    ulimits: {RLIMIT_X: 1}\n`,
-    'a.yml:4: services.web.ulimits.RLIMIT_X is no valid name: write it in small letters, as in nofile',
+    'a.yml:4: services.web.ulimits.RLIMIT_X is not a valid name: use lower-case letters, as in nofile',
   ],
   [
     'a Windows path',
     `${web}    volumes: ['C:\\data:/data']\n`,
-    'a.yml:4: services.web.volumes[0] has a Windows path, "C:\\\\data:/data": the nodes run Linux, write a path of theirs',
+    'a.yml:4: services.web.volumes[0] contains a Windows path, "C:\\\\data:/data": use a path on the Linux nodes',
   ],
   [
-    'a demand with a dash in it',
+    'a missing required variable whose message has a dash',
     `${web}    user: "\${ME:?must be set - please}"\n`,
     'a.yml:4: services.web.user: required variable ME is missing a value: must be set - please',
   ],
   [
-    'a $? of the shell',
+    'an unescaped $?',
     `${web}    healthcheck: {test: 'check; [ $? -eq 2 ] && echo $HOME'}\n`,
     'a.yml:4: services.web.healthcheck.test: invalid interpolation format "check; [ $? -eq 2 ] && echo $HOME"; you may need to escape any $ with another $',
   ],
   [
-    'a secret that nobody gives',
+    'a secret without a source',
     `${web}secrets:\n  key: {name: other}\n`,
-    'a.yml:5: secrets.key: lacks file, environment, or external: true',
+    'a.yml:5: secrets.key: one of file, environment or "external: true" is required',
   ],
 ]
-for (const [name, text, err] of refused) check({ name: `${name} is refused`, text, err })
+for (const [name, text, err] of refused)
+  check({ name: `a file is rejected because of ${name}`, text, err })
 
 t.test('a date stays as it is written', async (t) => {
   const files = { 'a.yml': `${web}    labels: {day: 2024-01-02, at: 2024-01-02T10:11:12Z}\n` }
@@ -250,7 +251,7 @@ t.test('a date stays as it is written', async (t) => {
   t.match(out.replaceAll('"', ''), 'at: 2024-01-02T10:11:12Z\n      day: 2024-01-02\n')
 })
 
-t.test('a second file takes nothing away that it does not name', async (t) => {
+t.test('a second file preserves the settings that it does not mention', async (t) => {
   const files = {
     'a.yml': `${web}    networks: {back: {aliases: [db]}}\n    ports: ["53:53/tcp", "53:53/udp"]\nnetworks: {back: }\n`,
     'b.yml': 'services:\n  web:\n    networks: [back]\n    ports: ["80:80"]\n',
@@ -264,7 +265,7 @@ t.test('a second file takes nothing away that it does not name', async (t) => {
   ])
 })
 
-t.test('what `docker compose config` prints is read', async (t) => {
+t.test('the output of `docker compose config` is accepted', async (t) => {
   const printed = `name: shop
 services:
   web:

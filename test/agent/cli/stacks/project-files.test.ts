@@ -19,38 +19,48 @@ function config(files: Files, env: Files = {}, ...words: readonly string[]) {
 
 const web = `services: {web: {image: "a:\${TAG}", environment: [TOKEN]}}\n`
 
-t.test('.env stands behind the environment, and a line names what came from it', async (t) => {
-  const files = { 'a.yml': web, '.env': 'TAG=file\nTOKEN="a b"\nUNUSED=1\n' }
-  const { err, out } = await config(files, { TAG: 'env' })
-  t.match(out, 'image: a:env')
-  t.match(out, 'TOKEN: a b')
-  t.equal(
-    err,
-    "WARNING: from /app/.env, as the environment has no TOKEN: docker's stacks do not read that file; COMPOSE_DISABLE_ENV_FILE=1 leaves it out\n",
-  )
-  const all = { TAG: 'env', TOKEN: 'env' }
-  t.equal((await config(files, all)).err, '', 'nothing is said when nothing came from it')
-  const without = await config(files, { TAG: 'env', COMPOSE_DISABLE_ENV_FILE: '1' })
-  t.match(without.out, 'TOKEN: null')
-  t.equal(without.err, '')
-})
+t.test(
+  'the environment overrides .env, and a warning lists the variables taken from .env',
+  async (t) => {
+    const files = { 'a.yml': web, '.env': 'TAG=file\nTOKEN="a b"\nUNUSED=1\n' }
+    const { err, out } = await config(files, { TAG: 'env' })
+    t.match(out, 'image: a:env')
+    t.match(out, 'TOKEN: a b')
+    t.equal(
+      err,
+      'WARNING: Using TOKEN from /app/.env. "docker stack" does not read this file. Set COMPOSE_DISABLE_ENV_FILE=1 to ignore it.\n',
+    )
+    const all = { TAG: 'env', TOKEN: 'env' }
+    t.equal((await config(files, all)).err, '', 'there is no warning if .env supplied no variable')
+    const without = await config(files, { TAG: 'env', COMPOSE_DISABLE_ENV_FILE: '1' })
+    t.match(without.out, 'TOKEN: null')
+    t.equal(without.err, '')
+  },
+)
 
-t.test('a .env that is no such file stops nobody, as docker does not read it', async (t) => {
-  const { err, exitCode } = await config({ 'a.yml': web, '.env': 'set -e\n' }, { TAG: '1' })
-  t.equal(exitCode, 0)
-  t.equal(
-    err,
-    'WARNING: /app/.env is passed over: line 1: does not begin with NAME=: put a value of several lines in quotes\n',
-  )
-})
+t.test(
+  'an invalid .env causes only a warning, because Docker does not read the file',
+  async (t) => {
+    const { err, exitCode } = await config({ 'a.yml': web, '.env': 'set -e\n' }, { TAG: '1' })
+    t.equal(exitCode, 0)
+    t.equal(
+      err,
+      'WARNING: Ignoring /app/.env: line 1: expected NAME=value; a value that spans several lines must be quoted\n',
+    )
+  },
+)
 
-t.test('what is empty in a service stays so, whatever .env says', async (t) => {
+t.test('an empty service variable is not filled from .env', async (t) => {
   const files = { 'a.yml': 'services: {web: {environment: ["A="]}}\n', '.env': 'A=1\n' }
   t.match((await config(files)).out, 'A: ""')
-  t.match((await config(files, { A: '2' })).out, 'A: "2"', "docker's stacks take it from there")
+  t.match(
+    (await config(files, { A: '2' })).out,
+    'A: "2"',
+    'docker stack fills it from the environment',
+  )
 })
 
-t.test('env files are read by the rules that they are named with', async (t) => {
+t.test('the syntax of an env_file entry selects the rules for parsing the file', async (t) => {
   const text = 'A="x"\nB=$TAG\n'
   const service = (entry: string) => ({
     'a.yml': `services: {web: {env_file: ${entry}}}\n`,
@@ -58,8 +68,11 @@ t.test('env files are read by the rules that they are named with', async (t) => 
   })
   const env = { TAG: '1' }
   const own = await config(service('b.env'), env)
-  t.match(own.out, `A: '"x"'\n      B: $TAG`, "as docker's stacks")
-  t.match(own.err, /^WARNING: \/app\/b.env: the quotes are part of A, as docker's stacks have it/)
+  t.match(own.out, `A: '"x"'\n      B: $TAG`, 'a plain path uses the rules of docker stack')
+  t.match(
+    own.err,
+    /^WARNING: \/app\/b.env: The quotes are kept as part of the value of A, as in "docker stack"/,
+  )
   const raw = await config(service('[{path: b.env, format: raw}]'), env)
   t.match(raw.out, `A: '"x"'\n      B: $TAG`)
   t.equal(raw.err, '')
@@ -74,7 +87,7 @@ t.test('env files are read by the rules that they are named with', async (t) => 
   t.match((await config({ ...labels, 'b.env': 'A="x"\nB=y\n' })).out, 'A: x\n      B: own')
 })
 
-t.test('files that two others include are there once', async (t) => {
+t.test('a file that two other files include is merged only once', async (t) => {
   const db = 'services: {db: {image: d, cap_add: [SYS_NICE]}}\n'
   const files = {
     'a.yml': 'include: [b/b.yml, c.yml]\nservices: {web: {image: a}}\n',
@@ -86,37 +99,37 @@ t.test('files that two others include are there once', async (t) => {
   t.equal(err, '')
   t.equal(out.match(/SYS_NICE/g)?.length, 1)
   t.match(out, 'source: /app/b/x')
-  t.match(out, /web:\n {4}image: a\n {4}user: "1"/, 'the word of the file itself goes first')
+  t.match(out, /web:\n {4}image: a\n {4}user: "1"/, 'the including file takes precedence')
 })
 
 const refused: readonly (readonly [what: string, files: Files, message: string | RegExp])[] = [
   [
-    'an include of itself, by way of another',
+    'a file that includes itself indirectly',
     { 'a.yml': 'name: x\ninclude:\n  - b.yml\n', 'b.yml': 'include: [a.yml]\n' },
-    '/app/b.yml:1: /app/a.yml includes itself, by way of /app/a.yml, /app/b.yml\n',
+    '/app/b.yml:1: /app/a.yml includes itself through /app/a.yml, /app/b.yml\n',
   ],
   [
-    'an include that is not there',
+    'a missing include',
     { 'a.yml': 'include: [b.yml]\n' },
     '/app/a.yml:1: open /app/b.yml: no such file or directory\n',
   ],
   [
-    'an include from elsewhere',
+    'a remote include',
     { 'a.yml': 'include:\n  - oci://docker.io/x/y\n  - path: https://x.example/c.git\n' },
-    /^\/app\/a.yml:2: include\[0\] is not on this machine \(oci:.*\): fetch it first, and name the file\n\/app\/a.yml:3: include\[1\].path is not on this machine/,
+    /^\/app\/a.yml:2: include\[0\] is not a local file \(oci:.*\): download it first, and give its local path\n\/app\/a.yml:3: include\[1\].path is not a local file/,
   ],
   [
-    'a named env file that is not there',
+    'a missing env file of an include',
     { 'a.yml': 'include: [{path: b.yml, env_file: b.env}]\n', 'b.yml': 'services: {}\n' },
-    '/app/b.env: there is no such file\n',
+    '/app/b.env: no such file\n',
   ],
   [
-    'what extends itself',
+    'a service that extends itself',
     { 'a.yml': 'services:\n  a: {extends: b}\n  b: {extends: {service: a}}\n' },
-    '/app/a.yml:2: services.a.extends: service "a" extends itself, by way of "b"\n',
+    '/app/a.yml:2: services.a.extends: service "a" extends itself through "b"\n',
   ],
   [
-    'what extends a service that is not there',
+    'extending a missing service',
     {
       'a.yml': 'services:\n  a: {extends: {service: b, file: b/b.yml}}\n',
       'b/b.yml': 'services: {}\n',
@@ -124,7 +137,7 @@ const refused: readonly (readonly [what: string, files: Files, message: string |
     '/app/a.yml:2: services.a.extends: there is no service "b" in /app/b/b.yml\n',
   ],
   [
-    'what is wrong in the service of another file',
+    'extending an invalid service in another file',
     {
       'a.yml': 'services: {a: {extends: {service: b, file: b.yml}}}\n',
       'b.yml': 'services:\n  c: {imag: x}\n  b: {imag: x}\n',
@@ -132,13 +145,13 @@ const refused: readonly (readonly [what: string, files: Files, message: string |
     '/app/b.yml:3: services.b.imag is not allowed here: did you mean image?\n',
   ],
   [
-    'a service of a file that is not there',
+    'extending a service in a missing file',
     { 'a.yml': 'services:\n  web: {extends: {file: db.yml, service: db}}\n' },
     '/app/a.yml:2: services.web.extends: there is no service "db" in /app/db.yml\n',
   ],
 ]
 for (const [what, files, message] of refused) {
-  t.test(`refused: ${what}`, async (t) => {
+  t.test(`${what} is rejected`, async (t) => {
     const { err, exitCode } = await config(files)
     if (typeof message === 'string') t.equal(err, message)
     else t.match(err, message)
@@ -146,24 +159,27 @@ for (const [what, files, message] of refused) {
   })
 }
 
-t.test('includes and extends have an end', async (t) => {
+t.test('include and extends have depth and size limits', async (t) => {
   const chain = (text: (next: number) => string) =>
     Object.fromEntries(
       Array.from({ length: 30 }, (_, at) => [at === 0 ? 'a.yml' : `${at}.yml`, text(at + 1)]),
     )
   const included = await config(chain((next) => `include: [${next}.yml]\n`))
-  t.match(included.err, /files include each other more than 20 deep/)
+  t.match(included.err, /includes are nested more than 20 levels deep/)
   const extended = await config(
     chain((next) => `services: {a: {extends: {service: a, file: ${next}.yml}}}\n`),
   )
-  t.match(extended.err, /a.yml:1: services.a.extends: goes over more than 20 services/)
+  t.match(
+    extended.err,
+    /a.yml:1: services.a.extends: the chain of extended services is longer than 20/,
+  )
   const many = Array.from({ length: 201 }, (_, at) => `${at}.yml`)
   const wide = Object.fromEntries(many.map((name) => [name, 'services: {}\n']))
   const { err } = await config({ ...wide, 'a.yml': `include: [${many.join(', ')}]\n` })
-  t.match(err, 'a stack has at most 200 compose files')
+  t.match(err, 'a stack can have at most 200 Compose files')
 })
 
-t.test('services of profiles are there when somebody asks for them', async (t) => {
+t.test('a service with profiles is deployed only if one of its profiles is enabled', async (t) => {
   const server = await startApiServer(stackRoutes())
   t.teardown(server.close)
   const text = 'services: {web: {image: a}, shell: {image: b, profiles: [tools, debug]}}\n'
@@ -181,13 +197,13 @@ t.test('services of profiles are there when somebody asks for them', async (t) =
   }
   t.match(await deployed([], { COMPOSE_PROFILES: 'other,debug' }), { err: '', hasShell: true })
   t.same(await deployed(['--profile', 'other']), {
-    err: "WARNING: left out, as their profiles are not asked for: shell (tools, debug); --profile NAME asks for one, --profile '*' for all\n",
+    err: "WARNING: Skipping services whose profiles are not enabled: shell (tools, debug). Use --profile NAME to enable a profile, or --profile '*' to enable all profiles.\n",
     hasShell: false,
     isPruned: false,
   })
 })
 
-t.test('the stack has the name of the command line, or else that of the file', async (t) => {
+t.test('the stack name comes from the command line, or else from the file', async (t) => {
   const server = await startApiServer(stackRoutes())
   t.teardown(server.close)
   const deployed = async (text: string, ...words: readonly string[]) => {
@@ -205,11 +221,11 @@ t.test('the stack has the name of the command line, or else that of the file', a
   t.equal(ignored, 'Ignoring unsupported options: name\n\n')
   t.equal(
     (await deployed('services: {web: {image: a}}\n'))[1],
-    'Name the stack: behind the command, or as "name" in the file\n',
+    'no stack name given: pass the name as an argument, or set "name" in the Compose file\n',
   )
 })
 
-t.test('secrets and configs come from variables and from the file itself', async (t) => {
+t.test('secrets and configs can come from variables or inline content', async (t) => {
   const server = await startApiServer(stackRoutes())
   t.teardown(server.close)
   const text = `services: {web: {image: a}}
@@ -226,7 +242,7 @@ configs: {motd: {content: "hi \${TOKEN}"}}
   t.match(sent, `"Data":"${Buffer.from('xyz').toString('base64')}"`)
   t.match(sent, `"Data":"${Buffer.from('hi xyz').toString('base64')}"`)
   const { out } = await run(['stack', 'config', '-c', 'a.yml'], { files, env: { TOKEN: 'xyz' } })
-  t.match(out, 'environment: TOKEN', 'a printed file has no secret in it')
+  t.match(out, 'environment: TOKEN', 'the printed file does not contain the secret')
 })
 
 t.test('a host with several addresses has an entry for each', async (t) => {
@@ -237,7 +253,7 @@ t.test('a host with several addresses has an entry for each', async (t) => {
 })
 
 t.test(
-  'of the env files of an include the last goes first, and may use earlier ones',
+  'the last env file of an include wins, and can use variables from earlier files',
   async (t) => {
     const { out } = await config({
       'a.yml': 'include: [{path: b.yml, env_file: [base.env, live.env]}]',
@@ -249,24 +265,30 @@ t.test(
   },
 )
 
-t.test('a flag names one profile, and takes the place of the list in the variable', async (t) => {
-  const files = { 'a.yml': 'services: {one: {profiles: [a]}, two: {profiles: [b]}}' }
-  t.equal((await config(files, {}, '--profile', 'a', '--profile', 'b')).err, '')
-  for (const name of ['a,b', '']) {
-    const { err } = await config(files, { COMPOSE_PROFILES: 'b' }, '--profile', name)
-    t.match(err, 'for: one (a), two (b)')
-  }
-  t.equal((await config(files, { COMPOSE_PROFILES: 'a, b' })).err, '')
-  t.match((await config(files, { COMPOSE_PROFILES: 'b' }, '--profile', 'a')).err, 'for: two (b)')
-})
+t.test(
+  'each --profile flag names one profile, and the flags override COMPOSE_PROFILES',
+  async (t) => {
+    const files = { 'a.yml': 'services: {one: {profiles: [a]}, two: {profiles: [b]}}' }
+    t.equal((await config(files, {}, '--profile', 'a', '--profile', 'b')).err, '')
+    for (const name of ['a,b', '']) {
+      const { err } = await config(files, { COMPOSE_PROFILES: 'b' }, '--profile', name)
+      t.match(err, 'not enabled: one (a), two (b)')
+    }
+    t.equal((await config(files, { COMPOSE_PROFILES: 'a, b' })).err, '')
+    t.match(
+      (await config(files, { COMPOSE_PROFILES: 'b' }, '--profile', 'a')).err,
+      'not enabled: two (b)',
+    )
+  },
+)
 
-t.test('a variable inside of a default is named, as it is not replaced', async (t) => {
+t.test('a variable inside a default is not replaced and causes a warning', async (t) => {
   const { out, err } = await config(
     { 'a.yml': `services: {web: {user: "\${A:-\${B}}"}}` },
     { A: 'a' },
   )
   t.match(out, 'user: a}')
-  t.match(err, 'a.yml:1: services.web.user: the default of A has a variable')
+  t.match(err, 'a.yml:1: services.web.user: the default of A contains a variable')
 })
 
 t.test('a decimal mode from a variable stays decimal', async (t) => {

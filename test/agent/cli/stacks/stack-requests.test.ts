@@ -67,7 +67,7 @@ if (process.env['REWRITE'] === '1') {
 const recorded: readonly Recorded[] = JSON.parse(readFileSync(fixture, 'utf8'))
 
 for (const { files, changes } of recorded) {
-  t.test(`${files.join(' and ')}: what docker asks for is asked for`, async (t) => {
+  t.test(`deploying ${files.join(' and ')} sends the same requests as Docker`, async (t) => {
     const server = await startApiServer(stackRoutes())
     t.teardown(server.close)
     for (let round = 0; round < 2; round++) {

@@ -22,10 +22,7 @@ t.test('errors name the file, the line and what to do', async (t) => {
       'a.yml:3: a [ before this line is not closed, or this line is not indented',
     ],
     ['- a\n', 'a.yml:1: top-level object must be a mapping'],
-    [
-      'services:\n  a: {}\n  a: {}\n',
-      'a.yml:3: a stands here a second time, the first is in line 2',
-    ],
+    ['services:\n  a: {}\n  a: {}\n', 'a.yml:3: duplicate key a: it is already defined on line 2'],
     [
       'services:\n  web:\n    image: ${T:?which}\n',
       'a.yml:3: services.web.image: required variable T is missing a value: which',
@@ -36,19 +33,19 @@ t.test('errors name the file, the line and what to do', async (t) => {
     ],
     [
       'services:\n  web: {build: .}\n',
-      'Ignoring unsupported options: build\n\na.yml:2: invalid image reference for service web: no image specified: nothing is built here, so build it, push or load it, and name it',
+      'Ignoring unsupported options: build\n\na.yml:2: invalid image reference for service web: no image specified; Skep does not build images, so build the image, push or load it, and set "image"',
     ],
     [
       'services:\n  web:\n    image: a\n    volumes:\n      - v:/v\n',
-      'a.yml:5: services.web.volumes[0]: undefined volume "v": add it to the volumes of the file',
+      'a.yml:5: services.web.volumes[0]: undefined volume "v": define it in the top-level volumes section',
     ],
     [
       'services:\n  web:\n    image: a\n    secrets: [s]\n',
-      'a.yml:4: services.web.secrets[0]: undefined secret "s": add it to the secrets of the file',
+      'a.yml:4: services.web.secrets[0]: undefined secret "s": define it in the top-level secrets section',
     ],
     [
       'services: {web: {image: a}}\nsecrets:\n  s: {}\n',
-      'a.yml:3: secrets.s: lacks file, environment, or external: true',
+      'a.yml:3: secrets.s: one of file, environment or "external: true" is required',
     ],
   ]
   for (const [text, message] of cases) {
@@ -66,7 +63,7 @@ t.test('errors name the file, the line and what to do', async (t) => {
 })
 
 t.test(
-  'a secret from outside that is missing is named with who wants it, first of all',
+  'a missing external secret is reported with its service before anything changes',
   async (t) => {
     const server = await startApiServer(stackRoutes())
     t.teardown(server.close)
@@ -82,7 +79,7 @@ secrets: {out: {external: true, name: shop_far}, own: {file: ./own}}
   },
 )
 
-t.test('nothing is changed when a service cannot be read', async (t) => {
+t.test('nothing is changed when a service is invalid', async (t) => {
   const server = await startApiServer(stackRoutes())
   t.teardown(server.close)
   const text = 'services:\n  web: {image: a}\n  x: {image: a, deploy: {mode: odd}}\n'
@@ -91,15 +88,17 @@ t.test('nothing is changed when a service cannot be read', async (t) => {
   t.strictSame(changes(server.requests), [])
 })
 
-t.test('all that managers would refuse is told before anything is made', async (t) => {
-  const routes = stackRoutes()
-  const other = {
-    Spec: { Name: 'proxy' },
-    Endpoint: { Ports: [{ PublishedPort: 80, Protocol: 'tcp', PublishMode: 'ingress' }] },
-  }
-  const server = await startApiServer({ ...routes, 'GET /services': () => ({ body: [other] }) })
-  t.teardown(server.close)
-  const text = `services:
+t.test(
+  'everything that managers would reject is reported before anything is created',
+  async (t) => {
+    const routes = stackRoutes()
+    const other = {
+      Spec: { Name: 'proxy' },
+      Endpoint: { Ports: [{ PublishedPort: 80, Protocol: 'tcp', PublishMode: 'ingress' }] },
+    }
+    const server = await startApiServer({ ...routes, 'GET /services': () => ({ body: [other] }) })
+    t.teardown(server.close)
+    const text = `services:
   api: {image: "api:1", networks: [back], isolation: hyperv}
   web:
     image: "shop/web:\${TAG}"
@@ -115,33 +114,34 @@ configs:
   empty: {file: ./empty}
   page: {file: ./page, template_driver: golang}
 `
-  const files = { 'a.yml': text, '/home/me/empty': '', '/home/me/page': '{{' }
-  const { err, exitCode } = await run(['-H', server.host, ...deploy, '--prune'], { files })
-  t.equal(exitCode, 1)
-  t.strictSame(err.split('\n'), [
-    'WARNING: a.yml:4: TAG is not set, and so empty',
-    'a.yml:2: services.api.isolation: isolation is for Windows containers; leave it out',
-    'a.yml:4: invalid image reference for service web: invalid reference format: shop/web: (TAG is not set)',
-    'a.yml:8: services.web.deploy.resources.limits: invalid memory value 1024: Must be at least 4MiB',
-    'a.yml:9: services.web.deploy.placement.constraints[1] "oops": constraint expected one operator from ==, !=',
-    'a.yml:6: services.web.volumes[0]: invalid mount target, must be an absolute path: data',
-    'a.yml:11: networks.default: driver macvlan makes a network of one node, which services cannot be on: leave driver out',
-    'a.yml:14: configs.empty: config data must be larger than 0 and less than 1024000 bytes',
-    'a.yml:15: configs.page: template: expansion:1: unclosed action',
-    '',
-  ])
-  const lacking = 'services:\n  web:\n    image: a\n    security_opt: ["seccomp:./none.json"]\n'
-  t.equal(
-    (await run(['-H', server.host, ...deploy], file(lacking))).err,
-    'a.yml:4: services.web.security_opt[0]: open /home/me/none.json: no such file or directory\n',
-  )
-  const taken = 'services: {web: {image: a, ports: ["80:80", "81:81"]}}\n'
-  t.equal(
-    (await run(['-H', server.host, ...deploy], file(taken))).err,
-    'a.yml:1: services.web.ports: port 80/tcp is already in use by service proxy\n',
-  )
-  t.strictSame(changes(server.requests), [])
-})
+    const files = { 'a.yml': text, '/home/me/empty': '', '/home/me/page': '{{' }
+    const { err, exitCode } = await run(['-H', server.host, ...deploy, '--prune'], { files })
+    t.equal(exitCode, 1)
+    t.strictSame(err.split('\n'), [
+      'WARNING: a.yml:4: TAG is not set; using an empty string',
+      'a.yml:2: services.api.isolation: isolation is for Windows containers; leave it out',
+      'a.yml:4: invalid image reference for service web: invalid reference format: shop/web: (TAG is not set)',
+      'a.yml:8: services.web.deploy.resources.limits: invalid memory value 1024: Must be at least 4MiB',
+      'a.yml:9: services.web.deploy.placement.constraints[1] "oops": constraint expected one operator from ==, !=',
+      'a.yml:6: services.web.volumes[0]: invalid mount target, must be an absolute path: data',
+      'a.yml:11: networks.default: driver macvlan creates a single-node network, which services cannot use: remove the driver option',
+      'a.yml:14: configs.empty: config data must be larger than 0 and less than 1024000 bytes',
+      'a.yml:15: configs.page: template: expansion:1: unclosed action',
+      '',
+    ])
+    const lacking = 'services:\n  web:\n    image: a\n    security_opt: ["seccomp:./none.json"]\n'
+    t.equal(
+      (await run(['-H', server.host, ...deploy], file(lacking))).err,
+      'a.yml:4: services.web.security_opt[0]: open /home/me/none.json: no such file or directory\n',
+    )
+    const taken = 'services: {web: {image: a, ports: ["80:80", "81:81"]}}\n'
+    t.equal(
+      (await run(['-H', server.host, ...deploy], file(taken))).err,
+      'a.yml:1: services.web.ports: port 80/tcp is already in use by service proxy\n',
+    )
+    t.strictSame(changes(server.requests), [])
+  },
+)
 
 function changes(requests: readonly SeenRequest[]): readonly string[] {
   return requests
@@ -149,7 +149,7 @@ function changes(requests: readonly SeenRequest[]): readonly string[] {
     .map(({ method, path }) => `${method} ${path}`)
 }
 
-t.test('config prints the files as one', async (t) => {
+t.test('stack config prints the merged files', async (t) => {
   const files = {
     'a.yml': 'services:\n  web:\n    image: a:${TAG}\n    ports: ["80:80"]\n    labels: {y: 1}\n',
     'b.yml': 'services: {web: {environment: [A=0.5]}}\nx-note: hello\n',
@@ -181,7 +181,7 @@ services:
 })
 
 t.test(
-  'a changed config gets a new version, and the old one goes when nobody needs it',
+  'a changed config gets a new version, and the old version is removed once it is unused',
   async (t) => {
     const server = await startApiServer(stackRoutes())
     t.teardown(server.close)
@@ -213,13 +213,13 @@ secrets: {key: {file: ./key}}
     t.match(third.out, 'Removing config shop_motd\n')
     t.not(third.config, second.config)
     const again = await deployed('three')
-    t.equal(again.config, third.config, 'what did not change gets no new version')
+    t.equal(again.config, third.config, 'an unchanged config gets no new version')
     t.notMatch(again.out, 'Creating')
     t.match(again.out, `Removing config ${second.config}`)
   },
 )
 
-t.test('diff tells what a deployment would change, and changes nothing', async (t) => {
+t.test('stack diff shows what a deployment would change, and changes nothing', async (t) => {
   const server = await startApiServer(stackRoutes())
   t.teardown(server.close)
   const text = (tag: string, rest = '') => `services:
@@ -247,11 +247,11 @@ secrets: {key: {file: ./key}}
   t.strictSame(
     changes(server.requests.slice(seen)),
     ['POST /secrets/shop_key-id/update'],
-    'whose version makes it fail',
+    'the only write request is a probe with an invalid version',
   )
 })
 
-t.test('a job runs once, whether the file says so or not', async (t) => {
+t.test('a job has one replica by default', async (t) => {
   const server = await startApiServer(stackRoutes())
   t.teardown(server.close)
   const job = (more: string) => `services: {a: {image: a, deploy: {mode: replicated-job${more}}}}\n`
@@ -263,36 +263,39 @@ t.test('a job runs once, whether the file says so or not', async (t) => {
   t.equal(out, 'Nothing would change in stack shop\n')
 })
 
-t.test('a registry is asked always, when the image changed, or never', async (t) => {
-  const digest = `sha256:${'a'.repeat(64)}`
-  const server = await startApiServer({
-    ...stackRoutes(),
-    'GET /distribution/': () => ({
-      body: {
-        Descriptor: { digest },
-        Platforms: [{ architecture: 'amd64', os: 'linux' }],
-      },
-    }),
-  })
-  t.teardown(server.close)
-  const deployed = async (way: string, tag: string) => {
-    const seen = server.requests.length
-    const text = `services: {web: {image: "a:${tag}"}}\n`
-    const words = ['-H', server.host, ...deploy, '--resolve-image', way]
-    t.equal((await run(words, file(text))).exitCode, 0)
-    const requests = server.requests.slice(seen)
-    const asked = requests.filter(({ path }) => path.startsWith('/distribution/')).length
-    const body = JSON.stringify(requests.findLast(({ method }) => method === 'POST')?.body)
-    return [asked, /"Image":"([^"]+)"/.exec(body)?.[1], body.includes('"Platforms"')]
-  }
-  t.strictSame(await deployed('always', '1'), [1, `a:1@${digest}`, true])
-  t.strictSame(await deployed('changed', '1'), [0, `a:1@${digest}`, true])
-  t.strictSame(await deployed('never', '1'), [0, `a:1@${digest}`, true])
-  t.strictSame(await deployed('changed', '2'), [1, `a:2@${digest}`, true])
-  t.strictSame(await deployed('never', '3'), [0, 'a:3', false])
-})
+t.test(
+  '--resolve-image queries the registry always, only for a changed image, or never',
+  async (t) => {
+    const digest = `sha256:${'a'.repeat(64)}`
+    const server = await startApiServer({
+      ...stackRoutes(),
+      'GET /distribution/': () => ({
+        body: {
+          Descriptor: { digest },
+          Platforms: [{ architecture: 'amd64', os: 'linux' }],
+        },
+      }),
+    })
+    t.teardown(server.close)
+    const deployed = async (way: string, tag: string) => {
+      const seen = server.requests.length
+      const text = `services: {web: {image: "a:${tag}"}}\n`
+      const words = ['-H', server.host, ...deploy, '--resolve-image', way]
+      t.equal((await run(words, file(text))).exitCode, 0)
+      const requests = server.requests.slice(seen)
+      const asked = requests.filter(({ path }) => path.startsWith('/distribution/')).length
+      const body = JSON.stringify(requests.findLast(({ method }) => method === 'POST')?.body)
+      return [asked, /"Image":"([^"]+)"/.exec(body)?.[1], body.includes('"Platforms"')]
+    }
+    t.strictSame(await deployed('always', '1'), [1, `a:1@${digest}`, true])
+    t.strictSame(await deployed('changed', '1'), [0, `a:1@${digest}`, true])
+    t.strictSame(await deployed('never', '1'), [0, `a:1@${digest}`, true])
+    t.strictSame(await deployed('changed', '2'), [1, `a:2@${digest}`, true])
+    t.strictSame(await deployed('never', '3'), [0, 'a:3', false])
+  },
+)
 
-t.test('lists show what carries the name of a stack', async (t) => {
+t.test('stack commands act on the objects that carry the stack label', async (t) => {
   const server = await startApiServer(stackRoutes())
   t.teardown(server.close)
   const on = (...words: string[]) => run(['-H', server.host, ...words])
@@ -312,7 +315,7 @@ t.test('lists show what carries the name of a stack', async (t) => {
 })
 
 t.test(
-  'services are made after those that they wait for, and a bad order changes nothing',
+  'services are created after their dependencies, and invalid dependencies change nothing',
   async (t) => {
     const server = await startApiServer(stackRoutes())
     t.teardown(server.close)
@@ -328,12 +331,15 @@ t.test(
     )
     t.strictSame(changes(server.requests), [])
     const { err, out } = await run(['-H', server.host, ...deploy, '-d'], file(text(' [db, gone]')))
-    t.match(err, /^WARNING: depends_on is ignored for gone in api, which is not in the file\n/)
+    t.match(
+      err,
+      /^WARNING: depends_on is ignored for gone in api \(no such service in the file\)\n/,
+    )
     t.ok(out.indexOf('service shop_db') < out.indexOf('service shop_api'), out)
   },
 )
 
-t.test('a service whose state has moved on meanwhile is updated all the same', async (t) => {
+t.test('a service is updated even if its version advanced during the deployment', async (t) => {
   const routes = stackRoutes()
   let version: string | null = null
   const server = await startApiServer({
@@ -355,27 +361,33 @@ t.test('a service whose state has moved on meanwhile is updated all the same', a
   t.equal(version, '8')
 })
 
-t.test('an older leader, which refuses the order, gets the services without it', async (t) => {
-  const routes = stackRoutes()
-  const server = await startApiServer({
-    ...routes,
-    'POST /services/create': (request) => {
-      const { Labels: labels } = request.body as { readonly Labels: object }
-      if (!('skep.depends-on' in labels)) return routes['POST /services/create']?.(request) ?? {}
-      // This is the message of the first release.
-      const message =
-        'label skep.depends-on: labels that begin with skep. are wishes to the agent, and it does not know this one; there are skep.schedule'
-      return { status: 400, body: { message } }
-    },
-  })
-  t.teardown(server.close)
-  const text = 'services: {api: {image: a, depends_on: [db]}, db: {image: a}}\n'
-  const { err, exitCode } = await run(['-H', server.host, ...deploy, '-d'], file(text))
-  t.match(err, /WARNING: shop_api starts without waiting for others: the leader is too old/)
-  t.equal(exitCode, 0)
-})
+t.test(
+  'services are deployed without depends_on if an older leader rejects the label',
+  async (t) => {
+    const routes = stackRoutes()
+    const server = await startApiServer({
+      ...routes,
+      'POST /services/create': (request) => {
+        const { Labels: labels } = request.body as { readonly Labels: object }
+        if (!('skep.depends-on' in labels)) return routes['POST /services/create']?.(request) ?? {}
+        // This is the message of the first release.
+        const message =
+          'label skep.depends-on: labels that begin with skep. are wishes to the agent, and it does not know this one; there are skep.schedule'
+        return { status: 400, body: { message } }
+      },
+    })
+    t.teardown(server.close)
+    const text = 'services: {api: {image: a, depends_on: [db]}, db: {image: a}}\n'
+    const { err, exitCode } = await run(['-H', server.host, ...deploy, '-d'], file(text))
+    t.match(
+      err,
+      /WARNING: shop_api starts without waiting for its dependencies because the leader runs an older version/,
+    )
+    t.equal(exitCode, 0)
+  },
+)
 
-t.test('a tmpfs that is named twice is one, and its size may have a unit', async (t) => {
+t.test('duplicate tmpfs entries produce one mount, and a size may have a unit', async (t) => {
   const server = await startApiServer(stackRoutes())
   t.teardown(server.close)
   const volume = '{type: tmpfs, target: /run, tmpfs: {size: 1k}}'
@@ -389,7 +401,7 @@ t.test('a tmpfs that is named twice is one, and its size may have a unit', async
   t.has(made?.body, { TaskTemplate: { ContainerSpec: { Mounts } } })
 })
 
-t.test('swap without a memory limit and a network without IPv4 are named', async (t) => {
+t.test('a swap limit without a memory limit and enable_ipv4 are reported as ignored', async (t) => {
   const server = await startApiServer(stackRoutes())
   t.teardown(server.close)
   const text =
@@ -398,23 +410,26 @@ t.test('swap without a memory limit and a network without IPv4 are named', async
   t.match(err, 'Ignoring unsupported options: memswap_limit, networks.enable_ipv4\n')
 })
 
-t.test('nothing is made if two services want one port, or a login cannot be read', async (t) => {
-  const server = await startApiServer(stackRoutes())
-  t.teardown(server.close)
-  const twice = 'services:\n  a: {image: a, ports: ["80:80"]}\n  b: {image: a, ports: ["80:81"]}'
-  t.equal(
-    (await run(['-H', server.host, ...deploy], file(twice))).err,
-    'a.yml:3: services.b.ports: port 80/tcp is already in use by service shop_a\n',
-  )
-  const broken = { ...file('services: {a: {image: a}}'), env: { DOCKER_AUTH_CONFIG: '{' } }
-  t.match(
-    (await run(['-H', server.host, ...deploy, '--with-registry-auth'], broken)).err,
-    'is not JSON',
-  )
-  t.strictSame(changes(server.requests), [])
-})
+t.test(
+  'nothing is created if two services publish the same port or credentials are unreadable',
+  async (t) => {
+    const server = await startApiServer(stackRoutes())
+    t.teardown(server.close)
+    const twice = 'services:\n  a: {image: a, ports: ["80:80"]}\n  b: {image: a, ports: ["80:81"]}'
+    t.equal(
+      (await run(['-H', server.host, ...deploy], file(twice))).err,
+      'a.yml:3: services.b.ports: port 80/tcp is already in use by service shop_a\n',
+    )
+    const broken = { ...file('services: {a: {image: a}}'), env: { DOCKER_AUTH_CONFIG: '{' } }
+    t.match(
+      (await run(['-H', server.host, ...deploy, '--with-registry-auth'], broken)).err,
+      'is not JSON',
+    )
+    t.strictSame(changes(server.requests), [])
+  },
+)
 
-t.test('nothing is made or pruned if a service is to change its mode', async (t) => {
+t.test('nothing is created or pruned if a service would change its mode', async (t) => {
   const server = await startApiServer(stackRoutes())
   t.teardown(server.close)
   const send = (text: string) => run(['-H', server.host, ...deploy, '--prune'], file(text))
@@ -423,7 +438,7 @@ t.test('nothing is made or pruned if a service is to change its mode', async (t)
   const { err } = await send('services:\n  a: {image: a}\n  b: {image: a, deploy: {mode: global}}')
   t.equal(
     err,
-    'a.yml:3: services.b.deploy.mode: service mode change is not allowed, from replicated to global: remove it first, with "agent service rm shop_b"\n',
+    'a.yml:3: services.b.deploy.mode: service mode change is not allowed (from replicated to global); remove the service first with "agent service rm shop_b"\n',
   )
   t.strictSame(changes(server.requests), before)
 })

@@ -30,7 +30,7 @@ async function start(t: Test, tasks: readonly object[], talk: (socket: Duplex) =
 
 const text = (text: string): Uint8Array => new TextEncoder().encode(text)
 
-t.test('output comes to both streams, and the exit code is that of the command', async (t) => {
+t.test("exec forwards stdout and stderr, and exits with the command's exit code", async (t) => {
   const server = await start(t, [task(1), task(2)], (socket) => {
     socket.write(encodeFrame('stdout', text('one\n')))
     socket.end(encodeFrame('stderr', text('two\n')))
@@ -42,7 +42,7 @@ t.test('output comes to both streams, and the exit code is that of the command',
   t.match(created?.body, { Cmd: ['ls', '-l'], Env: ['A=1'], AttachStdin: false, Tty: false })
 })
 
-t.test('with --interactive the command reads our input', async (t) => {
+t.test('with --interactive, stdin is forwarded to the command', async (t) => {
   const server = await start(t, [task(1)], (socket) => {
     let typed = ''
     socket.on('data', (bytes) => {
@@ -57,11 +57,11 @@ t.test('with --interactive the command reads our input', async (t) => {
 t.test('a service with several tasks has to be named with a slot', async (t) => {
   const server = await start(t, [task(1), task(2)], () => undefined)
   const ask = async (name: string) => (await run(['-H', server.host, 'exec', name, 'ls'])).err
-  t.equal(await ask('web'), 'web has 2 tasks, name one of them: web.1, web.2\n')
+  t.equal(await ask('web'), 'web has 2 tasks; specify one of them: web.1, web.2\n')
   t.equal(await ask('web.7'), 'no such task or slot: web.7\n')
   const updated = await start(t, [task(1), { ...task(1), ID: 'newer' }], () => undefined)
   const both = await run(['-H', updated.host, 'exec', 'web.1', 'ls'])
-  t.equal(both.err, 'web.1 has 2 tasks, name one of them: newer, task1\n')
+  t.equal(both.err, 'web.1 has 2 tasks; specify one of them: newer, task1\n')
   const away = { ...task(1, 'orphaned'), ID: 'away' }
   const waiting = await start(t, [task(1, 'pending'), away], () => undefined)
   const none = await run(['-H', waiting.host, 'exec', 'web.1', 'ls'])
@@ -69,6 +69,6 @@ t.test('a service with several tasks has to be named with a slot', async (t) => 
   const other = await start(t, [task(1, 'starting')], () => undefined)
   t.match(
     (await run(['-H', other.host, 'exec', 'web.1', 'ls'])).err,
-    'task task1 is starting: a command can only be run in one that is running',
+    'task task1 is starting: commands can only be run in a running task',
   )
 })

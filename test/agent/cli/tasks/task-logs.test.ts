@@ -50,7 +50,7 @@ t.test('a log line is shown with its task and node', async (t) => {
   t.equal((await run(['-H', server.host, 'logs', 'no'])).err, 'no such task or service: no\n')
 })
 
-t.test('a slot has the log of its last task that ran', async (t) => {
+t.test('the logs of a slot come from its newest task that had a container', async (t) => {
   const task = (ID: string, more: object) => ({ ID, Slot: 2, ...more })
   const ran = { Status: { ContainerStatus: { ContainerID: 'c' } } }
   const server = await startApiServer({
@@ -74,7 +74,7 @@ t.test('a slot has the log of its last task that ran', async (t) => {
   })
 })
 
-t.test('without a task or service the log is that of an agent', async (t) => {
+t.test("without a task or service, logs shows the agent's own log", async (t) => {
   const server = await startApiServer({
     'GET /nodes/edge7': () => ({ body: { ID: 'e7id' } }),
     'GET /skep/nodes/e7id/logs': ({ query }) => ({ body: Buffer.from(`edge7 ${query}\n`) }),
@@ -92,7 +92,7 @@ t.test('without a task or service the log is that of an agent', async (t) => {
   })
 })
 
-t.test('frames are found wherever the stream is cut', async (t) => {
+t.test('frames are decoded regardless of how the stream is split into chunks', async (t) => {
   const bytes = Buffer.concat([frame(1, 'first\n'), frame(2, ''), frame(1, 'second\n')])
   for (let size = 1; size <= bytes.length; size++) {
     async function* chunks() {
