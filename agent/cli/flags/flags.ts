@@ -89,6 +89,8 @@ export interface Flag {
   readonly default?: string
   /** The first API version that supports the flag. */
   readonly since?: string
+  /** The `docker run` flags that this flag replaces, with an example value for the error hint. */
+  readonly replaces?: readonly { readonly runFlags: readonly string[]; readonly value: string }[]
 }
 
 /**
@@ -210,7 +212,8 @@ class LineReader {
         continue
       }
       if (flag === undefined) {
-        throw invalid(`unknown shorthand flag: '${letter}' in -${letters}`)
+        const hint = runFlagHint(`-${letter}`, this.#flags)
+        throw invalid(`unknown shorthand flag: '${letter}' in -${letters}${hint}`)
       }
       if (letters.length > 2 && letters[1] === '=') {
         this.#add(flag, letters.slice(2))
@@ -255,7 +258,18 @@ function unknownFlag(name: string, flags: readonly Flag[]): CodedError {
     guesses.length === 0
       ? ''
       : `\n\nDid you mean this?\n${guesses.map((one) => `    --${one}`).join('\n')}`
-  return invalid(`unknown flag: --${name}${guess}`)
+  return invalid(`unknown flag: --${name}${guess}${runFlagHint(`--${name}`, flags)}`)
+}
+
+/** Returns a hint if an unknown flag belongs to `docker run` and the command has an equivalent. */
+function runFlagHint(typed: string, flags: readonly Flag[]): string {
+  const examples = flags.flatMap(({ name, replaces = [] }) =>
+    replaces
+      .filter(({ runFlags }) => runFlags.includes(typed))
+      .map(({ value }) => `\n    --${name} ${value}`),
+  )
+  if (examples.length === 0) return ''
+  return `\n\nInstead of ${typed} from "docker run", use a service flag. For example:${examples.join('')}`
 }
 
 function checkPositiveDuration(text: string): void {

@@ -17,9 +17,10 @@ import {
   quietProgressFlag,
   taskFlags,
 } from '../flags/common-flags.ts'
+import { withNameHints } from './name-hints.ts'
 import { createFlags, detachFlag, updateCommandFlags } from './service-flags.ts'
 
-export const serviceCommands: readonly CliCommand[] = [
+const commands: readonly CliCommand[] = [
   {
     type: 'command',
     name: 'create',
@@ -115,6 +116,10 @@ export const serviceCommands: readonly CliCommand[] = [
     run: async (context) => (await import('./service.ts')).updateService(context),
   },
 ]
+
+export const serviceCommands: readonly CliCommand[] = commands.map((command) =>
+  ['create', 'ls'].includes(command.name) ? command : withNameHints(command),
+)
 
 function checkScaleArguments(args: readonly string[], resolved: ResolvedCommand): void {
   const wrong = args.find((arg) => !/^[^=]+=[\s\S]+$/.test(arg))

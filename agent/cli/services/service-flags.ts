@@ -2,6 +2,7 @@
 
 import { durationUnits, quietProgressFlag } from '../flags/common-flags.ts'
 import type { Flag, FlagKind } from '../flags/flags.ts'
+import { withRunFlagHints } from './run-flag-hints.ts'
 
 /** Defines a flag. `more` can add a short form, a default value and a minimum API version. */
 function flag(
@@ -223,7 +224,7 @@ export const createFlags: readonly Flag[] = [
   flag('sysctl', 'list', 'Sysctl options', { since: '1.40' }),
   flag('ulimit', 'ulimit', 'Ulimit options', { since: '1.41', default: '[]' }),
   flag('generic-resource', 'genericList', 'User defined resources'),
-]
+].map(withRunFlagHints)
 
 export const updateCommandFlags: readonly Flag[] = [
   ...commonFlags,
@@ -276,7 +277,7 @@ export const updateCommandFlags: readonly Flag[] = [
   flag('ulimit-rm', 'list', 'Remove a ulimit option', { since: '1.41' }),
   flag('generic-resource-add', 'genericList', 'Add a Generic resource', { since: '1.32' }),
   flag('generic-resource-rm', 'list', 'Remove a Generic resource', { since: '1.32' }),
-]
+].map(withRunFlagHints)
 
 function withDefault(one: Flag): Flag {
   const shown = defaults[one.name]

@@ -2,8 +2,9 @@
 
 import { atLeast, between, type CliCommand, none } from '../command.ts'
 import { execFlags, logFlags, nodeLogFlags, taskFlags } from '../flags/common-flags.ts'
+import { withNameHints } from '../services/name-hints.ts'
 
-export const taskCommands: readonly CliCommand[] = [
+const commands: readonly CliCommand[] = [
   {
     type: 'command',
     name: 'ps',
@@ -36,3 +37,5 @@ export const taskCommands: readonly CliCommand[] = [
     run: async (context) => (await import('./exec.ts')).execInTask(context),
   },
 ]
+
+export const taskCommands: readonly CliCommand[] = commands.map(withNameHints)

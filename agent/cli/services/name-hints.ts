@@ -1,0 +1,55 @@
+// Suggests the full name of a stack's service. A Compose file calls a service "web", but the cluster
+// calls it "shop_web", so users often type the short name.
+
+import { CodedError } from '../../../core/base/error.ts'
+import type { ApiClient } from '../api.ts'
+import type { ServiceJson } from '../api-json.ts'
+import type { CliCommand } from '../command.ts'
+
+/**
+ * Wraps a command whose arguments name services, as NAME, NAME.SLOT or NAME=REPLICAS. If the command
+ * fails on a name that exists only with a stack prefix, the error suggests the full name. The
+ * original message and exit code are kept.
+ */
+export function withNameHints(command: CliCommand): CliCommand {
+  const run: CliCommand['run'] = async (context) => {
+    try {
+      return await command.run(context)
+    } catch (error) {
+      if (!(error instanceof CodedError)) throw error
+      // Only the first argument is a name if a command line follows it, as in `exec`.
+      const args = command.isInterspersed === false ? context.args.slice(0, 1) : context.args
+      const mentioned = args.filter((arg) => error.message.includes(splitArgument(arg).name))
+      const hints = await findFullNames(context.api, mentioned)
+      if (hints.length === 0) throw error
+      const list = hints.map((hint) => `    ${hint}`).join('\n')
+      const message = `${error.message}\n\nDid you mean this?\n${list}`
+      throw new CodedError(error.code, message, { detail: error.detail })
+    }
+  }
+  return { ...command, run }
+}
+
+/** Returns the arguments with a stack prefix, for each argument that names no service as it is. */
+async function findFullNames(api: ApiClient, args: readonly string[]): Promise<readonly string[]> {
+  if (args.length === 0) return []
+  let names: readonly string[]
+  try {
+    const services = await api.get<readonly ServiceJson[]>('/services')
+    names = services.map((service) => service.Spec?.Name ?? '').toSorted()
+  } catch (error) {
+    // The hint is optional, and must not hide the command's own error.
+    if (error instanceof CodedError) return []
+    throw error
+  }
+  return args.flatMap((arg) => {
+    const { name, suffix } = splitArgument(arg)
+    if (names.includes(name)) return []
+    return names.filter((full) => full.endsWith(`_${name}`)).map((full) => `${full}${suffix}`)
+  })
+}
+
+function splitArgument(arg: string): { readonly name: string; readonly suffix: string } {
+  const name = arg.replace(/[.=].*/s, '')
+  return { name, suffix: arg.slice(name.length) }
+}
