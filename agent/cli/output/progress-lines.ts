@@ -1,10 +1,12 @@
 // Draws progress lines. On a terminal, each ID has its own line, which is rewritten in place: the
 // cursor moves up, erases the line, writes the new text and moves back down. On other outputs, a
-// line is printed again whenever it changes, and lines with a progress bar are omitted.
+// line is printed again whenever it changes, and lines with a progress bar are omitted. A long line
+// is wrapped instead of truncated, because it usually explains why a task is pending or failing.
 //
 //   ESC[3A ESC[2K \r 1/3: running   [=====>     ] \r ESC[3B
 
 import type { CliOutput } from '../cli-io.ts'
+import { displayWidth } from './table.ts'
 
 /**
  * An update to one progress line. A `message` is printed once below the existing lines, which are
@@ -26,13 +28,20 @@ export type ProgressWriter = (progress: ProgressLine) => void
 /** Progress bars are drawn only on terminals that are wider than this. */
 const barColumnsMin = 110
 const barWidth = 50
-/** The width that is assumed if the terminal's width is unknown or implausibly small. */
-const columnsMin = 80
+/** The width that is assumed if the terminal reports no width, or a width below `columnsMin`. */
+const columnsDefault = 80
+const columnsMin = 20
+
+/** A progress line as it appears on a terminal, wrapped into one or more rows. */
+interface DrawnLine {
+  readonly id: string
+  readonly rows: readonly string[]
+}
 
 /** Creates a progress writer. A quiet writer writes nothing. */
 export function progressWriter(output: CliOutput, options: { isQuiet: boolean }): ProgressWriter {
   if (options.isQuiet) return () => {}
-  let lines: readonly string[] = []
+  let lines: readonly DrawnLine[] = []
   const printed = new Map<string, string>()
   return (progress) => {
     if (progress.message !== undefined) {
@@ -40,15 +49,12 @@ export function progressWriter(output: CliOutput, options: { isQuiet: boolean })
       output.write(`${progress.id === '' ? '' : `${progress.id}: `}${progress.message}\n`)
       return
     }
-    const isNew = !lines.includes(progress.id)
-    if (isNew) lines = [...lines, progress.id]
+    const text = `${progress.id}: ${progress.action ?? ''}`
     if (output.isTty) {
-      const up = lines.length - lines.indexOf(progress.id)
       const bar = formatBar(progress, output.columns ?? 200)
-      const text = fitLine(`${progress.id}: ${progress.action ?? ''} ${bar}`, output.columns)
-      output.write(`${isNew ? '\n' : ''}\x1b[${up}A\x1b[2K\r${text}\r\x1b[${up}B`)
+      const rows = wrapLine(`${text} ${bar}`, output.columns)
+      lines = drawLine(output, lines, { id: progress.id, rows })
     } else if ((progress.current ?? 0) <= 0 && (progress.total ?? 0) <= 0) {
-      const text = `${progress.id}: ${progress.action ?? ''}`
       if (printed.get(progress.id) === text) return
       printed.set(progress.id, text)
       output.write(`${text}\n`)
@@ -56,12 +62,58 @@ export function progressWriter(output: CliOutput, options: { isQuiet: boolean })
   }
 }
 
+/** Draws a line in place of the line with the same ID, and returns the lines now on the terminal. */
+function drawLine(
+  output: CliOutput,
+  lines: readonly DrawnLine[],
+  line: DrawnLine,
+): readonly DrawnLine[] {
+  const at = lines.findLastIndex(({ id }) => id === line.id)
+  const old = lines[at]
+  const up = lines.slice(at).flatMap(({ rows }) => rows).length
+  // The cursor cannot reach a line that has scrolled off the screen, so that line is added again.
+  if (old === undefined || up >= (output.rows || Number.POSITIVE_INFINITY)) {
+    if (old?.rows.join('\n') === line.rows.join('\n')) return lines
+    output.write(line.rows.map((row) => `\n${rewriteRow(row, 1)}`).join(''))
+    return [...lines, line]
+  }
+  const next = lines.with(at, line)
+  if (old.rows.length === line.rows.length) {
+    output.write(line.rows.map((row, index) => rewriteRow(row, up - index)).join(''))
+  } else {
+    // The line has grown or shrunk, so all lines below it move too.
+    const rest = next.slice(at).flatMap(({ rows }) => rows)
+    output.write(`\x1b[${up}A\r\x1b[J${rest.join('\n')}\n`)
+  }
+  return next
+}
+
+/** Returns the escape sequences that replace the row `up` rows above the cursor. */
+function rewriteRow(text: string, up: number): string {
+  return `\x1b[${up}A\x1b[2K\r${text}\r\x1b[${up}B`
+}
+
 /**
- * Truncates a line to the terminal's width, because a line that wraps would shift all other lines.
+ * Splits a line into rows that fit the terminal, at spaces where possible. The terminal must not
+ * wrap a line itself, because the cursor movements depend on the number of rows.
  */
-function fitLine(text: string, columns = columnsMin): string {
-  const most = Math.max(columns, columnsMin) - 1
-  return text.length > most ? `${text.slice(0, most - 1)}…` : text
+function wrapLine(text: string, columns = 0): readonly string[] {
+  const widthMax = (columns < columnsMin ? columnsDefault : columns) - 1
+  const rows: string[] = []
+  let row = ''
+  for (const character of text) {
+    if (displayWidth(row + character) <= widthMax) row += character
+    else if (character !== ' ') {
+      const lastWord = row.length - row.lastIndexOf(' ') - 1
+      const end = lastWord < widthMax / 2 ? row.length - lastWord : row.length
+      rows.push(row.slice(0, end))
+      row = `  ${row.slice(end)}${character}`
+    } else {
+      rows.push(row)
+      row = '  '
+    }
+  }
+  return row.trim() === '' && rows.length > 0 ? rows : [...rows, row]
 }
 
 /**
