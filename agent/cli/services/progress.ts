@@ -1,13 +1,16 @@
-// Waits until a service has converged, that is, runs as its spec says for the monitor time, and shows the
-// progress. The service is polled five times a second; Ctrl-C ends the wait, not the update.
+// Waits until a changed service has converged, and shows the progress. A service has converged when
+// its tasks have run for the monitoring period and can no longer fail the update. The service
+// is polled five times a second. Ctrl-C stops the wait, but not the update.
 //
-//   polling --all tasks run--> verifying --monitor time over--> converged
-//      ^------ a task fails ------'
+//   polling --all tasks run--> verifying --monitoring period over--> converged (exit status 0)
+//    |  ^------ a task fails ------'
+//    '--> paused, rolled back, rollback paused, or job failed (exit status 1)
 
+import { CodedError } from '../../../core/base/error.ts'
 import { nsPerMs } from '../../../core/base/time.ts'
 import { type ApiClient, formatFilters } from '../api.ts'
 import type { NodeJson, ServiceJson, TaskJson } from '../api-json.ts'
-import { type CommandContext, exitError, messageOf } from '../command.ts'
+import { type CommandContext, messageOf } from '../command.ts'
 import { interruptible, pollEveryMs } from '../interruptible.ts'
 import {
   type ProgressLine,
@@ -15,47 +18,71 @@ import {
   progressWriter,
   writeContinuing,
 } from '../output/progress-lines.ts'
-import { type ProgressView, progressView } from './progress-views.ts'
+import { jobError, pauseError, rollbackError } from './deployment-errors.ts'
+import { type ProgressView, progressView, type ServiceProgress } from './progress-views.ts'
 
 const monitorMsDefault = 5000
+/** How long a task failure at the very end of the monitoring period may take to reach the manager. */
+const reportMsMax = 3000
+
+/** A change to a service that the manager has accepted. */
+export interface ServiceChange {
+  /** The name or ID by which the service is polled and shown. */
+  readonly name: string
+  /** The version of the service that the change replaced. It is absent for a new service. */
+  readonly before?: ServiceJson | undefined
+  /** Whether the user requested a rollback, in which case a completed rollback is a success. */
+  readonly isRollback?: boolean
+}
 
 interface WaitOptions {
   readonly isQuiet: boolean
 }
 
-/** Waits for one service after the other; Ctrl-C ends it for all. `errors`: what went wrong. */
+/**
+ * Waits for each service in turn, and returns one error message for each service that failed.
+ * Ctrl-C stops the wait for all services.
+ */
 export async function waitOnServices(
   context: CommandContext,
-  names: readonly string[],
+  changes: readonly ServiceChange[],
   options: WaitOptions,
 ): Promise<{ readonly errors: readonly string[]; readonly isInterrupted: boolean }> {
   const errors: string[] = []
-  for (const name of names) {
-    try {
-      if (!(await waitOnService(context, name, options))) return { errors, isInterrupted: true }
-    } catch (error) {
-      errors.push(`${name}: ${messageOf(error)}`)
+  const isInterrupted = await interruptible(context.io, async (signal) => {
+    for (const change of changes) {
+      const write = progressWriter(context.io.stdout, options)
+      try {
+        await watch({ context, change, write, signal })
+      } catch (error) {
+        errors.push(`${change.name}: ${messageOf(error)}`)
+      }
+      if (signal.aborted) return true
     }
-  }
-  return { errors, isInterrupted: false }
+    return false
+  })
+  return { errors, isInterrupted }
 }
 
-/** Waits for a service by id or name; false if Ctrl-C ended it. Throws when its update pauses. */
+/**
+ * Waits for one service, and returns false if Ctrl-C stopped the wait. Throws if the update pauses
+ * or is rolled back, if the rollback pauses, or if a job fails.
+ */
 export async function waitOnService(
   context: CommandContext,
-  name: string,
+  change: ServiceChange,
   options: WaitOptions,
 ): Promise<boolean> {
   const write = progressWriter(context.io.stdout, options)
   return interruptible(context.io, async (signal) => {
-    await watch({ context, name, write, signal })
+    await watch({ context, change, write, signal })
     return !signal.aborted
   })
 }
 
 interface Watch {
   readonly context: CommandContext
-  readonly name: string
+  readonly change: ServiceChange
   readonly write: ProgressWriter
   readonly signal: AbortSignal
 }
@@ -63,14 +90,18 @@ interface Watch {
 interface WatchState {
   view: ProgressView | undefined
   monitorMs: number
+  /** Whether all tasks of the current spec were running or complete at the last poll. */
   isConverged: boolean
   convergedAtMs: number | undefined
   isRollback: boolean
-  /** Shown after the end. */
+  /** The manager's reason for a rollback. The manager discards it when the rollback completes. */
+  rollbackReason: string | undefined
+  /** A message to print after the service has converged. */
   message: ProgressLine | undefined
 }
 
-async function watch({ context, name, write, signal }: Watch): Promise<void> {
+async function watch(watched: Watch): Promise<void> {
+  const { context, change, write, signal } = watched
   const { api, io } = context
   const state: WatchState = {
     view: undefined,
@@ -78,45 +109,109 @@ async function watch({ context, name, write, signal }: Watch): Promise<void> {
     isConverged: false,
     convergedAtMs: undefined,
     isRollback: false,
+    rollbackReason: undefined,
     message: undefined,
   }
   for (;;) {
-    const service = await api.get<ServiceJson>(`/services/${encodeURIComponent(name)}`)
-    const monitorNs = service.Spec?.UpdateConfig?.Monitor ?? 0
-    if (monitorNs !== 0) state.monitorMs = monitorNs / nsPerMs
-    if (isWaiting(service)) {
-      const next = service.JobStatus?.NextExecution
-      return write({ id: '', message: `job has a schedule and runs next at ${next}` })
-    }
-    state.view ??= progressView(service, write)
-    if (readUpdateStatus(service, state, write)) return
-    const sinceMs = state.convergedAtMs === undefined ? 0 : io.now() - state.convergedAtMs
-    if (state.isConverged && sinceMs >= state.monitorMs) {
-      write({ id: 'verify', action: `Service ${name} converged` })
-      if (state.message !== undefined) write(state.message)
-      return
-    }
-    const tasks = await currentTasks(api, service)
-    const nodes = await activeNodes(api)
-    const progress = { service, tasks, nodes, isRollback: state.isRollback }
-    state.isConverged = state.view(progress)
-    if (state.isConverged && service.JobStatus !== undefined) {
-      return write({ id: '', message: 'job complete' })
-    }
-    showVerification(state, write, io.now())
+    const service = await api.get<ServiceJson>(`/services/${encodeURIComponent(change.name)}`)
+    if (!isOutdated(service, change) && (await poll(service, state, watched))) return
     await io.sleep(pollEveryMs, signal)
     if (!signal.aborted) continue
-    if (!state.isConverged) writeContinuing(write, `agent service ps ${name}`)
-    return
+    if (!state.isConverged) writeContinuing(write, `agent service ps ${change.name}`)
+    if (!isRolledBack(service, change)) return
+    throw await rollbackError(api, service, state.rollbackReason)
   }
 }
 
-/** True for a job whose first time has not come: Go's first year is what it calls never. */
-function isWaiting({ JobStatus: job }: ServiceJson): boolean {
+/** Processes one snapshot of the service, and returns true if the wait has ended successfully. */
+async function poll(service: ServiceJson, state: WatchState, watched: Watch): Promise<boolean> {
+  const { context, change, write } = watched
+  const { api, io } = context
+  const monitorNs = service.Spec?.UpdateConfig?.Monitor ?? 0
+  if (monitorNs !== 0) state.monitorMs = monitorNs / nsPerMs
+  if (isAwaitingFirstRun(service)) {
+    const next = service.JobStatus?.NextExecution
+    write({ id: '', message: `job has a schedule and runs next at ${next}` })
+    return true
+  }
+  state.view ??= progressView(service, write)
+  if (readUpdateStatus(service, state, write)) return true
+  const hasFailed = isRolledBack(service, change)
+  const sinceMs = state.convergedAtMs === undefined ? 0 : io.now() - state.convergedAtMs
+  const isStable =
+    state.isConverged && sinceMs >= Math.max(state.monitorMs, managerMonitorMs(service))
+  if (hasFailed && (isStable || service.UpdateStatus?.State === 'rollback_completed')) {
+    throw await rollbackError(api, service, state.rollbackReason)
+  }
+  if (isStable) {
+    write({ id: 'verify', action: `Service ${change.name} converged` })
+    if (state.message !== undefined) write(state.message)
+    return true
+  }
+  const tasks = await currentTasks(api, service)
+  const nodes = await activeNodes(api)
+  state.isConverged = draw(state.view, { service, tasks, nodes, isRollback: state.isRollback })
+  if (state.isConverged && service.JobStatus !== undefined) {
+    write({ id: '', message: 'job complete' })
+    return true
+  }
+  showVerification(state, write, io.now())
+  return false
+}
+
+/**
+ * Returns how long the tasks must have run before the manager can no longer fail the update, or 0
+ * if no update is under way. The manager monitors a task for at least the update delay, and uses
+ * the rollback settings during a rollback.
+ */
+function managerMonitorMs({ Spec: spec, UpdateStatus: status }: ServiceJson): number {
+  if (status?.State !== 'updating' && status?.State !== 'rollback_started') return 0
+  const config = status.State === 'updating' ? spec?.UpdateConfig : spec?.RollbackConfig
+  const monitorMs = (config?.Monitor ?? 0) / nsPerMs || monitorMsDefault
+  return Math.max(monitorMs, (config?.Delay ?? 0) / nsPerMs) + reportMsMax
+}
+
+/** Draws the progress. If a job has failed, adds the task's error and the next command. */
+function draw(view: ProgressView, progress: ServiceProgress): boolean {
+  try {
+    return view(progress)
+  } catch (error) {
+    const isJobFailure = error instanceof CodedError && progress.service.JobStatus !== undefined
+    throw isJobFailure ? jobError(progress, error.message) : error
+  }
+}
+
+/**
+ * Reports whether a snapshot predates the change. Its update status would then describe an earlier
+ * deployment.
+ */
+function isOutdated(service: ServiceJson, { before }: ServiceChange): boolean {
+  return before?.Version?.Index !== undefined && service.Version?.Index === before.Version.Index
+}
+
+/**
+ * Reports whether the change is being rolled back or has been rolled back. A rollback that started
+ * before the change belongs to an earlier deployment, and is recognized by its start time.
+ */
+function isRolledBack({ UpdateStatus: status }: ServiceJson, change: ServiceChange): boolean {
+  if (change.isRollback === true || !isRollbackState(status?.State)) return false
+  const earlier = change.before?.UpdateStatus
+  return !isRollbackState(earlier?.State) || earlier?.StartedAt !== status?.StartedAt
+}
+
+function isRollbackState(state = ''): boolean {
+  return state.startsWith('rollback_')
+}
+
+/** Reports whether a scheduled job has never run. The API uses Go's zero time, year 1, for "never". */
+function isAwaitingFirstRun({ JobStatus: job }: ServiceJson): boolean {
   return job?.NextExecution !== undefined && job.LastExecution?.startsWith('0001') === true
 }
 
-/** Reads the state of the update; true when it had ended before the first poll. */
+/**
+ * Records the update status in `state`, and throws if the update or rollback is paused. Returns
+ * true if the update completed before the CLI saw all tasks running.
+ */
 function readUpdateStatus(service: ServiceJson, state: WatchState, write: ProgressWriter): boolean {
   const { State: update = '', Message: message = '' } = service.UpdateStatus ?? {}
   switch (update) {
@@ -126,13 +221,13 @@ function readUpdateStatus(service: ServiceJson, state: WatchState, write: Progre
     case 'completed':
       return !state.isConverged
     case 'paused':
-      throw exitError(`service update paused: ${message}`, 1)
+    case 'rollback_paused':
+      throw pauseError(service)
     case 'rollback_started':
       if (!state.isRollback && message !== '') write({ id: 'rollback', action: message })
       state.isRollback = true
+      state.rollbackReason = message
       return false
-    case 'rollback_paused':
-      throw exitError(`service rollback paused: ${message}`, 1)
     case 'rollback_completed':
       if (!state.isConverged) state.message = { id: 'rollback', message }
       state.isRollback = true
@@ -152,12 +247,12 @@ function showVerification(state: WatchState, write: ProgressWriter, nowMs: numbe
   }
   state.convergedAtMs ??= nowMs
   const leftMs = state.monitorMs - (nowMs - state.convergedAtMs)
-  if (leftMs < 0) return
   const seconds = Math.max(1, Math.ceil(leftMs / 1000))
-  write({
-    id: 'verify',
-    action: `Waiting ${seconds} seconds to verify that tasks are stable...`,
-  })
+  const action =
+    leftMs < -1000
+      ? 'Waiting for the manager to finish monitoring the tasks...'
+      : `Waiting ${seconds} seconds to verify that tasks are stable...`
+  write({ id: 'verify', action })
 }
 
 function currentTasks(api: ApiClient, service: ServiceJson): Promise<readonly TaskJson[]> {

@@ -18,7 +18,7 @@ import { registryAuth } from '../images/registry-auth.ts'
 import { writeLine } from '../messages.ts'
 import { retryOnConflict } from '../retry-on-conflict.ts'
 import { resolveImage } from './image-digest.ts'
-import { waitOnService, waitOnServices } from './progress.ts'
+import { type ServiceChange, waitOnService, waitOnServices } from './progress.ts'
 import { networkId, resolveConfigs, resolveNetworks, resolveSecrets } from './references.ts'
 import { buildServiceSpec, privilegesOf } from './service-spec.ts'
 import { updateServiceSpec } from './service-update.ts'
@@ -76,7 +76,7 @@ export async function createService(context: CommandContext): Promise<undefined>
   })
   for (const warning of [...warnings, ...(answer.Warnings ?? [])]) writeLine(io.stderr, warning)
   writeLine(io.stdout, answer.ID)
-  await follow(context, answer.ID ?? '', { ID: answer.ID ?? '', Spec: spec })
+  await follow(context, { name: answer.ID ?? '' }, { ID: answer.ID ?? '', Spec: spec })
   return undefined
 }
 
@@ -84,9 +84,13 @@ export async function createService(context: CommandContext): Promise<undefined>
  * Waits for a changed service unless --detach is given, and then reports the state of its host
  * names.
  */
-async function follow(context: CommandContext, name: string, service: ServiceJson): Promise<void> {
+async function follow(
+  context: CommandContext,
+  change: ServiceChange,
+  service: ServiceJson,
+): Promise<void> {
   const options = { isQuiet: context.flags.isOn('quiet') }
-  const hasWaited = !context.flags.isOn('detach') && (await waitOnService(context, name, options))
+  const hasWaited = !context.flags.isOn('detach') && (await waitOnService(context, change, options))
   // Host names are stored in labels. After a rollback, the labels of the previous spec apply.
   const labels = { ...service.Spec?.Labels, ...service.PreviousSpec?.Labels }
   if (Object.keys(labels).length === 0) return
@@ -118,7 +122,7 @@ export async function updateService(context: CommandContext): Promise<undefined>
     ? changeService(context, name)
     : retryOnConflict(() => changeService(context, name)))
   writeLine(io.stdout, name)
-  await follow(context, name, service)
+  await follow(context, { name, before: service, isRollback }, service)
   return undefined
 }
 
@@ -301,7 +305,7 @@ export async function rollbackService(context: CommandContext): Promise<undefine
   const service = await getService(context.api, name)
   await sendUpdate(context, { service, spec: service.Spec ?? {}, query: { rollback: 'previous' } })
   writeLine(context.io.stdout, name)
-  await follow(context, name, service)
+  await follow(context, { name, before: service, isRollback: true }, service)
   return undefined
 }
 
@@ -311,12 +315,12 @@ export async function rollbackService(context: CommandContext): Promise<undefine
  */
 export async function scaleServices(context: CommandContext): Promise<undefined> {
   const errors: string[] = []
-  const scaled: string[] = []
+  const scaled: ServiceChange[] = []
   for (const arg of context.args) {
     const { before: name, after: count } = cut(arg, '=')
     try {
-      await retryOnConflict(() => scaleService(context, name, count))
-      scaled.push(name)
+      const before = await retryOnConflict(() => scaleService(context, name, count))
+      scaled.push({ name, before })
     } catch (error) {
       errors.push(`${name}: ${messageOf(error)}`)
     }
@@ -328,7 +332,12 @@ export async function scaleServices(context: CommandContext): Promise<undefined>
   return undefined
 }
 
-async function scaleService(context: CommandContext, name: string, count: string): Promise<void> {
+/** Changes the number of replicas, and returns the service as it was before the change. */
+async function scaleService(
+  context: CommandContext,
+  name: string,
+  count: string,
+): Promise<ServiceJson> {
   const replicas = replicaCount(count)
   const service = await getService(context.api, name)
   const spec = service.Spec ?? {}
@@ -342,6 +351,7 @@ async function scaleService(context: CommandContext, name: string, count: string
       : { Replicated: { ...replicated, Replicas: replicas } }
   await sendUpdate(context, { service, spec: { ...spec, Mode: mode } })
   writeLine(context.io.stdout, `${name} scaled to ${replicas}`)
+  return service
 }
 
 function replicaCount(text: string): number {

@@ -20,7 +20,7 @@ import { registryAuth } from '../images/registry-auth.ts'
 import { writeLine, writeWarning } from '../messages.ts'
 import { retryOnConflict } from '../retry-on-conflict.ts'
 import { resolveImage } from '../services/image-digest.ts'
-import { waitOnServices } from '../services/progress.ts'
+import { type ServiceChange, waitOnServices } from '../services/progress.ts'
 import { type LoadedFiles, loadFiles, writeIgnored } from './compose-files.ts'
 import { type Contents, deployFiles, readContents, removeVersions } from './secret-versions.ts'
 import { checkCluster, checkStack } from './stack-check.ts'
@@ -70,7 +70,7 @@ export async function deployStack(context: CommandContext): Promise<undefined> {
       kind: 'config',
       outside: outside.configs,
     })
-    const ids = await deployServices(context, {
+    const changes = await deployServices(context, {
       stack,
       file,
       resolveMode,
@@ -80,16 +80,27 @@ export async function deployStack(context: CommandContext): Promise<undefined> {
       configs: configs.current,
     })
     await removeVersions(context, stack, [...secrets.superseded, ...configs.superseded])
-    await (parseBool(flags.text('detach')) ? warnOfHosts(context, ids) : waitOnStack(context, ids))
+    await followStack(context, changes)
   } catch (error) {
     throw explain(error)
   }
   return undefined
 }
 
-async function waitOnStack(context: CommandContext, ids: readonly string[]): Promise<void> {
+/** A service that the deployment has created or updated. */
+interface DeployedService extends ServiceChange {
+  readonly id: string
+}
+
+/** Waits for all services if --detach=false is given, and reports the state of their host names. */
+async function followStack(
+  context: CommandContext,
+  changes: readonly DeployedService[],
+): Promise<void> {
+  const ids = changes.map(({ id }) => id)
+  if (parseBool(context.flags.text('detach'))) return warnOfHosts(context, ids)
   const options = { isQuiet: context.flags.isOn('quiet') }
-  const { errors, isInterrupted } = await waitOnServices(context, ids, options)
+  const { errors, isInterrupted } = await waitOnServices(context, changes, options)
   throwAll(errors)
   if (!isInterrupted) await showHosts(context, ids, options)
 }
@@ -166,20 +177,20 @@ interface ServicesOptions extends StackFile {
 async function deployServices(
   context: CommandContext,
   options: ServicesOptions,
-): Promise<readonly string[]> {
+): Promise<readonly DeployedService[]> {
   const { stack, file } = options
   const existing = new Map(
     (await stackServices(context.api, stack)).map((service) => [service.Spec?.Name ?? '', service]),
   )
-  const ids: string[] = []
+  const changes: DeployedService[] = []
   for (const key of startOrder(file).keys) {
     const old = existing.get(scopedName(stack, key))
     // `existing` keeps only the services that this deployment has not updated yet.
     existing.delete(scopedName(stack, key))
     const release = (): Promise<void> => releaseRoutes(context, { stack, file, key, existing })
-    ids.push(await deployService(context, { ...options, key, old, release }))
+    changes.push(await deployService(context, { ...options, key, old, release }))
   }
-  return ids
+  return changes
 }
 
 async function deployService(
@@ -193,7 +204,7 @@ async function deployService(
      */
     readonly release: () => Promise<void>
   },
-): Promise<string> {
+): Promise<DeployedService> {
   const { api, io } = context
   const { key, old, stack, file } = options
   const name = scopedName(stack, key)
@@ -219,17 +230,18 @@ async function deployService(
     hasShmSize: old?.Spec?.TaskTemplate?.ContainerSpec?.ShmSize !== undefined,
     hasReplicas: old?.Spec?.Mode?.Replicated !== undefined,
   })
+  let before: ServiceJson | undefined
   const send = (spec: Json) =>
-    retryOnConflict(async () =>
-      api.post<{ readonly ID?: string; readonly Warnings?: readonly string[] | null } | undefined>(
-        old === undefined ? '/services/create' : `/services/${old.ID}/update`,
-        {
-          body: spec,
-          query: old === undefined ? {} : { version: String(await versionOf(context, old)) },
-          headers: auth === '' ? {} : { 'X-Registry-Auth': auth },
-        },
-      ),
-    )
+    retryOnConflict(async () => {
+      before = old && (await latestVersion(context, old))
+      return api.post<
+        { readonly ID?: string; readonly Warnings?: readonly string[] | null } | undefined
+      >(old === undefined ? '/services/create' : `/services/${old.ID}/update`, {
+        body: spec,
+        query: before === undefined ? {} : { version: String(before.Version?.Index ?? 0) },
+        headers: auth === '' ? {} : { 'X-Registry-Auth': auth },
+      })
+    })
   await options.release()
   const answer = await attempt(`failed to ${action} service ${name}`, () =>
     send(body).catch((error: unknown) => {
@@ -245,16 +257,16 @@ async function deployService(
   )
   const warnings = [...(old === undefined ? [] : pinned.warnings), ...(answer?.Warnings ?? [])]
   for (const warning of warnings) writeLine(io.stderr, warning)
-  return old?.ID ?? answer?.ID ?? ''
+  return { id: old?.ID ?? answer?.ID ?? '', name, before }
 }
 
 /**
  * Returns the service version to update. Update progress also increments the version while other
  * services are being deployed, so the latest version is used if the spec is unchanged.
  */
-async function versionOf({ api }: CommandContext, old: ServiceJson): Promise<number> {
+async function latestVersion({ api }: CommandContext, old: ServiceJson): Promise<ServiceJson> {
   const now = await api.get<ServiceJson>(`/services/${old.ID}`)
-  return (equal(now.Spec, old.Spec) ? now : old).Version?.Index ?? 0
+  return equal(now.Spec, old.Spec) ? now : old
 }
 
 /**

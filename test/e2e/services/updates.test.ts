@@ -1,6 +1,9 @@
 // Tests rolling updates. New tasks must replace old tasks without losing requests, and a failed
 // update must pause, continue or roll back as configured.
 
+import { mkdtemp, rm, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { waitFor } from '../../support/wait.ts'
 import { imageOf, openBareNode, openOneNode, shell, web1, web2 } from '../support/one-node.ts'
@@ -223,3 +226,70 @@ t.test(
     await node.remove('only')
   },
 )
+
+t.test('service update exits with status 1 after a rollback or a pause', async (t) => {
+  const monitor = ['--update-monitor', '3s', '--rollback-monitor', '500ms']
+  await node.create('d', ...monitor, '--update-failure-action', 'rollback', shell)
+  await node.awaitRunning('d', { count: 1 })
+  const crash = ['--args', "sh -c 'exit 7'"]
+  for (const flags of [[], ['--quiet']]) {
+    const back = await node.agent.cli('service', 'update', ...flags, ...crash, 'd')
+    t.equal(back.code, 1)
+    t.notMatch(back.stdout, 'converged')
+    t.match(
+      back.stderr,
+      /^service update failed: .*non-zero exit \(7\)\nService d was rolled back/m,
+    )
+    t.match(back.stderr, '"agent service ps --no-trunc d"')
+  }
+  const scaled = await node.agent.cli('service', 'scale', 'd=2')
+  t.equal(scaled.code, 0, `the earlier rollback does not fail a later change: ${scaled.stderr}`)
+
+  const pause = ['--update-failure-action', 'pause']
+  for (const undo of [['rollback'], ['update', '--rollback']]) {
+    const paused = await node.agent.cli('service', 'update', ...pause, ...crash, 'd')
+    t.equal(paused.code, 1)
+    t.notMatch(paused.stdout, 'converged')
+    t.match(paused.stderr, /^service update paused: .*exit \(7\)\n.*"agent service rollback d"/m)
+    const undone = await node.agent.cli('service', ...undo, 'd')
+    t.equal(undone.code, 0, `a requested rollback succeeds: ${undone.stderr}`)
+    t.match(undone.stdout, 'Service d converged')
+  }
+  await node.remove('d')
+})
+
+t.test('stack deploy reports every service that was rolled back or paused', async (t) => {
+  const directory = await mkdtemp(join(tmpdir(), 'skep-deploy-'))
+  t.teardown(() => rm(directory, { recursive: true }))
+  const path = join(directory, 'compose.json')
+  const service = (action: string, isBroken: boolean) => ({
+    image: shell,
+    ...(isBroken ? { command: ['sh', '-c', 'exit 7'] } : {}),
+    deploy: {
+      update_config: { failure_action: action, monitor: '3s' },
+      rollback_config: { monitor: '500ms' },
+    },
+  })
+  const deploy = async (isBroken: boolean) => {
+    const services = {
+      back: service('rollback', isBroken),
+      fine: service('rollback', false),
+      late: service('rollback', isBroken),
+      stop: service('pause', isBroken),
+    }
+    await writeFile(path, JSON.stringify({ services }))
+    const flags = ['--detach=false', '--resolve-image=never', '-c', path]
+    return node.agent.cli('stack', 'deploy', ...flags, 's')
+  }
+  t.equal((await deploy(false)).code, 0)
+  const failed = await deploy(true)
+  t.equal(failed.code, 1)
+  t.same(failed.stdout.match(/\w+ converged/g), ['s_fine converged'])
+  t.match(failed.stderr, /^s_back: service update failed: .*exit \(7\)\nService s_back was rolled/m)
+  // The rollback of this service finishes while the CLI is still waiting for the earlier services.
+  t.match(failed.stderr, /^s_late: service update failed: .*exit \(7\)\nService s_late was rolled/m)
+  t.match(failed.stderr, /^s_stop: service update paused: .*exit \(7\)\n.*service rollback s_stop/m)
+  const fixed = await deploy(false)
+  t.equal(fixed.code, 0, `the earlier failures do not fail the next deployment: ${fixed.stderr}`)
+  await node.must('stack', 'rm', '--detach=false', 's')
+})

@@ -7,7 +7,7 @@ import { progressView } from '../../../../agent/cli/services/progress-views.ts'
 import { startApiServer } from '../support/api-server.ts'
 import { run } from '../support/memory-io.ts'
 
-function screen(options: { isTty: boolean; columns?: number }) {
+function screen(options: { isTty: boolean; columns?: number; rows?: number }) {
   let text = ''
   const output = {
     ...options,
@@ -77,6 +77,59 @@ t.test('when a slot has two tasks, the task that is not shutting down counts', a
   )
   t.ok(view({ ...input, tasks: [task(1, 'running'), leaving] }))
   t.match(taken(), 'overall progress: 1 out of 1 tasks\n')
+})
+
+/** Interprets the escape sequences of the progress writer, and returns the rows of the terminal. */
+function render(text: string): readonly string[] {
+  let rows = ['']
+  let at = 0
+  const tokens = text.replaceAll('\x1b', '~').matchAll(/~\[(\d*)([ABKJ])|\n|[^~\r\n]+/g)
+  for (const [token, count, command] of tokens) {
+    if (command === 'A') at -= Number(count)
+    else if (command === 'B') at += Number(count)
+    else if (command === 'K') rows[at] = ''
+    else if (command === 'J') rows = rows.slice(0, at)
+    else if (token === '\n') at++
+    else rows[at] = (rows[at] ?? '') + token
+  }
+  return rows.map((row) => row.trimEnd())
+}
+
+const reason =
+  'no suitable node (scheduling constraints not satisfied on 3 nodes; insufficient resources on 1 node): no node meets node.labels.zone == east'
+
+t.test('a reason that is wider than the terminal is wrapped and shown in full', async (t) => {
+  for (const columns of [40, 80, 100]) {
+    const { write, taken } = screen({ isTty: true, columns })
+    write({ id: '1/2', action: 'new' })
+    write({ id: '2/2', action: 'new' })
+    write({ id: '1/2', action: reason })
+    write({ id: '2/2', action: 'x'.repeat(250) })
+    write({ id: '1/2', action: reason })
+    const text = taken()
+    const rows = render(text)
+    t.ok(
+      rows.every((row) => row.length < columns),
+      `no row is wider than ${columns} columns`,
+    )
+    t.equal(
+      rows.join('').replaceAll(' ', ''),
+      `1/2:${reason}2/2:${'x'.repeat(250)}`.replaceAll(' ', ''),
+    )
+    write({ id: '1/2', action: 'running' })
+    write({ id: '2/2', action: 'running' })
+    t.strictSame(render(text + taken()), ['1/2: running', '2/2: running'], 'extra rows are erased')
+  }
+})
+
+t.test('a line that has scrolled off the screen is drawn again only when it changes', async (t) => {
+  const { write, taken } = screen({ isTty: true, columns: 100, rows: 4 })
+  for (const id of ['1/2', '2/2']) write({ id, action: reason })
+  taken()
+  write({ id: '1/2', action: reason })
+  t.equal(taken(), '')
+  write({ id: '1/2', action: 'running' })
+  t.equal(taken(), '\n\x1b[1A\x1b[2K\r1/2: running \r\x1b[1B')
 })
 
 t.test('on a terminal each line is rewritten in place', async (t) => {
@@ -203,7 +256,13 @@ t.test('a paused update is an error, and a rollback is shown in the progress', a
   t.teardown(paused.close)
   const update = (host: string) => run(['-H', host, 'service', 'update', '--force', 'web'])
   const stopped = await update(paused.host)
-  t.strictSame([stopped.exitCode, stopped.err], [1, 'service update paused: task x failed\n'])
+  t.strictSame(
+    [stopped.exitCode, stopped.err],
+    [
+      1,
+      'service update paused: task x failed\nThe update of svc is paused, and some replicas may be down. Run "agent service ps --no-trunc svc" to see the task errors.\n',
+    ],
+  )
 
   const back = await startManager(3, (look) =>
     look > 2 ? status('rollback_started', 'manually requested rollback') : {},

@@ -1,0 +1,67 @@
+// Builds the errors with which a waiting command exits after a failed deployment. The first line
+// gives the reason, in Docker's words where Docker reports the same failure. The second line names
+// the service, describes its state and suggests the next command.
+
+import type { CodedError } from '../../../core/base/error.ts'
+import { type ApiClient, formatFilters } from '../api.ts'
+import type { ServiceJson, TaskJson } from '../api-json.ts'
+import { exitError } from '../command.ts'
+
+/** Returns the error for a service whose update or rollback is paused. */
+export function pauseError(service: ServiceJson): CodedError {
+  const { State: state, Message: message = '' } = service.UpdateStatus ?? {}
+  const name = nameOf(service)
+  const what = state === 'paused' ? 'update' : 'rollback'
+  const canRollBack = what === 'update' && service.PreviousSpec !== undefined
+  const rollback = canRollBack ? `, or "agent service rollback ${name}" to undo the update` : ''
+  const advice = `The ${what} of ${name} is paused, and some replicas may be down. ${inspectAdvice(name)}${rollback}.`
+  return exitError(`service ${what} paused: ${message}\n${advice}`, 1)
+}
+
+/**
+ * Returns the error for a service whose update was rolled back. `reason` is absent if the rollback
+ * completed before the CLI saw it start. The newest task error is then reported instead.
+ */
+export async function rollbackError(
+  api: ApiClient,
+  service: ServiceJson,
+  reason: string | undefined,
+): Promise<CodedError> {
+  const name = nameOf(service)
+  const filters = formatFilters({ service: [service.ID] })
+  const cause =
+    reason ||
+    newestTaskError(await api.get<readonly TaskJson[]>('/tasks', { query: { filters } })) ||
+    'the new tasks failed or could not start'
+  const verb = service.UpdateStatus?.State === 'rollback_completed' ? 'was' : 'is being'
+  const advice = `Service ${name} ${verb} rolled back, so your change is not deployed. ${inspectAdvice(name)}.`
+  return exitError(`service update failed: ${cause}\n${advice}`, 1)
+}
+
+/** Returns the error for a job that has failed. `summary` counts the tasks that did not complete. */
+export function jobError(
+  job: { readonly service: ServiceJson; readonly tasks: readonly TaskJson[] },
+  summary: string,
+): CodedError {
+  const name = nameOf(job.service)
+  const error = newestTaskError(job.tasks)
+  const cause = error === undefined ? '' : ` (${error})`
+  const advice = `Job ${name} failed${cause}. Run "agent service logs ${name}" to see its output.`
+  return exitError(`${summary}\n${advice}`, 1)
+}
+
+function inspectAdvice(name: string): string {
+  return `Run "agent service ps --no-trunc ${name}" to see the task errors`
+}
+
+function nameOf({ ID: id, Spec: spec }: ServiceJson): string {
+  return spec?.Name || id
+}
+
+function newestTaskError(tasks: readonly TaskJson[]): string | undefined {
+  const createdAtMs = ({ CreatedAt: time = '' }: TaskJson): number => Date.parse(time) || 0
+  return tasks
+    .filter(({ Status: status }) => (status?.Err ?? '') !== '')
+    .toSorted((one, other) => createdAtMs(one) - createdAtMs(other))
+    .at(-1)?.Status?.Err
+}
