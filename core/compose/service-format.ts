@@ -1,5 +1,6 @@
-// Services of compose files, as tables: which fields there are, how each is read, in which order they are printed,
-// and what to do instead of those that a cluster cannot have. What is read and then passed over stands in ignored.ts.
+// Describes the services of a Compose file as tables, which list the fields, the reader for each
+// field, the order in which fields are printed, and alternatives for unsupported fields. The fields
+// that are accepted but ignored are listed in ignored.ts.
 
 import { dependsOn } from './depends-on.ts'
 import { device, envFiles, extension, platform, pullWish, runtime } from './options.ts'
@@ -37,7 +38,7 @@ import {
 
 const limitNames: Names = {
   pattern: /^[a-z]+$/,
-  allowed: 'write it in small letters, as in nofile',
+  allowed: 'use lower-case letters, as in nofile',
 }
 
 const updateConfig = table(
@@ -57,7 +58,7 @@ const genericResource = table({
 })
 
 const useGenericResources =
-  'reserve generic_resources, which nodes offer by --node-generic-resource, and give the service its files in devices'
+  'reserve "generic_resources", which nodes advertise with --node-generic-resource, and list the device files in "devices"'
 
 const resources = table(
   {
@@ -107,21 +108,21 @@ const healthCheck = table(
 )
 
 const useVolumes =
-  'define a volume in the top-level volumes, and name it in the volumes of each service that has it'
+  'define a volume in the top-level volumes section, and mount it in each service that needs it'
 const useCommand = 'make it part of the command, as in sh -c "prepare && exec serve"'
-const useAddress = 'run it as a service, or give its address in environment'
+const useAddress = 'run it as a service, or pass its address in "environment"'
 
-/** Fields that a cluster cannot have -> what to do instead. */
+/** Maps each field that a cluster cannot support to the suggested alternative. */
 const refused = {
   volume_driver: useVolumes,
   volumes_from: useVolumes,
-  device_cgroup_rules: 'name the files in devices',
+  device_cgroup_rules: 'list the device files in "devices"',
   gpus: useGenericResources,
   models: useAddress,
   provider: useAddress,
   pre_start: useCommand,
   post_start: useCommand,
-  pre_stop: 'have the container do it when it gets its stop_signal',
+  pre_stop: 'make the container run the hook when it receives its stop_signal',
   use_api_socket: 'mount /run/skep/agent.sock in volumes, and place the service on managers',
 } as const
 
@@ -218,7 +219,10 @@ export const service = table(fields, {
   refused,
 })
 
-/** All keys that have an answer here; docs/compose.md says it. */
+/**
+ * All service keys that the reader recognizes. A test checks that docs/compose.md lists the same
+ * keys.
+ */
 export const serviceKeys = {
   services: [...Object.keys(fields), ...Object.keys(refused)],
   deploy: Object.keys(deployFields),

@@ -1,5 +1,5 @@
-// stack deploy: makes what the files ask for, in docker's order: networks, secrets, configs, services;
-// but only when all of it has been checked (stack-check.ts).
+// Implements `stack deploy`. After the whole stack has passed the checks in stack-check.ts, the
+// objects are created or updated in Docker's order: networks, secrets, configs and services.
 
 import { defined } from '../../../core/base/defined.ts'
 import { equal } from '../../../core/base/equal.ts'
@@ -20,17 +20,19 @@ import { registryAuth } from '../images/registry-auth.ts'
 import { writeLine, writeWarning } from '../messages.ts'
 import { retryOnConflict } from '../retry-on-conflict.ts'
 import { resolveImage } from '../services/image-digest.ts'
-import { waitOnServices } from '../services/progress.ts'
+import { type ServiceChange, waitOnServices } from '../services/progress.ts'
 import { type LoadedFiles, loadFiles, writeIgnored } from './compose-files.ts'
 import { type Contents, deployFiles, readContents, removeVersions } from './secret-versions.ts'
 import { checkCluster, checkStack } from './stack-check.ts'
 import { releaseRoutes } from './stack-hosts.ts'
 import { checkStackName, removeAll, stackFilter, stackServices } from './stack-list.ts'
 
-/** When to ask a registry for the digest of an image. */
+/**
+ * The values of --resolve-image, which controls when a registry is queried for an image's digest.
+ */
 const resolveModes = ['always', 'changed', 'never']
 
-/** stack deploy */
+/** Runs `stack deploy`. */
 export async function deployStack(context: CommandContext): Promise<undefined> {
   const { api, flags, io } = context
   for (const name of context.args) checkStackName(name)
@@ -68,7 +70,7 @@ export async function deployStack(context: CommandContext): Promise<undefined> {
       kind: 'config',
       outside: outside.configs,
     })
-    const ids = await deployServices(context, {
+    const changes = await deployServices(context, {
       stack,
       file,
       resolveMode,
@@ -78,21 +80,34 @@ export async function deployStack(context: CommandContext): Promise<undefined> {
       configs: configs.current,
     })
     await removeVersions(context, stack, [...secrets.superseded, ...configs.superseded])
-    await (parseBool(flags.text('detach')) ? warnOfHosts(context, ids) : waitOnStack(context, ids))
+    await followStack(context, changes)
   } catch (error) {
     throw explain(error)
   }
   return undefined
 }
 
-async function waitOnStack(context: CommandContext, ids: readonly string[]): Promise<void> {
+/** A service that the deployment has created or updated. */
+interface DeployedService extends ServiceChange {
+  readonly id: string
+}
+
+/** Waits for all services if --detach=false is given, and reports the state of their host names. */
+async function followStack(
+  context: CommandContext,
+  changes: readonly DeployedService[],
+): Promise<void> {
+  const ids = changes.map(({ id }) => id)
+  if (parseBool(context.flags.text('detach'))) return warnOfHosts(context, ids)
   const options = { isQuiet: context.flags.isOn('quiet') }
-  const { errors, isInterrupted } = await waitOnServices(context, ids, options)
+  const { errors, isInterrupted } = await waitOnServices(context, changes, options)
   throwAll(errors)
   if (!isInterrupted) await showHosts(context, ids, options)
 }
 
-/** X-Registry-Auth by image, with --with-registry-auth. */
+/**
+ * Returns the X-Registry-Auth header for each image. The map is empty without --with-registry-auth.
+ */
 async function readLogins(
   { flags, io }: CommandContext,
   { services }: ComposeFile,
@@ -105,7 +120,10 @@ async function readLogins(
   return logins
 }
 
-/** Says what of depends_on is passed over. Throws for what could never start. */
+/**
+ * Warns about `depends_on` entries that are ignored. Throws if a dependency could never be
+ * satisfied.
+ */
 function writeOrder(io: CliIo, { file, explain }: LoadedFiles): void {
   try {
     const { warning } = startOrder(file)
@@ -155,24 +173,24 @@ interface ServicesOptions extends StackFile {
   readonly configs: ReadonlyMap<string, NamedId>
 }
 
-/** Creates and updates services, each after those that it waits for; returns their ids. */
+/** Creates or updates each service after the services that it depends on. */
 async function deployServices(
   context: CommandContext,
   options: ServicesOptions,
-): Promise<readonly string[]> {
+): Promise<readonly DeployedService[]> {
   const { stack, file } = options
   const existing = new Map(
     (await stackServices(context.api, stack)).map((service) => [service.Spec?.Name ?? '', service]),
   )
-  const ids: string[] = []
+  const changes: DeployedService[] = []
   for (const key of startOrder(file).keys) {
     const old = existing.get(scopedName(stack, key))
-    // What is left are those that are still as they were.
+    // `existing` keeps only the services that this deployment has not updated yet.
     existing.delete(scopedName(stack, key))
     const release = (): Promise<void> => releaseRoutes(context, { stack, file, key, existing })
-    ids.push(await deployService(context, { ...options, key, old, release }))
+    changes.push(await deployService(context, { ...options, key, old, release }))
   }
-  return ids
+  return changes
 }
 
 async function deployService(
@@ -180,10 +198,13 @@ async function deployService(
   options: ServicesOptions & {
     readonly key: string
     readonly old: ServiceJson | undefined
-    /** Frees its host names. Nobody has them meanwhile, so it is called last. */
+    /**
+     * Takes the service's host names away from other services of the stack. Call it just before the
+     * update, because no service serves those names in between.
+     */
     readonly release: () => Promise<void>
   },
-): Promise<string> {
+): Promise<DeployedService> {
   const { api, io } = context
   const { key, old, stack, file } = options
   const name = scopedName(stack, key)
@@ -194,7 +215,8 @@ async function deployService(
     io.stdout,
     old === undefined ? `Creating service ${name}` : `Updating service ${name} (id: ${old.ID})`,
   )
-  // Who wants what a node has already wants no digest from a registry.
+  // A pull policy that prefers the node's local image must not be overridden by a digest from the
+  // registry.
   const isLocal = ['missing', 'if_not_present', 'never'].includes(
     file.services[key]?.pull_policy ?? '',
   )
@@ -208,45 +230,58 @@ async function deployService(
     hasShmSize: old?.Spec?.TaskTemplate?.ContainerSpec?.ShmSize !== undefined,
     hasReplicas: old?.Spec?.Mode?.Replicated !== undefined,
   })
+  let before: ServiceJson | undefined
   const send = (spec: Json) =>
-    retryOnConflict(async () =>
-      api.post<{ readonly ID?: string; readonly Warnings?: readonly string[] | null } | undefined>(
-        old === undefined ? '/services/create' : `/services/${old.ID}/update`,
-        {
-          body: spec,
-          query: old === undefined ? {} : { version: String(await versionOf(context, old)) },
-          headers: auth === '' ? {} : { 'X-Registry-Auth': auth },
-        },
-      ),
-    )
+    retryOnConflict(async () => {
+      before = old && (await latestVersion(context, old))
+      return api.post<
+        { readonly ID?: string; readonly Warnings?: readonly string[] | null } | undefined
+      >(old === undefined ? '/services/create' : `/services/${old.ID}/update`, {
+        body: spec,
+        query: before === undefined ? {} : { version: String(before.Version?.Index ?? 0) },
+        headers: auth === '' ? {} : { 'X-Registry-Auth': auth },
+      })
+    })
   await options.release()
   const answer = await attempt(`failed to ${action} service ${name}`, () =>
     send(body).catch((error: unknown) => {
       const older = withoutNewLabels(body, error)
       if (older === undefined) throw error
-      const help = 'deploy again once the agents of all managers are upgraded'
-      writeWarning(io, `${name} ${older.loss}: the leader is too old; ${help}`)
+      const help = 'Deploy again after all managers have been upgraded.'
+      writeWarning(
+        io,
+        `${name} ${older.loss} because the leader runs an older version of Skep. ${help}`,
+      )
       return send(older.body)
     }),
   )
   const warnings = [...(old === undefined ? [] : pinned.warnings), ...(answer?.Warnings ?? [])]
   for (const warning of warnings) writeLine(io.stderr, warning)
-  return old?.ID ?? answer?.ID ?? ''
+  return { id: old?.ID ?? answer?.ID ?? '', name, before }
 }
 
-/** The version to change: how an update goes is part of it, and moves on while other services are deployed. */
-async function versionOf({ api }: CommandContext, old: ServiceJson): Promise<number> {
+/**
+ * Returns the service version to update. Update progress also increments the version while other
+ * services are being deployed, so the latest version is used if the spec is unchanged.
+ */
+async function latestVersion({ api }: CommandContext, old: ServiceJson): Promise<ServiceJson> {
   const now = await api.get<ServiceJson>(`/services/${old.ID}`)
-  return (equal(now.Spec, old.Spec) ? now : old).Version?.Index ?? 0
+  return equal(now.Spec, old.Spec) ? now : old
 }
 
-/** Labels that leaders of the first release refuse -> what becomes of a service without them. */
+/**
+ * Maps the labels that leaders of the first release reject to the consequence of deploying without
+ * each label.
+ */
 const newLabels: Readonly<Record<string, string>> = {
-  [dependsOnLabel]: 'starts without waiting for others',
-  [pullPolicyLabel]: 'asks a registry for its image',
+  [dependsOnLabel]: 'starts without waiting for its dependencies',
+  [pullPolicyLabel]: 'ignores its pull policy',
 }
 
-/** What a leader takes that refuses a label since it does not know it; undefined: that was not why. */
+/**
+ * Returns the spec without the labels that an older leader rejected as unknown. Returns undefined
+ * if the error had another cause.
+ */
 function withoutNewLabels(
   body: Json,
   error: unknown,
@@ -261,7 +296,10 @@ function withoutNewLabels(
   return { body: { ...body, Labels }, loss: lost.join(' and ') }
 }
 
-/** The image as the service gets it: by digest, if a registry was asked and knows one. */
+/**
+ * Returns the image reference for a service, pinned by digest if the registry was queried and knows
+ * the image.
+ */
 async function pinImage(
   { api }: CommandContext,
   options: {
@@ -278,7 +316,8 @@ async function pinImage(
   const { image, old, resolveMode, auth } = options
   const task = old?.Spec?.TaskTemplate
   if (resolveMode !== 'always' && image === old?.Spec?.Labels?.[imageLabel]) {
-    // What a registry said last time still holds, platforms too: tasks would restart without them.
+    // Reuse the previously resolved digest and platforms, because dropping either would restart the
+    // tasks.
     const { Platforms: platforms } = task?.Placement ?? {}
     return {
       image: task?.ContainerSpec?.Image ?? withDefaultTag(image),

@@ -1,4 +1,5 @@
-// Every key of the Compose Specification has an answer, and docs/compose.md says the one that the code gives.
+// Checks that the code recognizes every key of the Compose Specification, and that docs/compose.md
+// describes each key correctly.
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -7,7 +8,7 @@ import { composeKeys } from '../../../core/compose/format.ts'
 import { ignoredOptions } from '../../../core/compose/ignored.ts'
 import { readComposeFile } from '../../../core/compose/read.ts'
 
-/** What schema/compose-spec.json has at compose-spec 170098b, and 05-services.md besides. */
+/** The keys in schema/compose-spec.json and 05-services.md, at compose-spec commit 170098b. */
 const specification: Readonly<Record<keyof typeof composeKeys, string>> = {
   top: 'version name include services models networks volumes secrets configs',
   services:
@@ -21,15 +22,15 @@ const specification: Readonly<Record<keyof typeof composeKeys, string>> = {
 }
 
 const sections: Readonly<Record<string, keyof typeof composeKeys>> = {
-  'The file': 'top',
-  Services: 'services',
-  deploy: 'deploy',
-  Networks: 'networks',
-  Volumes: 'volumes',
-  'Secrets and configs': 'files',
+  'Top-level keys': 'top',
+  'Service keys': 'services',
+  'Deploy keys': 'deploy',
+  'Network keys': 'networks',
+  'Volume keys': 'volumes',
+  'Secret and config keys': 'files',
 }
 
-/** Section -> key -> what the page says of it. */
+/** Parses docs/compose.md, and returns the description of each key by section. */
 function readPage(): ReadonlyMap<string, ReadonlyMap<string, string>> {
   const page = readFileSync(join(import.meta.dirname, '../../../docs/compose.md'), 'utf8')
   const tables = new Map<string, Map<string, string>>()
@@ -58,7 +59,7 @@ for (const [section, known] of Object.entries(composeKeys)) {
   })
 }
 
-/** A value that the key can have, for those that are read. */
+/** Valid sample values for the keys that do not accept an arbitrary string. */
 const values: Readonly<Record<string, unknown>> = {
   attach: false,
   expose: ['80'],
@@ -68,13 +69,13 @@ const values: Readonly<Record<string, unknown>> = {
   depends_on: ['db'],
 }
 
-t.test('what the page says is passed over or refused, is', async (t) => {
+t.test('the keys that the page lists as ignored or rejected behave that way', async (t) => {
   for (const [key, what] of page.get('services') ?? []) {
     const document = { services: { web: { image: 'a', [key]: values[key] ?? 'x' } } }
     const { file, problems } = readComposeFile(document, {})
     const isRefused = problems.some(({ message }) => message.includes(`${key} is not supported`))
-    t.equal(isRefused, what.startsWith('refused'), `${key}: ${what}`)
-    if (what.startsWith('passed over')) {
+    t.equal(isRefused, what.startsWith('Rejected'), `${key}: ${what}`)
+    if (what.startsWith('Ignored')) {
       t.match(ignoredOptions(file), key, `${key}: ${what}`)
     }
   }

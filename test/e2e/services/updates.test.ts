@@ -1,6 +1,9 @@
-// Updates: new tasks take the place of old ones while requests go on, and none is lost; what fails
-// stops, goes on, or goes back, as was asked.
+// Tests rolling updates. New tasks must replace old tasks without losing requests, and a failed
+// update must pause, continue or roll back as configured.
 
+import { mkdtemp, rm, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { waitFor } from '../../support/wait.ts'
 import { imageOf, openBareNode, openOneNode, shell, web1, web2 } from '../support/one-node.ts'
@@ -10,7 +13,10 @@ const node = await openOneNode(t)
 const url = `http://${node.host.address}:8080/`
 const quick = ['--update-monitor', '500ms', '--rollback-monitor', '500ms']
 
-/** Runs the change while two clients ask 120 times a second each; nothing may be lost. */
+/**
+ * Runs a change while two clients each send 120 requests per second, and asserts that no request is
+ * lost.
+ */
 async function underTraffic(t: Test, change: () => Promise<unknown>): Promise<readonly Traffic[]> {
   const kinds = ['fresh', 'kept'] as const
   const start = (kind: 'fresh' | 'kept'): ReturnType<typeof startTraffic> =>
@@ -37,7 +43,7 @@ async function awaitUpdate(name: string, state: string, timeoutMs = 60_000): Pro
   )
 }
 
-t.test('an update under requests loses none', async (t) => {
+t.test('a rolling update loses no requests', async (t) => {
   await node.create('web', '--replicas', '4', '-p', '8080:8080', ...quick, web1)
   await node.awaitRunning('web', { count: 4 })
 
@@ -45,7 +51,7 @@ t.test('an update under requests loses none', async (t) => {
     { order: 'stop-first', image: web2, version: '2.0' },
     { order: 'start-first', image: web1, version: '1.0' },
   ]) {
-    await t.test(`with ${order}`, async (t) => {
+    await t.test(`a ${order} update loses no requests`, async (t) => {
       const seen = await underTraffic(t, async () => {
         const flags = ['--update-order', order, '--update-parallelism', '2', '--detach']
         await node.must('service', 'update', '--image', image, ...flags, 'web')
@@ -56,7 +62,7 @@ t.test('an update under requests loses none', async (t) => {
     })
   }
 
-  await t.test('of nothing but --force', async (t) => {
+  await t.test('a forced update without changes loses no requests', async (t) => {
     const before = (await node.running('web')).map((task) => task.ID)
     await underTraffic(t, async () => {
       await node.must('service', 'update', '--force', '--detach', 'web')
@@ -67,13 +73,13 @@ t.test('an update under requests loses none', async (t) => {
     })
   })
 
-  await t.test('nor does scaling from 10 to 3', async (t) => {
+  await t.test('scaling from 10 to 3 replicas loses no requests', async (t) => {
     await node.must('service', 'scale', '--detach', 'web=10')
     await node.awaitRunning('web', { count: 10 })
     await underTraffic(t, async () => {
       await node.must('service', 'scale', '--detach', 'web=3')
       await node.awaitRunning('web', { count: 3 })
-      await waitFor({ what: 'end of seven containers', timeoutMs: 60_000 }, async () => {
+      await waitFor({ what: 'removal of seven containers', timeoutMs: 60_000 }, async () => {
         const text = await node.engineMust('ps', '--format', '{{.Names}}')
         return text.split('\n').length === 3
       })
@@ -82,7 +88,7 @@ t.test('an update under requests loses none', async (t) => {
   await node.remove('web')
 })
 
-t.test('--update-delay keeps the steps apart', async (t) => {
+t.test('--update-delay separates the steps of an update', async (t) => {
   await node.create('slow', '--replicas', '3', ...quick, shell)
   await node.awaitRunning('slow', { count: 3 })
   const flags = ['--update-delay', '2s', '--env-add', 'A=b', '--detach']
@@ -94,12 +100,12 @@ t.test('--update-delay keeps the steps apart', async (t) => {
   const gaps = starts.slice(1).map((at, index) => at - (starts[index] ?? 0))
   t.equal(gaps.length, 2)
   for (const gap of gaps) {
-    t.ok(gap >= 2_000, `${gap} ms lie between two steps`)
+    t.ok(gap >= 2_000, `two steps are ${gap} ms apart`)
   }
   await node.remove('slow')
 })
 
-t.test('a broken image stops no task that runs', async (t) => {
+t.test('an update to a missing image does not stop running tasks', async (t) => {
   await node.create('b', '--replicas', '3', ...quick, web1)
   const before = (await node.awaitRunning('b', { count: 3 })).map((task) => task.ID)
   const still = async (): Promise<readonly string[]> => {
@@ -108,33 +114,41 @@ t.test('a broken image stops no task that runs', async (t) => {
   }
   const broken = ['--image', 'does/not:exist', '--detach']
 
-  await t.test('pause: the update says which task failed, and waits', async (t) => {
-    await node.must('service', 'update', ...broken, 'b')
-    const message = await awaitUpdate('b', 'paused')
-    const id = /^update paused due to failure or early termination of task (\w{25}): /.exec(message)
-    t.not(id, null, message)
-    const failed = (await node.tasks('b')).find((task) => task.ID === id?.[1])
-    t.match(failed?.Status, {
-      State: 'rejected',
-      Err: /^registry-1.docker.io refuses connections: /,
-    })
-    t.same(await still(), before)
-    await node.awaitPs('b', /Rejected .*"registry-1.docker.io refuses connections: /)
-  })
+  await t.test(
+    'with failure action pause, the update pauses and names the failed task',
+    async (t) => {
+      await node.must('service', 'update', ...broken, 'b')
+      const message = await awaitUpdate('b', 'paused')
+      const id = /^update paused due to failure or early termination of task (\w{25}): /.exec(
+        message,
+      )
+      t.not(id, null, message)
+      const failed = (await node.tasks('b')).find((task) => task.ID === id?.[1])
+      t.match(failed?.Status, {
+        State: 'rejected',
+        Err: /^registry-1.docker.io refuses connections: /,
+      })
+      t.same(await still(), before)
+      await node.awaitPs('b', /Rejected .*"registry-1.docker.io refuses connections: /)
+    },
+  )
 
-  await t.test('rollback: the former spec comes back by itself', async (t) => {
-    await node.must('service', 'update', '--image', web1, '--detach', 'b')
-    t.equal((await node.service('b')).UpdateStatus, undefined, 'nothing is to be done')
-    t.same(await still(), before)
-    const flags = ['--update-failure-action', 'rollback', ...broken]
-    await node.must('service', 'update', ...flags, 'b')
-    t.equal(await awaitUpdate('b', 'rollback_completed'), 'rollback completed')
-    t.same(await still(), before)
-    await node.awaitRunning('b', { count: 3, image: web1 })
-    t.match(await node.must('service', 'inspect', '--pretty', 'b'), `Image:\t\t${web1}`)
-  })
+  await t.test(
+    'with failure action rollback, the previous spec is restored automatically',
+    async (t) => {
+      await node.must('service', 'update', '--image', web1, '--detach', 'b')
+      t.equal((await node.service('b')).UpdateStatus, undefined, 'no update is needed')
+      t.same(await still(), before)
+      const flags = ['--update-failure-action', 'rollback', ...broken]
+      await node.must('service', 'update', ...flags, 'b')
+      t.equal(await awaitUpdate('b', 'rollback_completed'), 'rollback completed')
+      t.same(await still(), before)
+      await node.awaitRunning('b', { count: 3, image: web1 })
+      t.match(await node.must('service', 'inspect', '--pretty', 'b'), `Image:\t\t${web1}`)
+    },
+  )
 
-  await t.test('continue: it goes on to the end', async (t) => {
+  await t.test('with failure action continue, the update tries every slot', async (t) => {
     const flags = ['--update-failure-action', 'continue', ...broken]
     await node.must('service', 'update', ...flags, 'b')
     await waitFor(
@@ -151,8 +165,9 @@ t.test('a broken image stops no task that runs', async (t) => {
   await node.remove('b')
 })
 
-t.test('a task that ends right after its start fails the update', async (t) => {
-  // Without a delay the next one is touched as soon as the first runs, were it for a moment only.
+t.test('a task that exits right after starting fails the update', async (t) => {
+  // Without a delay, the second task would be replaced as soon as the first task runs, however
+  // briefly.
   const slowly = ['--update-monitor', '3s', '--update-delay', '3s']
   await node.create('c', '--replicas', '2', ...slowly, shell)
   const before = (await node.awaitRunning('c', { count: 2 })).map((task) => task.ID)
@@ -168,43 +183,113 @@ t.test('a task that ends right after its start fails the update', async (t) => {
   await node.remove('c')
 })
 
-t.test('nobody notices a release that dies later, nor a drain of the only copy', async (t) => {
-  const other = await openBareNode(node.lab, node.client)
-  await other.must(
-    'swarm',
-    'join',
-    '--token',
-    await node.must('swarm', 'join-token', '-q', 'worker'),
-    node.host.address,
-  )
-  const safely = ['--update-order', 'start-first', '--update-monitor', '4s']
-  await node.create(
-    'only',
-    '-p',
-    '8080:8080',
-    ...safely,
-    '--update-failure-action',
-    'rollback',
-    web1,
-  )
-  const [old] = await node.awaitRunning('only', { count: 1 })
-  await underTraffic(t, async () => {
-    await node.must('service', 'update', '--detach', '--args', 'sleep 2', 'only')
-    await awaitUpdate('only', 'rollback_completed')
-  })
-  t.same(
-    (await node.running('only')).map((task) => task.ID),
-    [old?.ID],
-  )
-
-  const at = old?.NodeID ?? ''
-  await underTraffic(t, async () => {
-    await node.must('node', 'update', '--availability', 'drain', at)
-    await waitFor({ what: 'end of the drained task', timeoutMs: 60_000 }, async () => {
-      const tasks = await node.running('only')
-      return tasks.length === 1 && tasks[0]?.NodeID !== at
+t.test(
+  'no request is lost when a new version crashes later or the only replica is drained',
+  async (t) => {
+    const other = await openBareNode(node.lab, node.client)
+    await other.must(
+      'swarm',
+      'join',
+      '--token',
+      await node.must('swarm', 'join-token', '-q', 'worker'),
+      node.host.address,
+    )
+    const safely = ['--update-order', 'start-first', '--update-monitor', '4s']
+    await node.create(
+      'only',
+      '-p',
+      '8080:8080',
+      ...safely,
+      '--update-failure-action',
+      'rollback',
+      web1,
+    )
+    const [old] = await node.awaitRunning('only', { count: 1 })
+    await underTraffic(t, async () => {
+      await node.must('service', 'update', '--detach', '--args', 'sleep 2', 'only')
+      await awaitUpdate('only', 'rollback_completed')
     })
+    t.same(
+      (await node.running('only')).map((task) => task.ID),
+      [old?.ID],
+    )
+
+    const at = old?.NodeID ?? ''
+    await underTraffic(t, async () => {
+      await node.must('node', 'update', '--availability', 'drain', at)
+      await waitFor({ what: 'replacement of the drained task', timeoutMs: 60_000 }, async () => {
+        const tasks = await node.running('only')
+        return tasks.length === 1 && tasks[0]?.NodeID !== at
+      })
+    })
+    await node.must('node', 'update', '--availability', 'active', at)
+    await node.remove('only')
+  },
+)
+
+t.test('service update exits with status 1 after a rollback or a pause', async (t) => {
+  const monitor = ['--update-monitor', '3s', '--rollback-monitor', '500ms']
+  await node.create('d', ...monitor, '--update-failure-action', 'rollback', shell)
+  await node.awaitRunning('d', { count: 1 })
+  const crash = ['--args', "sh -c 'exit 7'"]
+  for (const flags of [[], ['--quiet']]) {
+    const back = await node.agent.cli('service', 'update', ...flags, ...crash, 'd')
+    t.equal(back.code, 1)
+    t.notMatch(back.stdout, 'converged')
+    t.match(
+      back.stderr,
+      /^service update failed: .*non-zero exit \(7\)\nService d was rolled back/m,
+    )
+    t.match(back.stderr, '"agent service ps --no-trunc d"')
+  }
+  const scaled = await node.agent.cli('service', 'scale', 'd=2')
+  t.equal(scaled.code, 0, `the earlier rollback does not fail a later change: ${scaled.stderr}`)
+
+  const pause = ['--update-failure-action', 'pause']
+  for (const undo of [['rollback'], ['update', '--rollback']]) {
+    const paused = await node.agent.cli('service', 'update', ...pause, ...crash, 'd')
+    t.equal(paused.code, 1)
+    t.notMatch(paused.stdout, 'converged')
+    t.match(paused.stderr, /^service update paused: .*exit \(7\)\n.*"agent service rollback d"/m)
+    const undone = await node.agent.cli('service', ...undo, 'd')
+    t.equal(undone.code, 0, `a requested rollback succeeds: ${undone.stderr}`)
+    t.match(undone.stdout, 'Service d converged')
+  }
+  await node.remove('d')
+})
+
+t.test('stack deploy reports every service that was rolled back or paused', async (t) => {
+  const directory = await mkdtemp(join(tmpdir(), 'skep-deploy-'))
+  t.teardown(() => rm(directory, { recursive: true }))
+  const path = join(directory, 'compose.json')
+  const service = (action: string, isBroken: boolean) => ({
+    image: shell,
+    ...(isBroken ? { command: ['sh', '-c', 'exit 7'] } : {}),
+    deploy: {
+      update_config: { failure_action: action, monitor: '3s' },
+      rollback_config: { monitor: '500ms' },
+    },
   })
-  await node.must('node', 'update', '--availability', 'active', at)
-  await node.remove('only')
+  const deploy = async (isBroken: boolean) => {
+    const services = {
+      back: service('rollback', isBroken),
+      fine: service('rollback', false),
+      late: service('rollback', isBroken),
+      stop: service('pause', isBroken),
+    }
+    await writeFile(path, JSON.stringify({ services }))
+    const flags = ['--detach=false', '--resolve-image=never', '-c', path]
+    return node.agent.cli('stack', 'deploy', ...flags, 's')
+  }
+  t.equal((await deploy(false)).code, 0)
+  const failed = await deploy(true)
+  t.equal(failed.code, 1)
+  t.same(failed.stdout.match(/\w+ converged/g), ['s_fine converged'])
+  t.match(failed.stderr, /^s_back: service update failed: .*exit \(7\)\nService s_back was rolled/m)
+  // The rollback of this service finishes while the CLI is still waiting for the earlier services.
+  t.match(failed.stderr, /^s_late: service update failed: .*exit \(7\)\nService s_late was rolled/m)
+  t.match(failed.stderr, /^s_stop: service update paused: .*exit \(7\)\n.*service rollback s_stop/m)
+  const fixed = await deploy(false)
+  t.equal(fixed.code, 0, `the earlier failures do not fail the next deployment: ${fixed.stderr}`)
+  await node.must('stack', 'rm', '--detach=false', 's')
 })

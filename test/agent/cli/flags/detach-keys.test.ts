@@ -1,9 +1,12 @@
-// Detach keys: what is typed comes through, except for the one sequence.
+// Tests that all input is forwarded except for the detach key sequence.
 
 import t from 'tap'
 import { parseDetachKeys, withDetachKeys } from '../../../../agent/cli/flags/detach-keys.ts'
 
-/** What comes through of these pieces; "!" at the end if the row of keys was among them. */
+/**
+ * Returns the input that is forwarded from these chunks, followed by "!" if they contained the
+ * detach sequence.
+ */
 async function typed(keys: string, pieces: readonly string[]): Promise<string> {
   let isDetached = false
   const stream = withDetachKeys(parseDetachKeys(keys), () => {
@@ -17,7 +20,7 @@ async function typed(keys: string, pieces: readonly string[]): Promise<string> {
 }
 
 t.test(
-  'the row of keys is found in one piece or in several, and nothing else is lost',
+  'the detach sequence is detected across chunks, and earlier input is preserved',
   async (t) => {
     const rows = [
       { keys: '', pieces: ['ls\r', 'exit\r'], want: 'ls\rexit\r' },
@@ -31,7 +34,7 @@ t.test(
   },
 )
 
-t.test('keys that are none are refused', async (t) => {
+t.test('invalid detach keys are rejected', async (t) => {
   t.throws(() => parseDetachKeys('ctrl-p,ctrl-1'), { message: /invalid detach keys .*ctrl-1/ })
   t.throws(() => parseDetachKeys('ctrl-p,,'), { code: 'invalid-argument' })
 })
