@@ -1,19 +1,25 @@
-// Client addresses: how a container sees who asked, though we stand in between.
+// Preserves the client's source address, so that a container sees the real client although the
+// agent proxies the connection.
+//
+//   client 203.0.113.7 ==> [port] ... [last hop] ==from 203.0.113.7==> container
+//                                        ^                               |
+//                                        +--- replies, via its gateway --+
+//
+// The last hop binds to the client's address with IP_TRANSPARENT. The container replies through its
+// gateway, which is this node. An nftables rule marks the packets that belong to a transparent
+// socket, and a policy route delivers the marked packets locally instead of forwarding them:
 //
 //   client 203.0.113.7 ==> [port] ... [last hop] ==from 203.0.113.7==> container
 //                                        ^                               |
 //                                        +--- its answers, by its gateway +
 //
-// The last hop binds an address that is not this node's (IP_TRANSPARENT). The container answers to
-// it by its gateway, which is this node; there a rule marks what belongs to such a socket, and a
-// policy route for that mark and that bridge says "it is for us" instead of sending it on:
-//
 //   nft   iifname BRIDGE  socket transparent 1  meta mark set mark | BIT
 //   rule  iif BRIDGE  fwmark BIT/BIT  lookup 21323        table 21323: local default dev lo
 //
-// It cannot be where the answer would not come by: from a client in a subnet that the container is
-// in too, or on loopback. Then the connection comes from the node's own address, and is counted
-// with the reason. The rules are found again by their names after a crash, and removed at the end.
+// This cannot work if the replies would bypass the gateway, which happens for a client on loopback
+// or in one of the container's subnets. Such a connection uses the node's own address and is
+// counted with the reason. The rules are removed on shutdown, and are found again by name after a
+// crash.
 
 import {
   type Cidr,
@@ -42,44 +48,57 @@ export const hiddenReasons = {
 
 export type HiddenReason = keyof typeof hiddenReasons
 
-/** The address that a connection to a task is to come from, or why it is the node's own. */
+/**
+ * The source address for a connection to a task, or the reason why the node's own address must be
+ * used.
+ */
 export type SourceChoice = { readonly from: string } | { readonly hidden: HiddenReason }
 
 export interface ClientAddresses {
-  /** The addresses of this node's tasks; makes the ways back from them. */
+  /** Sets the addresses of this node's tasks, and creates the return routes for them. */
   readonly setTargets: (targets: readonly string[]) => void
   readonly sourceFor: (client: string, target: string) => SourceChoice
-  /** It answered the node's own address and not the client's: no more of those for a while. */
+  /**
+   * Records that a task responded to the node's address but not to the client's. Client addresses
+   * are then not used for that task for a minute.
+   */
   readonly noteNoReturnRoute: (target: string) => void
-  /** Writes them again where another program has removed some; false where none was missing. */
+  /**
+   * Recreates the rules if another program has removed any of them. Returns false if none were
+   * missing.
+   */
   readonly repair: () => boolean
   /** Removes the rules. */
   readonly close: () => void
 }
 
 const tableName = 'skep-ingress'
-/** Of routes; nobody else's, we hope. */
+/** The number of the routing table, chosen so that other programs are unlikely to use it. */
 const routeTable = 21_323
-/** Before the rules of VPNs for all packets: ours names a bridge and a mark of our own. */
+/**
+ * This priority precedes the catch-all rules of VPNs. That is safe, because our rule matches only
+ * our own bridge and mark.
+ */
 const rulePriority = 1_000
 /** A bit that Kubernetes, Calico, Cilium, Tailscale and WireGuard leave alone by default. */
 const defaultMarkBit = 0x2000
 const loopbackIndex = 1
 /**
- * Bridges of containers: the engine's, the embedded runtime's, those of overlay networks. People give others names of
- * their own (dockerd --bridge, com.docker.network.bridge.name): these count once a task is behind them.
+ * Matches the container bridges of Docker, of the embedded runtime and of overlay networks. A
+ * bridge with a custom name (dockerd --bridge, com.docker.network.bridge.name) is recognized as
+ * soon as a task is attached to it.
  */
 const containerBridges = /^(docker\d+|br-[0-9a-f]{12}|docker_gwbridge|skep\d+|sk-[0-9a-z]+)$/
-/** Subnets are read anew that often, if somebody new comes. */
+/** The subnets are read again when a new client arrives and the cached list is older than this. */
 const subnetsMsMax = 10_000
 const noReturnRouteMs = 60_000
-/** Clients whose case is remembered. */
+/** The maximum number of client addresses for which the result of the subnet check is cached. */
 const clientsMax = 4_096
 
 export function createClientAddresses(options: {
   readonly log: Log
   readonly nowMs: () => number
-  /** A single bit of packets' marks. */
+  /** The single bit of the packet mark that identifies replies to clients. */
   readonly markBit?: number
 }): ClientAddresses {
   return new TransparentAddresses(options).port()
@@ -89,15 +108,21 @@ class TransparentAddresses {
   readonly #log: Log
   readonly #nowMs: () => number
   readonly #markBit: number
-  /** Undefined before the first table: an earlier agent may have left rules. */
+  /**
+   * Undefined until the first call of `setTargets`, which must also remove rules that an earlier
+   * agent left behind.
+   */
   #targets: ReadonlySet<string> | undefined
-  /** Targets that answers come back from, by a bridge with rules. */
+  /** The task addresses whose bridge has the rules for a return route. */
   #ready: ReadonlySet<string> = new Set()
-  /** Those with rules. */
+  /** The bridges for which rules are installed. */
   #bridges: readonly string[] | undefined
-  /** Rules and routes for them, as they were made. */
+  /**
+   * The number of rules and routes that were installed. `#repair` compares it with the current
+   * number.
+   */
   #ruleCount = 0
-  /** Of containers on this node. */
+  /** The subnets of the containers on this node. */
   #subnets: readonly Cidr[] = []
   #subnetsAtMs = 0
   readonly #near = new Map<string, boolean>()
@@ -136,7 +161,8 @@ class TransparentAddresses {
         const link = ip && links.find(({ subnet }) => containsIp(subnet, ip))
         return link === undefined || link.isLoopback ? [] : [{ target, bridge: link.name }]
       })
-      // A task that left the table may still have answers to give: its bridge keeps its rules.
+      // A task that has left the table may still be sending responses, so its bridge keeps its
+      // rules.
       const kept = (this.#bridges ?? []).filter((name) => links.some((link) => link.name === name))
       const bridges = [...new Set([...kept, ...behind.map(({ bridge }) => bridge)])].sort()
       if (bridges.join() !== this.#bridges?.join()) this.#setRules(bridges)
@@ -189,7 +215,7 @@ class TransparentAddresses {
     this.#near.clear()
   }
 
-  /** A failure is logged once; from then on connections come from the node's address. */
+  /** Runs `act` and logs a failure once. After a failure, connections use the node's address. */
   #attempt(act: () => void): void {
     try {
       act()
@@ -230,7 +256,8 @@ function readLinkSubnets(): readonly LinkSubnet[] {
   const netlink = new Netlink()
   try {
     const addresses = netlink.addresses()
-    // Not all links: each container has one, mostly without an address.
+    // Only links with an address are queried, because every container adds a link and most of those
+    // have no address.
     const indexes = new Set(
       addresses.filter(({ scope }) => scope !== 'link').map(({ index }) => index),
     )
@@ -245,12 +272,18 @@ function readLinkSubnets(): readonly LinkSubnet[] {
   }
 }
 
-/** fe80::/10 means another host on each link. */
+/**
+ * Reports whether the address is in fe80::/10, where the same address can mean a different host on
+ * each link.
+ */
 function isLinkLocal({ version, value }: Ip): boolean {
   return version === 6 && value >> 118n === 0x3fan
 }
 
-/** The rules for these bridges, and for no others; also those of an earlier agent are gone then. */
+/**
+ * Installs the rules for exactly these bridges. All other rules are removed, including those of an
+ * earlier agent.
+ */
 function setRules(bridges: readonly string[], bit: number): void {
   const netlink = new Netlink()
   try {
@@ -264,7 +297,7 @@ function setRules(bridges: readonly string[], bit: number): void {
   }
 }
 
-/** All that `setRules` makes. */
+/** Counts the existing rules and routes of the kinds that `setRules` creates. */
 function countAll(): number {
   const netlink = new Netlink()
   try {
@@ -280,7 +313,7 @@ function markOperations(bridges: readonly string[], bit: number): readonly NftOp
   const table = { family: 'inet', table: tableName } as const
   const chain = { ...table, chain: 'back' }
   const base = { type: 'filter', hook: 'prerouting', priority: -150 } as const
-  // Added first, so that there is one to be removed.
+  // The table is added first, because deleting a table that does not exist would fail.
   const anew = [
     { type: 'add-table', ...table },
     { type: 'delete-table', ...table },
@@ -327,7 +360,7 @@ function setReturnRoutes(
     for (const rule of found) if (!isRight(rule)) netlink.removeRule(rule)
     if (bridges.length === 0 && found.length > 0) netlink.removeRoute(route)
   } catch (error) {
-    // A kernel without IPv6 has no clients that need it.
+    // A kernel without IPv6 has no IPv6 clients, so it needs no IPv6 return route.
     if (version === 4 || !hasErrno(error, 'EAFNOSUPPORT', 'ENOTSUP', 'ENODEV')) throw error
   }
 }

@@ -1,12 +1,16 @@
-// Which clients a published TCP port takes: up to so many in all and of each address, and as many as the
-// process has descriptors for. Who comes when it is full makes room by ending clients that send nothing.
+// Decides which clients a published TCP port accepts. It limits the total number of connections,
+// the number per client address, and the use of file descriptors. When the port is full, a new
+// client causes unused connections to be closed.
 
 import { type Cidr, containsIp, parseCidr, parseIp } from '../../core/base/address.ts'
 import type { IngressPolicy } from '../../core/object/ingress-policy.ts'
 import type { ClientFlow } from './backend.ts'
 import type { PortOptions } from './published-port.ts'
 
-/** Clients on whose connection nothing was sent for so long make room. */
+/**
+ * When the port is full, a connection is closed if no data has been sent on it for this long since
+ * it was opened.
+ */
 const silentMsMax = 10_000
 
 type AdmissionOptions = Pick<PortOptions, 'limits' | 'descriptors'> & {
@@ -15,9 +19,9 @@ type AdmissionOptions = Pick<PortOptions, 'limits' | 'descriptors'> & {
 type SilentFlow = Pick<ClientFlow, 'activeAtMs' | 'destroy'>
 
 export class ClientAdmission {
-  /** Clients now. */
+  /** The number of connected clients. */
   count = 0
-  /** Clients that were sent away. */
+  /** The number of clients that were rejected. */
   refused = 0
   readonly #options: AdmissionOptions
   readonly #silentFlows: () => Iterable<SilentFlow>
@@ -26,7 +30,7 @@ export class ClientAdmission {
   #proxies: readonly Cidr[] = []
   #roomMadeAtMs = 0
 
-  /** `silentFlows`: those on which nothing was sent yet. */
+  /** `silentFlows` returns the connections on which no data has been sent yet. */
   constructor(options: AdmissionOptions, silentFlows: () => Iterable<SilentFlow>) {
     this.#options = options
     this.#silentFlows = silentFlows
@@ -37,7 +41,10 @@ export class ClientAdmission {
     this.#proxies = policy.trustedProxies.flatMap((text) => parseCidr(text) ?? [])
   }
 
-  /** Counts a client; false, and it is to be sent away, if there are too many. */
+  /**
+   * Counts a new client. Returns false if a limit is reached, and the caller must then reject the
+   * client.
+   */
   admit(address: string): boolean {
     const { limits, descriptors } = this.#options
     const count = this.#countOf.get(address) ?? 0
@@ -53,7 +60,7 @@ export class ClientAdmission {
     return true
   }
 
-  /** A client is gone, after `admit`. */
+  /** Records that an admitted client has disconnected. */
   dismiss(address: string): void {
     const count = this.#countOf.get(address) ?? 0
     if (count > 1) this.#countOf.set(address, count - 1)
@@ -71,7 +78,7 @@ export class ClientAdmission {
     }
   }
 
-  /** One of the balancers whose PROXY header is trusted. */
+  /** Reports whether the address belongs to a load balancer whose PROXY header is trusted. */
   isProxy(address: string): boolean {
     if (this.#proxies.length === 0) return false
     const ip = parseIp(address)

@@ -1,17 +1,21 @@
-// Descriptors: how many connections this process can have open at once. Each takes two, and the
-// agent needs some for everything else; beyond that a client is refused at once, which it can act
-// on, instead of being accepted into a process that cannot serve it.
+// Limits the number of connections according to the file descriptors that the process may open.
+// Each connection needs two descriptors, and some are reserved for the rest of the agent. A client
+// above the limit is rejected immediately, so that it can try elsewhere instead of waiting for a
+// process that cannot serve it.
 
 import { readFileSync } from 'node:fs'
 
-/** Kept for logs, peers, the engine, containers' name servers. */
+/**
+ * The maximum number of descriptors that are reserved for logs, peers, the container engine and DNS
+ * servers.
+ */
 const reserveMax = 1_000
 const reserveShare = 0.25
 const perConnection = 2
 
 export class Descriptors {
   readonly connectionsMax: number
-  /** By this another thread counts with the same places. */
+  /** The shared counter, through which another thread can use the same budget. */
   readonly shared: SharedArrayBuffer
   readonly #connections: Int32Array
 
@@ -22,7 +26,7 @@ export class Descriptors {
     this.#connections = new Int32Array(shared)
   }
 
-  /** Takes the place of one connection; false where there is none. */
+  /** Reserves the descriptors for one connection. Returns false if the budget is used up. */
   take(): boolean {
     if (Atomics.add(this.#connections, 0, 1) < this.connectionsMax) return true
     this.giveBack()
@@ -34,7 +38,7 @@ export class Descriptors {
   }
 }
 
-/** The soft limit, which Node has raised to the hard one when it started. */
+/** Returns the soft limit on open files. Node raises it to the hard limit at startup. */
 export function openFilesMax(): number {
   const line = /^Max open files\s+(\d+)/m.exec(readFileSync('/proc/self/limits', 'utf8'))
   return Number(line?.[1] ?? 1_024)

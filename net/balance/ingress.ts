@@ -1,11 +1,12 @@
-// Ingress: the published ports of this node, and the tasks behind them.
+// The ingress manages the published ports of this node and the tasks behind them.
 //
-// The table says which port leads to which tasks; it is replaced whole, and a row that is the same object as before is
-// not looked at. A port that is gone stops listening at once, but its connections go on. A task that
-// is to stop is drained first: it gets no new connections, and the old ones are waited for, so
-// that a rolling update loses no request.
+// A table maps each port to its tasks. The table is always replaced as a whole, and rows that are
+// the same object as before are skipped. A removed port stops listening immediately, but its
+// connections continue. A task is drained before it stops: it gets no new connections, and the
+// ingress waits for the existing ones, so that a rolling update loses no request.
 //
-// Host names have a table of their own (hosts.ts). They need ports 80 and 443, whether a service publishes these or not.
+// Host names have their own table (web/hosts.ts). They need ports 80 and 443, even if no service
+// publishes those ports.
 
 import type { Duplex } from 'node:stream'
 import { unreachable } from '../../core/base/assert.ts'
@@ -50,51 +51,65 @@ export interface IngressRow {
   readonly port: number
   readonly protocol: PortProtocol
   readonly serviceName: string
-  /** Absent: the defaults. */
+  /** If the policy is absent, the defaults apply. */
   readonly policy?: IngressPolicy
   readonly backends: readonly BackendAddress[]
 }
 
 export interface Ingress {
-  /** Replaces the table. Ports that cannot be listened on are retried; `status` says why. */
+  /**
+   * Replaces the table. If listening on a port fails, the ingress keeps retrying and `status`
+   * reports the reason.
+   */
   readonly setTable: (rows: readonly IngressRow[]) => void
   /** Replaces the table of host names. */
   readonly setHosts: (table: HostTable) => void
   /**
-   * Takes a task out of the table at once and for good. Resolves when its connections have ended,
-   * or have been silent for 2 s and were then closed; at `deadlineMs` (since 1970) at the latest:
-   * TCP connections that are busy even then stay open, to end with the task.
+   * Removes a task from the table immediately and permanently. Resolves when all of its connections
+   * have closed, and closes those that have been idle for 2 s. It resolves no later than
+   * `deadlineMs` (Unix time). TCP connections that are still busy at the deadline stay open until
+   * the task stops.
    */
   readonly drain: (taskId: TaskId, deadlineMs: number) => Promise<void>
-  /** Each published port; and ports 80 and 443 for each service with a name, without figures. */
+  /**
+   * Returns the status of each published port. Services with host names also get entries for ports
+   * 80 and 443, without statistics.
+   */
   readonly status: () => readonly IngressStatus[]
-  /** The figures of services with names. */
+  /** Returns the statistics of the services that have host names. */
   readonly hostStats: () => readonly HostStats[]
   /**
-   * Carries a connection of another node's client to a task of this node. `onConnected` when the
-   * task has answered. Rejects with unavailable, untouched, if it takes no connections here.
+   * Relays a client connection from another node to a task on this node, and calls `onConnected`
+   * when the task has accepted it. Rejects with `unavailable`, without reading from the client, if
+   * the task accepts no connections here.
    */
   readonly carry: (to: MeshTarget, client: Duplex, onConnected: () => void) => Promise<void>
-  /** The same for a stream of a tunnel to that node, which gets the outcome. */
+  /** Like `carry`, for a stream of a tunnel. The result is sent to the other node. */
   readonly carryStream: (tunnel: IngressTunnel, id: number, to: MeshTarget) => void
-  /** The same for datagrams; throws the same. Its `onFailed` comes when the task ends them. */
+  /**
+   * Like `carry`, for datagrams. Throws `unavailable`, and calls `onFailed` later if the flow to
+   * the task fails.
+   */
   readonly carryDatagrams: (to: MeshTarget, events: DatagramEvents) => DatagramPipe
-  /** The same for a flow of a tunnel to that node, which gets the outcome. */
+  /** Like `carryDatagrams`, for a flow of a tunnel. The result is sent to the other node. */
   readonly carryFlow: (tunnel: IngressTunnel, id: number, to: MeshTarget) => void
-  /** Puts back what other programs have taken from the kernel's rules, and names it. */
+  /**
+   * Restores kernel rules that other programs have removed, and returns descriptions of the
+   * restored rules.
+   */
   readonly repair: () => readonly string[]
-  /** Stops listening and resets whatever is open. */
+  /** Stops listening and resets all open connections. */
   readonly close: () => Promise<void>
 }
 
 export type IngressStatus = PortState & PortReport & { readonly isOfHosts?: true }
 
 export interface HostStats {
-  /** '' for requests that asked for no name of ours. */
+  /** The name is empty for requests that matched none of the configured host names. */
   readonly serviceName: string
-  /** By the first digit of their status. */
+  /** Response counts, indexed by the first digit of the HTTP status. */
   readonly answers: readonly number[]
-  /** One for each port of its containers. */
+  /** The totals for each target port of the service. */
   readonly totals: readonly PortTotals[]
 }
 
@@ -104,18 +119,20 @@ const drainLookMs = 100
 interface Entry {
   readonly row: IngressRow
   readonly port: ProtocolPort
-  /** False for one that is open for host names alone. */
+  /** False for a port that is open only to serve host names. */
   readonly isPublished: boolean
 }
 
-/** An ingress with an empty table. `limits` replaces single figures of `defaultLimits`. */
+/**
+ * Creates an ingress with an empty table. `limits` overrides individual values of `defaultLimits`.
+ */
 export function createIngress(
   options: {
     readonly log: Log
     readonly clock: BalanceClock
     readonly mesh: MeshDialer
     readonly limits?: Partial<IngressLimits>
-    /** Of packets on their way back to clients: a single bit of their marks. */
+    /** The single bit of the packet mark that identifies replies to clients. */
     readonly markBit?: number
   } & Pick<HostsOptions, 'onFatal' | 'hostPorts'>,
 ): Ingress {
@@ -127,7 +144,8 @@ export function createIngress(
     ...defined({ markBit }),
   })
   const limits = { ...defaultLimits, ...options.limits }
-  // Asked now: when the first client comes there may be no descriptor left to find out.
+  // The limit is read now, because no descriptor may be free to read it when the first client
+  // arrives.
   const descriptors = new Descriptors()
   return new NodeIngress({ ...options, clients, limits, descriptors }).port()
 }
@@ -138,14 +156,17 @@ class NodeIngress {
   readonly #limits: IngressLimits
   readonly #hosts: Hosts
   #rows: readonly IngressRow[] = []
-  /** By `portKey`. */
+  /** The open ports, indexed by `portKey`. */
   readonly #entries = new Map<number, Entry>()
-  /** Ports that left the table, as long as connections are open through them. */
+  /** Ports that were removed from the table but still have open connections. */
   readonly #leaving = new Set<ProtocolPort>()
-  /** Tasks that were drained and may still be named by tables on their way. */
+  /** Tasks that were drained. A table that was computed earlier may still list them. */
   readonly #drained = new Set<TaskId>()
   readonly #closing = new AbortController()
-  /** Made for the first client of another node after a change. */
+  /**
+   * An index that is built on demand, when the first client arrives from another node after a table
+   * change.
+   */
   #carriers: Carriers | undefined
   #sweeping: Promise<void> | undefined
 
@@ -196,7 +217,7 @@ class NodeIngress {
     return owner.carry(backend, { from: to.client, ...events }, isPolled)
   }
 
-  /** Makes ports and pools what both tables say. */
+  /** Updates the ports and backend pools to match the port table and the host table. */
   #apply(): void {
     if (this.#closing.signal.aborted) return
     this.#carriers = undefined
@@ -310,7 +331,7 @@ class NodeIngress {
     port.wake((backend) => this.#drained.has(backend.place.taskId))
   }
 
-  /** Those that clients of other nodes may be carried there by. */
+  /** Returns the connectors and UDP ports that can relay another node's client to the target. */
   #carriersOf(to: MeshTarget): {
     readonly streams: readonly TaskConnector[]
     readonly datagrams: readonly UdpPort[]
@@ -330,7 +351,9 @@ class NodeIngress {
     return { streams: streams.get(key) ?? [], datagrams: datagrams.get(key) ?? [] }
   }
 
-  /** A drained task that no table names any more needs no memory, once nothing is open to it. */
+  /**
+   * Forgets a drained task that is no longer in any table, unless the task still has connections.
+   */
   #forget(taskId: TaskId): void {
     if (backendsOf(taskId, this.#owners()).length === 0) this.#drained.delete(taskId)
   }
@@ -347,7 +370,8 @@ class NodeIngress {
       if (isOver || signal.aborted) return
       const nowMs = this.#clock.nowMs()
       const isLate = nowMs >= deadlineMs
-      // Not those of host names: the web thread at their client's node ends them between two requests.
+      // Connections for host names are skipped, because the web thread on the client's node closes
+      // them between requests.
       for (const flow of backendsOf(taskId, this.#ports()).flatMap(({ flows }) => [...flows])) {
         const isIdle = nowMs - flow.activeAtMs() >= this.#limits.drainIdleMs
         if (isIdle && !flow.isAwaited()) flow.end()
@@ -358,7 +382,10 @@ class NodeIngress {
     }
   }
 
-  /** Datagrams know no end: without this a client would go on talking to a task that is gone. */
+  /**
+   * Closes the UDP flows of a task. UDP has no close, so clients would otherwise keep sending to
+   * the stopped task.
+   */
   #endDatagrams(taskId: TaskId): void {
     for (const { port, row } of this.#entries.values()) {
       if (row.protocol !== 'udp') continue
@@ -375,7 +402,7 @@ class NodeIngress {
     return [...this.#ports(), ...this.#hosts.connectors()]
   }
 
-  /** Ends what has been silent for too long. One look every few seconds, for all of them. */
+  /** Closes idle connections. A single periodic check covers all ports. */
   async #sweep(signal: AbortSignal): Promise<void> {
     while (!signal.aborted) {
       await this.#clock.sleep(sweepMs, signal).catch(() => undefined)
@@ -407,13 +434,13 @@ interface PoolOwner {
   readonly pool: BackendPool
 }
 
-/** By `targetKey`. */
+/** Both maps are indexed by `targetKey`. */
 interface Carriers {
   readonly streams: ReadonlyMap<string, readonly TaskConnector[]>
   readonly datagrams: ReadonlyMap<string, readonly UdpPort[]>
 }
 
-/** Under each port of a task of this node, those that lead to it. */
+/** Groups the owners by the local tasks and target ports that their pools contain. */
 function byTarget<Owner extends PoolOwner>(
   owners: readonly Owner[],
 ): ReadonlyMap<string, readonly Owner[]> {
@@ -439,7 +466,10 @@ interface FoundBackend<Owner> {
   readonly backend: TaskBackend
 }
 
-/** Where a task of this node may get another connection. Throws unavailable. */
+/**
+ * Finds the local backend that may receive a new connection for the target. Throws `unavailable` if
+ * there is none.
+ */
 function backendOf<Owner extends PoolOwner>(
   to: MeshTarget,
   owners: readonly Owner[],
@@ -482,13 +512,16 @@ function failedBy(reason: string): PortState {
   return { state: 'failed', reason }
 }
 
-/** Where the containers of this node are asked. */
+/** Returns the container's IP addresses, or an empty list for a backend on another node. */
 function addressesOf(place: BackendAddress): readonly string[] {
   if (!('address' in place)) return []
   return place.address6 === undefined ? [place.address] : [place.address, place.address6]
 }
 
-/** Stands in the table for a protocol that no userspace socket of ours speaks. */
+/**
+ * Returns a permanently failed port, as a placeholder for a protocol that the ingress does not
+ * support.
+ */
 function refusedPort({ port, protocol }: IngressRow): ProtocolPort {
   const reason = `port ${port}/${protocol}: ingress carries tcp and udp; publish it with mode=host`
   return {

@@ -8,7 +8,10 @@ import type { SocketCalls } from '../linux/sockets/socket-calls.ts'
 import { type ProxiedPair, parseProxyHeader } from './proxy-protocol.ts'
 import type { RelayTools } from './relay-tools.ts'
 
-/** A valid header has no pair if the load balancer speaks for itself, as in a health check. */
+/**
+ * A valid header has no address pair if the load balancer opened the connection for itself, as in a
+ * health check.
+ */
 export type HeaderResult =
   | { readonly type: 'header'; readonly pair: ProxiedPair | undefined }
   | { readonly type: 'invalid'; readonly reason: string }

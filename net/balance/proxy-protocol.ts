@@ -1,41 +1,46 @@
-// The PROXY protocol: a header in front of a connection's first byte that says who opened it. Some
-// balancers send it to us, some servers want it of us.
+// Encodes and parses the PROXY protocol, a header before a connection's first byte that identifies
+// the original client. Some load balancers send this header to the agent, and some servers expect
+// it from the agent.
 //
 //   v1   PROXY TCP4 203.0.113.7 10.0.0.1 51234 443 CR LF           text, up to 107 bytes
 //   v2   0D 0A 0D 0A 00 0D 0A 51 55 49 54 0A | 2x | family | length be16 | addresses, ports, more
 //
-// x is 1, or 0 for a connection of the balancer itself (a health check); family 11 is TCP over IPv4,
-// 21 over IPv6. Source: "The PROXY protocol", Willy Tarreau, 2020, sections 2.1 and 2.2. Pure.
+// x is 1 for a proxied client, or 0 for the load balancer's own connection (a health check). Family
+// 11 is TCP over IPv4, and 21 is TCP over IPv6. Source: "The PROXY protocol", Willy Tarreau, 2020,
+// sections 2.1 and 2.2.
 
 import { formatIp, parseIp } from '../../core/base/address.ts'
 import { CodedError } from '../../core/base/error.ts'
 import { decodeIp, encodeIp } from '../linux/sockets/ip-bytes.ts'
 import type { ClientAddress } from './mesh/mesh-target.ts'
 
-/** Who opened the connection, and what he had asked for. */
+/** The client's address and the address to which the client connected. */
 export interface ProxiedPair {
   readonly source: ClientAddress
   readonly destination: ClientAddress
 }
 
 export interface ProxyHeader {
-  /** Bytes of it; what the client sent stands behind them. */
+  /** The length of the header in bytes. The client's data follows the header. */
   readonly length: number
-  /** Absent: the balancer speaks for itself, or does not say. */
+  /** Absent if the connection is the load balancer's own, or if the header names no client. */
   readonly pair?: ProxiedPair
 }
 
 const signature = Buffer.from('0d0a0d0a000d0a515549540a', 'hex')
-/** ::ffff:0:0/96, an IPv4 address in an IPv6 one's clothes. */
+/** The prefix of IPv4-mapped IPv6 addresses, ::ffff:0:0/96. */
 const mappedPrefix = Buffer.from('00000000000000000000ffff', 'hex')
 const textBytesMax = 107
 const binaryHeadBytes = 16
-/** With all that may follow the addresses: certificates' names, checksums. */
+/**
+ * This limit includes the optional fields after the addresses, such as certificate names and
+ * checksums.
+ */
 const proxyHeaderBytesMax = 4_096
 const tcp4 = 0x11
 const tcp6 = 0x21
 
-/** Both addresses are written as IPv6 where one of them is. */
+/** Encodes a header. If either address is IPv6, both are written as IPv6. */
 export function encodeProxyHeader(version: 'v1' | 'v2', pair: ProxiedPair): Buffer {
   const { source, destination } = pair
   const isIp6 = source.address.includes(':') || destination.address.includes(':')
@@ -58,7 +63,10 @@ export function encodeProxyHeader(version: 'v1' | 'v2', pair: ProxiedPair): Buff
   return Buffer.concat([head, body])
 }
 
-/** The header that the bytes begin with; undefined: more must come. Throws invalid-argument. */
+/**
+ * Parses the header at the start of the bytes. Returns undefined if more bytes are needed. Throws
+ * `invalid-argument`.
+ */
 export function parseProxyHeader(bytes: Buffer): ProxyHeader | undefined {
   const start = bytes.subarray(0, signature.length)
   if (signature.subarray(0, start.length).equals(start)) return parseBinary(bytes)

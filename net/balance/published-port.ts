@@ -1,4 +1,4 @@
-// What the TCP and the UDP side of published ports have in common: their options, limits and state.
+// The options, limits and state that published TCP and UDP ports have in common.
 
 import type { Log } from '../../core/base/log-record.ts'
 import type { IngressPolicy } from '../../core/object/ingress-policy.ts'
@@ -7,10 +7,10 @@ import type { ClientAddresses } from './client-address.ts'
 import type { Descriptors } from './descriptors.ts'
 import type { MeshDialer } from './mesh/mesh.ts'
 
-/** Time as ingress needs it; the host gives the real one. */
+/** The clock functions that the ingress needs. The agent passes in the real clock. */
 export interface BalanceClock {
   readonly nowMs: () => number
-  /** Ends after the time, or when the signal aborts. */
+  /** Waits for the given time, or until the signal aborts. */
   readonly sleep: (ms: number, signal: AbortSignal) => Promise<void>
 }
 
@@ -18,16 +18,18 @@ export interface IngressLimits {
   readonly connectionsPerPortMax: number
   readonly connectTimeoutMs: number
   /**
-   * How long a connection waits for a backend to appear, or to answer: longer than a lone task needs
-   * to be replaced, and than a first connect that was lost on a bad path.
+   * How long a connection waits for a backend to appear or respond. This is longer than it takes to
+   * replace a service's only task, or to retry a connection attempt that was lost on a bad network.
    */
   readonly holdMs: number
   readonly tcpIdleMs: number
   readonly udpIdleMs: number
-  /** For a client that sent one datagram only. */
+  /** The idle timeout for a client that has sent only one datagram. */
   readonly udpOneShotIdleMs: number
   readonly udpFlowsPerPortMax: number
-  /** Silence after an answer, after which a connection of a draining task is closed. */
+  /**
+   * A connection to a draining task is closed when it has been idle for this long after a response.
+   */
   readonly drainIdleMs: number
 }
 
@@ -44,25 +46,31 @@ export const defaultLimits: IngressLimits = {
 
 export interface PortState {
   readonly state: 'starting' | 'listening' | 'failed'
-  /** Why it failed, and what to do. */
+  /** The cause of the failure and the suggested fix. */
   readonly reason?: string
-  /** Clients now, with those that wait for a backend. */
+  /** The number of connected clients, including those that are waiting for a backend. */
   readonly connections?: number
   readonly held?: number
-  /** Clients that were sent away: too many, or no backend in time. */
+  /**
+   * The number of clients that were rejected because of a limit, or because no backend responded in
+   * time.
+   */
   readonly refused?: number
-  /** Listed balancers that sent no PROXY header, or a wrong one. */
+  /**
+   * The number of connections from trusted load balancers whose PROXY header was missing or
+   * invalid.
+   */
   readonly badHeaders?: number
 }
 
-/** What a protocol does for its port. */
+/** The interface that TCP and UDP ports both implement. */
 export interface ProtocolPort {
   readonly pool: BackendPool
   readonly setPolicy?: (policy: IngressPolicy) => void
   readonly state: () => PortState
   readonly wake: (isDraining: (backend: TaskBackend) => boolean) => void
   readonly close: () => void
-  /** Ends what has been silent for too long. */
+  /** Closes the connections that have been idle for too long. */
   readonly expire: (nowMs: number) => void
 }
 
@@ -73,6 +81,6 @@ export interface PortOptions {
   readonly limits: IngressLimits
   readonly mesh: MeshDialer
   readonly clients: ClientAddresses
-  /** Of the process: all ports take from the same. */
+  /** The descriptor budget of the process, which all ports share. */
   readonly descriptors: Descriptors
 }

@@ -1,13 +1,13 @@
-// Async queue: who calls back puts items in, and who waits for them takes them out with `for await`. It ends
-// with its signal.
+// A bounded queue that connects callbacks to a `for await` loop. The loop ends when the queue's
+// signal aborts.
 
 export interface AsyncQueueOptions<T> {
-  /** When it aborts, the reader's loop ends, and what is left is dropped. */
+  /** When this signal aborts, the reader's loop ends and the remaining items are dropped. */
   readonly signal: AbortSignal
   readonly first?: readonly T[]
-  /** So many items may wait. */
+  /** The maximum number of queued items. */
   readonly itemsMax: number
-  /** What takes the place of all that wait when one more would be too many. */
+  /** The item that replaces all queued items when the queue overflows. */
   readonly summary: T
 }
 
@@ -15,7 +15,7 @@ export interface AsyncQueue<T> extends AsyncIterable<T> {
   readonly push: (item: T) => void
 }
 
-/** For one reader. */
+/** Creates a queue. It supports only one reader. */
 export function createAsyncQueue<T>(options: AsyncQueueOptions<T>): AsyncQueue<T> {
   const { signal, itemsMax, summary } = options
   let items: T[] = [...(options.first ?? [])]
@@ -23,7 +23,7 @@ export function createAsyncQueue<T>(options: AsyncQueueOptions<T>): AsyncQueue<T
   return {
     push: (item) => {
       if (items.length >= itemsMax) items = [summary]
-      // What is the same as the summary adds nothing to it.
+      // A summary item is not queued directly after another summary item.
       if (item !== summary || items.at(-1) !== summary) items.push(item)
       wake()
     },

@@ -1,17 +1,17 @@
-// The parts of a clock that connections need. They are given one, so that a test decides what time it is; the real one
-// is agent/base/clock.ts.
+// The clock interfaces that connections need. The clock is injected so that tests can control time.
+// The real clock is in agent/base/clock.ts.
 
 export interface Timers {
-  /** Calls back after that time; returns how to cancel. */
+  /** Calls the callback after the delay, and returns a function that cancels the timer. */
   readonly after: (ms: number, callback: () => void) => () => void
   /**
-   * Calls back at the end of this turn of the event loop, so that all that it has to say to a peer
-   * leaves in one record. Absent: at once.
+   * Calls the callback at the end of this turn of the event loop, so that all messages for a peer
+   * are sent in one record. If this function is absent, messages are sent immediately.
    */
   readonly soon?: (callback: () => void) => void
 }
 
 export interface SteadyClock extends Timers {
-  /** Never goes back, whatever is done to the date. */
+  /** Returns monotonic time, which changes to the system date do not affect. */
   readonly steadyMs: () => number
 }

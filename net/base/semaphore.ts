@@ -1,6 +1,6 @@
 // A counting semaphore, which limits how many operations run concurrently.
 
-/** A gate that lets a bounded number through at a time, first come first served. */
+/** Runs a limited number of operations at a time, in the order of their arrival. */
 export interface Semaphore {
   readonly run: <T>(work: () => Promise<T>, signal: AbortSignal) => Promise<T>
 }

@@ -1,15 +1,15 @@
-// Forwarding: what no network of ours knows is asked of other resolvers, and their answer handed
-// on as it came, but for its id.
+// Forwards DNS queries for external names to upstream resolvers. The response is returned unchanged
+// except for its ID.
 //
 //   ask --UDP--> first resolver
-//         |        silent for 1 s, refused, failing, or not to be reached
-//         +-----> next resolver, while the first may still answer
-//         ...      at most 4 s in all, then the best failure, or a throw
-//   truncated, and the client came by TCP: the same resolver once more, by TCP
+//         |        no response for 1 s, refused, failed or unreachable
+//         +-----> next resolver, while the first may still respond
+//         ...      after at most 4 s, return a resolver's error response, or throw
+//   truncated, and the client used TCP: query the same resolver again over TCP
 //
-// Each attempt has a socket and an id of its own, both at random, connected to its resolver: who
-// wants to slip in an answer must guess 32 bits, and the question must be the one asked. A resolver
-// that was silent is asked last for half a minute.
+// Each attempt uses a random ID and its own connected socket with a random port. To spoof a
+// response, an attacker must therefore guess 32 bits and repeat the question. A resolver that did
+// not respond is queried last for the next 30 s.
 
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import { FairShare } from '../../core/base/fair-share.ts'
@@ -32,20 +32,26 @@ export interface DnsClock extends Pick<SteadyClock, 'after' | 'steadyMs'> {
 }
 
 export interface ForwardLimits {
-  /** A resolver that is silent for this long gets company. */
+  /** If a resolver has not responded after this time, the next resolver is queried as well. */
   readonly attemptMs: number
-  /** Clients give up after 5 s, and Docker's resolver between after 4. */
+  /**
+   * The time limit for a query. Clients give up after 5 s, and Docker's embedded resolver after 4
+   * s.
+   */
   readonly totalMs: number
-  /** How often all of the resolvers are asked. */
+  /** The maximum number of times that each resolver is queried. */
   readonly roundsMax: number
   /**
-   * Questions under way on this node; each has a socket or two. When there are so many, who asks the
-   * most loses his oldest.
+   * The maximum number of pending queries on this node. Each query uses one or two sockets. At the
+   * limit, the container with the most queries loses its oldest query.
    */
   readonly askedMax: number
-  /** The same of one container; more are refused, not queued. */
+  /**
+   * The maximum number of pending queries per container. Further queries are rejected instead of
+   * queued.
+   */
   readonly askedByOneMax: number
-  /** How long a resolver that was silent is asked last. */
+  /** How long an unresponsive resolver stays at the end of the list. */
   readonly silentMs: number
 }
 
@@ -58,26 +64,30 @@ const defaultLimits: ForwardLimits = {
   silentMs: 30_000,
 }
 
-/** Silent resolvers that are remembered; above it all are tried anew. */
+/**
+ * The maximum number of unresponsive resolvers that are remembered. At the limit, all of them are
+ * forgotten.
+ */
 const silentMax = 256
 
-/** Where a resolver listens. */
+/** The address of an upstream resolver. */
 export interface Resolver {
   readonly host: string
   readonly port: number
   /**
-   * Opens a UDP socket to ask from, bound to the host, not blocking: in a container's namespace,
-   * for a resolver that only the container can reach. Throws CodedError. Absent: from this process's
-   * own. (TCP, for answers that do not fit, always goes from there.)
+   * Opens a non-blocking UDP socket that is bound to `host` in a container's namespace, for a
+   * resolver that only the container can reach. Throws CodedError. If this function is absent, the
+   * agent's own namespace is used. TCP queries for truncated responses always use the agent's
+   * namespace.
    */
   readonly openDatagramFd?: (host: string) => number
 }
 
-/** Whom to ask, and how. */
+/** The resolvers for a query, and the client on whose behalf it is sent. */
 export interface ForwardPlan {
-  /** The container that wants to know. */
+  /** The container that sent the query. */
   readonly asker: string
-  /** How the client has come. */
+  /** The transport that the client used. */
   readonly transport: DnsTransport
   readonly resolvers: readonly Resolver[]
 }
@@ -87,7 +97,10 @@ export interface ForwarderOptions {
   readonly limits?: Partial<ForwardLimits>
 }
 
-/** An answer is usable unless its resolver says that it cannot or will not answer. */
+/**
+ * The response codes with which a resolver reports that it cannot or will not answer. All other
+ * responses are usable.
+ */
 const failures: ReadonlySet<number> = new Set([
   rcodes.serverFailure,
   rcodes.notImplemented,
@@ -106,15 +119,16 @@ export class Forwarder {
     this.#queries = new FairShare(this.#limits.askedMax)
   }
 
-  /** Questions under way. */
+  /** The number of pending queries. */
   get asked(): number {
     return this.#queries.size
   }
 
   /**
-   * The answer of one of the resolvers to a message with one question, with that message's id.
-   * Throws unavailable without a resolver, and at once when none can be reached; resource-exhausted
-   * when the asker has too many questions under way; timeout when none answers in time.
+   * Forwards a query with one question, and returns a resolver's response under the query's ID.
+   * Throws `unavailable` immediately if no resolver is configured or reachable,
+   * `resource-exhausted` if there are too many pending queries, and `timeout` if no resolver
+   * responds in time.
    */
   async ask(query: Uint8Array, how: ForwardPlan): Promise<Uint8Array> {
     if (how.resolvers.length === 0) {
@@ -142,14 +156,17 @@ export class Forwarder {
     }
   }
 
-  /** Ends what is under way: each such ask throws unavailable. */
+  /** Cancels all pending queries. Their calls of `ask` throw `unavailable`. */
   close(): void {
     for (const forwarded of this.#queries.all()) {
       forwarded.fail(new CodedError('unavailable', 'the forwarder was closed'))
     }
   }
 
-  /** Those that answer before those that were silent lately, else in their order. */
+  /**
+   * Returns the resolvers in their configured order, but moves recently unresponsive ones to the
+   * end.
+   */
   #sorted({ resolvers, asker }: ForwardPlan): readonly Resolver[] {
     if (this.#silentUntilMs.size === 0) return resolvers
     const nowMs = this.#clock.steadyMs()
@@ -173,7 +190,10 @@ function openOwnDatagramFd(host: string): number {
   return openUdpSocket({ host, port: 0 })
 }
 
-/** What is silent in one container's namespace may answer elsewhere. */
+/**
+ * The key can include the container, because a resolver that is unreachable from one namespace may
+ * respond in another.
+ */
 function keyOf({ host, port, openDatagramFd }: Resolver, asker: string): string {
   return `${host} ${port} ${openDatagramFd === undefined ? '' : asker}`
 }
@@ -189,22 +209,22 @@ interface ForwardedQueryOptions extends ForwardPlan {
   readonly onOutcome: (resolver: Resolver, isSilent: boolean) => void
 }
 
-/** One question on its way, to one resolver after the other. */
+/** One pending query, which is sent to one resolver after another. */
 class ForwardedQuery {
   readonly #options: ForwardedQueryOptions
   readonly #question: Question
   readonly #id: number
   readonly #result = Promise.withResolvers<Uint8Array>()
-  /** What to do at the end, for each socket and timer. */
+  /** The functions that close the sockets and cancel the timers when the query finishes. */
   readonly #cleanups = new Set<() => unknown>()
-  /** Whom to ask yet, in order. */
+  /** The resolvers that remain to be queried, in order. */
   #waiting: readonly Resolver[]
-  /** Attempts that may still answer. */
+  /** The number of attempts that may still receive a response. */
   #open = 0
   #cancelNext: (() => void) | undefined
-  /** The answer of a resolver that could not help: better than none. */
+  /** A resolver's error response, which is returned if no better response arrives. */
   #failure: Uint8Array | undefined
-  /** Why the last one could not be asked. */
+  /** The reason why the most recent attempt failed. */
   #lastError: CodedError | undefined
   #isDone = false
 
@@ -243,7 +263,7 @@ class ForwardedQuery {
     )
   }
 
-  /** Asks the next resolver, if there is one left; and the one after it if that one is silent. */
+  /** Queries the next resolver, if one is left, and starts a timer for the resolver after it. */
   #startNext(): void {
     this.#cancelNext?.()
     const { clock, limits, onOutcome } = this.#options
@@ -261,7 +281,10 @@ class ForwardedQuery {
     this.#askByUdp(resolver)
   }
 
-  /** An attempt came to nothing, and so would another; the next resolver need not wait. */
+  /**
+   * Records a failed attempt. This resolver is not retried, and the next resolver is queried
+   * immediately.
+   */
   #attemptFailed(resolver: Resolver, error?: CodedError): void {
     this.#lastError = error ?? this.#lastError
     this.#open -= 1
@@ -315,7 +338,10 @@ class ForwardedQuery {
     socket.write(withLength(message))
   }
 
-  /** Does it at the end of the query, or when what is returned is called: that says whether it did. */
+  /**
+   * Schedules `act` for the end of the query. The returned function runs `act` early, and returns
+   * false if it has already run.
+   */
   #onceAtEnd(act: () => void): () => boolean {
     const end = (): boolean => {
       if (!this.#cleanups.delete(end)) return false
@@ -333,7 +359,7 @@ class ForwardedQuery {
     return { message, id: message.readUInt16BE(0) }
   }
 
-  /** Whether it is what was asked for; what else comes is not even a failure. */
+  /** Reports whether the data is a response to this query. */
   #isAnswer(data: Uint8Array, id: number): boolean {
     try {
       const header = parseHeader(data)
@@ -360,7 +386,7 @@ class ForwardedQuery {
     this.#result.resolve(answer)
   }
 
-  /** False when it was done before. */
+  /** Releases the sockets and timers. Returns false if the query had already finished. */
   #finish(): boolean {
     if (this.#isDone) return false
     this.#isDone = true

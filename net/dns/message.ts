@@ -1,4 +1,4 @@
-// DNS messages (RFC 1035 section 4, EDNS of RFC 6891): bytes to data and back.
+// Parses and builds DNS messages (RFC 1035 section 4, and EDNS from RFC 6891).
 //
 //   +----+-------+---+---+---+---+----------+---------+-----------+------------+
 //   | id | flags | n | n | n | n | question | answers | authority | additional |
@@ -7,25 +7,25 @@
 //
 //   flags: QR | opcode 4 | AA | TC | RD | RA | 0 AD CD | rcode 4
 //
-// A name is labels, each with its length in front, up to an empty one. A length from 0xc0 on is a
-// pointer to where the rest of the name stands, and here it must point further back each time: so
-// reading ends, however the bytes lie. In texts a name has no dot at its end, the root is '', and
-// bytes that are no plain characters (or a dot inside a label) are written \DDD.
+// A name is a sequence of length-prefixed labels that ends with an empty label. A length byte of
+// 0xc0 or more starts a pointer to the rest of the name. The parser requires each pointer to point
+// further back, so it terminates on any input. As a string, a name has no trailing dot, and the
+// root is ''. Unprintable bytes and dots within a label are written as \DDD.
 
 import { type Ip, ipBits, parseIp } from '../../core/base/address.ts'
 import { assert } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
 
-/** Types of records that we know by name (RFC 1035 section 3.2.2, RFC 3596, RFC 6891). */
+/** The record types that this code uses (RFC 1035 section 3.2.2, RFC 3596, RFC 6891). */
 export const recordTypes = { a: 1, ns: 2, cname: 5, ptr: 12, aaaa: 28, opt: 41, any: 255 } as const
 
-/** The class of all names of the Internet. */
+/** The DNS class IN (Internet). */
 export const classInternet = 1
 
 /** A datagram holds one message. Over TCP, each message is preceded by its length. */
 export type DnsTransport = 'udp' | 'tcp'
 
-/** Codes of answers (RFC 1035 section 4.1.1). */
+/** Response codes (RFC 1035 section 4.1.1). */
 export const rcodes = {
   ok: 0,
   malformed: 1,
@@ -36,27 +36,30 @@ export const rcodes = {
 } as const
 
 export const dnsLimits = {
-  /** A name in a message, with its lengths and the empty label at its end. */
+  /** The maximum size of an encoded name, including the length bytes and the final empty label. */
   nameBytesMax: 255,
   labelBytesMax: 63,
-  /** A message over UDP without EDNS. */
+  /** The maximum size of a UDP message without EDNS. */
   datagramBytesMin: 512,
-  /** What we say we take over UDP, and what we send to who takes more. */
+  /** The UDP message size that this server advertises, and the most that it sends to any client. */
   datagramBytesMax: 4_096,
-  /** Over TCP the length in front has two bytes. */
+  /** The maximum size of a TCP message, whose length prefix has two bytes. */
   messageBytesMax: 65_535,
-  /** What a query brings: its question, EDNS, a signature. */
+  /**
+   * The maximum number of questions and records in a query. A normal query has only a question,
+   * EDNS and perhaps a signature.
+   */
   queryItemsMax: 16,
 } as const
 
 const headerBytes = 12
 /** Pointers have 14 bits. */
 const pointerMax = 0x3fff
-/** A name has no more labels than that, and no label needs two pointers to be found. */
+/** A name has at most this many labels, and no label needs more than one pointer. */
 const pointersPerName = 127
 
 export interface Question {
-  /** As it was asked, upper and lower case kept. */
+  /** The name as the client wrote it, with its case preserved. */
   readonly name: string
   readonly type: number
   readonly class: number
@@ -67,7 +70,7 @@ export interface ResourceRecord {
   readonly type: number
   readonly class: number
   readonly ttlS: number
-  /** As in the message; the name in an NS, CNAME or PTR is written out. */
+  /** The raw record data. The name in an NS, CNAME or PTR record is decompressed. */
   readonly data: Uint8Array
 }
 
@@ -96,8 +99,9 @@ interface Reader {
 }
 
 /**
- * Parses a whole message. Throws bad-request for bytes that are none, or end in the middle, and for
- * more questions and records than `itemsMax`: each costs the time of a name.
+ * Parses a complete message. Throws `bad-request` if the message is malformed or truncated, or if
+ * it has more than `itemsMax` questions and records. That limit bounds the time that is spent on
+ * parsing names.
  */
 export function parseMessage(bytes: Uint8Array, itemsMax = Number.POSITIVE_INFINITY): DnsMessage {
   const reader = readerOf(bytes)
@@ -128,20 +132,20 @@ export function parseHeader(bytes: Uint8Array): Header {
 }
 
 /**
- * Parses the questions alone: what an answer is checked by before it is handed on as it came.
- * Throws bad-request.
+ * Parses only the questions, which is enough to validate a response before forwarding it. Throws
+ * `bad-request`.
  */
 export function parseQuestions(bytes: Uint8Array): readonly Question[] {
   const reader = readerOf(bytes)
   return times(reader.view.getUint16(4), () => readQuestion(reader))
 }
 
-/** True for two questions that ask the same: case does not count in names (RFC 4343). */
+/** Reports whether two questions are equal. Names are compared case-insensitively (RFC 4343). */
 export function isSameQuestion(a: Question, b: Question): boolean {
   return a.type === b.type && a.class === b.class && foldName(a.name) === foldName(b.name)
 }
 
-/** A name with A to Z in lower case, and nothing else changed: two equal names are equal texts. */
+/** Converts the letters A to Z to lower case, so that equal DNS names become equal strings. */
 export function foldName(name: string): string {
   return name.replace(/[A-Z]+/g, (letters) => letters.toLowerCase())
 }
@@ -154,7 +158,10 @@ function readerOf(bytes: Uint8Array): Reader {
   return { bytes, view, at: headerBytes }
 }
 
-/** As often as the count says, which ends early by itself: each item needs bytes. */
+/**
+ * Reads `count` items. An excessive count is harmless, because `read` throws when the bytes run
+ * out.
+ */
 function times<T>(count: number, read: () => T): T[] {
   const items: T[] = []
   for (let index = 0; index < count; index++) items.push(read())
@@ -184,14 +191,17 @@ function isNameType(type: number): boolean {
   return type === recordTypes.ns || type === recordTypes.cname || type === recordTypes.ptr
 }
 
-/** The name that is a record's data, written out: its pointers mean nothing elsewhere. */
+/**
+ * Returns the name in a record's data without compression, because pointers are valid only within
+ * their message.
+ */
 function readNameData(reader: Reader, end: number): Uint8Array {
   const name = readName(reader)
   if (reader.at !== end) throw malformed(`a name in a record ends at ${reader.at}, not at ${end}`)
   return encodeName(name)
 }
 
-/** Where the next bytes begin, which are then behind the reader. */
+/** Advances the reader by `count` bytes, and returns the offset of the first byte. */
 function take(reader: Reader, count: number): number {
   const { at, bytes } = reader
   if (at + count > bytes.length) {
@@ -206,7 +216,10 @@ function readName(reader: Reader): string {
   const labels: string[] = []
   let size = 1
   let at = reader.at
-  /** Where this name began, or the last pointer led: the next one must lead before it. */
+  /**
+   * The start of the name or the target of the last pointer. The next pointer must point before
+   * this offset.
+   */
   let floor = at
   let end: number | undefined
   for (let pointers = 0; ; ) {
@@ -256,24 +269,24 @@ function malformed(what: string): CodedError {
   return new CodedError('bad-request', `malformed DNS message: ${what}`)
 }
 
-// building
+// Building messages
 
 /**
- * Reused for each message, only what was written is copied out; with room for a record too many,
- * for that is how it is found out that it does not fit.
+ * The buffer in which every message is built before it is copied out. It has spare space, because a
+ * record is written before the builder checks whether it fits.
  */
 const scratch = Buffer.alloc(3 * dnsLimits.messageBytesMax)
 
 interface Writer {
   at: number
-  /** Ends of names that were written -> where they stand. */
+  /** Maps each name suffix that has been written to its offset, for compression. */
   readonly places: Map<string, number>
 }
 
 /**
- * The message in at most `bytesMax` bytes, names compressed. Records that do not fit are left out
- * from the end, and then the message says that it is truncated; what stands in `additionals`
- * (EDNS) always has its place. Throws invalid-argument for a name that is none.
+ * Encodes a message with compressed names in at most `bytesMax` bytes. Records that do not fit are
+ * dropped from the end, and the message is marked as truncated. The `additionals` (EDNS) are always
+ * included. Throws `invalid-argument` for an invalid name.
  */
 export function buildMessage(message: DnsMessage, bytesMax: number): Buffer {
   assert(bytesMax >= dnsLimits.datagramBytesMin, 'a message has room for its question')
@@ -317,7 +330,7 @@ function writeQuestion(writer: Writer, question: Question): void {
   writer.at += 4
 }
 
-/** Returns how many of the records have their place below `end`. */
+/** Writes as many records as fit before the offset `end`, and returns their number. */
 function writeFitting(writer: Writer, records: readonly ResourceRecord[], end: number): number {
   for (const [index, record] of records.entries()) {
     const start = writer.at
@@ -364,7 +377,7 @@ function writeName(writer: Writer, name: string): void {
   writer.at += 1
 }
 
-/** A name as in a message, not compressed. Throws invalid-argument for a text that is no name. */
+/** Encodes a name without compression. Throws `invalid-argument` for an invalid name. */
 export function encodeName(name: string): Uint8Array {
   const labels = name === '' ? [] : name.split('.').map(encodeLabel)
   const bytes = Buffer.concat(labels.flatMap((label) => [Buffer.from([label.length]), label]))
@@ -376,7 +389,7 @@ export function encodeName(name: string): Uint8Array {
   return encoded
 }
 
-/** True for a text that can stand in a message as a name. */
+/** Reports whether the text is a valid DNS name other than the root. */
 export function isDnsName(text: string): boolean {
   try {
     return encodeName(text).length > 1
@@ -395,7 +408,7 @@ function encodeLabel(label: string): Buffer {
   )
 }
 
-/** Visible characters, and \000 to \255. */
+/** Matches printable characters and the escapes \000 to \255. */
 const plainLabel = /^([!-[\]-~]|\\([01]\d\d|2[0-4]\d|25[0-5]))*$/
 
 function withoutEscapes(label: string): string {
@@ -403,9 +416,9 @@ function withoutEscapes(label: string): string {
   return label.replace(/\\(\d{3})/g, (_, digits: string) => String.fromCharCode(Number(digits)))
 }
 
-// records
+// Record data
 
-/** The bytes of an address, as the data of an A (4) or AAAA (16). */
+/** Encodes an address as the data of an A record (4 bytes) or an AAAA record (16 bytes). */
 export function encodeAddress({ version, value }: Ip): Uint8Array {
   const count = ipBits(version) / 8
   return Uint8Array.from({ length: count }, (_, index) =>
@@ -413,7 +426,7 @@ export function encodeAddress({ version, value }: Ip): Uint8Array {
   )
 }
 
-/** The address that bytes of the data of an A or AAAA mean; undefined for another length. */
+/** Decodes the data of an A or AAAA record. Returns undefined for any other length. */
 export function decodeAddress(data: Uint8Array): Ip | undefined {
   if (data.length !== 4 && data.length !== 16) return undefined
   const value = data.reduce((sum, byte) => (sum << 8n) | BigInt(byte), 0n)
@@ -434,21 +447,24 @@ export function parseReverseName(name: string): Ip | undefined {
   return { version: 6, value: BigInt(`0x${digits.reverse().join('')}`) }
 }
 
-/** What a client says about itself by EDNS (RFC 6891). */
+/** The capabilities that a client advertises with EDNS (RFC 6891). */
 export interface Edns {
   readonly version: number
-  /** What it takes over UDP, as it says. */
+  /** The largest UDP message that the client accepts. */
   readonly datagramBytesMax: number
 }
 
-/** The EDNS of a message; undefined when it has none. */
+/** Returns the EDNS data of a message, or undefined if it has no OPT record. */
 export function readEdns(message: DnsMessage): Edns | undefined {
   const record = message.additionals.find(({ type }) => type === recordTypes.opt)
   if (record === undefined) return undefined
   return { version: (record.ttlS >>> 16) & 0xff, datagramBytesMax: record.class }
 }
 
-/** Our EDNS in an answer; `rcodeHigh` are the bits above the four of the header (1: BADVERS). */
+/**
+ * Builds the OPT record for a response. `rcodeHigh` holds the upper bits of the response code (1
+ * means BADVERS).
+ */
 export function ednsRecord(rcodeHigh = 0): ResourceRecord {
   return {
     name: '',

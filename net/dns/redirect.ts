@@ -1,17 +1,18 @@
-// The redirect: questions that a container sends to its resolver come to our sockets in its own
-// namespace instead, on ports of their own. Port 53 stays free for the container, which may be a
-// name server itself. Pure: operations for nftables.
+// Builds the nftables operations that redirect a container's DNS queries to the agent's sockets in
+// the container's namespace. Those sockets use other ports, so port 53 stays free for a container
+// that is itself a name server.
 //
 //   to 127.0.0.11, 127.0.0.53 or a gateway of its networks, port 53
 //     --dnat--> 127.0.0.53, the port of our socket
 //
-// Docker redirects 127.0.0.11 in the same place, to a port of its own; ours comes before. Of the
-// gateways Docker's resolver, and whoever was given one in resolv.conf, asks. Our own questions to
-// Docker's resolver have a mark, and pass.
+// Docker also redirects 127.0.0.11 to a port of its own, but our rule runs first. Gateways are
+// redirected because Docker's resolver queries them, and because a resolv.conf may list them. The
+// agent's own queries to Docker's resolver carry a mark that exempts them.
 //
-// A resolver asks for A and AAAA from one port, and the redirect may come between the two. The gateway's answer
-// to the first would then get another port from conntrack, for the second has taken its place, and the container
-// would wait until it asks again, 2.5 to 5 s. So conntrack does not see what comes from a gateway.
+// Packets from a gateway bypass conntrack to avoid a race. A client sends its A and AAAA queries
+// from the same port, and the redirect may be installed between the two. Conntrack would then
+// change the port of the gateway's first response, because the second query has taken its entry.
+// The container would wait 2.5 to 5 s before it retried.
 
 import type { NftExpression } from '../linux/netlink/nft-expression.ts'
 import {
@@ -28,18 +29,18 @@ import type { NftOperation, NftSet } from '../linux/netlink/nftables.ts'
 const where = { family: 'ip', table: 'skep-dns' } as const
 const resolvers: NftSet = { ...where, set: 'resolvers', key: ['ipv4'] }
 
-/** Mark of packets that are not redirected. */
+/** Packets with this mark are not redirected. */
 export const passMark = 0x5344_4e53
 
-/** Before Docker's rules (dstnat, -100). */
+/** This priority precedes Docker's rules (dstnat, -100). */
 const priority = -105
 
-/** Docker's resolver in a container. */
+/** The address of Docker's embedded resolver inside a container. */
 export const engineResolver = '127.0.0.11'
-/** Docker's resolver in a container, and ours. */
+/** The addresses of Docker's resolver and of the agent's resolver inside a container. */
 export const usualResolvers: readonly string[] = [engineResolver, '127.0.0.53']
 
-/** Where our sockets are bound in a container's namespace. */
+/** The address to which the agent's DNS sockets are bound in a container's namespace. */
 export const dnsHost = '127.0.0.53'
 export const dnsPort = 53
 
@@ -61,7 +62,7 @@ const fromGateway: readonly NftExpression[] = [
   { type: 'untrack' },
 ]
 
-/** Makes the redirect anew, whatever was there. */
+/** Returns the operations that install the redirect and replace any existing one. */
 export function redirectBatch({
   udpPort,
   tcpPort,
@@ -91,7 +92,7 @@ export function redirectBatch({
   ]
 }
 
-/** Changes the gateways. */
+/** Returns the operations that update the set of redirected gateways. */
 export function gatewayBatch(
   before: readonly string[],
   next: readonly string[],
@@ -108,7 +109,7 @@ export function gatewayBatch(
   return operations
 }
 
-/** Removes the redirect. Throws ENOENT, in the kernel's words, where there is none. */
+/** The operations that remove the redirect. They fail with ENOENT if no redirect exists. */
 export const removeRedirect: readonly NftOperation[] = [{ type: 'delete-table', ...where }]
 
 function elementsOf(addresses: readonly string[]): { key: [string] }[] {

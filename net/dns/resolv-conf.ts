@@ -1,40 +1,46 @@
-// The host's resolv.conf(5): whom it asks, and what it puts behind short names. Pure.
+// Parses and formats the resolvers and search domains of resolv.conf(5).
 //
-// A resolver on loopback is as good as any: the agent asks from the host's own namespace, where a
-// stub such as systemd-resolved's 127.0.0.53 answers. Only containers could not reach it.
+// Resolvers on loopback, such as systemd-resolved's 127.0.0.53, are kept. Containers cannot reach
+// them, but the agent can, because it sends queries from the host's namespace.
 
 import { formatIp, parseIp } from '../../core/base/address.ts'
 import { foldName, isDnsName } from './message.ts'
 
-/** More than the C library ever reads (3). */
+/** The C library reads only 3 resolvers, so this limit is generous. */
 const resolversMax = 8
-/** As many as it takes. */
+/** The maximum number of search domains that are kept. */
 const searchMax = 32
 
 export interface ResolvConf {
-  /** Addresses, in order, each once. A zone behind an IPv6 address ("fe80::1%eth0") is kept. */
+  /**
+   * The resolver addresses in order, without duplicates. The zone of an IPv6 address
+   * ("fe80::1%eth0") is kept.
+   */
   readonly resolvers: readonly string[]
-  /** Domains, folded, without dots at their ends. */
+  /** The search domains, in lower case and without trailing dots. */
   readonly search: readonly string[]
 }
 
-/** What a host without the file has. */
+/** The configuration of a host that has no resolv.conf. */
 export const noResolvConf: ResolvConf = { resolvers: [], search: [] }
 
-/** Reads the lines that matter; what is wrong in them is left out, as the C library does. */
+/**
+ * Parses the `nameserver`, `search` and `domain` lines. Invalid values are ignored, as they are by
+ * the C library.
+ */
 export function parseResolvConf(text: string): ResolvConf {
   const resolvers: string[] = []
   let search: readonly string[] = []
   for (const line of text.split('\n')) {
     const [word, ...values] = line.trim().split(/\s+/)
     if (word === 'nameserver') resolvers.push(...values.slice(0, 1).flatMap(normalAddress))
-    // The last of these lines counts.
+    // The last `search` or `domain` line wins.
     if (word === 'search' || word === 'domain') search = normalDomains(values)
   }
   return { resolvers: [...new Set(resolvers)].slice(0, resolversMax), search }
 }
 
-/** The file of a container. */
+/** Returns the text of a container's resolv.conf. */
 export function formatResolvConf({
   resolvers,
   search,
@@ -48,7 +54,10 @@ export function formatResolvConf({
   ].join('\n')
 }
 
-/** A list of domains as questions end in them; "." and what is none are left out. */
+/**
+ * Converts search domains to lower case and removes trailing dots. Drops duplicates, invalid names
+ * and ".".
+ */
 export function normalDomains(domains: readonly string[]): readonly string[] {
   const names = domains.map((domain) => foldName(domain.replace(/\.$/, ''))).filter(isDnsName)
   return [...new Set(names)].slice(0, searchMax)

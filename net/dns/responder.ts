@@ -1,14 +1,15 @@
-// The responder: from the bytes of a question to the bytes of its answer, for one container.
+// Turns the bytes of a container's DNS query into the bytes of the response.
 //
-//   question --zone--> known     answer; a VIP waits up to 0.5 s until the container's map stands
-//                  --> unknown   no such name
-//                  --> foreign   forwarded; on internal networks alone: no such name
+//   question --zone--> known     answer; for a VIP, wait up to 0.5 s until the container's VIP map is installed
+//                  --> unknown   NXDOMAIN
+//                  --> foreign   forward; NXDOMAIN if the container is only on internal networks
 //
-// Some clients look for short names in their search domains first, or nowhere else: web becomes
-// web.corp.example. If nobody outside knows that name, it means web here.
+// Some clients append their search domains to short names, so that "web" becomes
+// "web.corp.example". If no external resolver knows the long name, the responder answers it as
+// "web".
 //
-// A map that does not stand in time: the tasks' own addresses are the answer, for these work
-// without it, and the next second asks again.
+// If the VIP map is not installed in time, the response contains the tasks' own addresses, which
+// work without the map. That response expires after a second.
 
 import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -29,23 +30,35 @@ import {
 } from './message.ts'
 import { answerQuestion, type ZoneAnswer, type ZoneView } from './zone.ts'
 
-/** Clients' own resolvers may wait no more than a second; half of it is theirs. */
+/**
+ * How long a response waits for the VIP map. Some clients time out after one second, so only half
+ * of that is used.
+ */
 export const vipWaitMs = 500
 
-/** An address has 4 bytes; with a name of two and its head a record has 16. */
+/**
+ * The size of the smallest address record: a compressed name (2 bytes), the fixed fields (10) and
+ * an IPv4 address (4).
+ */
 const recordBytesMin = 16
 
-/** One container, or one of a network's gateway, that asks. */
+/** The source of queries: a container, or a client of a network's gateway. */
 export interface Asker {
-  /** What it may know at this moment. */
+  /** Returns the networks whose names the client may currently resolve. */
   readonly view: () => ZoneView
-  /** Undefined: the map for its VIPs stands. Else resolves when it does; may never resolve. */
+  /**
+   * Returns undefined if the VIP map is installed. Otherwise returns a promise for its
+   * installation, which may never resolve.
+   */
   readonly whenVipsStand: () => Promise<void> | undefined
-  /** False: this container has no business outside, not even by a question. */
+  /**
+   * Returns false if the container has no external access, in which case its queries are not
+   * forwarded either.
+   */
   readonly mayForward: () => boolean
-  /** The domains that this container puts behind short names, folded. */
+  /** Returns the container's search domains in lower case. */
   readonly search: () => readonly string[]
-  /** Asks others. */
+  /** Forwards a query to the upstream resolvers. */
   readonly forward: (query: Uint8Array, transport: DnsTransport) => Promise<Uint8Array>
 }
 
@@ -53,7 +66,7 @@ export interface DnsResponderOptions {
   readonly asker: Asker
   readonly random: Random
   readonly log: Log
-  /** Calls back after that time; returns how to cancel. */
+  /** Calls the callback after the delay, and returns a function that cancels the timer. */
   readonly after: (ms: number, callback: () => void) => () => void
 }
 
@@ -62,11 +75,16 @@ export type DnsResponder = (
   transport: DnsTransport,
 ) => Uint8Array | undefined | Promise<Uint8Array | undefined>
 
-/** Makes the function that answers one container. It never throws and never rejects. */
+/**
+ * Creates the function that answers one container's queries. That function never throws or rejects.
+ */
 export function createResponder(options: DnsResponderOptions): DnsResponder {
   const { asker, log } = options
 
-  /** Asks outside. What nobody knows there is `inside`, where that is given. */
+  /**
+   * Forwards the query. If that fails or the name does not exist, answers the question `inside`
+   * instead, if there is one.
+   */
   async function forward(asked: Asked, inside: Question | undefined): Promise<Uint8Array> {
     try {
       const answer = await asker.forward(asked.query, asked.transport)
@@ -100,12 +118,15 @@ function zoneAnswer(
   question: Question,
   change: Partial<ZoneView> = {},
 ): ZoneAnswer {
-  // One more than can fit: that is how the client learns that there are more.
+  // The zone returns more records than can fit, so that the response is marked as truncated.
   const recordsMax = Math.ceil(bytesMax / recordBytesMin)
   return answerQuestion({ ...asker.view(), ...change }, question, { random, recordsMax })
 }
 
-/** The question for a known name that the asked one is with a search domain behind it. */
+/**
+ * Strips a search domain from the queried name. Returns the resulting question if the zone knows
+ * the short name.
+ */
 function questionInside(options: DnsResponderOptions, asked: Asked): Question | undefined {
   const { question } = asked
   const name = foldName(question.name)
@@ -115,7 +136,10 @@ function questionInside(options: DnsResponderOptions, asked: Asked): Question | 
   return zoneAnswer(options, asked, inside).type === 'known' ? inside : undefined
 }
 
-/** The answer out of the zone, under the name that was asked for; for a VIP perhaps later. */
+/**
+ * Answers from the zone, under the name that the client queried. A response with a VIP may wait for
+ * the VIP map.
+ */
 function answerInside(
   options: DnsResponderOptions,
   asked: Asked,
@@ -141,7 +165,7 @@ function noteFailure(log: Log, question: Question, error: unknown): void {
   log(isWorld ? 'debug' : 'warn', 'dns.forward-failed', { name: question.name, reason })
 }
 
-/** Whether it came to pass before a client would have asked again. */
+/** Resolves to true if the promise resolves within `vipWaitMs`, and to false otherwise. */
 async function inTime({ after }: DnsResponderOptions, promise: Promise<void>): Promise<boolean> {
   const late = Promise.withResolvers<boolean>()
   const cancel = after(vipWaitMs, () => late.resolve(false))
@@ -158,11 +182,14 @@ interface Asked {
   readonly message: DnsMessage
   readonly question: Question
   readonly hasEdns: boolean
-  /** What the answer may have. */
+  /** The maximum size of the response. */
   readonly bytesMax: number
 }
 
-/** What was asked; or the answer already, or undefined, where nothing was that can be. */
+/**
+ * Parses a query. For an invalid query, returns an error response, or undefined if the message must
+ * be ignored.
+ */
 function readQuery(query: Uint8Array, transport: DnsTransport): Asked | Uint8Array | undefined {
   try {
     const message = parseMessage(query, dnsLimits.queryItemsMax)
@@ -176,7 +203,7 @@ function readQuery(query: Uint8Array, transport: DnsTransport): Asked | Uint8Arr
     const bytesMax = transport === 'tcp' ? messageBytesMax : Math.min(wished, datagramBytesMax)
     const hasEdns = edns !== undefined
     const asked: Asked = { query, transport, message, question, hasEdns, bytesMax }
-    // RFC 6891 section 6.1.3: the higher bits of code 16, BADVERS, are in our EDNS.
+    // The upper bits of response code 16 (BADVERS) go into the OPT record (RFC 6891 section 6.1.3).
     if (edns !== undefined && edns.version > 0) {
       return buildMessage({ ...answerTo(message), additionals: [ednsRecord(1)] }, datagramBytesMin)
     }
@@ -188,7 +215,10 @@ function readQuery(query: Uint8Array, transport: DnsTransport): Asked | Uint8Arr
   }
 }
 
-/** Whole zones (AXFR 252, IXFR 251) are not handed out. */
+/**
+ * Reports whether the question requests a zone transfer (AXFR 252, IXFR 251), which is not
+ * supported.
+ */
 function isTransfer({ type }: Question): boolean {
   return type === 251 || type === 252
 }
@@ -205,7 +235,7 @@ function malformedAnswer(query: Uint8Array): Uint8Array | undefined {
 }
 
 function refusal(message: DnsMessage, rcode: number): Uint8Array {
-  // With more than one question there may not be room for them.
+  // Only the first question is echoed, because several questions might not fit.
   const questions = message.questions.slice(0, 1)
   return buildMessage({ ...answerTo(message), questions, rcode }, dnsLimits.datagramBytesMin)
 }

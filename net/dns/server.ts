@@ -1,12 +1,11 @@
-// A DNS server on two sockets that somebody else has opened, in whichever namespace: a datagram
-// socket and a listening one. It carries messages; what to answer is the responder's business.
+// A DNS server on a UDP socket and a TCP socket that the caller has opened, in any network
+// namespace. The server only transports messages, and the responder computes the answers.
 //
 //   datagram ----> respond(bytes, 'udp') ----> datagram back
 //   connection --> length, bytes, length, bytes ...   one at a time, in order
 //
-// Who sends nonsense gets nothing, or the answer of the responder; an open connection on which nothing is
-// sent, or nothing read, is closed. Where there are too many connections, whoever has the most
-// makes room.
+// The responder decides whether a malformed message gets a response. Idle connections are closed.
+// At the connection limit, the client with the most connections loses one of them.
 
 import type { Socket as Connection, Server } from 'node:net'
 import { pipeline } from 'node:stream/promises'
@@ -18,38 +17,43 @@ import { makeTcpServer } from '../linux/sockets/tcp-socket.ts'
 import { closeFd } from '../native/ffi.ts'
 import type { DnsTransport } from './message.ts'
 
-/** Connections of one server; a resolver needs one at a time. */
+/** The maximum number of TCP connections per server. A resolver needs only one at a time. */
 const connectionsMax = 64
-/** RFC 7766 section 6.2.3 asks for some seconds. */
+/** RFC 7766 section 6.2.3 recommends an idle timeout of a few seconds. */
 const idleMs = 10_000
 
-/** The client, as the socket sees it. */
+/** The source address and the transport of a query. */
 export interface DnsClient {
   readonly address: string
   readonly transport: DnsTransport
 }
 
-/** The answer to the bytes of a message; undefined: none. Must neither throw nor reject. */
+/**
+ * Returns the response to a message, or undefined to send no response. It must not throw or reject.
+ */
 export type Respond = (
   query: Uint8Array,
   client: DnsClient,
 ) => Uint8Array | undefined | Promise<Uint8Array | undefined>
 
 export interface DnsServer {
-  /** Closes both sockets and all connections, at once. Safe to call twice. */
+  /** Closes both sockets and all connections immediately. It is safe to call this twice. */
   readonly close: () => void
 }
 
 export interface DnsServerOptions {
-  /** Bound, IPv4, not blocking; the server closes it. */
+  /** A bound, non-blocking IPv4 UDP socket. The server closes it. */
   readonly datagramFd: number
-  /** Bound, IPv4, not blocking; the server listens on it and closes it. */
+  /** A bound, non-blocking IPv4 TCP socket. The server listens on it and closes it. */
   readonly streamFd: number
   readonly respond: Respond
   readonly log: Log
 }
 
-/** Serves on the sockets until it is closed. Throws with the errno; both are closed then. */
+/**
+ * Serves DNS on the sockets until the server is closed. On failure, closes both sockets and throws
+ * with the errno.
+ */
 export function serveDns(options: DnsServerOptions): DnsServer {
   const datagrams = serveDatagrams(options)
   const connections = new FairShare<Connection>(connectionsMax)
@@ -78,7 +82,8 @@ function serveDatagrams({ datagramFd, streamFd, respond, log }: DnsServerOptions
         if (answer instanceof Promise) void answer.then(answered)
         else answered(answer)
       },
-      // An answer that cannot go where the question came from is the asker's loss.
+      // A response that cannot be delivered affects only that client, so the error is merely
+      // logged.
       onError: (error) => log('debug', 'dns.datagram-failed', { reason: error.message }),
     })
     return socket
@@ -99,7 +104,8 @@ function serveConnections(
       connection.on('close', () => connections.delete(address, connection))
       connection.setTimeout(idleMs, () => connection.destroy())
       pipeline(answerAll(connection, { respond, address }), connection).catch((error: Error) => {
-        // Reset, gone or silent: there is nobody to answer. All else is a bug.
+        // An error with a code means that the client has disconnected or timed out. Any other error
+        // is a bug.
         if (!('code' in error)) throw error
       })
     },
@@ -108,7 +114,10 @@ function serveConnections(
   return server.listen({ fd: streamFd })
 }
 
-/** Ends with the client's end of the connection, or with the first message that is none. */
+/**
+ * Yields a response for each query. Stops when the client closes the connection or sends a message
+ * that gets no response.
+ */
 async function* answerAll(
   connection: Connection,
   { respond, address }: { readonly respond: Respond; readonly address: string },

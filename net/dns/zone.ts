@@ -1,20 +1,22 @@
-// Zone: what a container may know by name, out of the state of the networks that it is on. Pure.
+// Computes the names that a container can resolve from the state of its networks.
 //
-//   web            VIPs of the service, or with dnsrr the addresses of its serving tasks
-//   tasks.web      the addresses of its serving tasks
-//   all.web        also of those that are still starting: members of a database must find each other first
-//   fe             the same for an alias of the service on that network
-//                  with the label skep.dns=all the first two mean what all.web does: a VIP leads to healthy ones only
-//   web.1.<id>     that task alone, also while it does not serve; so with a container's names
-//   web.uber-net   any of these with the network's name behind it, for who is on several
+//   web            the service's VIPs, or in dnsrr mode the addresses of its serving tasks
+//   tasks.web      the addresses of the service's serving tasks
+//   all.web        also includes starting tasks, because database members must find each other before they serve
+//   fe             an alias of the service on that network, which works in all of these forms
+//   web.1.<id>     one task, even if it is not serving; container names work in the same way
+//   web.uber-net   any of these names followed by a network name, for containers on several networks
 //   5.1.0.10.in-addr.arpa    web.1.<id>.uber-net
 //
-// A name on several networks of the container means all of them. But a standalone container (docker run), which
-// may have any name, is never an answer beside a service or a task of that name. A name that none of the
-// networks knows is foreign and goes to other resolvers, but for the reverse names of the networks' own
-// addresses: these nobody else knows, or needs to see.
+// With the label skep.dns=all, "web" and "tasks.web" resolve like "all.web", because a VIP reaches
+// only healthy tasks.
 //
-// Each index of a network is made when it is first needed, and kept while what it is made of stays the same.
+// A name that exists on several of the container's networks resolves to the addresses on all of
+// them. A standalone container (docker run) can have any name, so a service or task with the same
+// name hides it. Unknown names are forwarded to other resolvers, except for reverse lookups of the
+// networks' own addresses, which are private.
+//
+// Each index of a network is built on first use, and is cached until its input changes.
 
 import {
   type Cidr,
@@ -45,39 +47,43 @@ import {
   recordTypes,
 } from './message.ts'
 
-/** Clients forget after a second, so that they are right a second after any change. */
+/** The TTL is one second, so that clients notice any change within a second. */
 export const ttlS = 1
 
-/** Who asks: the networks of one container, and how services are answered there. */
+/** The networks of the querying container, and whether VIPs work in it. */
 export interface ZoneView {
   readonly networks: readonly NetworkState[]
-  /** False: no map for VIPs stands there, and services are answered by their tasks. */
+  /** If false, the container has no VIP map, and service names resolve to task addresses. */
   readonly hasVips: boolean
 }
 
 export type ZoneAnswer =
-  /** The name is known; no records: it has none of that type. */
+  /** The name exists. The list of records is empty if the name has none of the requested type. */
   | {
       readonly type: 'known'
       readonly records: readonly ResourceRecord[]
-      /** One of the addresses is a VIP, of use only once the container's map stands. */
+      /**
+       * True if one of the addresses is a VIP, which works only after the container's VIP map is
+       * installed.
+       */
       readonly isVip: boolean
     }
-  /** It would be ours, and there is no such name. */
+  /** The name belongs to this zone but does not exist. */
   | { readonly type: 'unknown' }
-  /** Other resolvers may know. */
+  /** The name is outside this zone, so other resolvers may know it. */
   | { readonly type: 'foreign' }
 
 interface Target {
   readonly ips: readonly Ip[]
   readonly isVip: boolean
-  /** Of a container that is no task. */
+  /** True for a container that is not a task of a service. */
   readonly isStandalone?: boolean
 }
 
 /**
- * The answer to one question. At most `recordsMax` records, beginning with any of them, so that
- * clients that take the first are spread. Anything but A, AAAA, PTR and ANY has no records here.
+ * Answers one question with at most `recordsMax` records. The list starts at a random record, which
+ * spreads the clients that use only the first address. Only the types A, AAAA, PTR and ANY have
+ * records.
  */
 export function answerQuestion(
   view: ZoneView,
@@ -189,9 +195,9 @@ function answerReverse(view: ZoneView, question: Question, address: Ip): ZoneAns
   return { type: 'known', records: isAsked ? records : [], isVip: false }
 }
 
-// indexes; all names are folded
+// Indexes. All names in them are in lower case.
 
-/** By name and by alias. */
+/** Indexes the services by name and by alias. */
 const servicesByName = memoized((services: NetworkState['services']) =>
   byNames(services.values(), namesOfService),
 )
@@ -199,7 +205,7 @@ const namesOfService = memoized(({ name, aliases }: OverlayService) =>
   foldedNames([name, ...aliases]),
 )
 
-/** By each name of their own. */
+/** Indexes the endpoints by each of their names. */
 const endpointsByName = memoized((endpoints: NetworkState['endpoints']) =>
   byNames(endpoints.values(), namesOfEndpoint),
 )
@@ -214,7 +220,9 @@ function byNames<Item>(
   return named
 }
 
-/** The addresses of each service's serving tasks, and of all that it has. */
+/**
+ * For each service, lists the addresses of its serving tasks and the addresses of all of its tasks.
+ */
 const addressesOf = memoized((endpoints: NetworkState['endpoints']) => {
   const [serving, present] = [new Map<ServiceId, Ip[]>(), new Map<ServiceId, Ip[]>()]
   for (const { serviceId, addresses, isServing } of endpoints.values()) {
@@ -231,7 +239,7 @@ const subnetsOf = memoized(({ subnets }: OverlayNetwork): readonly Cidr[] =>
   subnets.flatMap(({ subnet }) => parseCidr(subnet) ?? []),
 )
 
-/** Address as formatIp writes it -> name with the network's behind it. */
+/** Maps each address, as `formatIp` writes it, to its name followed by the network's name. */
 const reverseNames = memoized(({ network, endpoints, services }: NetworkState) => {
   const reverse = new Map<string, string>()
   const add = (addresses: readonly string[], name: string | undefined): void => {

@@ -1,13 +1,14 @@
-// Whether something keeps this machine's clock right: adjtimex(2), which needs no rights when it only asks.
+// Checks whether the system clock is synchronized. It uses adjtimex(2), which needs no privileges
+// for reading.
 
 import { libc } from '../native/ffi.ts'
 
-/** TIME_ERROR: nobody has set the clock for so long that the kernel no longer vouches for it. */
+/** TIME_ERROR, which means that the kernel considers the clock unsynchronized. */
 const unsynchronized = 5
-/** More than struct timex has on any machine. */
+/** This is larger than struct timex on every architecture. */
 const timexBytes = 256
 
-/** Undefined where the kernel does not say, as in some containers. */
+/** Returns undefined if the kernel does not report the state, as in some containers. */
 export function isClockSynchronized(): boolean | undefined {
   const state = libc().adjtimex(Buffer.alloc(timexBytes))
   return state < 0 ? undefined : state !== unsynchronized

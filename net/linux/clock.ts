@@ -1,6 +1,6 @@
-// The clock of threads that have no event loop to ask: milliseconds that never jump.
+// A monotonic clock for threads that run without an event loop.
 
-/** Milliseconds since some moment, never backwards. */
+/** Returns the milliseconds since an arbitrary starting point. The value never decreases. */
 export function steadyMs(): number {
   return performance.now()
 }

@@ -1,5 +1,5 @@
-// Numbers of the kernel that several files name; those of one subject stand with it. As in the headers of
-// Linux for x86_64 and arm64, which agree on these.
+// Kernel constants that several files use. Constants that only one file needs are defined in that
+// file. The values come from the Linux headers, and are the same on x86_64 and arm64.
 
 export const AF_BRIDGE = 7
 export const AF_INET = 2
@@ -21,20 +21,23 @@ export const EPERM = 1
 
 export const IPPROTO_TCP = 6
 
-/** For umount2(2): hidden at once, gone when nobody uses it any more. */
+/**
+ * A flag of umount2(2) that detaches the mount immediately and frees it when it is no longer in
+ * use.
+ */
 export const MNT_DETACH = 2
 
 export const MSG_DONTWAIT = 0x40
 export const MSG_NOSIGNAL = 0x4000
 
-/** For mount(2). */
+/** Flags of mount(2). */
 export const MS_BIND = 4096
 export const MS_NOSUID = 2
 export const MS_REC = 16384
 
 export const O_CLOEXEC = 0o2000000
 export const O_NONBLOCK = 0o4000
-/** Opens a name and not what it stands for: a device does not notice. */
+/** Opens only the path and not the file itself, so opening a device has no side effects. */
 export const O_PATH = 0o10000000
 export const O_RDWR = 2
 export const O_WRONLY = 1

@@ -1,16 +1,17 @@
-// Device filter: which devices the processes of a cgroup may make and open, on the second version of
-// cgroups. There is no file for it there: the kernel asks a little program (BPF_CGROUP_DEVICE).
+// Restricts the devices that the processes of a cgroup may create and open. Cgroup v2 has no
+// control file for this purpose, so the kernel runs a small BPF program (BPF_CGROUP_DEVICE)
+// instead.
 //
-//   r1 -> { u32 kind | access << 16, u32 major, u32 minor }      answer in r0: 1 lets it, 0 refuses
+//   r1 -> { u32 kind | access << 16, u32 major, u32 minor }      result in r0: 1 allows, 0 denies
 //
 // Source: linux/bpf.h (union bpf_attr, BPF_*, struct bpf_cgroup_dev_ctx).
 
 import { addressOf, checked, closeFd, cString, libc } from '../native/ffi.ts'
 
-/** Devices that may be used; what no rule names may not. */
+/** Allows access to a set of devices. Devices that match no rule are denied. */
 export interface DeviceRule {
   readonly kind: 'char' | 'block'
-  /** Absent: any. */
+  /** If a device number is absent, the rule matches any number. */
   readonly major?: number
   readonly minor?: number
   readonly canMake: boolean
@@ -31,8 +32,8 @@ const SIG_SETMASK = 2
 const sigsetBytes = 128
 
 /**
- * Filters the devices of a cgroup by the rules, for as long as the cgroup lives. Throws with the
- * errno where the kernel has no such programs, or not for us.
+ * Applies the device rules to a cgroup for the rest of its lifetime. Throws with the errno if the
+ * kernel does not support device programs, or if the process may not load them.
  */
 export function filterDevices(cgroupDirectory: string, rules: readonly DeviceRule[]): void {
   const program = loadProgram(encodeRules(rules))
@@ -64,8 +65,9 @@ function loadProgram(instructions: Buffer): number {
 }
 
 /**
- * The kernel's verifier gives up when a signal waits (EAGAIN, do_check in kernel/bpf/verifier.c): a child that ends,
- * or the profiler's, which on a slow machine comes within every try.
+ * Runs `act` with all signals blocked. The BPF verifier fails with EAGAIN if a signal is pending
+ * (do_check in kernel/bpf/verifier.c). The signal may come from an exiting child, or from the
+ * profiler, which interrupts every attempt on a slow machine.
  */
 function withoutSignals<T>(act: () => T): T {
   const [all, before] = [Buffer.alloc(sigsetBytes, 0xff), Buffer.alloc(sigsetBytes)]
@@ -83,7 +85,7 @@ function bpf(what: string, command: number, attributes: Buffer): number {
   return checked(what, Number(libc().syscall(number, BigInt(command), address, length, 0n, 0n, 0n)))
 }
 
-/** The rules as instructions. Pure. */
+/** Compiles the rules to BPF instructions. */
 export function encodeRules(rules: readonly DeviceRule[]): Buffer {
   const [r0, r1, r2, r3, r4, r5] = [0, 1, 2, 3, 4, 5]
   return Buffer.concat([
@@ -103,12 +105,12 @@ function ruleInstructions(rule: DeviceRule): Buffer {
     ...(major === undefined ? [] : [(skip: number) => unlessEqual(4, major, skip)]),
     ...(minor === undefined ? [] : [(skip: number) => unlessEqual(5, minor, skip)]),
   ]
-  // Each jumps behind the answer.
+  // A failed check jumps past this rule's two "allow" instructions to the next rule.
   const encoded = checks.map((check, index) => check(checks.length - index - 1 + 2))
   return Buffer.concat([...encoded, constant(move, 0, 1), end])
 }
 
-/** BPF_ALU64 with a constant. */
+/** The BPF_ALU64 opcodes that take a constant operand. */
 const move = 0xb7
 const and = 0x57
 const shiftRight = 0x77

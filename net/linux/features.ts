@@ -1,8 +1,8 @@
-// What this kernel lets us do for overlay networks: not asked but tried, in a network namespace that
-// is made for it and gone afterwards. Nothing on the host changes.
+// Detects which of the kernel features for overlay networks are available. Each feature is tried in
+// a temporary network namespace, so nothing on the host changes.
 //
-// `missing` names what an overlay cannot do without; `limited` what costs something else. Each is a
-// sentence that says what to do.
+// `missing` lists the unavailable features that overlay networks require, and `limited` lists the
+// optional ones. Each entry is a message for the operator.
 
 import { CodedError, hasCode } from '../../core/base/error.ts'
 import { hasErrno } from '../native/ffi.ts'
@@ -15,13 +15,16 @@ import { closeTap, openTap } from './tap.ts'
 import { readTextIfAny } from './text-file.ts'
 
 export interface LinuxFeatures {
-  /** Why this node cannot have overlay networks; empty: it can. */
+  /** The reasons why this node cannot run overlay networks. The list is empty if it can. */
   readonly missing: readonly string[]
-  /** What works in a lesser way, or not at all, beside it. */
+  /** The optional features that are degraded or unavailable. */
   readonly limited: readonly string[]
-  /** The processor has instructions for AES: then it is faster than ChaCha20. */
+  /** True if the CPU has AES instructions, which make AES faster than ChaCha20. */
   readonly hasAes: boolean
-  /** Service VIPs by nftables; without, names are answered with the tasks' own addresses. */
+  /**
+   * True if nftables can implement service VIPs. Otherwise service names resolve to the tasks' own
+   * addresses.
+   */
   readonly hasNftables: boolean
   readonly hasIp6: boolean
 }
@@ -32,8 +35,8 @@ const noRight =
 let known: LinuxFeatures | undefined
 
 /**
- * Tries them, some 50 ms on the calling thread; what lacks nothing is remembered, and what lacks
- * something is tried again when asked again, for a module may have been loaded meanwhile.
+ * Probes the features, which blocks the calling thread for about 50 ms. The result is cached only
+ * if every feature is available, because a missing kernel module may be loaded later.
  */
 export function linuxFeatures(): LinuxFeatures {
   const features = known ?? probe()
@@ -41,7 +44,7 @@ export function linuxFeatures(): LinuxFeatures {
   return features
 }
 
-/** One thing to try: a failure says what is not there. */
+/** A probe for one feature. If `act` throws, the feature is unavailable and `why` is reported. */
 interface Trial {
   readonly name: 'tun' | 'bridge' | 'nftables' | 'conntrack' | 'socket'
   readonly isNeeded: boolean
@@ -137,7 +140,7 @@ function tryBridge(): void {
   }
 }
 
-/** What a service's VIP is made of. */
+/** Returns sample operations that use the same nftables features as a service's VIP. */
 function natOperations(): readonly NftOperation[] {
   const table = { family: 'ip', table: 'skep-probe' } as const
   const base = { type: 'nat', hook: 'output', priority: -105 } as const
@@ -150,7 +153,7 @@ function natOperations(): readonly NftOperation[] {
   ]
 }
 
-/** What keeps a client's address on its way back. */
+/** Returns sample operations that use the nftables features needed to preserve client addresses. */
 function socketOperations(): readonly NftOperation[] {
   const table = { family: 'inet', table: 'skep-probe' } as const
   const base = { type: 'filter', hook: 'prerouting', priority: -150 } as const
@@ -163,7 +166,10 @@ function socketOperations(): readonly NftOperation[] {
 
 let isAesThere: boolean | undefined
 
-/** Whether the processor itself speaks AES. x86-64 says "flags", arm64 "Features". */
+/**
+ * Reports whether the CPU has AES instructions. /proc/cpuinfo lists them under "flags" on x86-64
+ * and "Features" on arm64.
+ */
 export function hasAes(): boolean {
   isAesThere ??= /^(flags|Features)\s*:.*\baes\b/m.test(readTextIfAny('/proc/cpuinfo'))
   return isAesThere

@@ -1,18 +1,21 @@
-// Files: what the kernel can do with them and node:fs cannot.
+// File operations that the kernel supports but node:fs does not offer.
 
 import { addressOf, checked, checkedSize, cString, errno, libc } from '../native/ffi.ts'
 import { EINVAL, S_IFCHR } from './constants.ts'
 
 const AT_FDCWD = -100n
-/** For labels of security modules. */
+/** This is enough for the labels of security modules such as SELinux. */
 const attributeBytesMax = 4_096
 const S_IFIFO = 0o010000
-/** Older versions of glibc have no mknod to be called; the number is the architecture's. */
+/**
+ * Older versions of glibc do not export mknod, so it is called by its architecture-specific system
+ * call number.
+ */
 const mknodatNumber = process.arch === 'arm64' ? 33n : 259n
 const flockNumber = process.arch === 'arm64' ? 32n : 73n
 const renameat2Number = process.arch === 'arm64' ? 276n : 316n
 const RENAME_NOREPLACE = 1n
-/** The same on all processors. */
+/** This system call number is the same on all architectures. */
 const openat2Number = 437n
 const LOCK_SH = 1n
 const LOCK_NB = 4n
@@ -20,7 +23,9 @@ const F_GETLK = 5
 const F_WRLCK = 1
 const F_UNLCK = 2
 
-/** Sets an extended attribute of an open file or folder. Throws with the errno (ENOTSUP, EPERM). */
+/**
+ * Sets an extended attribute of an open file or directory. Throws with the errno (ENOTSUP, EPERM).
+ */
 export function setAttribute(fd: number, name: string, value: Uint8Array): void {
   // An empty buffer has no address.
   const bytes = value.length === 0 ? Buffer.alloc(1) : Buffer.from(value)
@@ -30,20 +35,26 @@ export function setAttribute(fd: number, name: string, value: Uint8Array): void 
   )
 }
 
-/** A text in an extended attribute; undefined where there is none. Links are not followed. */
+/**
+ * Returns an extended attribute as text, or undefined if it does not exist. Symbolic links are not
+ * followed.
+ */
 export function readAttribute(path: string, name: string): string | undefined {
   const value = Buffer.alloc(attributeBytesMax)
   const length = libc().lgetxattr(cString(path), cString(name), value, BigInt(value.length))
-  // The kernel's own end with a zero byte.
+  // Values that the kernel has set end with a zero byte.
   return length < 0n ? undefined : value.toString('utf8', 0, Number(length)).replace(/\0$/, '')
 }
 
-/** Overlayfs's sign that a file of a lower layer is gone: a character device with number 0:0. */
+/**
+ * Creates an overlayfs whiteout, a character device with number 0:0 that hides a file of a lower
+ * layer.
+ */
 export function makeWhiteout(path: Uint8Array): void {
   makeNode(path, S_IFCHR)
 }
 
-/** A named pipe. Throws with the errno. */
+/** Creates a named pipe. Throws with the errno. */
 export function makeFifo(path: Uint8Array): void {
   makeNode(path, S_IFIFO | 0o600)
 }
@@ -60,7 +71,7 @@ function makeNode(path: Uint8Array, mode: number): void {
   checkedSize(`mknod of ${Buffer.from(path).toString('utf8')}`, result)
 }
 
-/** Gives a file or folder another name, unless something has it: then it throws with EEXIST. */
+/** Renames a file or directory. Throws with EEXIST if the new name already exists. */
 export function renameNew(from: string, to: string): void {
   const [old, name] = [cString(from), cString(to)]
   const here = BigInt.asUintN(64, AT_FDCWD)
@@ -69,15 +80,18 @@ export function renameNew(from: string, to: string): void {
   checkedSize(`rename of ${from} to ${to}`, result)
 }
 
-/** Locks an open file, together with others who do, until it is closed; not if somebody has it alone. */
+/**
+ * Takes a shared lock that lasts until the file is closed. Does nothing if another process holds an
+ * exclusive lock.
+ */
 export function lockShared(fd: number): void {
   const nothing = [0n, 0n, 0n, 0n] as const
   libc().syscall(flockNumber, BigInt(fd), LOCK_SH | LOCK_NB, ...nothing)
 }
 
 /**
- * The process whose lock of fcntl(2) on an open file keeps others from locking it alone; undefined if nobody
- * has one, 0 if it is in another pid namespace.
+ * Returns the PID of a process that holds an fcntl(2) lock on the open file. Returns undefined if
+ * there is no lock, and 0 if the holder is in another PID namespace.
  */
 export function lockOwner(fd: number): number | undefined {
   // struct flock: type 2, whence 2, start 8, length 8 (0: to the end), pid 4
@@ -87,13 +101,17 @@ export function lockOwner(fd: number): number | undefined {
   return lock.readInt16LE() === F_UNLCK ? undefined : Math.max(0, lock.readInt32LE(24))
 }
 
-/** All that was written to the file system of an open file is on its disk afterwards. Blocks. */
+/** Flushes the entire file system of an open file to disk. This call blocks. */
 export function syncFileSystem(fd: number): void {
   checked(`syncfs of descriptor ${fd}`, libc().syncfs(fd))
 }
 
-/** Whether the kernel can keep a path inside a folder: openat2 (Linux 5.6), unless it is forbidden. */
+/**
+ * Reports whether openat2 (Linux 5.6) is available and permitted. That call can confine a path to a
+ * directory.
+ */
 export function hasOpenat2(): boolean {
-  // A request of no bytes is wrong, and opens nothing.
+  // The arguments are deliberately invalid, so a kernel that has the call returns EINVAL and opens
+  // nothing.
   return libc().syscall(openat2Number, 0n, 0n, 0n, 0n, 0n, 0n) === -1n && errno() === EINVAL
 }

@@ -1,8 +1,11 @@
-// Where something is mounted, as a process sees it: /proc/PID/mountinfo (proc(5)).
+// Lists the mount points that a process sees, from /proc/PID/mountinfo (proc(5)).
 
 import { readFileSync } from 'node:fs'
 
-/** The kernel writes spaces, tabs, newlines and backslashes in the paths as \040. */
+/**
+ * Returns the mount points. It decodes the octal escapes, such as \040, that the kernel uses for
+ * white space and backslashes.
+ */
 export function mountPoints(
   pid: number | 'self',
   encoding: 'utf8' | 'latin1' = 'utf8',

@@ -1,4 +1,5 @@
-// Mounts: a file system in memory, made and taken away by mount(2) itself, without a program; and cgroups.
+// Mounts and unmounts tmpfs and cgroup file systems with system calls, without running the mount
+// program.
 
 import { existsSync } from 'node:fs'
 import { addressOf, checked, closeFd, cString, hasErrno, libc } from '../native/ffi.ts'
@@ -7,24 +8,28 @@ import { MNT_DETACH, MS_NOSUID } from './constants.ts'
 const MS_NODEV = 4
 const MS_NOEXEC = 8
 
-/** System calls that libc has no function for; the same numbers on all processors. */
+/** libc has no wrappers for these system calls. Their numbers are the same on all architectures. */
 const [fsopen, fsconfig, fsmount] = [430n, 431n, 432n]
 const FSOPEN_CLOEXEC = 1n
 const FSMOUNT_CLOEXEC = 1n
 const FSCONFIG_CMD_CREATE = 6n
 const MOUNT_ATTR_NOSUID_NODEV = 6n
 
-/** What SELinux lets all containers read, as Docker labels secrets: those of an engine with --selinux-enabled. */
+/**
+ * The SELinux label that all containers may read. Docker gives it to secrets when it runs with
+ * --selinux-enabled.
+ */
 const containerLabel = 'context="system_u:object_r:container_file_t:s0"'
 
 /**
- * Mounts a tmpfs on the folder, which has to exist; it may hold nothing that runs, no device, and,
- * where the kernel can promise it (Linux 6.4), is never written to swap. Only root may enter.
- * Throws with the errno (EPERM without CAP_SYS_ADMIN); the folder is then as it was.
+ * Mounts a tmpfs on an existing directory. Only root can access it, and it allows neither
+ * executables nor devices. On Linux 6.4 and later it is never swapped out. Throws with the errno
+ * (EPERM without CAP_SYS_ADMIN), and leaves the directory unchanged in that case.
  */
 export function mountTmpfs(directory: string): void {
   const labels = existsSync('/sys/fs/selinux/enforce') ? [`,${containerLabel}`, ''] : ['']
-  // An older kernel does not know the first option, and a policy without containers not their label.
+  // Older kernels reject `noswap`, and an SELinux policy without container support rejects the
+  // label.
   const choices = labels.flatMap((label) => [`mode=0700,noswap${label}`, `mode=0700${label}`])
   for (const [index, options] of choices.entries()) {
     try {
@@ -36,7 +41,7 @@ export function mountTmpfs(directory: string): void {
   }
 }
 
-/** Mounts the cgroups of version 2 on the folder, as systemd does. Throws with the errno. */
+/** Mounts the cgroup v2 hierarchy on the directory, as systemd does. Throws with the errno. */
 export function mountCgroups(directory: string): void {
   mount(directory, 'cgroup2')
 }
@@ -51,8 +56,9 @@ function mount(directory: string, type: 'tmpfs' | 'cgroup2', options = ''): void
 }
 
 /**
- * A new tmpfs that is mounted nowhere: its root folder, open. It is gone when nobody has anything of it open. Programs
- * may run from it. Linux 5.2; throws with the errno.
+ * Creates a tmpfs without a mount point, and returns a descriptor of its root directory. The tmpfs
+ * allows executables, and disappears when its last descriptor is closed. Requires Linux 5.2. Throws
+ * with the errno.
  */
 export function openTmpfs(): number {
   const call = (what: string, number: bigint, ...given: readonly bigint[]): number => {
@@ -69,7 +75,10 @@ export function openTmpfs(): number {
   }
 }
 
-/** Takes away what is mounted on the folder. Throws internal with the errno (EINVAL: nothing is). */
+/**
+ * Unmounts the directory. Throws `internal` with the errno, which is EINVAL if nothing is mounted
+ * there.
+ */
 export function unmount(directory: string): void {
   checked(`unmount of ${directory}`, libc().umount2(cString(directory), MNT_DETACH))
 }

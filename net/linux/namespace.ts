@@ -1,11 +1,11 @@
-// Network namespaces: a door opened for the length of one function.
+// Runs a function inside another network namespace.
 //
 //   setns(there) -> act() -> setns(home)
 //
-// The namespace belongs to the thread, and what act makes (sockets, devices) stays in the namespace
-// where it was made. So act must be synchronous: at the first `await` the thread would go on with
-// other work in the wrong house. Node's own sockets are made later than asked for; make the
-// descriptor here and hand it to Node.
+// A namespace is a property of the thread, and the sockets and devices that `act` creates stay in
+// that namespace. `act` must be synchronous, because the thread leaves the namespace as soon as
+// `act` returns. Node creates its own sockets lazily, so create the descriptor in `act` and then
+// pass it to Node.
 
 import { assert } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
@@ -13,8 +13,9 @@ import { checked, closeFd, cString, libc } from '../native/ffi.ts'
 import { CLONE_NEWNET, O_CLOEXEC } from './constants.ts'
 
 /**
- * Opens a network namespace by its file ("/run/netns/x", "/proc/PID/ns/net"); the namespace lives
- * as long as the descriptor. Close it with closeNamespace. Throws with ENOENT where no file is.
+ * Opens a network namespace by its path ("/run/netns/x", "/proc/PID/ns/net"). The descriptor keeps
+ * the namespace alive until `closeNamespace` is called. Throws with ENOENT if the path does not
+ * exist.
  */
 export function openNamespace(path: string): number {
   return checked(`open of network namespace ${path}`, libc().open(cString(path), O_CLOEXEC, 0))
@@ -30,9 +31,9 @@ export function closeNamespace(fd: number): void {
 }
 
 /**
- * Runs act in the network namespace and returns what it returns; the thread is back in its own
- * afterwards, also when act throws. act must not be async: a promise is refused (invalid-argument),
- * after it was made. Needs CAP_SYS_ADMIN: EPERM without, and act has not run then.
+ * Runs `act` in the network namespace and returns its result. The thread then returns to its own
+ * namespace, even if `act` throws. If `act` returns a promise, this throws `invalid-argument`.
+ * Without CAP_SYS_ADMIN, it throws with EPERM and does not run `act`.
  */
 export function inNamespace<T>(fd: number, act: () => T): T {
   const what = `enter network namespace of descriptor ${fd}`
@@ -40,8 +41,8 @@ export function inNamespace<T>(fd: number, act: () => T): T {
 }
 
 /**
- * Runs act in a network namespace that is new and empty, and gone afterwards unless act has opened
- * it (openOwnNamespace): a place to try what this kernel can do. Otherwise as inNamespace.
+ * Like `inNamespace`, but uses a new, empty namespace, which is useful for probing kernel features.
+ * The namespace disappears afterwards, unless `act` has opened it with `openOwnNamespace`.
  */
 export function inNewNamespace<T>(act: () => T): T {
   return away(() => checked('new network namespace', libc().unshare(CLONE_NEWNET)), act)
@@ -58,7 +59,7 @@ function away<T>(leave: () => void, act: () => T): T {
       }
       return result
     } finally {
-      // A thread that cannot come home would do all its later work in the wrong place.
+      // A thread that failed to return would do all of its later work in the wrong namespace.
       assert(libc().setns(home, CLONE_NEWNET) === 0, 'the thread is back in its own namespace')
     }
   } finally {

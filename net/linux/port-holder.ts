@@ -1,19 +1,23 @@
-// Which program listens on a TCP port of this machine, as ss(8) finds it: the kernel lists sockets by inode
-// (proc(5), /proc/net/tcp), and each process its own. For the text of an error: it looks at every process.
+// Finds the process that listens on a TCP port, in the same way as ss(8): it looks up the socket's
+// inode (proc(5), /proc/net/tcp) and searches the descriptors of every process for it. This is
+// slow, so use it only for error messages.
 
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs'
 import { listeningSockets } from './netlink/listening-sockets.ts'
 
 export interface PortHolder {
   readonly pid: number
-  /** The name of its program, up to 15 letters. */
+  /** The name of the program, truncated to 15 characters. */
   readonly name: string
 }
 
-/** Undefined where nobody listens, or where this process may not see who does. */
+/**
+ * Returns undefined if no process listens on the port, or if the agent may not inspect that
+ * process.
+ */
 export function findPortHolder(port: number): PortHolder | undefined {
   const found = (listeningSockets('self') ?? []).filter((socket) => socket.port === port)
-  // As links in /proc/PID/fd name them.
+  // The symbolic links in /proc/PID/fd name sockets in this format.
   const sockets = new Set(found.map(({ inode }) => `socket:[${inode}]`))
   if (sockets.size === 0) return undefined
   const pids = tried(() => readdirSync('/proc').filter((name) => /^\d+$/.test(name))) ?? []
@@ -29,7 +33,10 @@ function holdsOne(pid: string, sockets: ReadonlySet<string>): boolean {
   return files.some((file) => sockets.has(tried(() => readlinkSync(`${directory}/${file}`)) ?? ''))
 }
 
-/** Processes and their files go while they are looked at, and some are not ours to see. */
+/**
+ * Ignores errors, because processes and descriptors can disappear during the search, and some are
+ * not accessible.
+ */
 function tried<T>(read: () => T): T | undefined {
   try {
     return read()

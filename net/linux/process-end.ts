@@ -1,5 +1,5 @@
-// The end of a process that is not our child, told by the kernel: its pidfd becomes readable (pidfd_open(2)).
-// While the process lives nothing wakes anybody.
+// Detects the exit of a process that is not a child of the agent, without polling. The kernel makes
+// the process's pidfd readable when the process exits (pidfd_open(2)).
 
 import { closeFd } from '../native/ffi.ts'
 import { EPOLLIN } from './sockets/epoll.ts'
@@ -9,8 +9,8 @@ import { openPidFd } from './spawn.ts'
 let poller: Poller | undefined
 
 /**
- * Calls back once when the process has ended; returns how to stop, or undefined where the kernel can watch no more.
- * Throws what `openPidFd` does.
+ * Calls `onEnd` once when the process exits. Returns a function that stops watching, or undefined
+ * if the kernel cannot watch more descriptors. Throws the errors of `openPidFd`.
  */
 export function watchProcessEnd(pid: number, onEnd: () => void): (() => void) | undefined {
   poller ??= new Poller()

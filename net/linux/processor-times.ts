@@ -1,17 +1,19 @@
-// What the processors of this machine have done since its start: the lines "cpu" of /proc/stat (proc_stat(5)). Pure.
+// Parses the CPU times since boot from the "cpu" lines of /proc/stat (proc_stat(5)).
 
-/** USER_HZ: what the kernel counts times in, wherever we run. */
+/** USER_HZ, the unit of the kernel's CPU times on all supported architectures. */
 export const ticksPerSecond = 100
 
-/** Of all processors together. What the hypervisor has taken is neither of the two. */
+/**
+ * The totals over all processors. Time stolen by the hypervisor counts as neither busy nor idle.
+ */
 export interface ProcessorTimes {
   readonly count: number
   readonly busySeconds: number
-  /** With the time in which a disk was waited for. */
+  /** The idle time, including the time spent waiting for I/O. */
   readonly idleSeconds: number
 }
 
-/** Undefined for a text without such lines. */
+/** Returns undefined if the text does not start with a "cpu" line. */
 export function parseProcessorTimes(stat: string): ProcessorTimes | undefined {
   const ticks = /^cpu +(.*)/.exec(stat)?.[1]?.split(' ').map(Number)
   if (ticks === undefined) return undefined

@@ -1,19 +1,19 @@
-// SELinux, as far as others ask for it: whether it holds here, and which contexts it knows.
+// Queries whether SELinux is active and which security contexts its policy defines.
 
 import { writeFileSync } from 'node:fs'
 import { readTextIfAny } from './text-file.ts'
 
-/** True where it refuses what its policy does not allow; false where it only notes that, and without it. */
+/** Reports whether SELinux is in enforcing mode. Returns false if it is permissive or absent. */
 export function isSelinuxEnforced(): boolean {
   return readTextIfAny('/sys/fs/selinux/enforce').startsWith('1')
 }
 
-/** Enforced or permissive. */
+/** Reports whether SELinux is enabled, in either enforcing or permissive mode. */
 export function hasSelinux(): boolean {
   return readTextIfAny('/sys/fs/selinux/enforce') !== ''
 }
 
-/** Whether the loaded policy has that context, as security_check_context(3) asks it. */
+/** Reports whether the loaded policy accepts the context, like security_check_context(3). */
 export function isValidContext(context: string): boolean {
   try {
     writeFileSync('/sys/fs/selinux/context', `${context}\0`, { flag: 'r+' })

@@ -1,12 +1,15 @@
-// Telling the program that started us how we are: what sd_notify(3) does, without its library. A datagram of
-// lines "NAME=value" to a unix socket.
+// Reports the agent's state to the service manager, like sd_notify(3) but without libsystemd. It
+// sends a datagram of "NAME=value" lines to a Unix socket.
 //
-// Source: man sd_notify, "The datagram is a list of variable assignments"; unix(7), struct sockaddr_un.
+// Source: sd_notify(3); unix(7), struct sockaddr_un.
 
 import { checked, checkedSize, closeFd, libc } from '../native/ffi.ts'
 import { AF_UNIX, MSG_NOSIGNAL, SOCK_CLOEXEC, SOCK_DGRAM } from './constants.ts'
 
-/** `path`: that of a file, or with "@" in front an abstract name. Throws the kernel's error. */
+/**
+ * Sends the lines to the socket at `path`. A leading "@" denotes an abstract socket name. Throws
+ * the kernel's error.
+ */
 export function notifyService(path: string, lines: readonly string[]): void {
   const what = `message to ${path}`
   const name = Buffer.from(path)

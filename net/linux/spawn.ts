@@ -1,32 +1,39 @@
-// Programs started by posix_spawn(3): without a copy of this process, which costs Node's own spawn
-// 3 ms at 70 MB and 30 ms at 500 MB, and without a watcher. For small programs of our own that know
-// what to do with the descriptors they get.
+// Starts programs with posix_spawn(3). Node's own spawn forks this process, which takes 3 ms at 70
+// MB and 30 ms at 500 MB. Node does not track the children that are started here, so this is only
+// for Skep's own small helper programs, which communicate through the descriptors that they
+// inherit.
 
 import { addressOf, checked, closeFd, cString, errno, libc, systemError } from '../native/ffi.ts'
 import { AF_UNIX, EACCES, EINVAL, O_CLOEXEC, SOCK_CLOEXEC, SOCK_STREAM } from './constants.ts'
 import { openTmpfs } from './mount.ts'
 
 const MFD_CLOEXEC = 1
-/** It may be run, also where vm.memfd_noexec says otherwise for those who do not ask. */
+/** Makes the memfd executable, even if vm.memfd_noexec sets a different default. */
 const MFD_EXEC = 16
 const F_DUPFD_CLOEXEC = 1030
-/** The same numbers on all processors. */
+/** These system call numbers are the same on all architectures. */
 const pidfdOpen = 434n
 const pidfdGetFd = 438n
-/** Copies are made above those that the program gets, so that none is overwritten too early. */
+/**
+ * Descriptors are first duplicated to this number or higher, so that assigning the child's
+ * descriptors overwrites none of them.
+ */
 const copiesFrom = 64
 /** posix_spawn_file_actions_t has 80 bytes in glibc. */
 const actionsBytes = 256
 
 export interface Spawned {
   readonly path: string
-  /** What the program finds as descriptors 0, 1, 2, ...: at most 64. Still the caller's. */
+  /**
+   * The descriptors that the program gets as 0, 1, 2 and so on, at most 64. The caller still owns
+   * them.
+   */
   readonly descriptors: readonly number[]
 }
 
 /**
- * Starts the program and returns its pid; it has begun by then. Throws the kernel's error (EACCES
- * where nothing may run). Who starts one waits for it: waitForEnd.
+ * Starts the program and returns its PID after the exec has succeeded. Throws the kernel's error,
+ * such as EACCES if execution is forbidden. The caller must reap the process with `waitForEnd`.
  */
 export function spawnProgram({ path, descriptors }: Spawned): number {
   const { functions, copies } = { functions: libc(), copies: [] as number[] }
@@ -50,12 +57,12 @@ export function spawnProgram({ path, descriptors }: Spawned): number {
   }
 }
 
-/** Blocks until a program that was started here has ended: for those that end at once. */
+/** Blocks until a child process has exited. Use it only for programs that exit immediately. */
 export function waitForEnd(pid: number): void {
   checked(`wait for process ${pid}`, libc().waitpid(pid, null, 0))
 }
 
-/** Ends of a pipe, closed when another program is started. */
+/** Creates a pipe whose descriptors are closed on exec. */
 export function openPipe(): { readonly read: number; readonly write: number } {
   const ends = Buffer.alloc(8)
   checked('new pipe', libc().pipe2(ends, O_CLOEXEC))
@@ -63,25 +70,28 @@ export function openPipe(): { readonly read: number; readonly write: number } {
 }
 
 /**
- * Where a program can be written that is in memory only, and what to close once it has begun: it is gone then when nobody
- * runs it any more.
+ * Creates an in-memory location for an executable. Write the program to `path`, and close `fd`
+ * after the program has started. The file disappears when its last process exits.
  */
 export function openProgramFile(name: string): { readonly path: string; readonly fd: number } {
   const { memfd_create: create } = libc()
   let fd = create(cString(name), MFD_CLOEXEC | MFD_EXEC)
   const failure = fd < 0 ? errno() : 0
-  // With vm.memfd_noexec=2 programs come from file systems only.
+  // With vm.memfd_noexec=2, programs can be executed only from a file system.
   if (failure === EACCES) {
     const directory = raise(openTmpfs())
     return { path: `/proc/self/fd/${directory}/${name}`, fd: directory }
   }
-  // Before Linux 6.3 there is no such flag, and all may be run.
+  // Kernels before Linux 6.3 do not know MFD_EXEC, and every memfd is executable there.
   if (failure === EINVAL) fd = create(cString(name), MFD_CLOEXEC)
   const file = raise(checked(`file in memory ${name}`, fd))
   return { path: `/proc/self/fd/${file}`, fd: file }
 }
 
-/** Moves it above those that a program gets: these come first, and then the kernel looks for the program. */
+/**
+ * Moves a descriptor above the range that the child inherits, because that range is overwritten
+ * before the kernel opens the executable.
+ */
 function raise(fd: number): number {
   try {
     return copyOf(fd)
@@ -95,12 +105,12 @@ function copyOf(fd: number): number {
   return checked(`copy of descriptor ${fd}`, copy)
 }
 
-/** Makes a named pipe. Throws with EEXIST where something is. */
+/** Creates a named pipe. Throws with EEXIST if the path exists. */
 export function makeFifo(path: string): void {
   checked(`new fifo ${path}`, libc().mkfifo(cString(path), 0o600))
 }
 
-/** Two sockets that are joined: a pipe for both directions. `flags`: SOCK_NONBLOCK. Throws unavailable. */
+/** Creates a pair of connected Unix sockets. `flags` may be SOCK_NONBLOCK. Throws `unavailable`. */
 export function openSocketPair(flags = 0): { readonly own: number; readonly other: number } {
   const ends = Buffer.alloc(8)
   checked(
@@ -111,8 +121,8 @@ export function openSocketPair(flags = 0): { readonly own: number; readonly othe
 }
 
 /**
- * A copy of another process's descriptor (Linux 5.6). Throws with ESRCH for a process that is gone,
- * EPERM without CAP_SYS_PTRACE, ENOSYS.
+ * Duplicates a descriptor of another process (Linux 5.6). Throws with ESRCH if the process has
+ * exited, with EPERM without CAP_SYS_PTRACE, and with ENOSYS on older kernels.
  */
 export function takeDescriptorOf(process: { readonly pid: number; readonly fd: number }): number {
   const what = `descriptor ${process.fd} of process ${process.pid}`
@@ -128,7 +138,10 @@ export function takeDescriptorOf(process: { readonly pid: number; readonly fd: n
   }
 }
 
-/** A descriptor that stands for the process (Linux 5.3). Throws with ESRCH for one that is gone, ENOSYS. */
+/**
+ * Opens a pidfd for a process (Linux 5.3). Throws with ESRCH if the process has exited, and with
+ * ENOSYS on older kernels.
+ */
 export function openPidFd(pid: number): number {
   const fd = libc().syscall(pidfdOpen, BigInt(pid), 0n, 0n, 0n, 0n, 0n)
   return checked(`descriptor of process ${pid}`, Number(fd))

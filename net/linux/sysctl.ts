@@ -1,16 +1,19 @@
-// Kernel parameters (sysctl): files below /proc/sys, read and written by their names as sysctl(8) has them
-// with slashes. Those of networks belong to the namespace that the thread is in.
+// Reads and writes kernel parameters in /proc/sys. Their names are those of sysctl(8), with slashes
+// instead of dots. Network parameters apply to the thread's current network namespace.
 
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 
 const root = '/proc/sys'
 
-/** The value as text; undefined where this kernel has no such parameter. */
+/** Returns a parameter's value, or undefined if this kernel does not have the parameter. */
 export function readSysctl(name: string): string | undefined {
   return ifThere(() => readFileSync(`${root}/${name}`, 'utf8').trim())
 }
 
-/** Sets it; false where it was so, or the kernel has none. Throws the error of node:fs, as EACCES. */
+/**
+ * Sets a parameter. Returns false if it already had the value or does not exist. Throws the errors
+ * of node:fs, such as EACCES.
+ */
 export function setSysctl(name: string, value: string): boolean {
   const before = readSysctl(name)
   if (before === undefined || before === value) return false
@@ -18,7 +21,7 @@ export function setSysctl(name: string, value: string): boolean {
   return true
 }
 
-/** The names in a folder of parameters, such as the links in "net/ipv6/conf". */
+/** Lists a directory of parameters, such as the links in "net/ipv6/conf". */
 export function listSysctls(directory: string): readonly string[] {
   return ifThere(() => readdirSync(`${root}/${directory}`)) ?? []
 }

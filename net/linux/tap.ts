@@ -1,11 +1,12 @@
-// TAP: a network device whose cable ends in a file descriptor. What the kernel sends into it is
-// read, what is written comes out of it.
+// Opens TAP devices. A TAP is a virtual network device that is backed by a descriptor. Reading
+// returns the frames that the kernel transmits on the device, and writing injects frames as if they
+// had been received.
 //
 //   read/write:  | virtio_net_hdr, 10 bytes | Ethernet frame, up to 64 kB with segmentation |
 //
-// With IFF_VNET_HDR and the offloads the kernel hands over whole super-frames, unsegmented and
-// without checksum; the header says what is still to be done. That is 4 to 14 times the throughput.
-// A persistent TAP stays when its descriptor is closed, and is opened again by its name.
+// With IFF_VNET_HDR and offloads, the kernel passes large frames without segmenting them or
+// computing checksums, and the header describes the remaining work. This gives 4 to 14 times the
+// throughput. A persistent TAP survives the closing of its descriptor, and can be reopened by name.
 //
 // Source: linux/if_tun.h (TUNSETIFF, TUNSETOFFLOAD, IFF_*, TUN_F_*), linux/if.h (ifreq).
 
@@ -34,20 +35,24 @@ const IFF_VNET_HDR = 0x4000
 const TUNSETIFF = 0x400454can
 const TUNSETPERSIST = 0x400454cbn
 const TUNSETOFFLOAD = 0x400454d0n
-/** Checksums, TCP segments of both versions, with ECN; then UDP segments (Linux 6.2). */
+/**
+ * The offloads for checksums and for TCP segmentation over IPv4 and IPv6 with ECN. UDP segmentation
+ * needs Linux 6.2.
+ */
 const offloads = 0x01 | 0x02 | 0x04 | 0x08
 const offloadsWithUdp = offloads | 0x20 | 0x40
 
 /**
- * Makes a TAP in the thread's present network namespace, or attaches to the persistent one of that
- * name, and sets MTU and MAC; it is not switched on. Non-blocking. Throws unavailable where the
- * kernel has no /dev/net/tun or we have no right to it, EBUSY where somebody holds it already.
+ * Creates a non-blocking TAP in the thread's current network namespace, or attaches to the
+ * persistent TAP with that name. Sets the MTU and MAC address, but does not bring the link up.
+ * Throws `unavailable` if /dev/net/tun is missing or not accessible, and throws with EBUSY if
+ * another process has the TAP open.
  */
 export function openTap(options: {
   readonly name: string
   readonly mtu: number
   readonly mac?: string
-  /** It outlives its descriptor: the frames of a dead agent wait for the next one. */
+  /** The device outlives its descriptor, so that a restarted agent can attach to it again. */
   readonly isPersistent?: boolean
 }): Tap {
   const name = checkedLinkName(options.name)
@@ -106,7 +111,7 @@ function setUp(name: string, options: { readonly mtu: number; readonly mac?: str
   }
 }
 
-/** Closes it; one that is not persistent is gone then. */
+/** Closes the descriptor, which also removes the device unless it is persistent. */
 export function closeTap(tap: Tap): void {
   closeFd(tap.fd)
 }

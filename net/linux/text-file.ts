@@ -1,8 +1,9 @@
-// Text files that may not be there, or not for us: most of them are the kernel's own, in /proc and /sys.
+// Reads text files that may be missing or inaccessible, such as the kernel's files in /proc and
+// /sys.
 
 import { readFileSync } from 'node:fs'
 
-/** The file's text; '' where it cannot be read. */
+/** Returns the file's text, or '' if the file cannot be read. */
 export function readTextIfAny(path: string): string {
   try {
     return readFileSync(path, 'utf8')

@@ -1,28 +1,31 @@
-// Thread priority: threads that others wait for go before the rest. On one processor the main loop would otherwise
-// get a sixth of it while V8 compiles on four threads and an image is unpacked, and its heartbeats would be late.
+// Adjusts thread priorities so that latency-critical threads run first. Otherwise, on a single CPU,
+// the main loop would get only a sixth of the time while V8 compiles on four threads and an image
+// is unpacked, and its heartbeats would be late.
 //
-// Source: sched(7), "Resetting scheduling policy for child processes"; on Linux a nice value is a thread's own.
+// Source: sched(7), "Resetting scheduling policy for child processes". On Linux, each thread has
+// its own nice value.
 
 import { libc } from '../native/ffi.ts'
 
 const PRIO_PROCESS = 0
 const SCHED_OTHER = 0
 const SCHED_RESET_ON_FORK = 0x4000_0000
-/** Nine times the weight of a usual thread. */
+/** This gives nine times the scheduling weight of a normal thread. */
 const preferredNice = -10
 
-/** A third of the weight of a usual thread. */
+/** This gives a third of the scheduling weight of a normal thread. */
 const yieldingNice = 5
 
-/** Lets the calling thread come after the others, whatever priority those have been given. */
+/** Lowers the priority of the calling thread relative to its current priority. */
 export function deferThisThread(): void {
   const calls = libc()
   calls.setpriority(PRIO_PROCESS, 0, calls.getpriority(PRIO_PROCESS, 0) + yieldingNice)
 }
 
 /**
- * Prefers the calling thread, and neither threads nor programs that it starts. Does nothing without the right to, and
- * where whoever has started the agent has chosen a priority.
+ * Raises the priority of the calling thread. Threads and programs that it starts do not inherit the
+ * priority. Does nothing without the necessary privilege, or if the agent was started with a custom
+ * priority.
  */
 export function preferThisThread(): void {
   const calls = libc()

@@ -1,5 +1,6 @@
-// User namespaces: in an unprivileged container (LXC, Proxmox) root is root of some users and groups only. It makes no
-// devices there, and what the kernel keeps for the host's root has other names.
+// Detects whether the agent runs in a user namespace, as in an unprivileged LXC or Proxmox
+// container. There, root controls only a limited range of users and groups, cannot create devices,
+// and must use "user." instead of "trusted." extended attributes.
 //
 // Source: user_namespaces(7); Documentation/filesystems/overlayfs.rst, "userxattr".
 
@@ -8,22 +9,28 @@ import { readTextIfAny } from './text-file.ts'
 const hostIds = 2 ** 32 - 1
 const lastGroup = 2 ** 31 - 1
 
-/** True where the kernel has mapped our ids. */
+/** Reports whether this process's user IDs are remapped by a user namespace. */
 export function isInUserNamespace(map = readTextIfAny('/proc/self/uid_map')): boolean {
   return map !== '' && mappedFromZero(map) !== hostIds
 }
 
-/** The highest group that there is here, as the kernel takes it for a range. */
+/** Returns the highest group ID that the kernel accepts as the end of a range in this namespace. */
 export function highestGroup(map = readTextIfAny('/proc/self/gid_map')): number {
   return map === '' ? lastGroup : Math.min(lastGroup, mappedFromZero(map) - 1)
 }
 
-/** What overlayfs reads of a layer's folders; on a mount with `userxattr` where that is "user". */
+/**
+ * Returns the full name of an overlayfs attribute. In a user namespace the prefix is "user", which
+ * needs the mount option `userxattr`.
+ */
 export function overlayAttribute(name: string): string {
   return `${isInUserNamespace() ? 'user' : 'trusted'}.overlay.${name}`
 }
 
-/** How many ids there are from 0 on without a gap. Lines are: first id here, first id outside, count. */
+/**
+ * Counts the consecutive mapped IDs from 0. Each line of the map has the first inner ID, the first
+ * outer ID and a count.
+ */
 function mappedFromZero(map: string): number {
   const ranges = map
     .trim()

@@ -1,9 +1,9 @@
-// Authenticated encryption by OpenSSL's EVP, called in place and all at once by a syscall batch: 0.3 us a
-// small packet instead of the 4.5 of node:crypto, whose objects cost more than the sealing. OpenSSL is
-// part of Node and of our executable.
+// Authenticated encryption with OpenSSL's EVP functions, which Node exports. It works in place and
+// uses a syscall batch. A small packet takes 0.3 us, compared with 4.5 us for node:crypto, whose
+// objects cost more than the encryption.
 //
-// A key with its direction is one context, keyed once; each message sets its nonce of 12 bytes. Who
-// makes sure that no nonce comes twice is the caller.
+// Each key and direction has its own context, and each message sets a 12-byte nonce. The caller
+// must ensure that no nonce is used twice.
 
 import { assert } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
@@ -19,7 +19,10 @@ export const tagBytes = 16
 const EVP_CTRL_AEAD_GET_TAG = 0x10
 const EVP_CTRL_AEAD_SET_TAG = 0x11
 
-/** Seals with one key. Addresses are `Memory.locate`'s, of memory that the caller keeps. free() it. */
+/**
+ * Encrypts with one key. Addresses come from `Memory.locate`, and the caller keeps that memory
+ * alive. The owner must call `free`.
+ */
 export class Sealer {
   readonly #syscalls = syscallBatch()
   readonly #callees = this.#syscalls.callees
@@ -34,18 +37,18 @@ export class Sealer {
     this.#at = Number(this.#context)
   }
 
-  /** Starts a message with this nonce. It is sealed when it is finished, all at once. */
+  /** Starts a message with this nonce. The encryption is queued, and runs in `finish`. */
   begin(nonce: number): void {
     assert(!this.#isFreed, 'nothing is sealed with a key that was given up')
     this.#syscalls.add(this.#callees.EVP_CipherInit_ex, this.#at, 0, 0, 0, nonce, 1)
   }
 
-  /** Seals the next part. `to` may be `from`. */
+  /** Adds the next part of the message. `to` may equal `from`. */
   add(to: number, from: number, length: number): void {
     this.#syscalls.add(this.#callees.EVP_EncryptUpdate, this.#at, to, this.#length, from, length)
   }
 
-  /** Ends the message and writes its tag. */
+  /** Encrypts the message and writes its authentication tag. */
   finish(tagTo: number): void {
     this.#syscalls.add(this.#callees.EVP_EncryptFinal_ex, this.#at, tagTo, this.#length)
     this.#syscalls.add(
@@ -65,7 +68,7 @@ export class Sealer {
   }
 }
 
-/** Opens with one key. free() it. */
+/** Decrypts with one key. The owner must call `free`. */
 export class Opener {
   readonly #syscalls = syscallBatch()
   readonly #callees = this.#syscalls.callees
@@ -81,11 +84,11 @@ export class Opener {
   }
 
   /**
-   * Opens a message in place, `length` bytes without its tag. False if it was not sealed with this
-   * key and nonce, or was changed, or the key was given up: what lies at `at` then means nothing.
+   * Decrypts a message in place. `length` excludes the tag. Returns false if authentication fails
+   * or the key has been freed, and the bytes at `at` are then meaningless.
    */
   open(nonce: number, at: number, length: number, tag: number): boolean {
-    if (this.#isFreed) return false // OpenSSL would end the process.
+    if (this.#isFreed) return false // OpenSSL would crash the process.
     const list = this.#syscalls
     const callees = this.#callees
     const context = this.#at
@@ -104,9 +107,9 @@ export class Opener {
 }
 
 /**
- * Seals and opens single messages, each with whatever key it has: for whoever has many keys and wants
- * no context to free for each. What is made for a message is its result alone, and not even that where
- * the caller gives the room.
+ * Encrypts and decrypts single messages, each with its own key. This suits callers that have many
+ * keys and do not want to free a context for each key. Results are written into buffers that the
+ * caller provides.
  */
 export class MessageCipher {
   readonly #calls: FastFunctions = fastLibc()
@@ -121,14 +124,14 @@ export class MessageCipher {
     this.#opening = openContext(this.#calls, { cipher, key, isSealing: false })
   }
 
-  /** Writes the sealed bytes and the tag behind them to `to`, which is that long. */
+  /** Writes the ciphertext and then the tag to `to`, which must have exactly that length. */
   seal(message: KeyUse & { readonly plain: Uint8Array; readonly to: Uint8Array }): void {
     const { key, nonce, plain, to } = message
     const calls = this.#calls
     const context = this.#sealing
     const tag = to.subarray(plain.length) as Buffer
     calls.EVP_CipherInit_ex(context, null, null, key as Buffer, nonce as Buffer, 1)
-    // Without bytes it would be taken for the end.
+    // OpenSSL would treat an empty update as the end of the message.
     if (plain.length > 0) {
       const [from, into] = [plain as Buffer, to as Buffer]
       calls.EVP_EncryptUpdate(context, into, this.#length, from, plain.length)
@@ -138,8 +141,8 @@ export class MessageCipher {
   }
 
   /**
-   * Opens a message where it lies: the plain bytes, or undefined if it was not sealed with this key
-   * and nonce, or was changed; what lies there then means nothing.
+   * Decrypts a message in place and returns the plaintext. Returns undefined if authentication
+   * fails, and the buffer's contents are then meaningless.
    */
   open(message: KeyUse & { readonly sealed: Uint8Array }): Uint8Array | undefined {
     const { key, nonce, sealed } = message
@@ -158,7 +161,7 @@ export class MessageCipher {
   }
 }
 
-/** A key, and a nonce of 12 bytes that it is used with only once. */
+/** A key and a 12-byte nonce, which must never be used with that key again. */
 interface KeyUse {
   readonly key: Uint8Array
   readonly nonce: Uint8Array

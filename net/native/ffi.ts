@@ -1,11 +1,11 @@
-// The door to the C library: the only file that knows node:ffi.
+// Binds the functions of the C library. This is the only file that uses node:ffi.
 //
-// Node carries libffi; with it we call libc in our own process, at 0.2 us a call and without a
-// compiler. Each call blocks the thread that makes it, there are no structs (a Buffer and offsets
-// instead) and no variadic functions (those with fixed arity are called as such, which the ABIs of
-// x86-64 and arm64 Linux allow). fork() must never be called: V8's heap does not come along.
+// Node includes libffi, so libc can be called in this process, at 0.2 us per call and without a
+// compiler. Each call blocks its thread. Structures are passed as Buffers. Variadic functions are
+// declared with a fixed number of arguments, which the Linux ABIs for x86-64 and arm64 allow. Never
+// call fork(), because V8's heap does not survive it.
 //
-// node:ffi costs 2 ms and some memory to load, so it is loaded when first asked for, once a thread.
+// Loading node:ffi takes 2 ms and some memory, so each thread loads it on first use.
 
 import type {
   CallbackFunctionFromSignature,
@@ -19,9 +19,9 @@ import { CodedError } from '../../core/base/error.ts'
 import { systemWords } from '../../core/base/system-faults.ts'
 
 /**
- * The functions that we call, by their C names. `int32` is a number on both sides; `int64`,
- * `uint64` and `pointer` are bigint. A pointer argument also takes a Buffer, which must then be kept
- * alive by the caller for as long as the kernel may use it.
+ * The libc functions, by their C names. `int32` values are numbers, and `int64`, `uint64` and
+ * `pointer` values are bigints. A pointer argument also accepts a Buffer, which the caller must
+ * keep alive as long as the kernel may use it.
  */
 const signatures = {
   __errno_location: { arguments: [], return: 'pointer' },
@@ -74,7 +74,8 @@ const signatures = {
   syncfs: { arguments: ['int32'], return: 'int32' },
   prctl: { arguments: ['int32', 'uint64', 'uint64', 'uint64', 'uint64'], return: 'int32' },
   prlimit: { arguments: ['int32', 'int32', 'pointer', 'pointer'], return: 'int32' },
-  // For calls that older versions of libc have no function for. Pointers by addressOf.
+  // This covers the system calls that older versions of libc do not wrap. Pass pointers with
+  // `addressOf`.
   syscall: {
     arguments: ['int64', 'uint64', 'uint64', 'uint64', 'uint64', 'uint64', 'uint64'],
     return: 'int64',
@@ -82,9 +83,9 @@ const signatures = {
 } as const
 
 /**
- * What a thread that moves packets calls for each of them: sizes as plain numbers, which are cheaper
- * than bigints (all of ours fit 31 bits), and OpenSSL, which Node exports. Loaded apart, since only
- * such threads need it.
+ * The functions that are called for every packet, including those of OpenSSL, which Node exports.
+ * Sizes are plain numbers, which are cheaper than bigints and always fit into 31 bits. The table is
+ * loaded separately, because only some threads need it.
  */
 const fastSignatures = {
   read: { arguments: ['int32', 'pointer', 'int32'], return: 'int32' },
@@ -142,7 +143,9 @@ const fastSignatures = {
   EVP_DecryptFinal_ex: { arguments: ['pointer', 'pointer', 'pointer'], return: 'int32' },
 } as const
 
-/** Of libuv, which Node exports too: the loop that this thread's timers and sockets live by. */
+/**
+ * The libuv functions, which Node also exports, for adding descriptors to this thread's event loop.
+ */
 const loopSignatures = {
   uv_poll_init: { arguments: ['pointer', 'pointer', 'int32'], return: 'int32' },
   uv_poll_start: { arguments: ['pointer', 'int32', 'pointer'], return: 'int32' },
@@ -159,7 +162,10 @@ const MAP_FAILED = 2n ** 64n - 1n
 /** At least sizeof(uv_poll_t), which is 160 on 64-bit Linux. */
 const pollHandleBytes = 512
 const UV_READABLE = 1
-/** libuv and libffi look at these for as long as the thread lives. */
+/**
+ * Protects the objects that libuv and libffi use from garbage collection, for the lifetime of the
+ * thread.
+ */
 const kept: unknown[] = []
 
 type Ffi = typeof import('node:ffi')
@@ -183,26 +189,27 @@ interface Door {
 let door: Door | undefined
 let fastFunctions: FastFunctions | undefined
 
-/** The functions of the table, ready to be called. Throws unavailable where Node has no ffi. */
+/** Returns the bound libc functions. Throws `unavailable` if Node lacks node:ffi. */
 export function libc(): Functions {
   return open().functions
 }
 
-/** The functions of the fast table. Throws unavailable where Node has no ffi. */
+/** Returns the bound functions of `fastSignatures`. Throws `unavailable` if Node lacks node:ffi. */
 export function fastLibc(): FastFunctions {
   fastFunctions ??= open().ffi.dlopen(null, fastSignatures).functions
   return fastFunctions
 }
 
-/** Where the functions of the fast table are, as plain numbers. */
+/** Returns the addresses of the functions of `fastSignatures` as plain numbers. */
 export function fastAddresses(): Record<FastName, number> {
   const rows = Object.entries(fastLibc()).map(([name, call]) => [name, Number(call.pointer)])
   return Object.fromEntries(rows) as Record<FastName, number>
 }
 
 /**
- * Functions of a library that Node exports, for a file that keeps its own table of them. Each has its address as
- * `pointer`, for a syscall batch. Throws unavailable where Node has no ffi.
+ * Binds a caller's own table of functions from a library that Node exports. Each function's
+ * `pointer` property is its address for a syscall batch. Throws `unavailable` if Node lacks
+ * node:ffi.
  */
 export function bindFunctions<const Table extends FunctionDefinitions>(
   table: Table,
@@ -211,8 +218,9 @@ export function bindFunctions<const Table extends FunctionDefinitions>(
 }
 
 /**
- * The address under which C calls `act`, on this thread and for as long as that lives. It must not throw. If it uses the
- * syscall batch, what calls it must not: a batch cannot be entered twice.
+ * Returns a C function pointer for `act`, which is valid on this thread for the thread's lifetime.
+ * `act` must not throw. If `act` uses the syscall batch, its C caller must not run in that batch,
+ * because a batch is not reentrant.
  */
 export function registerCallback<const Signature extends FunctionSignature>(
   signature: Signature,
@@ -223,14 +231,14 @@ export function registerCallback<const Signature extends FunctionSignature>(
   return lib.registerCallback(signature, act)
 }
 
-/** Reads and writes memory that a library owns. Nothing checks an address. */
+/** Returns functions that read and write memory that a library owns. Addresses are not checked. */
 export function nativeMemory(): NativeMemory {
   return open().ffi
 }
 
 /**
- * Places machine code where it can run and no longer be written, for good; its address. Throws
- * unavailable where the system allows no such memory.
+ * Copies machine code into permanent, read-only executable memory and returns its address. Throws
+ * `unavailable` if the system forbids such memory.
  */
 export function loadCode(code: Uint8Array): bigint {
   const calls = fastLibc()
@@ -242,10 +250,12 @@ export function loadCode(code: Uint8Array): bigint {
 }
 
 /**
- * Calls back from this thread's event loop whenever the descriptor can be read; for good: it is for
- * descriptors that live as long as the thread. It does not keep the process alive. Node does not
- * know of these calls: what they resolve or put off to the next tick waits until Node's next own
- * event, so use setImmediate for that. Throws unavailable.
+ * Calls `onReadable` from this thread's event loop whenever the descriptor is readable. The
+ * descriptor must stay open for the lifetime of the thread, but it does not keep the process alive.
+ * Throws `unavailable`.
+ *
+ * Node does not know about these callbacks. Promises and ticks that they trigger wait until Node's
+ * next own event, so use setImmediate for such work.
  */
 export function watchForGood(fd: number, onReadable: () => void): Watch {
   const { ffi } = open()
@@ -264,59 +274,65 @@ export function watchForGood(fd: number, onReadable: () => void): Watch {
   }
   watch.start()
   functions.uv_unref(handle)
-  // Node turns the loop once more at its end, when nothing of ours can be called: that would be a crash.
+  // Node runs the loop once more during exit, when calling into JavaScript would crash the process.
   process.once('exit', watch.stop)
   return watch
 }
 
-/** Stopped, a descriptor wakes nobody. It begins started. */
+/** Pauses and resumes the watching of a descriptor. A new watch is already started. */
 export interface Watch {
   readonly start: () => void
   readonly stop: () => void
 }
 
-/** Where the bytes lie, for structures that point to them. Keep the bytes for as long. */
+/**
+ * Returns the address of the bytes, for use in a C structure. The caller must keep the bytes alive
+ * while the address is in use.
+ */
 export function addressOf(bytes: ArrayBuffer | Uint8Array): bigint {
   return open().ffi.getRawPointer(bytes)
 }
 
-/** The errno that the last failed call on this thread has left. Ask before the next call. */
+/** Returns the errno of this thread's last failed call. Read it before making another call. */
 export function errno(): number {
   const { ffi, errnoAddress } = open()
   return ffi.getInt32(errnoAddress, 0)
 }
 
 /**
- * Returns the result of a call unless it is -1; then throws the error of the errno (systemError).
- * `what` says what was tried, with its values: "madvise of 4096 bytes at 0x7f00".
+ * Returns the result of a call, or throws the `systemError` for errno if the result is -1. `what`
+ * describes the operation and its values, for example "madvise of 4096 bytes at 0x7f00".
  */
 export function checked(what: string, result: number): number {
   if (result === -1) throw systemError(what, errno())
   return result
 }
 
-/** The same for calls that return a size, which is a bigint in the table. */
+/** Like `checked`, for calls that return a size as a bigint. */
 export function checkedSize(what: string, result: bigint): number {
   if (result === -1n) throw systemError(what, errno())
   return Number(result)
 }
 
-/** The kernel cannot do it here at all, or not for us; what else fails is a fault of the call. */
+/**
+ * The errors that mean a missing feature, privilege or resource. All other errors are attributed to
+ * the call itself.
+ */
 const unavailableErrors: ReadonlySet<string> = new Set([
   ...['ENOSYS', 'ENOTSUP', 'EPROTONOSUPPORT', 'EAFNOSUPPORT', 'ESOCKTNOSUPPORT'],
   ...['EPERM', 'ENOMEM', 'ENOBUFS', 'ENFILE', 'EMFILE', 'ENOSPC'],
 ])
 
-/** What to do about an error that has nothing to do with the values. */
+/** Suggested fixes for errors that do not depend on the call's arguments. */
 const remedies: Readonly<Record<string, string>> = {
   EPERM: 'run as root, or with CAP_NET_ADMIN; mounts and namespaces need CAP_SYS_ADMIN',
   EMFILE: 'raise the limit of open files',
 }
 
 /**
- * The error of a failed system call: unavailable where the kernel cannot do such a thing (or not
- * any more of it, or not for us), else internal. detail has `errno`, `name`
- * (EEXIST), and `text` where the kernel says more (netlink's extended acknowledgement).
+ * Creates the error for a failed system call. Its code is `unavailable` for a missing feature,
+ * privilege or resource, and `internal` otherwise. `detail` contains `errno`, its `name` (such as
+ * EEXIST), and the kernel's `text` from a netlink extended acknowledgement, if there is one.
  */
 export function systemError(what: string, number: number, text?: string): CodedError {
   const name = getSystemErrorName(-number)
@@ -331,14 +347,16 @@ export function systemError(what: string, number: number, text?: string): CodedE
   return new CodedError(code, message, { detail })
 }
 
-/** True for the error of a system call that failed with one of the names. */
+/**
+ * Reports whether the error is from a system call that failed with one of the named errno values.
+ */
 export function hasErrno(error: unknown, ...names: readonly string[]): error is CodedError {
   return error instanceof CodedError && names.some((name) => error.detail['name'] === name)
 }
 
 /**
- * Text with its end mark, as C functions take it. Throws invalid-argument for a text that would end
- * earlier.
+ * Converts text to a zero-terminated C string. Throws `invalid-argument` if the text contains a
+ * zero byte.
  */
 export function cString(text: string): Buffer {
   if (text.includes('\0')) throw new CodedError('invalid-argument', 'a path has no zero byte')
@@ -350,7 +368,10 @@ export function closeFd(fd: number): void {
   checked(`close of descriptor ${fd}`, libc().close(fd))
 }
 
-/** Advice of madvise: these pages are not needed now; a file's come back when they are touched. */
+/**
+ * Tells madvise that the pages are not needed now. File-backed pages are reloaded on the next
+ * access.
+ */
 export const MADV_DONTNEED = 4
 
 function open(): Door {
@@ -365,6 +386,6 @@ function openDoor(): Door {
   }
   // A null path means this program itself: libc, and whatever else Node exports (OpenSSL, libuv).
   const { functions } = ffi.dlopen(null, signatures)
-  // The address belongs to the thread, and so does this module.
+  // Each thread has its own errno, and also its own instance of this module.
   return { ffi, functions, errnoAddress: functions.__errno_location() }
 }

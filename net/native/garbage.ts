@@ -1,17 +1,21 @@
-// Garbage collection on request. V8 hands its collector only to contexts that are made under --expose-gc, and refuses
-// every code cache that was made under other flags, those of Node's own modules too: started with that flag, a command
-// takes a quarter longer. So it is set just while one empty context is made, by the first who asks in each thread.
+// Triggers garbage collection on request. V8 exposes its collector only to contexts that are
+// created while --expose-gc is set. Starting with that flag would invalidate all code caches,
+// including those of Node's own modules, and make a command 25% slower. Each thread therefore sets
+// the flag on first use, only long enough to create one empty context.
 
 let collect: NodeJS.GCFunction | undefined = globalThis.gc
 
-/** Collects all garbage of this thread, or only the young. */
+/** Collects this thread's garbage. A minor collection covers only the young generation. */
 export function collectGarbage(type: 'major' | 'minor' = 'major'): void {
   collect ??= findCollector()
   if (type === 'major') collect?.()
   else collect?.({ type })
 }
 
-/** Flags are the process's: undefined if another thread has just taken this one back, and found the next time. */
+/**
+ * V8 flags are shared by all threads, so this returns undefined if another thread has just cleared
+ * the flag. The next call tries again.
+ */
 function findCollector(): NodeJS.GCFunction | undefined {
   const { setFlagsFromString } = process.getBuiltinModule('node:v8')
   const { runInNewContext } = process.getBuiltinModule('node:vm')

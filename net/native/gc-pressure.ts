@@ -1,9 +1,10 @@
-// Young garbage: buffers that Node makes for each read of a socket, and that are done with at once.
+// Triggers cheap minor collections to free the short-lived buffers that Node allocates for each
+// socket read.
 //
-// To V8 they are small objects with much memory behind them. It sees no reason to look at the young
-// ones, and when 64 MB have come together it looks through the whole heap, old things and all: at
-// 100 MB/s that costs more than to move the bytes. So whoever moves many bytes says how many, and
-// after some MB the young ones alone are looked through, which takes a millisecond.
+// V8 sees these buffers as small objects, so it does not collect the young generation for them.
+// When their external memory reaches 64 MB, it collects the whole heap, which at 100 MB/s costs
+// more than moving the data. Code that moves much data therefore reports its byte counts here, and
+// a minor collection, which takes a millisecond, runs after every 24 MB.
 
 import { collectGarbage } from './garbage.ts'
 
@@ -11,7 +12,7 @@ const bytesMax = 24 * 1024 * 1024
 
 let bytesNoted = 0
 
-/** To be called with the length of what a socket has given. */
+/** Call this with the length of each buffer that is read from a socket. */
 export function noteBuffer(length: number): void {
   bytesNoted += length
   if (bytesNoted < bytesMax) return

@@ -1,10 +1,9 @@
-// Memory that system calls read and write: one block with an address that stays, carved up by
-// offsets. Numbers instead of objects: a packet is handled without making anything that would have
-// to be collected.
+// A block of memory at a fixed address, which system calls read and write. Its parts are identified
+// by numeric offsets, so that handling a packet allocates no objects.
 //
-// The block never crosses a boundary of 4 GiB, so that an address inside it is `high` and
-// `low + offset`, two 32-bit numbers that a DataView writes without a bigint. Pages that nobody has
-// touched cost nothing.
+// The block never crosses a 4 GiB boundary. An address in it can therefore be written as the two
+// 32-bit numbers `low + offset` and `high`, without a bigint. Pages use no physical memory until
+// they are touched.
 
 import { addressOf } from './ffi.ts'
 
@@ -24,7 +23,8 @@ export class Memory {
       const block = new ArrayBuffer(size)
       const base = addressOf(block)
       const low = Number(base & 0xffff_ffffn)
-      // What was refused is kept until the end, or the next try would get it again.
+      // Rejected blocks are kept until the loop ends, because the allocator would otherwise return
+      // the same address again.
       tries.push(block)
       if (low + size > 2 ** 32) continue
       this.bytes = new Uint8Array(block)
@@ -37,7 +37,7 @@ export class Memory {
     }
   }
 
-  /** Takes the next `size` bytes for good; returns their offset, a multiple of 64. */
+  /** Permanently allocates `size` bytes and returns their offset, which is a multiple of 64. */
   take(size: number): number {
     const at = this.#used
     this.#used = (at + size + 63) & ~63
@@ -45,12 +45,12 @@ export class Memory {
     return at
   }
 
-  /** The address of an offset, for an argument of a call. */
+  /** Returns the address of an offset as a bigint, for an FFI call. */
   address(offset: number): bigint {
     return this.#base + BigInt(offset)
   }
 
-  /** The same as a plain number, for a syscall batch. */
+  /** Returns the address of an offset as a plain number, for a syscall batch. */
   locate(offset: number): number {
     return this.#start + offset
   }

@@ -1,24 +1,27 @@
-// The syscall batch: C calls in a row for the price of less than one.
+// A syscall batch runs several C calls for less than the cost of one ordinary FFI call.
 //
-// node:ffi looks at each argument, so a call of five takes 0.9 us: more than OpenSSL needs to seal a
-// packet. Here arguments are plain numbers written into memory as they are (doubles), and the processor
-// goes through them by 65 bytes of code, the same for all batches:
+// node:ffi inspects every argument, so a call with five arguments takes 0.9 us, which is longer
+// than OpenSSL needs to encrypt a packet. A batch instead stores the arguments in a table of
+// doubles, and 65 bytes of machine code run the calls in that table:
 //
-//   call:  function | six arguments | its result         a call without a function is the end
+//   call:  function | six arguments | result         a null function ends the table
 //
-// The code is entered by twalk(3), which hands a tree's node to a function that it is given. Our
-// table is the only node of such a tree. twalk has two arguments and no result, which node:ffi makes
-// a call of 25 to 70 ns. (Memory with code in it: what V8 asks of the system, too.)
+// The machine code is entered through twalk(3), which calls a given function for each node of a
+// tree. The table poses as the tree's only node. twalk has two arguments and no result, so node:ffi
+// calls it in 25 to 70 ns. The code needs executable memory, which V8 requires anyway.
 
 import { assert } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
 import { type FastName, fastAddresses, fastLibc, loadCode } from './ffi.ts'
 import { Memory } from './memory.ts'
 
-/** Calls of one batch. */
+/** The maximum number of calls in one batch. */
 const callsMax = 32
 const tooMany = `a batch has at most ${callsMax} calls`
-/** Slots have 8 bytes. First the tree's node: its key and two children, zeros. Then the calls. */
+/**
+ * Each slot has 8 bytes. The table starts with the tree node, whose key and two children are zero.
+ * The calls follow it.
+ */
 const nodeSlots = 8
 const callSlots = 8
 const slotsMax = nodeSlots + callsMax * callSlots
@@ -33,9 +36,12 @@ export const batchCode: Readonly<Record<string, string>> = {
     '9e6200789e8300789ea400789ec500789e20013fd6601e00f973020191f1ffff17f30b40f9fd7bc2a8c0035fd6',
 }
 
-/** The calls of one thread. Nothing is left in it between two uses: who adds, runs. */
+/**
+ * The batch of one thread. It is shared, so code that adds calls must also run them before other
+ * code uses the batch.
+ */
 export class SyscallBatch {
-  /** Where the functions are that can be added. */
+  /** The addresses of the functions that can be added. */
   readonly callees: Readonly<Record<FastName, number>> = fastAddresses()
   readonly #twalk = fastLibc().twalk
   readonly #memory = new Memory((slotsMax + 1) * 8)
@@ -43,10 +49,13 @@ export class SyscallBatch {
   readonly #results = new Int32Array(this.#memory.bytes.buffer)
   readonly #table: bigint
   readonly #code: bigint
-  /** The slot behind the last call. */
+  /** The index of the slot after the last call. */
   #end = nodeSlots
 
-  /** Throws unavailable on a processor that we have no code for, or where none may be loaded. */
+  /**
+   * Throws `unavailable` on an unsupported architecture, or if the system forbids executable
+   * memory.
+   */
   constructor() {
     const code = batchCode[process.arch]
     if (code === undefined) {
@@ -74,13 +83,16 @@ export class SyscallBatch {
     this.#end = at + callSlots
   }
 
-  /** Makes this one call. */
+  /** Adds one call and runs the batch. */
   call(callee: number, a = 0, b = 0, c = 0, d = 0, e = 0): number {
     this.add(callee, a, b, c, d, e)
     return this.run()
   }
 
-  /** Makes the calls in their order. Returns the last one's result; errno() is its own, too. */
+  /**
+   * Runs the calls in order and returns the result of the last one. If that call failed, errno()
+   * gives the reason.
+   */
   run(): number {
     const end = this.#end
     this.#slots[end] = 0
@@ -92,7 +104,7 @@ export class SyscallBatch {
 
 let own: SyscallBatch | undefined
 
-/** This thread's batch. Throws unavailable. */
+/** Returns this thread's batch. Throws `unavailable`. */
 export function syscallBatch(): SyscallBatch {
   own ??= new SyscallBatch()
   return own

@@ -1,14 +1,17 @@
-// VIPs and conntrack: which flows must be forgotten, because their task serves no longer or is gone. Pure.
+// Computes which conntrack flows to a VIP must be deleted because their task has stopped serving or
+// no longer exists.
 
 import { containsIp, parseCidr, parseIp } from '../../core/base/address.ts'
 import type { NetworkState } from '../../core/dispatch/overlay.ts'
 import type { ConntrackFlow, FlowFilter } from '../linux/netlink/conntrack.ts'
 import type { VipPlan } from './vip.ts'
 
-/** Protocols whose flows know no end. */
+/** The protocols that have no way to close a flow. */
 const endless = ['udp', 'icmp', 'icmpv6'] as const
 
-/** The flows that must not outlive the step from one plan to the next. */
+/**
+ * Returns filters for the flows that must be deleted when the plan changes from `before` to `next`.
+ */
 export function flowsToForget(before: VipPlan, next: VipPlan): readonly FlowFilter[] {
   const filters: FlowFilter[] = []
   for (const row of before.values()) {
@@ -26,7 +29,7 @@ export function flowsToForget(before: VipPlan, next: VipPlan): readonly FlowFilt
       }
     }
   }
-  // What was sent to the VIP before there was a map would go on as it began.
+  // A flow that reached the VIP before its map existed would otherwise stay untranslated.
   for (const row of next.values()) {
     if (!before.has(row.vip)) {
       filters.push({ originalDestination: row.vip, replySource: row.vip })
@@ -36,9 +39,9 @@ export function flowsToForget(before: VipPlan, next: VipPlan): readonly FlowFilt
 }
 
 /**
- * The flows that an earlier agent has left in a container's namespace and that the plan does not
- * bear: to a VIP and rewritten to nobody, or to who is no task of it; or rewritten from an address
- * of the container's subnets that is no VIP any more.
+ * Returns filters for the flows that an earlier agent left in a container's namespace and that
+ * contradict the plan. These are flows to a VIP that do not lead to one of its tasks, and
+ * translated flows to an address in the container's subnets that is no longer a VIP.
  */
 export function strayFlows(
   flows: readonly ConntrackFlow[],

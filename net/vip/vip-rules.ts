@@ -1,10 +1,11 @@
-// VIPs in nftables: what brings a container's namespace from one plan to the next, in one step. Pure.
+// Builds the nftables operations that atomically move a container's namespace from one VIP plan to
+// the next.
 //
 //   table ip skep (and ip6 skep)
 //     map vips       10.0.1.2 -> goto of-3          one chain for each number of tasks
-//     map backends   10.0.1.2 . 0 -> 10.0.1.11      places keep their tasks; who leaves is replaced
+//     map backends   10.0.1.2 . 0 -> 10.0.1.11      tasks keep their index; a freed index is reused
 //   table inet skep
-//     set addresses4 10.0.1.2                       all VIPs, also those without tasks
+//     set addresses4 10.0.1.2                       all VIPs, including those without tasks
 
 import { memoized } from '../../core/base/maps.ts'
 import type { NftExpression } from '../linux/netlink/nft-expression.ts'
@@ -14,12 +15,15 @@ import { type VipPlan, type VipRow, vipDifference } from './vip.ts'
 
 const vipTable = 'skep'
 
-/** Before Docker's rules (dstnat, -100), so that ours decide. */
+/** This priority precedes Docker's rules (dstnat, -100), so that these rules take effect. */
 const natPriority = -105
 
 const families = { 4: 'ip', 6: 'ip6' } as const
 
-/** Refusing with ICMP of either version in the same words is for this family alone. */
+/**
+ * Rejections are in an inet table, because only that family can use one expression for both ICMP
+ * versions.
+ */
 const refusing = { family: 'inet', table: vipTable } as const
 
 interface Sets {
@@ -29,8 +33,9 @@ interface Sets {
 }
 
 /**
- * What brings a namespace from the plans of its networks to the next ones, in one step. Before undefined: nobody knows
- * what is there, so the tables are made anew. None: they are the same.
+ * Returns the operations that change a namespace from the plans `before` to the plans `next`. If
+ * `before` is undefined, the current state is unknown and the tables are recreated. The result is
+ * empty if nothing has changed.
  */
 export function vipBatch(
   before: readonly VipPlan[] | undefined,
@@ -56,7 +61,7 @@ const tables: readonly NftTable[] = [
   ...([4, 6] as const).map((version) => ({ family: families[version], table: vipTable })),
 ]
 
-/** Removes the tables. Throws ENOENT, in the kernel's words, where there are none. */
+/** The operations that remove the tables. They fail with ENOENT if the tables do not exist. */
 export const removeVips: readonly NftOperation[] = tables.map((table) => ({
   type: 'delete-table',
   ...table,
@@ -84,7 +89,8 @@ function makeNat(version: 4 | 6): readonly NftOperation[] {
   return [
     { type: 'add-set', ...sets.vips },
     { type: 'add-set', ...sets.backends },
-    // What the container sends itself, and what comes through one that forwards for others.
+    // The output hook sees the container's own packets, and prerouting sees packets that it
+    // forwards for others.
     ...(['output', 'prerouting'] as const).flatMap((hook): NftOperation[] => [
       {
         type: 'add-chain',
@@ -97,7 +103,10 @@ function makeNat(version: 4 | 6): readonly NftOperation[] {
   ]
 }
 
-/** Behind the translation: whatever is for a VIP still has found no task. */
+/**
+ * Builds the rules that reject packets which are still addressed to a VIP after NAT, because the
+ * VIP has no task.
+ */
 function makeRefusal(): readonly NftOperation[] {
   const refusals = ([4, 6] as const).flatMap((version) => {
     const isRefused: readonly NftExpression[] = [
@@ -134,7 +143,7 @@ function makeRefusal(): readonly NftOperation[] {
   ]
 }
 
-/** The rows are those that differ; the sizes are of all. */
+/** The rows are only those that have changed, but the sizes cover all rows. */
 function change(
   version: 4 | 6,
   { from, to }: Readonly<Record<'from' | 'to', readonly VipRow[]>>,
@@ -157,7 +166,7 @@ function change(
   const chains = [...sizes.to].filter((size) => !sizes.from.has(size))
   const unused = [...sizes.from].filter((size) => !sizes.to.has(size))
   const where = { family: families[version], table: vipTable }
-  // Deleted before added: the same key may be in both.
+  // Elements are deleted before others are added, because the same key may be in both lists.
   return [
     ...chains.flatMap((size) => makeChain(version, size)),
     ...merged('delete-elements', goes),
@@ -169,7 +178,10 @@ function change(
   ]
 }
 
-/** The numbers of tasks that its VIPs have, by version: each needs a chain. */
+/**
+ * Returns the distinct task counts of the plan's VIPs for each IP version. Each count needs its own
+ * chain.
+ */
 const sizesOf = memoized((plan: VipPlan) => {
   const sizes = { 4: new Set<number>(), 6: new Set<number>() }
   plan.forEach(({ version, backends }) => {
@@ -182,7 +194,7 @@ function chainOf(size: number): string {
   return `of-${size}`
 }
 
-/** The chain that chooses one of so many tasks. */
+/** Builds the chain that picks one of `size` tasks at random. */
 function makeChain(version: 4 | 6, size: number): readonly NftOperation[] {
   const where = { family: families[version], table: vipTable, chain: chainOf(size) }
   const expressions: readonly NftExpression[] = [
@@ -239,7 +251,7 @@ function textsOf(elements: readonly NftElement[]): {
   return { list, set: new Set(list) }
 }
 
-/** The changes of one kind, one operation for each set. */
+/** Merges the changes of one type into a single operation for each set. */
 function merged(type: Change['type'], changes: readonly Change[]): readonly NftOperation[] {
   const bySet = new Map<string, { of: NftSet; elements: NftElement[] }>()
   for (const change of changes) {

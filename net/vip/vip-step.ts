@@ -1,5 +1,5 @@
-// A step from the plans of a container's networks to the next ones. It is worked out once for all containers that are
-// on the same networks: what is left for each is the kernel's part. Pure.
+// Computes the step from the current VIP plans of a container's networks to the next plans. The
+// result is cached, so that all containers on the same networks share one computation.
 
 import { memoized } from '../../core/base/maps.ts'
 import type { FlowFilter } from '../linux/netlink/conntrack.ts'
@@ -12,11 +12,11 @@ type Plans = readonly VipPlan[]
 
 export interface VipStep {
   readonly operations: readonly NftOperation[]
-  /** To be forgotten after them. */
+  /** The conntrack flows to delete after the operations have been applied. */
   readonly flows: readonly FlowFilter[]
 }
 
-/** The very same step for whoever has the same plans, in the same order. */
+/** Returns the step. Callers with the same plans in the same order get the same object. */
 export function vipStep(before: Plans, next: Plans): VipStep {
   return stepsFrom(interned(before))(interned(next))
 }
@@ -28,7 +28,10 @@ const stepsFrom = memoized((before: Plans) =>
   }),
 )
 
-/** One list for all that have the same items. */
+/**
+ * Returns one canonical array for all arrays with the same items, so that the array can be a cache
+ * key.
+ */
 function interned(plans: Plans): Plans {
   return plans.reduce((list, plan) => extended(list)(plan), noPlans)
 }

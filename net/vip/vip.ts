@@ -1,46 +1,54 @@
-// VIPs: how one container's namespace turns a service's address into the address of a task. Here is the plan
-// out of the networks' state; vip-rules.ts makes nftables' rules of it, vip-flows.ts says what conntrack
-// forgets. Pure.
+// Plans how a container's namespace translates a service's virtual IP (VIP) to the address of a
+// task. vip-rules.ts turns the plan into nftables rules, and vip-flows.ts selects the conntrack
+// flows to delete.
 //
-//   packet to 10.0.1.2 --map vips--> goto of-3: a number n of 0..2 --map backends, 10.0.1.2 . n-->
-//     task's address (DNAT); the flow keeps it, whatever the maps say later
-//   still addressed to 10.0.1.2 behind that: no task serves; refused at once, so nobody hangs
+//   packet to 10.0.1.2 --map vips--> goto of-3: random n from 0 to 2 --map backends, 10.0.1.2 . n-->
+//     task's address (DNAT); the flow keeps this address even if the maps change
+//   still addressed to 10.0.1.2 afterwards: no task is serving, so reject immediately
 //
-// A task that stops serving gets no new flow. Its TCP connections live on while it is there; its
-// other flows know no end, so they are forgotten at once and their next packet chooses anew. When
-// it is gone, so are all its flows, and a TCP client gets a reset instead of nothing.
+// A task that stops serving gets no new flows. Its TCP connections continue as long as the task
+// exists. Its other flows cannot be closed, so they are deleted immediately and their next packet
+// picks another task. When the task is gone, all of its flows are deleted, so that a TCP client
+// gets a reset instead of hanging.
 
 import { formatIp, parseIp } from '../../core/base/address.ts'
 import type { ServiceId } from '../../core/base/id.ts'
 import { changedKeys, memoized } from '../../core/base/maps.ts'
 import type { NetworkState, OverlayService } from '../../core/dispatch/overlay.ts'
 
-/** One VIP. */
+/** One VIP and the tasks behind it. */
 export interface VipRow {
   readonly vip: string
   readonly version: 4 | 6
   readonly serviceId: ServiceId
-  /** Addresses of serving tasks; the place of each is its number in the map. */
+  /**
+   * The addresses of the serving tasks. A task's index in this list is its key in the nftables map.
+   */
   readonly backends: readonly string[]
-  /** Addresses of tasks that serve no longer, or not yet, and are still there. */
+  /**
+   * The addresses of tasks that exist but are not serving, because they are starting or stopping.
+   */
   readonly others: readonly string[]
 }
 
-/** VIP -> row. */
+/** Maps each VIP to its row. */
 export type VipPlan = ReadonlyMap<string, VipRow>
 
 export const noVips: VipPlan = new Map()
 
-/** The VIPs of one network, and the state that they are made of. All containers of a node share them. */
+/**
+ * The VIP plan of one network and the state from which it was computed. All containers on a node
+ * share it.
+ */
 export interface NetworkVips {
   readonly state: NetworkState
   readonly plan: VipPlan
 }
 
 /**
- * The VIPs of a network. Only services that have changed since `before`, or whose tasks have, are looked at; other
- * rows are the same objects, and backends keep their places. A VIP whose service is gone stays, refusing, while a task
- * of it is there.
+ * Computes the VIP plan of a network. Only services that have changed since `before`, or whose
+ * tasks have changed, are recomputed. Other rows remain the same objects, and backends keep their
+ * indexes. The VIP of a removed service stays and rejects traffic until its last task is gone.
  */
 export function planVips(state: NetworkState, before?: NetworkVips): NetworkVips {
   const had = before?.plan ?? noVips
@@ -74,18 +82,23 @@ function changedServices(before: NetworkState, after: NetworkState): ReadonlySet
   return new Set([...changedKeys(before.services, after.services), ...ofEndpoints])
 }
 
-/** Of two plans, the rows in which they differ. */
+/** The rows that differ between two plans. */
 export interface VipDifference {
   readonly from: VipPlan
   readonly to: VipPlan
 }
 
-/** By the earlier plan, then the later: one container after the other asks for the same. */
+/**
+ * The difference is cached for each pair of plans, because many containers request the same pair.
+ */
 const differencesFrom = memoized((before: VipPlan) =>
   memoized((next: VipPlan) => differenceOf(before, next)),
 )
 
-/** From the plans of a container's networks to the next ones, of the same networks in the same order. */
+/**
+ * Returns the rows that differ between two lists of plans. Both lists must cover the same networks
+ * in the same order.
+ */
 export function vipDifference(before: readonly VipPlan[], next: readonly VipPlan[]): VipDifference {
   const parts = next.map((plan, at) => differencesFrom(before[at] ?? noVips)(plan))
   return {
@@ -121,7 +134,7 @@ function vipsOf(service: OverlayService): readonly { vip: string; version: 4 | 6
   })
 }
 
-/** The addresses of a service's tasks, by version. */
+/** The addresses of a service's tasks for one IP version. */
 interface Addresses {
   readonly serving: readonly string[]
   readonly others: readonly string[]
@@ -130,7 +143,7 @@ type Group = Readonly<Record<4 | 6, Addresses>>
 
 const noGroup: Group = { 4: { serving: [], others: [] }, 6: { serving: [], others: [] } }
 
-/** Of these services. */
+/** Collects the task addresses of the services in `ids`. */
 function groupsOf(state: NetworkState, ids: ReadonlySet<ServiceId>): ReadonlyMap<ServiceId, Group> {
   const groups = new Map<
     ServiceId,
@@ -151,7 +164,7 @@ function groupsOf(state: NetworkState, ids: ReadonlySet<ServiceId>): ReadonlyMap
   return groups
 }
 
-/** The row of a service that the network no longer has; undefined once its tasks are gone too. */
+/** Returns the row for a removed service, or undefined once all of its tasks are gone. */
 function leftOf(row: VipRow, groups: ReadonlyMap<ServiceId, Group>): VipRow | undefined {
   const group = (groups.get(row.serviceId) ?? noGroup)[row.version]
   const there = new Set([...group.serving, ...group.others])
@@ -159,7 +172,10 @@ function leftOf(row: VipRow, groups: ReadonlyMap<ServiceId, Group>): VipRow | un
   return others.length === 0 ? undefined : { ...row, backends: [], others }
 }
 
-/** The wanted ones, each at the place that it had; holes are filled with new ones, then the last. */
+/**
+ * Orders the wanted addresses so that existing ones keep their index. Gaps are filled with new
+ * addresses first, and then from the end of the list.
+ */
 function placed(places: readonly string[], wanted: readonly string[]): readonly string[] {
   const want = new Set(wanted)
   const kept = new Set(places.filter((address) => want.has(address)))

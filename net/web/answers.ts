@@ -1,10 +1,11 @@
-// Answers that a node gives by itself: plain text that says what happened, never markup.
+// The HTTP responses that the proxy generates itself. They explain the situation in plain text, and
+// never contain markup.
 
 import type { Fields, ResponseHead } from './message.ts'
 
 export interface OwnAnswer {
   readonly status: number
-  /** ASCII; a line end is added. */
+  /** The body, in ASCII. A newline is appended unless the status is 200. */
   readonly text: string
   readonly fields?: Fields
 }
@@ -32,7 +33,7 @@ const reasons: Readonly<Record<number, string>> = {
   505: 'HTTP Version Not Supported',
 }
 
-/** Its head and its body; that is empty for a request of the method HEAD. */
+/** Builds the head and body of a response. The body is empty for a HEAD request. */
 export function spellAnswer(
   { status, text, fields = [] }: OwnAnswer,
   method: string,

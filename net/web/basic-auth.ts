@@ -1,11 +1,14 @@
-// HTTP Basic authentication (RFC 7617): whether the Authorization field of a request names a user with his password.
+// Checks the user name and password in a request's Authorization header (HTTP Basic authentication,
+// RFC 7617).
 //
-// A hash takes up to seconds, so a thread of its own makes them, one at a time, and ends when it has nothing to do.
-// The queue before it is short, and who has guessed least goes first: guessers wait for each other, and lose their
-// places to other clients. Verdicts are remembered for each client apart. Else a guesser who is told "busy" at once,
-// but "right" at once for a password that somebody else has used, could try thousands a second.
+// Hashing a password can take seconds, so a separate thread hashes them one at a time and exits
+// when idle. Its queue is short, and clients with fewer failed attempts go first, so attackers
+// mostly delay each other. Results are cached per client. With a shared cache, an attacker who gets
+// "busy" immediately for unknown passwords and "right" immediately for another client's password
+// could test thousands per second.
 //
-// A name that is no user's takes the same way, with the hash of one who is: time does not tell who exists.
+// An unknown user name is checked against the hash of an existing user, so that timing does not
+// reveal which users exist.
 
 import { isUtf8 } from 'node:buffer'
 import type { Worker } from 'node:worker_threads'
@@ -16,20 +19,28 @@ import { startWorker } from '../base/assets.ts'
 import { makeRandomBytes, sha256 } from '../secure/crypto.ts'
 import type { PasswordQuestion } from './password.worker.ts'
 
-/** `busy`: it was not looked at; the client may ask again. */
+/** `busy` means that the password was not checked, and that the client may try again. */
 export type Verdict = 'right' | 'wrong' | 'busy'
 
 export const passwordLimits = {
-  /** Of the field; htpasswd takes 255 bytes each for name and password. */
+  /**
+   * The maximum length of the Authorization header. htpasswd allows 255 bytes each for the name and
+   * the password.
+   */
   authorizationCharactersMax: 1_024,
-  /** Passwords that wait for their hash, and those of them that one client may have. */
+  /** The maximum number of passwords in the queue, in total and per client. */
   waitingMax: 32,
   waitingPerClientMax: 4,
-  /** Requests that wait for the same password: a page asks for all its parts at once. */
+  /**
+   * The maximum number of requests that wait for the same check. A browser requests all resources
+   * of a page concurrently.
+   */
   requestsPerCheckMax: 256,
-  /** Right verdicts, wrong ones, and clients that have guessed: of each so many are remembered. */
+  /**
+   * The size of each cache: accepted passwords, rejected passwords, and failure counts per client.
+   */
   rememberedMax: 4_096,
-  /** The thread holds some 10 MB, and starts in 50 ms. */
+  /** The thread exits after this idle time. It uses about 10 MB, and takes 50 ms to start. */
   idleMs: 5_000,
 } as const
 
@@ -37,33 +48,40 @@ interface Check {
   readonly key: string
   readonly client: string
   readonly question: PasswordQuestion
-  /** If not, the hash is another's, and the verdict is "wrong" whatever the thread says. */
+  /**
+   * If false, the hash belongs to another user, and the verdict is "wrong" regardless of the
+   * comparison.
+   */
   readonly isUser: boolean
   readonly requests: ((verdict: Verdict) => void)[]
 }
 
 export class PasswordChecker {
   readonly #onError: ((error: unknown) => void) | undefined
-  /** Salts the keys of what is remembered: no password stays in memory. */
+  /** Cache keys are hashed with this salt, so that no password stays in memory. */
   readonly #salt = makeRandomBytes(32)
-  /** Apart, so that guesses push out no right verdict. */
+  /** The two caches are separate, so that failed attempts cannot evict accepted passwords. */
   readonly #right = new Map<string, true>()
   readonly #wrong = new Map<string, true>()
-  /** Wrong verdicts by client, since the thread has started. */
+  /** The number of failed attempts per client since the thread started. */
   readonly #guesses = new Map<string, number>()
   #waiting: Check[] = []
   #current: Check | undefined
   #thread: Worker | undefined
   #idleTimer: NodeJS.Timeout | undefined
 
-  /** `onError`: the thread has failed, and who waited was told "busy". The next check starts another. */
+  /**
+   * `onError` is called if the thread fails. Waiting requests then get "busy", and the next check
+   * starts a new thread.
+   */
   constructor(onError?: (error: unknown) => void) {
     this.#onError = onError
   }
 
   /**
-   * Calls back once: before it returns if the verdict is known or there is no room, else from an event of Node's.
-   * `client` is an address without a port. May be called from callbacks that Node does not know of.
+   * Calls `onVerdict` once. The call is synchronous if the result is cached or the queue is full,
+   * and otherwise comes from Node's event loop. `client` is an address without a port. This method
+   * may be called from callbacks that Node does not know about.
    */
   check(
     auth: BasicAuth,
@@ -75,7 +93,7 @@ export class PasswordChecker {
     if (verdict !== undefined) onVerdict(verdict)
   }
 
-  /** Ends the thread; who waits is told "busy". */
+  /** Stops the thread. Waiting requests get the verdict "busy". */
   close(): void {
     const checks = [...(this.#current === undefined ? [] : [this.#current]), ...this.#waiting]
     clearTimeout(this.#idleTimer)
@@ -87,7 +105,7 @@ export class PasswordChecker {
     for (const check of checks) tell(check, 'busy')
   }
 
-  /** Undefined: the request waits. */
+  /** Returns the verdict, or undefined if the request has been queued. */
   #begin(
     request: { auth: BasicAuth; authorization: string | undefined; client: string },
     onVerdict: (verdict: Verdict) => void,
@@ -114,7 +132,10 @@ export class PasswordChecker {
     return this.#enqueue({ key, client, question, isUser, requests: [onVerdict] })
   }
 
-  /** Of two lines for a name the last counts, as with Traefik. A stranger gets the same user's each time. */
+  /**
+   * Returns the htpasswd line to check. The last line for a name wins, as in Traefik. An unknown
+   * name always maps to the same existing user.
+   */
   #lineFor({ users }: BasicAuth, name: string): { line: string; isUser: boolean } {
     const start = `${name}:`
     const own = users.filter((line) => line.startsWith(start)).at(-1)
@@ -138,7 +159,10 @@ export class PasswordChecker {
     return undefined
   }
 
-  /** By the guesses of their clients, those that wait before them included; else as they came. */
+  /**
+   * Sorts the waiting checks by the number of failed and already queued attempts of their client,
+   * and then by arrival.
+   */
   #inTurn(): readonly Check[] {
     const counts = new Map<string, number>()
     const ranked = this.#waiting.map((check) => {
@@ -206,14 +230,17 @@ function tell(check: Check, verdict: Verdict): void {
   for (const onVerdict of check.requests) onVerdict(verdict)
 }
 
-/** Forgets what was set longest ago. */
+/** Stores an entry, and evicts the oldest entry if the map is full. */
 function remember<T>(map: Map<string, T>, key: string, value: T): void {
   map.delete(key)
   map.set(key, value)
   if (map.size > passwordLimits.rememberedMax) map.delete(map.keys().next().value ?? key)
 }
 
-/** Name and password are UTF-8, as all browsers of today send them. */
+/**
+ * Parses an Authorization header. The name and password must be UTF-8, which all current browsers
+ * send.
+ */
 function parseCredentials(
   authorization: string | undefined,
 ): { readonly name: string; readonly password: string } | undefined {
@@ -227,7 +254,9 @@ function parseCredentials(
   return { name: text.slice(0, colon), password: text.slice(colon + 1) }
 }
 
-/** Who has one IPv6 address has its whole /64. */
+/**
+ * Returns the /64 network of an IPv6 address, because a single client usually controls a whole /64.
+ */
 function networkOf(address: string): string {
   const ip = /^::ffff:/i.test(address) ? undefined : parseIp(address)
   return ip === undefined ? address : formatCidr(subnetOf({ ip, prefix: 64 }))

@@ -1,16 +1,19 @@
-// Bytes that wait, first in, first out. They are copied into blocks of one size, so that a million pieces of one byte
-// cost a megabyte; an empty queue holds no block.
+// A FIFO queue of bytes. The bytes are copied into fixed-size blocks, so a million one-byte chunks
+// use only a megabyte. An empty queue holds no block.
 
 import { present } from '../../core/base/assert.ts'
 
 const blockBytes = 16 * 1024
-/** Blocks that a thread keeps for the next use: one for each stream of a busy connection. */
+/**
+ * The number of free blocks that a thread keeps for reuse, which is enough for every stream of a
+ * busy connection.
+ */
 const spareBlocksMax = 128
 const spareBlocks: Uint8Array[] = []
 
 export class ByteQueue {
   readonly #blocks: Uint8Array[] = []
-  /** In the first block. */
+  /** The offset of the first byte within the first block. */
   #start = 0
   #size = 0
 
@@ -30,7 +33,10 @@ export class ByteQueue {
     }
   }
 
-  /** Some of the first bytes, at least one; valid until they are dropped. */
+  /**
+   * Returns at least one byte from the front of the queue. The bytes are valid until they are
+   * dropped.
+   */
   peek(sizeMax = blockBytes): Uint8Array {
     const size = Math.min(sizeMax, this.#size, blockBytes - this.#start)
     return present(this.#blocks[0], 'the first block').subarray(this.#start, this.#start + size)

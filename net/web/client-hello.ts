@@ -1,6 +1,6 @@
-// The name that a client of TLS asks for, read from its first bytes without taking part in the handshake. Pure.
+// Extracts the server name (SNI) from a TLS ClientHello, without taking part in the handshake.
 //
-//   record     22 | version | length u16 | ...             a hello may lie in several
+//   record     22 | version | length u16 | ...             a hello may span several records
 //   hello      1 | length u24 | version | random 32 | session u8+ | ciphers u16+ | compression u8+ | extensions u16+
 //   extension  type u16 | data u16+                        type 0: list u16+ of (0 | name u16+)
 //
@@ -8,12 +8,15 @@
 
 export type ClientHello =
   | { readonly type: 'more' | 'not-tls' }
-  /** Without a name where it has none, or cannot be read: OpenSSL says what is wrong with it. */
+  /**
+   * The name is absent if the hello has none or is malformed. OpenSSL reports a malformed hello
+   * later.
+   */
   | { readonly type: 'hello'; readonly name?: string }
 
 const handshake = 22
 const recordHeadBytes = 5
-/** Browsers send 2 kB. */
+/** This limit is generous, because a browser's hello has about 2 kB. */
 const helloBytesMax = 32_768
 
 export function readClientHello(bytes: Buffer): ClientHello {

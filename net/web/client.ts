@@ -1,7 +1,7 @@
-// A client of the web thread, once it is known to ask for one of our names: its connection, and what becomes of each of
-// its requests.
+// Handles a client connection that the web thread has decided to serve, and routes each of its
+// requests:
 //
-//   name --> certificate covers it? --> ACME challenge? --> path --> to HTTPS? --> password --> its own links to a task
+//   host name --> certificate check --> ACME challenge? --> path --> redirect to HTTPS? --> password --> task
 
 import { parseIp } from '../../core/base/address.ts'
 import type { Descriptors } from '../balance/descriptors.ts'
@@ -31,32 +31,41 @@ import type { StreamTools } from './stream-tools.ts'
 import type { TaskLinks } from './task-links.ts'
 import type { TlsSession } from './tls-session.ts'
 
-/** What a client needs of its thread. */
+/** The services of the web thread that a client uses. */
 export interface ClientHost extends ExchangeHost {
   readonly tools: StreamTools
   readonly links: TaskLinks
   readonly descriptors: Descriptors
   readonly sites: () => Sites
-  /** True while a service publishes that port, and gets the clients of other names. */
+  /**
+   * Reports whether a service also publishes the port, and receives the clients that request other
+   * host names.
+   */
   readonly isShared: (scheme: Scheme) => boolean
   readonly budget: HeadBudget
   readonly checkPassword: PasswordChecker['check']
-  /** Connections of one address to one upstream, as far as that has a bound. */
+  /**
+   * The number of connections for each upstream and client address. Only upstreams with a limit are
+   * counted.
+   */
   readonly connectionCounts: Map<string, number>
 }
 
 export interface Arrival {
   readonly fd: number
   readonly scheme: Scheme
-  /** Who has connected, and to what. */
+  /** The source and destination of the TCP connection. */
   readonly pair: ProxiedPair
-  /** What that one has said in a PROXY header. */
+  /** The addresses from the connection's PROXY header, if it had one. */
   readonly proxied: ProxiedPair | undefined
   readonly atMs: number
   readonly onClosed: () => void
 }
 
-/** The client as one upstream sees it. */
+/**
+ * The client's identity for one upstream, which depends on the load balancers that the upstream
+ * trusts.
+ */
 interface Visit {
   readonly upstream: Upstream
   readonly origin: Origin
@@ -64,9 +73,15 @@ interface Visit {
 }
 
 const challengePath = /^\/\.well-known\/acme-challenge\/([\w-]{1,256})$/
-/** A task's silence is noticed first, so that its client gets an answer. */
+/**
+ * The client's timeout is this much longer than the task's, so that the client still gets an error
+ * response.
+ */
 const graceMs = 2_000
-/** Upstreams and names to which one connection may have links at a time. */
+/**
+ * The maximum number of link pools per connection. There is a pool for each upstream and server
+ * name.
+ */
 const poolsMax = 256
 
 export class WebClient {
@@ -75,14 +90,15 @@ export class WebClient {
   readonly #arrival: Arrival
   readonly #budget: HeadBudget
   readonly #pools = new Map<string, LinkPool>()
-  /** Its keys of `connectionCounts`. */
+  /** The keys of `connectionCounts` under which this connection is counted. */
   #counted: Set<string> | undefined
   #connection: ClientConnection | undefined
-  /** The name that its certificate was chosen for. */
+  /** The name of the site whose certificate was presented. */
   #shownName = ''
   #idleMsMax: number
   #linkCount = 0
-  // Most clients ask for one name and one service, again and again.
+  // The last lookups are cached, because most clients repeatedly request the same host name and
+  // service.
   #last: { authority: string; sites: Sites; name: string; site: Site | OwnAnswer } | undefined
   #visit: Visit | undefined
 
@@ -100,12 +116,12 @@ export class WebClient {
     })
   }
 
-  /** No request is under way. */
+  /** True if no request is in progress. */
   get isIdle(): boolean {
     return this.#connection?.isIdle ?? true
   }
 
-  /** It speaks TLS, and is shown the certificate of this site. */
+  /** Starts TLS with a session that presents this site's certificate. */
   secure(session: TlsSession, site: Site): void {
     this.#shownName = site.name
     this.stream.secure(session)
@@ -120,7 +136,7 @@ export class WebClient {
     else this.#connection.retire()
   }
 
-  /** Once a second. */
+  /** Enforces the timeouts. It is called once a second. */
   expire(nowMs: number): void {
     const { stream } = this
     const connection = this.#connection
@@ -134,7 +150,10 @@ export class WebClient {
       stream.fail()
   }
 
-  /** While a link is dialed or in use, its own bounds end the wait. */
+  /**
+   * Extra idle time while a link to a task is being dialed or used, because the link has its own
+   * timeouts.
+   */
   get #heldMs(): number {
     return this.#linkCount > 0 ? headMsMax : 0
   }
@@ -180,7 +199,7 @@ export class WebClient {
     return isCovered ? site : misdirected
   }
 
-  /** Sends it to HTTPS, asks for a password, or forwards it. */
+  /** Redirects the request to HTTPS, asks for a password, or forwards the request. */
   #admit(exchange: Exchange, head: RequestHead, found: Routed & { readonly site: Site }): void {
     const { route, site } = found
     const { upstream, basicAuth } = route
@@ -196,7 +215,7 @@ export class WebClient {
     const onVerdict = exchange.awaitVerdict((verdict) => {
       if (verdict !== 'right')
         return exchange.answer(verdict === 'busy' ? busy : ask(basicAuth.realm))
-      // One is checked: the task must not see another.
+      // Only one Authorization header has been checked, so the task must not receive any others.
       const fields = withoutFields(head.fields, (one) => one === 'authorization')
       if (!basicAuth.isRemoved) fields.push('Authorization', authorization ?? '')
       this.#forward(exchange, { ...head, fields }, { ...found, visit, name })
@@ -211,7 +230,7 @@ export class WebClient {
   ): void {
     const { upstream, pair, origin } = visit
     if (!this.#count(visit)) return exchange.answer(greedy(upstream))
-    // HTTP/2 has no way to switch.
+    // HTTP/2 does not support protocol upgrades, so such a request uses HTTP/1.1.
     const protocol =
       route.protocol === 'h2c' && head.upgrade !== undefined ? 'http' : route.protocol
     const serverName = protocol === 'https' && parseIp(name) === undefined ? name : ''
@@ -238,13 +257,19 @@ export class WebClient {
     exchange.forward({ method, target, authority, fields, length, takesTrailers, upgrade }, pool)
   }
 
-  /** A balancer asks for all names by one connection, for as long as it likes. */
+  /**
+   * Drops unused pools and checks the limit. A load balancer may request any number of names over
+   * one long-lived connection.
+   */
   #hasRoomForPool(): boolean {
     for (const [key, pool] of this.#pools) if (pool.isEmpty) this.#pools.delete(key)
     return this.#pools.size < poolsMax
   }
 
-  /** A PROXY header is believed by those services that list its sender. */
+  /**
+   * Determines the client's address for an upstream. A PROXY header counts only if the upstream
+   * trusts its sender.
+   */
   #visitOf(upstream: Upstream): Visit {
     if (this.#visit?.upstream === upstream) return this.#visit
     const { pair: own, proxied, scheme } = this.#arrival
@@ -260,7 +285,10 @@ export class WebClient {
     return this.#visit
   }
 
-  /** False if its address has as many other connections to the upstream as that allows. */
+  /**
+   * Counts this connection for the upstream. Returns false if the client's address has reached the
+   * upstream's limit.
+   */
   #count({ upstream, origin }: Visit): boolean {
     const { clientConnectionsMax } = upstream.policy
     if (clientConnectionsMax === 0 || origin.isTrusted) return true
@@ -275,7 +303,7 @@ export class WebClient {
     return true
   }
 
-  /** The client's own place has a descriptor for its first link. */
+  /** Reserves descriptors for links. The client's own reservation already covers its first link. */
   readonly #places = {
     take: (): boolean => {
       if (this.#linkCount > 0 && !this.#host.descriptors.take()) return false
@@ -300,13 +328,19 @@ export class WebClient {
   }
 }
 
-/** A balancer that has ended TLS itself says so: to send its client to HTTPS would never end. */
+/**
+ * Reports whether the client used HTTPS. A trusted load balancer may have terminated TLS, and a
+ * redirect would then loop forever.
+ */
 function isSecure(head: RequestHead, origin: Origin): boolean {
   if (origin.scheme === 'https') return true
   return origin.isTrusted && fieldOf(head.fields, 'x-forwarded-proto') === 'https'
 }
 
-/** Browsers would keep it for good, also when HTTPS is switched off. */
+/**
+ * Builds a redirect to HTTPS. It has a max-age, because browsers would otherwise cache it even
+ * after HTTPS is disabled.
+ */
 function redirect(name: string, target: string): OwnAnswer {
   const place = `https://${name.includes(':') ? `[${name}]` : name}${target === '*' ? '' : target}`
   return { status: 308, text: place, fields: ['Location', place, 'Cache-Control', 'max-age=3600'] }

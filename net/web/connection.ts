@@ -1,63 +1,86 @@
-// What the web thread asks of a connection, whichever version of HTTP it speaks, and what that has below it.
+// The interfaces of the web thread's HTTP connections, which are the same for all HTTP versions,
+// and of the byte stream beneath them.
 
 import type { RequestHead, RequestSink, ResponseSink } from './message.ts'
 
-/** Bytes both ways over a socket, with TLS or without. It calls its user only from turns of its own. */
+/**
+ * A bidirectional byte stream over a socket, with or without TLS. It never calls its user from
+ * within one of the user's calls.
+ */
 export interface ByteStream {
-  /** Who is told from now on. */
+  /** Sets the receiver of the stream's events. */
   readonly use: (user: ByteStreamUser) => void
-  /** Takes a copy of all the bytes; small writes of one turn leave together. False: `onDrain` comes when it has room. */
+  /**
+   * Copies and sends the bytes. Small writes in one turn are combined. If this returns false, the
+   * stream is full and `onDrain` follows.
+   */
   readonly write: (bytes: Uint8Array) => boolean
-  /** The same for a text with a character for each byte. */
+  /** Like `write`, for latin1 text. */
   readonly writeText: (text: string) => boolean
-  /** No `onData` and no `onEnd` until `resume`. */
+  /** Suspends `onData` and `onEnd` until `resume` is called. */
   readonly pause: () => void
   readonly resume: () => void
-  /** Says that nothing more will come, after all that was written. */
+  /** Half-closes the stream after all written data has been sent. */
   readonly end: () => void
-  /** Closes in good order, after all that was written. The user hears nothing more. */
+  /**
+   * Closes the stream gracefully after all written data has been sent. The user gets no more
+   * events.
+   */
   readonly close: () => void
-  /** Closes at once, so that the other side hears of a break. The user hears nothing more. */
+  /** Closes the stream immediately, so that the peer sees a reset. The user gets no more events. */
   readonly reset: () => void
-  /** Does something when all that is ready in this turn was served. */
+  /** Runs `act` after all ready descriptors of this turn have been served. */
   readonly soon: (act: () => void) => void
-  /** Of the steady clock, as of this turn. */
+  /** Returns the monotonic time at the start of this turn. */
   readonly nowMs: () => number
 }
 
 export interface ByteStreamUser {
   /** The bytes are valid only during the call. */
   readonly onData: (bytes: Buffer) => void
-  /** The other side has ended in good order; it may still read. */
+  /** The peer has half-closed the stream, and may still be reading. */
   readonly onEnd: () => void
-  /** It has broken, or was silent for too long, and is closed. */
+  /** The stream has failed or timed out, and is now closed. */
   readonly onBreak: () => void
   readonly onDrain: () => void
 }
 
-/** Speaks to a client. It is its stream's user, and closes it. */
+/**
+ * An HTTP connection with a client. It receives the events of its byte stream and is responsible
+ * for closing it.
+ */
 export interface ClientConnection {
-  /** No request is under way or begun. */
+  /** True if no request is in progress or partly received. */
   readonly isIdle: boolean
-  /** Called once a second: ends what has taken too long for its head. */
+  /** Closes the connection if a request head is taking too long. It is called once a second. */
   readonly expire: (nowMs: number) => void
-  /** Takes no more requests, and closes when those under way have ended. */
+  /**
+   * Stops accepting requests, and closes the connection when the current requests have finished.
+   */
   readonly retire: () => void
 }
 
-/** Speaks to a task, for one client connection. It is its stream's user, and closes it when it is of no more use. */
+/**
+ * An HTTP connection to a task on behalf of one client connection. It closes its byte stream when
+ * it can no longer be used.
+ */
 export interface TaskConnection {
-  /** It can take a request now. */
+  /** True if the connection can accept another request now. */
   readonly hasRoom: boolean
-  /** No request is under way. */
+  /** True if no request is in progress. */
   readonly isIdle: boolean
-  /** Only while it has room. */
+  /** Sends a request. Call this only while `hasRoom` is true. */
   readonly send: (head: RequestHead, response: TaskResponseSink) => RequestSink
-  /** Takes no more requests, and closes when those under way have ended. */
+  /**
+   * Stops accepting requests, and closes the connection when the current requests have finished.
+   */
   readonly retire: () => void
 }
 
 export interface TaskResponseSink extends ResponseSink {
-  /** In place of `abort`: the task says that it has not begun the request (REFUSED_STREAM, GOAWAY; RFC 9113, 8.7). */
+  /**
+   * Called instead of `abort` if the task guarantees that it has not processed the request
+   * (REFUSED_STREAM, GOAWAY; RFC 9113, 8.7).
+   */
   readonly refuse: () => void
 }

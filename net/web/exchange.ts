@@ -1,11 +1,12 @@
-// An exchange: one request between its client and a task. It holds the request until a link is there, sends it once more
-// where that can do no harm, and answers by itself where no task does.
+// An exchange carries one request and its response between a client and a task. It holds the
+// request until a link to a task is available, retries once if that is safe, and generates an error
+// response if no task responds.
 //
 //   held --link--> sent --head--> answering --end--> over
-//    ^  \           |  \--it breaks, and cannot be sent again--> 502, or 504 after silence
+//    ^  \           |  \--the link fails and a retry is not safe--> 502, or 504 after a timeout
 //    |   no task: 503
-//    '--------------'  it breaks before any answer: once, if it is idempotent and has no body (RFC 9110, 9.2.2),
-//                     or if a task of HTTP/2 says that it has not begun it and its body is small
+//    '--------------'  one retry if the link fails before any response, and either the request is idempotent
+//                      and has no body (RFC 9110, 9.2.2), or an HTTP/2 task refused it and its body is small
 
 import { present } from '../../core/base/assert.ts'
 import type { TaskId } from '../../core/base/id.ts'
@@ -26,21 +27,24 @@ import {
 } from './message.ts'
 import type { TaskLink } from './task-links.ts'
 
-/** What an exchange needs of its thread. */
+/** The services of the web thread that an exchange uses. */
 export interface ExchangeHost {
   readonly soon: (act: () => void) => void
-  /** Of each final head. */
+  /** Counts the status of each final response. */
   readonly countAnswer: (serviceName: string, status: number) => void
 }
 
 const idempotent: ReadonlySet<string> = new Set(['GET', 'HEAD', 'OPTIONS', 'PUT', 'DELETE'])
-/** What it takes besides its head. */
+/** The estimated memory use of an exchange, not counting its head. */
 const exchangeBytes = 1_024
-/** Most calls of gRPC are smaller, and none is idempotent: one that crosses its task's GOAWAY would be lost. */
+/**
+ * Request bodies up to this size are kept for a retry. Most gRPC calls are smaller, and would
+ * otherwise fail if they crossed a task's GOAWAY.
+ */
 const copiedBytesMax = 16 * 1024
 
 export class Exchange implements RequestSink, LinkUser {
-  /** '' until it has a route. */
+  /** The name is empty until the request has been routed. */
   serviceName = ''
   avoided: TaskId | undefined
   readonly isFragile: boolean
@@ -48,24 +52,27 @@ export class Exchange implements RequestSink, LinkUser {
   readonly #budget: HeadBudget
   readonly #response: ResponseSink
   readonly #method: string
-  /** From `forward` until its answer begins. */
+  /** The request head, which is kept from `forward` until the response begins. */
   #head: RequestHead | undefined
-  /** Of the budget, until then. */
+  /** The bytes that are charged to the head budget until the response begins. */
   #takenBytes = 0
   #state: 'held' | 'sent' | 'answering' | 'over' = 'held'
   #pool: LinkPool | undefined
   #link: TaskLink | undefined
   #request: RequestSink | undefined
-  /** Of the body, while it is held. */
+  /** The request body that has arrived while the request is held. */
   #body: ByteQueue | undefined
-  /** Of the body that a task of HTTP/2 was sent; `lost` once that is not all of it. */
+  /**
+   * A copy of the body that was sent to an HTTP/2 task, for a retry. It is `lost` once the copy
+   * would be incomplete.
+   */
   #copy: ByteQueue | 'lost' | undefined
   #onVerdict: ((verdict: Verdict) => void) | undefined
   #hasEnded = false
   #trailers: Fields | undefined
   #hasInterim = false
 
-  /** It is over at once, and answered, where the budget has no room for its head. */
+  /** If the head exceeds the budget, the exchange responds with 503 and is over immediately. */
   constructor(
     { host, budget }: { readonly host: ExchangeHost; readonly budget: HeadBudget },
     head: RequestHead,
@@ -83,13 +90,16 @@ export class Exchange implements RequestSink, LinkUser {
     return this.#state === 'over'
   }
 
-  /** What is to be given the verdict on its password. That holds nothing of a request that has ended before. */
+  /**
+   * Returns a callback for the password verdict. The callback releases `act` if the request
+   * finishes first, so that its memory is freed.
+   */
   awaitVerdict(act: (verdict: Verdict) => void): (verdict: Verdict) => void {
     this.#onVerdict = act
     return this.#takeVerdict.bind(this)
   }
 
-  /** Sends it on, with this head. */
+  /** Forwards the request with this head over a link from the pool. */
   forward(head: RequestHead, pool: LinkPool): void {
     this.#head = head
     this.#pool = pool
@@ -99,7 +109,7 @@ export class Exchange implements RequestSink, LinkUser {
       this.answer({ status: 503, text: 'this node has too many connections' })
   }
 
-  /** Answers it without a task. */
+  /** Responds to the request without involving a task. */
   answer(answer: OwnAnswer): void {
     const { head, body } = spellAnswer(answer, this.#method)
     const response = this.#response
@@ -178,7 +188,8 @@ export class Exchange implements RequestSink, LinkUser {
   }
 
   onEnd(trailers: Fields | undefined): void {
-    // A task of HTTP/2 may still take the rest of the request, and is told if that breaks off.
+    // The exchange stays active, because an HTTP/2 task may still be reading the request and must
+    // learn if it is aborted.
     this.#response.end(trailers)
   }
 
@@ -186,7 +197,10 @@ export class Exchange implements RequestSink, LinkUser {
     this.#response.resume()
   }
 
-  /** `isUntouched`: the task says that it has not begun it. */
+  /**
+   * Handles a failed link. `isUntouched` is true if the task guarantees that it has not processed
+   * the request.
+   */
   onBreak(isUntouched: boolean): void {
     const link = this.#link
     const pool = this.#pool
@@ -231,7 +245,7 @@ export class Exchange implements RequestSink, LinkUser {
   }
 
   #dropCopy(): void {
-    // Its block is used again.
+    // Dropping the bytes returns their block for reuse.
     if (typeof this.#copy === 'object') this.#copy.drop(this.#copy.size)
     this.#copy = 'lost'
   }
@@ -244,7 +258,10 @@ export class Exchange implements RequestSink, LinkUser {
     request?.abort()
   }
 
-  /** Its final head has been given, or never will. */
+  /**
+   * Releases the request's memory once the final response head has been sent or the request has
+   * been aborted.
+   */
   #settle(status: number | undefined): void {
     this.#budget.giveBack(this.#takenBytes)
     this.#head = undefined
@@ -263,7 +280,7 @@ export class Exchange implements RequestSink, LinkUser {
   }
 }
 
-/** The exchange as a task connection sees it. */
+/** Adapts an exchange to the interface that a task connection calls. */
 class TaskSide implements TaskResponseSink {
   readonly #exchange: Exchange
 

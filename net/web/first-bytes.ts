@@ -1,5 +1,6 @@
-// What a client's first bytes say of whom it wants. They are looked at, not taken: who wants none of our names may be
-// given to the service that publishes the port, untouched. Pure.
+// Determines the protocol and the requested host name from a client's first bytes. The bytes are
+// only peeked at, so that a client for an unknown name can be passed unchanged to the service that
+// publishes the port.
 
 import { hasCode } from '../../core/base/error.ts'
 import { type ProxyHeader, parseProxyHeader } from '../balance/proxy-protocol.ts'
@@ -8,20 +9,21 @@ import { readClientHello } from './client-hello.ts'
 import { nameOf } from './sites.ts'
 
 export interface FirstBytes {
-  /** `other`: nothing that this port speaks. */
+  /** `other` means a protocol that this port does not support. */
   readonly protocol: 'tls' | 'http1' | 'http2' | 'other'
-  /** Absent where it has none, or where nobody has asked for it. */
+  /** Absent if the client sent no host name, or if the name was not needed. */
   readonly name?: string
   readonly proxy?: ProxyHeader
 }
 
 const preface = 'PRI * HTTP/2.0\r\n'
-/** A socket holds so much in any case. */
+/** A socket's receive buffer always holds at least this many bytes, so they can be peeked at. */
 const lookedBytesMax = 32_768
 
 /**
- * Undefined: more must come. `isProxy`: it may begin with a PROXY header. `isShared`: another service has the same
- * port, so that a request in clear is read as far as its Host.
+ * Returns undefined if more bytes are needed. If `isProxy` is true, the bytes may start with a
+ * PROXY header. If `isShared` is true, another service uses the same port, so a plaintext request
+ * is read up to its Host header.
  */
 export function readFirstBytes(
   all: Buffer,
@@ -34,7 +36,7 @@ export function readFirstBytes(
   return found === undefined || proxy === 'none' ? found : { ...found, proxy }
 }
 
-/** A listed balancer need not send one: it may speak HTTP itself. */
+/** The PROXY header is optional, because a trusted load balancer may send plain HTTP instead. */
 function readProxy(bytes: Buffer): ProxyHeader | 'none' | undefined {
   try {
     return parseProxyHeader(bytes)
@@ -56,7 +58,7 @@ function readClear(bytes: Buffer, isShared: boolean): FirstBytes | undefined {
   const text = bytes.toString('latin1', 0, isShared ? lookedBytesMax : preface.length)
   if (text.startsWith(preface)) return { protocol: 'http2' }
   if (preface.startsWith(text)) return undefined
-  // Of TLS, and what else is no text, no end of a line is waited for.
+  // Binary data such as TLS is recognized immediately, without waiting for the end of a line.
   if (!/^[\r\nA-Za-z]/.test(text)) return { protocol: 'other' }
   if (!isShared) return { protocol: 'http1' }
   const end = text.search(/[^\r\n]\r?\n\r?\n/)

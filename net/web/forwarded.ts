@@ -1,19 +1,23 @@
-// What a task is told of its client: X-Forwarded-For, -Proto, -Host, -Port, -Prefix and X-Real-IP. Whatever a client says
-// under such names is dropped, unless it is a balancer that the service lists. Pure.
+// Adds the headers that describe the client to a task: X-Forwarded-For, -Proto, -Host, -Port,
+// -Prefix and X-Real-IP. Such headers from the client are dropped, unless the client is a load
+// balancer that the service trusts.
 
 import type { Scheme } from '../balance/web/web-messages.ts'
 import { type Fields, fieldOf, type RequestHead, withoutFields } from './message.ts'
 
 export interface Origin {
   readonly address: string
-  /** It is a balancer of the service's list. */
+  /** True if the client is one of the service's trusted load balancers. */
   readonly isTrusted: boolean
   readonly scheme: Scheme
-  /** That it has asked for. */
+  /** The port to which the client connected. */
   readonly port: number
 }
 
-/** `prefix`: what was stripped from the path, if anything. */
+/**
+ * Returns the header fields to send to the task. `prefix` is the part that was stripped from the
+ * path, if any.
+ */
 export function forwardedFields(
   head: RequestHead,
   origin: Origin,
@@ -42,7 +46,10 @@ export function forwardedFields(
   ]
 }
 
-/** True for a field by which a client would say who he is. `name` is in lower case. */
+/**
+ * Reports whether a client could use this header to claim an identity. `name` must be in lower
+ * case.
+ */
 export function isClaim(name: string): boolean {
   const first = name.charCodeAt(0)
   if (first === 0x78)
@@ -51,8 +58,9 @@ export function isClaim(name: string): boolean {
 }
 
 /**
- * CGI and its heirs spell all signs as "_", and give each field to the program as a variable: there X_Real_IP is X-Real-IP,
- * and Proxy is HTTP_PROXY (CVE-2016-5385).
+ * Reports whether a header could be mistaken for a protected one. CGI and similar interfaces turn
+ * headers into variables and replace punctuation with "_", so X_Real_IP equals X-Real-IP, and Proxy
+ * becomes HTTP_PROXY (CVE-2016-5385).
  */
 function isDisguised(name: string): boolean {
   if (name === 'proxy') return true

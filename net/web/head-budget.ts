@@ -1,14 +1,15 @@
-// The memory of heads and trailers whose answer has not begun: each connection of HTTP/2 may have a hundred. All share
-// one budget. Who has used that up must not keep others out, so each connection has a little of its own besides. Pure.
+// Limits the memory for the heads and trailers of requests that are waiting for a response. Each
+// HTTP/2 connection can have a hundred of them. All connections share one budget. Each connection
+// also has a small allowance of its own, so that one client cannot lock out the others.
 
 import type { Fields } from './message.ts'
 
 const sharedBytesMax = 64 * 1024 * 1024
 const ownBytesMax = 16 * 1024
-/** What a text takes besides its characters. */
+/** The estimated memory overhead of a string. */
 const textBytes = 24
 
-/** Of a thread; with `shared`, of one of its connections. */
+/** The budget of the whole thread, or of one connection if `shared` is given. */
 export class HeadBudget {
   readonly #shared: HeadBudget | undefined
   #bytes = 0
@@ -17,7 +18,10 @@ export class HeadBudget {
     this.#shared = shared
   }
 
-  /** Counts them in any case, until they are given back; false if they are too many. */
+  /**
+   * Charges the bytes and returns false if the budget is exceeded. The caller must give them back
+   * in either case.
+   */
   take(bytes: number): boolean {
     this.#bytes += bytes
     if (this.#shared === undefined) return this.#bytes <= sharedBytesMax

@@ -1,25 +1,34 @@
-// The links of one client connection to one upstream, and its requests that wait for one. A client of HTTP/1.1 needs
-// one link; one of HTTP/2 as many as it has requests at a time, unless the task speaks HTTP/2 as well.
+// Manages the links (connections to tasks) from one client connection to one upstream, and the
+// requests that are waiting for a link. An HTTP/1.1 client needs one link. An HTTP/2 client needs
+// one per concurrent request, unless the task also uses HTTP/2.
 
 import type { TaskId } from '../../core/base/id.ts'
 import type { LinkRequest, TaskLink, TaskLinks } from './task-links.ts'
 
 export interface LinkUser {
-  /** It cannot be sent again, should the task have closed a kept link just now. */
+  /**
+   * True if the request cannot be retried, which matters if the task has just closed an idle link.
+   */
   readonly isFragile: boolean
-  /** Has broken it off: it wants a new link, to another task if there is one. */
+  /**
+   * A task that has failed this request. The request then needs a new link, preferably to another
+   * task.
+   */
   readonly avoided: TaskId | undefined
-  /** Once; undefined: there is none to be had. */
+  /** Called once with a link, or with undefined if no link can be established. */
   readonly onLink: (link: TaskLink | undefined) => void
 }
 
 export interface LinkPoolOptions extends Omit<LinkRequest, 'avoided' | 'onDialed' | 'onClosed'> {
   readonly links: TaskLinks
-  /** Of descriptors, for each link that is open or dialed. */
+  /** Reserves a descriptor for each link that is open or being dialed. */
   readonly places: { readonly take: () => boolean; readonly giveBack: () => void }
 }
 
-/** Servers close kept connections after 2 s (gunicorn) or 5 s (Node, Apache), and say nothing of it before. */
+/**
+ * A request that cannot be retried uses only links that were active this recently. Servers close
+ * idle connections without warning after 2 s (gunicorn) or 5 s (Node, Apache).
+ */
 const freshMsMax = 1_000
 
 export class LinkPool {
@@ -32,12 +41,12 @@ export class LinkPool {
     this.options = options
   }
 
-  /** It has no link, and dials none. */
+  /** True if no link is open or being dialed. */
   get isEmpty(): boolean {
     return this.#open.length + this.#dialing.size === 0
   }
 
-  /** One that has room now, if there is any. */
+  /** Returns an open link that can take the request now, if there is one. */
   find(user: LinkUser): TaskLink | undefined {
     if (user.avoided !== undefined) return undefined
     const isShared = this.options.protocol === 'h2c'
@@ -52,7 +61,10 @@ export class LinkPool {
     return undefined
   }
 
-  /** Its `onLink` is called later, unless it leaves before. False: there is no descriptor for it. */
+  /**
+   * Queues a request, whose `onLink` is called later unless it leaves first. Returns false if no
+   * descriptor is free for a link.
+   */
   wait(user: LinkUser): boolean {
     if (this.#dialing.size < this.#needed(this.#waiting.length + 1) && !this.#dial(user))
       return false
@@ -65,7 +77,7 @@ export class LinkPool {
     if (at >= 0) this.#waiting.splice(at, 1)
   }
 
-  /** Its client is gone, and so are the requests. */
+  /** Closes all links after the client has disconnected. */
   close(): void {
     const { links, places } = this.options
     for (const id of this.#dialing) {
@@ -108,7 +120,7 @@ export class LinkPool {
   #hand(link: TaskLink | undefined): void {
     const waiting = this.#waiting
     while (link?.connection.hasRoom === true && waiting.length > 0) waiting.shift()?.onLink(link)
-    // Those for whom nothing is being dialed any more.
+    // Each remaining request without a dial in progress either starts a new dial or fails.
     for (
       let [user] = waiting;
       this.#dialing.size < this.#needed(waiting.length);

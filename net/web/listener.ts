@@ -1,5 +1,6 @@
-// Port 80 or 443 in the web thread: it accepts clients, waits for their first bytes, and makes a WebClient of each that
-// wants one of our names. The others go to the service that publishes the port, or are told that there is none.
+// Listens on port 80 or 443 in the web thread. It accepts clients, waits for their first bytes, and
+// creates a WebClient for each client that requests a configured host name. Other clients go to the
+// service that publishes the port, or get an error if there is no such service.
 
 import type { Cidr } from '../../core/base/address.ts'
 import { hasCode, reasonOf } from '../../core/base/error.ts'
@@ -31,18 +32,21 @@ export interface ListenerOptions {
   readonly log: Log
 }
 
-/** A client whose first bytes have not come yet. */
+/** A client whose first bytes have not arrived yet. */
 interface Newcomer extends Served {
   readonly fd: number
   readonly client: SocketAddress
   readonly atMs: number
-  /** All that its descriptor has reported. */
+  /** All epoll events that have been reported for the descriptor so far. */
   events: number
 }
 
-/** Each may be a handshake: so many take some 5 ms, and then the others have their turn. */
+/**
+ * Each new client may need a TLS handshake. This many take about 5 ms, after which other
+ * descriptors are served.
+ */
 const acceptsPerTurn = 16
-/** Records of TLS with a fatal alert (RFC 8446, 6). */
+/** TLS records that contain a fatal alert (RFC 8446, 6). */
 const alerts = {
   unrecognizedName: Buffer.of(21, 3, 3, 0, 2, 2, 112),
   internalError: Buffer.of(21, 3, 3, 0, 2, 2, 80),
@@ -54,7 +58,10 @@ export class Listener {
   readonly #newcomers = new Set<Newcomer>()
   readonly #clients = new Set<WebClient>()
   #socket: { readonly fd: number; isWatched: boolean } | undefined
-  /** The balancers of the service that publishes the port; undefined: none does. */
+  /**
+   * The trusted load balancers of the service that publishes the port, or undefined if no service
+   * publishes it.
+   */
   #publisher: readonly Cidr[] | undefined
 
   constructor(options: ListenerOptions) {
@@ -79,7 +86,7 @@ export class Listener {
     return this.#publisher !== undefined
   }
 
-  /** True while it does not accept for want of descriptors; `expire` tries again. */
+  /** True while accepting is paused for lack of descriptors. `expire` resumes it. */
   get isPaused(): boolean {
     return this.#socket?.isWatched === false
   }
@@ -88,14 +95,14 @@ export class Listener {
     this.#publisher = publisher && parseProxies(publisher)
   }
 
-  /** The descriptor is ours from now on. */
+  /** Starts accepting on the descriptor, and takes ownership of it. */
   listen(fd: number): void {
     this.unlisten()
     this.#socket = { fd, isWatched: false }
     this.#watch()
   }
 
-  /** Those that have come go on. */
+  /** Stops accepting. Existing clients are not affected. */
   unlisten(): void {
     const { loop } = this.#options.host.tools
     if (this.#socket?.isWatched === true) loop.remove(this.#socket.fd)
@@ -103,7 +110,7 @@ export class Listener {
     this.#socket = undefined
   }
 
-  /** Requests under way end, and no others are taken. */
+  /** Stops accepting clients and requests, but lets the current requests finish. */
   retire(): void {
     this.unlisten()
     for (const newcomer of this.#newcomers) this.#sendAway(newcomer)
@@ -115,12 +122,13 @@ export class Listener {
     for (const client of this.#clients) client.stream.fail()
   }
 
-  /** Once a second. */
+  /** Enforces the timeouts. It is called once a second. */
   expire(nowMs: number): void {
     const { loop } = this.#options.host.tools
     this.#watch()
     for (const newcomer of this.#newcomers) {
-      // The other service may be one that speaks first.
+      // A silent client may be waiting for the other service on this port, whose protocol could
+      // have the server speak first.
       if (nowMs - newcomer.atMs >= headMsMax) this.#sendAway(newcomer)
     }
     for (const client of this.#clients) loop.attempt(() => client.expire(nowMs))
@@ -139,11 +147,12 @@ export class Listener {
       const fd = loop.calls.accept(socket.fd)
       if (fd === -EAGAIN) return
       if (fd < 0 && exhaustedResults.has(fd)) {
-        // The kernel would go on telling of clients that cannot be taken.
+        // The listener leaves epoll, which would otherwise keep reporting clients that cannot be
+        // accepted.
         socket.isWatched = false
         return loop.remove(socket.fd)
       }
-      // Others tell of a client that is gone already.
+      // Any other error concerns a single client that has already disconnected.
       if (fd >= 0) this.#take(fd, loop.calls.peer())
     }
   }
@@ -228,7 +237,10 @@ export class Listener {
     web.stream.close()
   }
 
-  /** To the service that publishes the port; where none does, it is closed. */
+  /**
+   * Hands the client to the service that publishes the port, or closes the connection if there is
+   * no such service.
+   */
   #sendAway(newcomer: Newcomer): void {
     const { scheme, host, report } = this.#options
     const { fd, client } = newcomer
@@ -248,7 +260,10 @@ export class Listener {
   }
 }
 
-/** Mostly it is somebody who has mixed the two ports up. */
+/**
+ * Rejects a client that uses the wrong protocol, usually because it has confused the HTTP and HTTPS
+ * ports.
+ */
 function refuse({ stream }: WebClient, scheme: Scheme): void {
   const text = `bad request: this port speaks ${scheme.toUpperCase()}, ask for ${scheme}://...`
   answerAndClose(stream, { status: 400, text })

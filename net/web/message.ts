@@ -1,57 +1,80 @@
-// HTTP messages apart from their version: what client connections (HTTP/1.1, HTTP/2) and task connections (the same)
-// say to each other, by way of an exchange.
+// HTTP messages in a form that is independent of the protocol version. Client connections and task
+// connections pass them to each other through an exchange.
 //
 //   client connection --Send--> exchange --Send--> task connection
 //        ResponseSink <--------          <-------- calls head, data, end
 //   calls data, end   -------->          --------> RequestSink
 //
-// Texts are bytes, a character for each (latin1). Whoever reads a message has checked it: names are tokens, values have
-// no CR, LF or NUL, the body is as long as the head says.
+// Strings are latin1, with one character per byte. The connection that parses a message also
+// validates it: names are tokens, values contain no CR, LF or NUL, and the body has the announced
+// length.
 
-/** Name, value, name, value. Names are spelt as they came; none is a pseudo-header or belongs to one connection alone. */
+/**
+ * Alternating names and values. Names keep their original case. Pseudo-headers and hop-by-hop
+ * fields are excluded.
+ */
 export type Fields = readonly string[]
 
-/** The length of a body that ends when it ends: chunks, DATA frames, or the end of the connection. */
+/** The length of a body that is delimited by chunks, DATA frames or the end of the connection. */
 export const unknownLength = -1
 
 export interface RequestHead {
   readonly method: string
-  /** Path and query, beginning with a slash; or "*". */
+  /** The path and query, which start with a slash, or "*". */
   readonly target: string
-  /** Of the Host field or :authority, with the port if it had one. */
+  /** The value of Host or :authority, including the port if one was given. */
   readonly authority: string
-  /** Without Host, Content-Length, Transfer-Encoding, TE, Connection and what that names. Cookies are one field. */
+  /**
+   * The fields except Host, Content-Length, Transfer-Encoding, TE, Connection and those that
+   * Connection lists. Cookies are joined into one field.
+   */
   readonly fields: Fields
-  /** Bytes of the body, or unknownLength. With 0 there is none, but `end` is called all the same. */
+  /** The length of the body in bytes, or unknownLength. `end` is called even if the length is 0. */
   readonly length: number
-  /** The client has said "TE: trailers", as gRPC does. */
+  /** True if the client sent "TE: trailers", as gRPC clients do. */
   readonly takesTrailers: boolean
-  /** The protocol that an HTTP/1.1 client asks to switch to: "websocket". After status 101 all is body, both ways. */
+  /**
+   * The protocol to which an HTTP/1.1 client wants to upgrade, such as "websocket". After status
+   * 101, all data in both directions is body.
+   */
   readonly upgrade: string | undefined
 }
 
 export interface ResponseHead {
-  /** Below 200, but for 101, another head follows. */
+  /** A status below 200, other than 101, is followed by another head. */
   readonly status: number
-  /** May be empty. */
+  /** The reason phrase, which may be empty. */
   readonly reason: string
-  /** Without Transfer-Encoding, Connection and what that names. Content-Length stays, once: answers to HEAD have it too. */
+  /**
+   * The fields except Transfer-Encoding, Connection and those that Connection lists. One
+   * Content-Length is kept, because responses to HEAD need it too.
+   */
   readonly fields: Fields
-  /** Bytes that follow, or unknownLength. With 0 nothing does but `end`, without trailers. */
+  /**
+   * The length of the body in bytes, or unknownLength. If it is 0, only `end` follows, without
+   * trailers.
+   */
   readonly length: number
 }
 
 /**
- * One party of an exchange, as the other sees it. After `abort`, by either, and after both have called `end`, all is
- * over, and further calls do nothing. Any call may lead to calls back before it returns.
+ * One party of an exchange, as the other party sees it. The exchange is over when either party
+ * calls `abort` or both have called `end`, and later calls do nothing. Any call may cause calls in
+ * the opposite direction before it returns.
  */
 export interface MessageSink {
-  /** Takes all the bytes, which are valid only during the call. False: it is full, and calls `resume` when it has room. */
+  /**
+   * Accepts all of the bytes, which are valid only during the call. If it returns false, the sink
+   * is full and will call `resume` later.
+   */
   readonly data: (bytes: Uint8Array) => boolean
   readonly end: (trailers?: Fields) => void
-  /** The caller, whose `data` has returned false, has room again. */
+  /** Signals that the caller, whose `data` had returned false, can accept data again. */
   readonly resume: () => void
-  /** The caller has broken off: to others that must not look like a good end. */
+  /**
+   * Signals that the caller has failed. The receiver must not let this look like a normal end of
+   * the message.
+   */
   readonly abort: () => void
 }
 
@@ -61,16 +84,19 @@ export interface ResponseSink extends MessageSink {
   readonly head: (head: ResponseHead) => void
 }
 
-/** Begins an exchange. `response` is not called before this has returned. */
+/** Starts an exchange. `response` is not called before this function has returned. */
 export type Send = (head: RequestHead, response: ResponseSink) => RequestSink
 
-/** Of all heads and trailers, in each version. */
+/** The limits for heads and trailers in all HTTP versions. */
 export const headBytesMax = 64 * 1024
 export const fieldsMax = 100
-/** From its first byte, or from the start of a connection, to its last. */
+/**
+ * The time limit for receiving a head, measured from its first byte or from the start of the
+ * connection.
+ */
 export const headMsMax = 10_000
 
-/** The value of the first field with this name, which is given in lower case. */
+/** Returns the value of the first field with this name. `name` must be in lower case. */
 export function fieldOf(fields: Fields, name: string): string | undefined {
   for (let at = 0; at < fields.length; at += 2) {
     const own = fields[at]
@@ -79,7 +105,7 @@ export function fieldOf(fields: Fields, name: string): string | undefined {
   return undefined
 }
 
-/** `isDropped` is asked with names in lower case. */
+/** Returns the fields for which `isDropped` is false. The predicate receives lower-case names. */
 export function withoutFields(fields: Fields, isDropped: (name: string) => boolean): string[] {
   const kept: string[] = []
   for (let at = 0; at < fields.length; at += 2) {

@@ -1,5 +1,5 @@
-// OpenSSL's TLS as the executable exports it: the functions that we call, and the numbers of openssl/ssl.h and bio.h for
-// what are macros there.
+// Binds the TLS functions of OpenSSL, which Node exports, and defines the values of the macros from
+// openssl/ssl.h and bio.h.
 
 import { bindFunctions } from '../native/ffi.ts'
 
@@ -82,13 +82,13 @@ export type OpenSsl = ReturnType<typeof bindFunctions<typeof signatures>>
 
 let functions: OpenSsl | undefined
 
-/** Throws unavailable where Node has no ffi. */
+/** Returns the bound functions. Throws `unavailable` if Node lacks node:ffi. */
 export function openSsl(): OpenSsl {
   functions ??= bindFunctions(signatures)
   return functions
 }
 
-/** What OpenSSL says of this thread's oldest failure; all of them are forgotten. */
+/** Returns the text of this thread's oldest OpenSSL error, and clears the error queue. */
 export function takeOpenSslError(): string {
   const calls = openSsl()
   const text = Buffer.alloc(256)

@@ -1,12 +1,12 @@
-// Whether a password is the one that a hash of an htpasswd file was made of. It takes up to seconds: only
-// password.worker.ts calls it. The one importer of bcryptjs.
+// Checks a password against a hash from an htpasswd file. This can take seconds, so only
+// password.worker.ts calls it. This is the only file that imports bcryptjs.
 
 import { compareSync } from 'bcryptjs'
 import { unreachable } from '../../core/base/assert.ts'
 import type { PasswordHash } from '../../core/object/password-hash.ts'
 import { isEqual, legacyDigest } from '../secure/crypto.ts'
 
-/** The time that it takes tells nothing of where the hashes differ. */
+/** Reports whether the password matches the hash. The comparison takes constant time. */
 export function matchesHash(password: string, hash: PasswordHash): boolean {
   switch (hash.type) {
     case 'bcrypt':
@@ -28,7 +28,10 @@ const alphabet = './0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwx
 /** The bytes of the digest in the order in which they are printed. */
 const printedBytes = [[0, 6, 12], [1, 7, 13], [2, 8, 14], [3, 9, 15], [4, 10, 5], [11]]
 
-/** FreeBSD's md5crypt, which APR has with a magic of its own (apr_md5_encode). */
+/**
+ * Implements FreeBSD's md5crypt. APR uses the same algorithm with a different magic string
+ * (apr_md5_encode).
+ */
 function md5Crypt(password: Buffer, { magic, salt }: { magic: string; salt: string }): string {
   const start = [
     password,

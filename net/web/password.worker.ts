@@ -1,4 +1,5 @@
-// The program of the thread that hashes passwords for basic-auth.ts: each message is answered with true or false.
+// The entry point of the thread that hashes passwords for basic-auth.ts. It responds to each
+// message with true or false.
 
 import { parentPort } from 'node:worker_threads'
 import { present } from '../../core/base/assert.ts'

@@ -1,11 +1,12 @@
-// Sites: which name and path lead to which upstream. Each change of the table makes another; none is changed. Pure.
+// Maps host names and paths to upstreams. A `Sites` object is immutable, and each change to the
+// host table creates a new one.
 
 import { type Cidr, containsIp, formatIp, parseCidr, parseIp } from '../../core/base/address.ts'
 import type { HostSite, SiteRoute } from '../../core/dispatch/host-table.ts'
 import type { WebTableChange, WebUpstream } from '../balance/web/web-messages.ts'
 
 export interface Site extends Omit<HostSite, 'routes'> {
-  /** The longest path first. */
+  /** The routes, with the longest path first. */
   readonly routes: readonly Route[]
   readonly hasPasswords: boolean
 }
@@ -20,19 +21,19 @@ export interface Upstream extends WebUpstream {
 
 export interface Routed {
   readonly route: Route
-  /** What the task is asked for. */
+  /** The request target to send to the task. */
   readonly target: string
 }
 
 export class Sites {
   readonly accountThumbprint: string | undefined
-  /** Balancers that any service lists. */
+  /** The load balancers that at least one service trusts. */
   readonly proxies: readonly Cidr[]
   readonly #upstreams: Map<string, Upstream>
   readonly #sites: Map<string, Site>
   readonly #ofAddresses: readonly Site[]
 
-  /** Those before with the change laid over them. */
+  /** Creates the result of applying `change` to `before`. */
   constructor(change: WebTableChange, before?: Sites) {
     const { sites, upstreams, removedSites = [], removedUpstreams = [] } = change
     this.#upstreams = new Map(before === undefined ? [] : before.#upstreams)
@@ -69,14 +70,14 @@ export class Sites {
     this.#sites.set(site.name, { ...site, routes, hasPasswords })
   }
 
-  /** One of its upstreams may be another by now. */
+  /** Rebuilds a site's routes if any of its upstreams has been replaced or removed. */
   #follow(site: Site): void {
     if (site.routes.every(({ upstream }) => upstream === this.#upstreams.get(upstream.key))) return
     const routes = site.routes.map((route) => ({ ...route, upstream: route.upstream.key }))
     this.#place({ ...site, routes })
   }
 
-  /** Of all their certificates. */
+  /** Returns the certificate chains of all sites. */
   chains(): ReadonlySet<string> {
     const chains = new Set<string>()
     for (const { certificate } of this.#sites.values())
@@ -84,14 +85,20 @@ export class Sites {
     return chains
   }
 
-  /** `name` as `nameOf` gives it. A wildcard stands for one label, as in certificates. */
+  /**
+   * Finds the site for a name that `nameOf` has normalized. A wildcard matches exactly one label,
+   * as in certificates.
+   */
   find(name: string): Site | undefined {
     const own = this.#sites.get(name)
     const dot = name.indexOf('.')
     return own !== undefined || dot <= 0 ? own : this.#sites.get(`*${name.slice(dot)}`)
   }
 
-  /** For TLS without a name: that of the address which the client came to; behind NAT, the only one for an address. */
+  /**
+   * Finds the site for a TLS client without SNI by the local IP address. If only one site is named
+   * by an IP address, it always matches, because NAT may have changed the address.
+   */
   findUnnamed(localAddress: string): Site | undefined {
     const sites = this.#ofAddresses
     return sites.length === 1 ? sites[0] : sites.find(({ name }) => name === localAddress)
@@ -109,7 +116,10 @@ export function isAmong(networks: readonly Cidr[], address: string): boolean {
   return ip !== undefined && networks.some((network) => containsIp(network, ip))
 }
 
-/** The name in a Host field or a TLS hello as sites are called; '' for what cannot be one. */
+/**
+ * Normalizes the name from a Host header or from SNI for a site lookup. Returns '' if the name is
+ * invalid.
+ */
 export function nameOf(authority: string): string {
   const [, name, ip6] = /^(?:([\w.-]+?)\.?|\[([\da-f:.]+)\])(?::\d*)?$/i.exec(authority) ?? []
   if (name !== undefined) return name.toLowerCase()
@@ -118,8 +128,9 @@ export function nameOf(authority: string): string {
 }
 
 /**
- * The route of a target; undefined: none. `ambiguous`: servers read such a path in different ways, and one of these
- * may lead out of its route, or behind a password that its own route does not ask for.
+ * Returns the route for a request target, or undefined if none matches. Returns 'ambiguous' if some
+ * servers could interpret the path so that it escapes its route or bypasses another route's
+ * password.
  */
 export function findRoute(site: Site, target: string): Routed | 'ambiguous' | undefined {
   const { routes } = site
@@ -140,10 +151,11 @@ export function findRoute(site: Site, target: string): Routed | 'ambiguous' | un
   if (site.hasPasswords && isAmbiguous(routes, route, path)) return 'ambiguous'
   if (route.isStripped && route.path !== '/') {
     const rest = path.slice(route.path.length)
-    // What a plain prefix leaves may begin with dots that were none before.
+    // Stripping a plain prefix can create a dot segment at the start of the remaining path.
     return { route, target: (rest.startsWith('/') ? rest : withoutDots(`/${rest}`)) + query }
   }
-  // The task must not come to another place by the dots than we have.
+  // A path with dot segments is forwarded in resolved form, so that the task cannot resolve it
+  // differently.
   return { route, target: path === decoded ? target : path + query }
 }
 
@@ -151,7 +163,10 @@ function textOf({ prefix, path }: Pick<Route, 'prefix' | 'path'>): string {
   return prefix?.text ?? path
 }
 
-/** `text` is the route's own, spelt as the path is. */
+/**
+ * Reports whether a route matches a path. `text` is the route's path, normalized in the same way as
+ * `path`.
+ */
 function takes(
   route: Route,
   { path, text }: { readonly path: string; readonly text: string },
@@ -161,14 +176,18 @@ function takes(
   return path.startsWith(text) && (isWhole || route.prefix !== undefined)
 }
 
-/** Of a path without dot segments: "..%2F", "..\" and "..;" lead upwards on some servers, each to another place. */
+/**
+ * Detects disguised parent segments in a normalized path. Some servers treat "..%2F", "..\" or
+ * "..;" as a step upward.
+ */
 function hidesDots(path: string): boolean {
   return path.includes('..') && /\/\.\.(?:[/;]|$)/.test(unwrap(path))
 }
 
 /**
- * Servers decode slashes, take backslashes for them, join them, pass over ";parameters" before or after all that, take
- * what follows "//" for a host, and do not mind the case.
+ * Reports whether another interpretation of the path matches a route with a different password.
+ * Servers may decode slashes, treat backslashes as slashes, merge slashes, drop ";parameters"
+ * before or after decoding, treat the text after "//" as a host, or ignore case.
  */
 function isAmbiguous(routes: readonly Route[], found: Route, path: string): boolean {
   if (!/[%\\;A-Z]|\/\//.test(path) && routes.every((one) => !/[%A-Z]/.test(one.path))) return false
@@ -192,7 +211,10 @@ function unwrap(path: string): string {
   return decodeAll(path).replaceAll('\\', '/').toLowerCase()
 }
 
-/** RFC 3986, 6.2.2: these mean the same either way. A stray "%" must make no escape with what is decoded behind it. */
+/**
+ * Decodes unreserved characters (RFC 3986, 6.2.2). A stray "%" is escaped, so that it cannot form a
+ * new escape with decoded characters.
+ */
 function decodeUnreserved(path: string): string {
   return path.replaceAll(/%(?:[\da-f]{2})?/gi, (escaped) => {
     if (escaped === '%') return '%25'
@@ -207,7 +229,7 @@ function decodeAll(path: string): string {
   )
 }
 
-/** RFC 3986, 5.2.4. */
+/** Removes dot segments (RFC 3986, 5.2.4). */
 function withoutDots(path: string): string {
   if (!path.includes('/.')) return path
   const segments = path.split('/').slice(1)

@@ -1,10 +1,11 @@
-// A ByteStream over a socket, with TLS or without, by system calls alone.
+// Implements ByteStream on a socket with raw system calls, with or without TLS.
 //
-//   open --close()--> closing: all that was written leaves --> lingering: what still comes is thrown away --> closed
-//     \--reset(), or it breaks---------------------------------------------------------------------------------^
+//   open --close()--> closing: pending data is sent --> lingering: incoming data is discarded --> closed
+//     \--reset() or a failure----------------------------------------------------------------------^
 //
-// Only clients are lingered for: to close a socket with unread bytes resets it, and the answer that explains why the
-// rest was not read would be lost. The descriptor reports changes only (edge-triggered), so what it has said is kept.
+// Only client connections linger. Closing a socket with unread data resets it, and the client could
+// then lose the error response. Epoll is edge-triggered here, so the stream remembers the events
+// that it has received.
 
 import { EAGAIN } from '../linux/constants.ts'
 import {
@@ -22,24 +23,36 @@ import type { Served } from './web-loop.ts'
 
 export const streamEvents = EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET
 export const endEvents = EPOLLRDHUP | EPOLLHUP | EPOLLERR
-/** Reads before the others have their turn. */
+/** The number of reads before other descriptors are served. */
 const readsPerTurn = 4
 const smallBytesMax = 4_096
 const lingerMsMax = 5_000
-/** Of what TLS answers by itself after the handshake: it refuses each renegotiation, also to one who reads nothing. */
+/**
+ * Limits the data that TLS sends automatically after the handshake. It rejects every renegotiation,
+ * even if the peer never reads the alerts.
+ */
 const repliedBytesMax = 16_384
 
 export interface SocketStreamOptions {
   readonly tools: StreamTools
-  /** The stream's from now on. */
+  /** The stream takes ownership of this descriptor. */
   readonly fd: number
-  /** A task's is read to its end also when it has broken: it may have answered before. */
+  /**
+   * A task's socket is read to the end even after a failure, because the task may have responded
+   * first.
+   */
   readonly peer: 'client' | 'task'
-  /** The main thread reads it, and is woken by each write: small ones of a turn leave in a row, and wake it once. */
+  /**
+   * True for a socket pair to the main thread. Each write wakes that thread, so the small writes of
+   * a turn are sent together.
+   */
   readonly isPair?: boolean
-  /** The handshake of TLS is over; comes before any bytes. */
+  /** Called when the TLS handshake has completed, before any data is delivered. */
   readonly onSecure?: () => void
-  /** The descriptor is closed, and the user has been told if that was not its own doing. */
+  /**
+   * Called after the descriptor has been closed, and after the user has been notified of any
+   * failure.
+   */
   readonly onClosed: (how: 'closed' | 'reset' | 'broken') => void
 }
 
@@ -51,9 +64,9 @@ const nobody: ByteStreamUser = {
 }
 
 export class SocketStream implements ByteStream, Served {
-  /** When bytes last went either way. */
+  /** The time of the last transfer in either direction. */
   activeAtMs: number
-  /** On the wire. */
+  /** The byte counts on the wire, including TLS overhead. */
   receivedBytes = 0
   sentBytes = 0
   readonly #options: SocketStreamOptions
@@ -62,23 +75,23 @@ export class SocketStream implements ByteStream, Served {
   #user = nobody
   #tls: TlsSession | undefined
   #state: 'open' | 'closing' | 'lingering' | 'closed' = 'open'
-  /** As they go on the wire, and the socket has not taken them yet. */
+  /** Outgoing wire data that the socket has not accepted yet. */
   #backlog: Buffer[] | undefined
-  /** Written before the handshake was over. */
+  /** Data that was written before the TLS handshake completed. */
   #early: Buffer[] | undefined
   #isPaused = false
   #isReadable = false
-  /** The end is near: reading goes on until it has come, also after a short read. */
+  /** Epoll has reported the end of the stream, so reading continues even after a short read. */
   #isEnding = false
   #hasEnded = false
-  /** Nothing can be sent any more, and its end is a break. */
+  /** Sending is no longer possible, and the end of the stream will be reported as a failure. */
   #isFailing = false
   #isToEnd = false
   #isShut = false
   #isDrainOwed = false
   #repliedBytes = 0
 
-  /** The caller lets the loop watch the descriptor for it. */
+  /** The caller must register the stream with the loop for its descriptor. */
   constructor(options: SocketStreamOptions) {
     this.#options = options
     this.#tools = options.tools
@@ -94,7 +107,7 @@ export class SocketStream implements ByteStream, Served {
     return this.#tls
   }
 
-  /** All that is written or read from now on is TLS. The session is the stream's. */
+  /** Switches the stream to TLS, and takes ownership of the session. */
   secure(session: TlsSession): void {
     this.flush()
     this.#tls = session
@@ -179,13 +192,13 @@ export class SocketStream implements ByteStream, Served {
   }
 
   reset(): void {
-    // What was written is sent as far as it goes: half an answer says more than none.
+    // Staged data is sent first if possible, because a partial response is more useful than none.
     this.flush()
     this.#user = nobody
     this.#finish('reset')
   }
 
-  /** Closes it as if it had broken. */
+  /** Closes the stream and reports a failure to its user. */
   fail(): void {
     this.#finish('broken')
   }
@@ -228,10 +241,11 @@ export class SocketStream implements ByteStream, Served {
   #readOnce(): void {
     const { loop, received, plain } = this.#tools
     const tls = this.#tls
-    // The end that came with the last bytes is told by itself: their user may have paused.
+    // A close_notify that arrived with the last data is reported in a separate step, because the
+    // user may have paused.
     if (tls?.state === 'ended' && this.#state === 'open') return this.#noteEnd()
     const count = loop.calls.readTo(this.#fd, received.at, readBytesMax)
-    // A short read has taken all there was, unless it was the last one.
+    // A short read has emptied the socket, but the end of the stream may still have to be read.
     if (count < readBytesMax && !this.#isEnding) this.#isReadable = false
     if (count === -EAGAIN && !this.#isFailing) {
       this.#isReadable = false
@@ -244,13 +258,15 @@ export class SocketStream implements ByteStream, Served {
     this.receivedBytes += count
     if (tls === undefined) return this.#user.onData(received.bytes.subarray(0, count))
     const wasShaking = tls.state === 'handshake'
-    // What is staged must get behind what was written before it, while that still waits.
+    // Staged data is flushed now, so that it stays behind the earlier writes that are waiting for
+    // the handshake.
     if (wasShaking) this.flush()
     const plainCount = tls.open(received.at, count, plain.at)
     const replied = this.#sendSealed()
     if (!wasShaking) this.#repliedBytes += replied
     if (this.#repliedBytes > repliedBytesMax) return this.fail()
-    // Its alert has left, and is not to be overtaken by a reset.
+    // After a failed handshake the socket is closed normally, because a reset could overtake the
+    // TLS alert.
     if (tls.state === 'broken') return this.#finish('broken', { isReset: !wasShaking })
     if (tls.state === 'ended') this.#isReadable = true
     if (wasShaking && tls.state !== 'handshake') this.#noteSecure()
@@ -282,7 +298,8 @@ export class SocketStream implements ByteStream, Served {
   }
 
   #hasRoom(): boolean {
-    // Only the socket can say whether it is full.
+    // A large amount of staged data is flushed now, because only sending reveals whether the socket
+    // is full.
     if (this.#tools.stagedCount >= 2 * recordBytesMax) this.flush()
     if (this.#backlog === undefined && this.#early === undefined) return true
     this.#isDrainOwed = true
@@ -295,7 +312,7 @@ export class SocketStream implements ByteStream, Served {
     this.#user.onDrain()
   }
 
-  /** How many there were. */
+  /** Sends the pending TLS output and returns its size in bytes. */
   #sendSealed(): number {
     const { tls, sealed } = this.#tools
     for (let before = 0; ; before += sealed.bytes.length) {
@@ -316,7 +333,7 @@ export class SocketStream implements ByteStream, Served {
     this.#backlog.push(Buffer.from(area.bytes.subarray(sent, count)))
   }
 
-  /** How many the socket has taken. */
+  /** Returns the number of bytes that the socket has accepted. */
   #sendFrom(at: number, count: number): number {
     const { loop } = this.#tools
     const sent = loop.calls.sendFrom(this.#fd, at, count)
@@ -331,7 +348,7 @@ export class SocketStream implements ByteStream, Served {
     const { sealed } = this.#tools
     const backlog = this.#backlog ?? []
     for (let next = backlog[0]; next !== undefined; next = backlog[0]) {
-      // As many as fit, by one call.
+      // As many buffers as fit are combined into one system call.
       let count = 0
       for (const bytes of backlog) {
         if (count + bytes.length > sealed.bytes.length) break
@@ -346,7 +363,10 @@ export class SocketStream implements ByteStream, Served {
     else this.#noteRoom()
   }
 
-  /** Nothing can be sent any more. The user may be in the middle of something, and hears of it in a turn of our own. */
+  /**
+   * Marks the stream as failed. The user is notified in a later turn, because one of its calls may
+   * be in progress.
+   */
   noteFailure(): void {
     if (this.#isFailing) return
     this.#isFailing = true

@@ -1,4 +1,5 @@
-// What all socket streams of the web thread share: its loop, TLS, and four buffers. So an idle connection has none.
+// The loop, the TLS engine and the four buffers that all socket streams of the web thread share. An
+// idle connection therefore needs no buffer of its own.
 //
 //   socket --> received --TLS--> plain --> user        user --> staged --TLS--> sealed --> socket
 
@@ -7,10 +8,10 @@ import { recordBytesMax, TlsEngine } from './tls-session.ts'
 import type { WebLoop } from './web-loop.ts'
 
 export const readBytesMax = 65_536
-/** A piece that was read, with a head before it and a chunk's frame around it. */
+/** The staging buffer holds one full read, plus a message head and chunk framing. */
 export const stagedBytesMax = readBytesMax + 2 * recordBytesMax
 
-/** A part of the memory: for JavaScript, and as an address for C. */
+/** A region of memory, as a Buffer for JavaScript and as an address for C. */
 export interface Area {
   readonly bytes: Buffer
   readonly at: number
@@ -23,7 +24,7 @@ export class StreamTools {
   readonly staged: Area
   readonly sealed: Area
   stagedCount = 0
-  /** Whose bytes are staged. */
+  /** The stream whose data is in the staging buffer. */
   writer: { readonly flush: () => void } | undefined
   #isFlushDue = false
   #tls: TlsEngine | undefined
@@ -48,7 +49,10 @@ export class StreamTools {
     return this.#tls
   }
 
-  /** Makes the staged bytes this writer's, after another's have left; they leave at the end of the turn at the latest. */
+  /**
+   * Flushes the previous writer and assigns the staging buffer to this writer. The buffer is
+   * flushed by the end of the turn.
+   */
   stageFor(writer: NonNullable<StreamTools['writer']>): void {
     this.writer?.flush()
     this.writer = writer

@@ -1,5 +1,6 @@
-// Links to tasks: the connections that the main thread has dialed for this thread, from the asking to the report of
-// their end (net/balance/web/web-messages.ts). A link serves one client connection and no other.
+// Tracks the web thread's links, which are the connections to tasks that the main thread dials for
+// it. It requests each link and reports its traffic and its end (net/balance/web/web-messages.ts).
+// A link serves only one client connection.
 
 import type { TaskId } from '../../core/base/id.ts'
 import type { TaskProtocol } from '../../core/object/host-route.ts'
@@ -18,9 +19,9 @@ export interface LinkRequest extends Pick<DialReport, 'upstream' | 'avoided'> {
   readonly pair: ProxiedPair
   readonly policy: IngressPolicy
   readonly protocol: TaskProtocol
-  /** For a task that speaks HTTPS; '' for none. */
+  /** The TLS server name for a task that uses HTTPS, or '' to send none. */
   readonly serverName: string
-  /** Once, later; undefined: no task has answered in time. */
+  /** Called once, asynchronously. The link is undefined if no task responded in time. */
   readonly onDialed: (link: TaskLink | undefined) => void
   readonly onClosed: (link: TaskLink) => void
 }
@@ -29,10 +30,10 @@ export interface TaskLink {
   readonly taskId: TaskId
   readonly connection: TaskConnection
   readonly stream: SocketStream
-  /** The task has said nothing for as long as its service allows. */
+  /** True if the link has exceeded its service's idle timeout. */
   isTimedOut: boolean
   hasAnswered: boolean
-  /** It has broken a request off before its first answer. */
+  /** True if the task aborted a request before its first response on this link. */
   hasFailed: boolean
 }
 
@@ -42,7 +43,7 @@ interface OpenLink {
   readonly idleTimeoutMs: number
 }
 
-/** A link without a request is closed after so long: each holds something of its task. */
+/** A link without requests is closed after this time, because it uses resources in the task. */
 const unusedMsMax = 60_000
 
 export class TaskLinks {
@@ -67,7 +68,7 @@ export class TaskLinks {
     return this.#open.size
   }
 
-  /** Asks for one; returns the number by which that can be taken back. */
+  /** Requests a link from the main thread, and returns an ID for `cancel`. */
   dial(request: LinkRequest): number {
     const { upstream, avoided, pair } = request
     const id = ++this.#lastId
@@ -81,7 +82,9 @@ export class TaskLinks {
     this.#report({ type: 'used', id, bytesIn: 0, bytesOut: 0, end: 'aborted' })
   }
 
-  /** The main thread's answer; undefined: no task. */
+  /**
+   * Handles the main thread's reply to a dial request. `dialed` is undefined if no task responded.
+   */
   settle(id: number, dialed: DialedLink | undefined): void {
     const request = this.#asked.get(id)
     this.#asked.delete(id)
@@ -93,7 +96,10 @@ export class TaskLinks {
     this.#open.get(id)?.link.connection.retire()
   }
 
-  /** What has come is still read; the end behind it is a break. */
+  /**
+   * Marks a link as failed. Data that has already arrived is still read before the failure is
+   * reported.
+   */
   noteBroken(id: number): void {
     const open = this.#open.get(id)
     if (open === undefined) return
@@ -101,7 +107,7 @@ export class TaskLinks {
     open.link.stream.noteFailure()
   }
 
-  /** Once a second. */
+  /** Enforces the idle timeouts. It is called once a second. */
   expire(nowMs: number): void {
     for (const { link, idleTimeoutMs } of this.#open.values()) {
       const silentMs = nowMs - link.stream.activeAtMs
@@ -112,7 +118,7 @@ export class TaskLinks {
     }
   }
 
-  /** Tells what has been counted since the last time. */
+  /** Reports each link's traffic since the previous report. */
   reportUse(): void {
     for (const [id, { link }] of this.#open) {
       if (link.stream.sentBytes + link.stream.receivedBytes > 0) this.#tell(id, link, undefined)
@@ -132,7 +138,7 @@ export class TaskLinks {
     const { protocol, policy } = request
     const onClosed = (how: 'closed' | 'reset' | 'broken'): void => {
       this.#open.delete(id)
-      // After all who are ending with it have said why.
+      // The report is deferred until the link's exchanges have recorded why they ended.
       tools.loop.soon(() => {
         const end = how === 'closed' ? 'closed' : link.hasFailed ? 'unanswered' : 'aborted'
         this.#tell(id, link, end)

@@ -1,7 +1,9 @@
-// TLS contexts of OpenSSL: one for each certificate, from its first client on, and one for tasks that speak HTTPS.
+// Manages OpenSSL's TLS contexts. Each certificate gets a context when its first client arrives,
+// and one more context serves all tasks that use HTTPS.
 //
-// TLS 1.2 and 1.3 with the ciphers of Mozilla's "intermediate" list that have ECDHE; no renegotiation, no early data.
-// Sessions are resumed by tickets, whose keys belong to one context: to one certificate, on one node.
+// The contexts allow TLS 1.2 and 1.3 with the ECDHE ciphers of Mozilla's "intermediate" profile,
+// without renegotiation or early data. Sessions are resumed with tickets, which are valid only for
+// one certificate on one node.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { SiteCertificate } from '../../core/dispatch/host-table.ts'
@@ -25,15 +27,21 @@ import {
   takeOpenSslError,
 } from './openssl.ts'
 
-/** ALPN, the best first, each behind its length. Never moved: OpenSSL is given pointers into it. */
+/**
+ * The length-prefixed ALPN protocols in order of preference. The buffer must never move, because
+ * OpenSSL keeps pointers into it.
+ */
 const protocols = new Uint8Array(new ArrayBuffer(21))
 protocols.set(Buffer.from('\x02h2\x08http/1.1\x08http/1.0', 'latin1'))
-/** Without one OpenSSL would ask the terminal for that of an encrypted key. */
+/** Without a password, OpenSSL would prompt on the terminal for an encrypted key. */
 const noPassword = cString('')
 
 export class TlsContexts {
   readonly #hasAes: boolean
-  /** By chain. Undefined for one that OpenSSL has refused. */
+  /**
+   * The server contexts by certificate chain. The value is undefined if OpenSSL rejected the
+   * certificate.
+   */
   readonly #servers = new Map<string, bigint | undefined>()
   #client: bigint | undefined
   #selectProtocol: bigint | undefined
@@ -42,7 +50,10 @@ export class TlsContexts {
     this.#hasAes = hasAes
   }
 
-  /** Throws invalid-argument the first time for a certificate that cannot be served, and returns undefined from then on. */
+  /**
+   * Returns the context for a certificate. For an unusable certificate, the first call throws
+   * `invalid-argument` and later calls return undefined.
+   */
   serverOf(certificate: SiteCertificate): bigint | undefined {
     if (!this.#servers.has(certificate.chain)) {
       this.#servers.set(certificate.chain, undefined)
@@ -51,15 +62,18 @@ export class TlsContexts {
     return this.#servers.get(certificate.chain)
   }
 
-  /** It takes any certificate: a task is reached by its id, and has mostly signed its own. Throws unavailable. */
+  /**
+   * Returns the context for connecting to tasks. It accepts any certificate, because tasks are
+   * chosen by ID and usually have self-signed certificates. Throws `unavailable`.
+   */
   client(): bigint {
     this.#client ??= makeContext(openSsl().TLS_client_method())
     return this.#client
   }
 
   /**
-   * Frees those of all other chains; connections that use one keep it until they end. One that was refused is tried
-   * anew: its key may have been corrected.
+   * Frees the contexts of all other chains. Open connections keep their context until they close.
+   * Rejected certificates are forgotten too, so that a corrected key is tried again.
    */
   keep(chains: ReadonlySet<string>): void {
     for (const [chain, context] of this.#servers) {
@@ -106,7 +120,7 @@ function makeContext(method: bigint): bigint {
   const context = calls.SSL_CTX_new(method)
   if (context === 0n) throw new CodedError('unavailable', `no TLS context: ${takeOpenSslError()}`)
   calls.SSL_CTX_ctrl(context, SSL_CTRL_SET_MIN_PROTO_VERSION, TLS1_2_VERSION, null)
-  // An idle connection holds no buffers, 34 kB less.
+  // Releasing the buffers saves 34 kB for each idle connection.
   calls.SSL_CTX_ctrl(
     context,
     SSL_CTRL_MODE,
@@ -118,7 +132,10 @@ function makeContext(method: bigint): bigint {
   return context
 }
 
-/** A client that offers only other protocols is refused: it has meant another server (RFC 7301, 3.2). */
+/**
+ * Registers the ALPN callback. It rejects a client that offers only unknown protocols, because that
+ * client expects another kind of server (RFC 7301, 3.2).
+ */
 function registerProtocolChoice(): bigint {
   const { SSL_select_next_proto: select } = openSsl()
   return registerCallback(
@@ -134,7 +151,7 @@ function registerProtocolChoice(): bigint {
   )
 }
 
-/** Gives OpenSSL a text to read from, and wipes the copy afterwards. */
+/** Passes the text to `read` as an OpenSSL BIO, and wipes the temporary copy afterwards. */
 function withText(text: string, read: (source: bigint) => boolean): boolean {
   const calls = openSsl()
   const bytes = Buffer.from(new ArrayBuffer(Buffer.byteLength(text)))
@@ -151,7 +168,7 @@ function useChain(context: bigint, source: bigint): boolean {
   for (let count = 0; ; count++) {
     const certificate = calls.PEM_read_bio_X509(source, null, null, noPassword)
     if (certificate === 0n) {
-      // The end of the text is an error to OpenSSL.
+      // OpenSSL reports the end of the text as an error, which must be cleared.
       if (count > 0) calls.ERR_clear_error()
       return count > 0
     }

@@ -1,8 +1,9 @@
-// One TLS connection of OpenSSL, from memory to memory: the system calls are the caller's, who so makes one for many
-// records. All sessions of the thread share two memory BIOs, which are empty between any two calls.
+// One OpenSSL TLS connection that reads from and writes to memory. The caller does the I/O, so one
+// system call can carry many records. All sessions of a thread share two memory BIOs, which must be
+// empty before another session uses them.
 //
-//   open:  records --> inbox --SSL_read--> plain bytes       what it has to answer waits in the outbox: takeOutput
-//   seal:  plain bytes --SSL_write--> outbox --> takeOutput
+//   open:  records --> inbox --SSL_read--> plaintext       TLS replies wait in the outbox for takeOutput
+//   seal:  plaintext --SSL_write--> outbox --> takeOutput
 
 import { CodedError } from '../../core/base/error.ts'
 import { cString, nativeMemory } from '../native/ffi.ts'
@@ -16,10 +17,13 @@ import {
   X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS,
 } from './openssl.ts'
 
-/** The most plain bytes of one record (RFC 8446, 5.1). */
+/** The maximum plaintext size of a record (RFC 8446, 5.1). */
 export const recordBytesMax = 16_384
 
-/** What all sessions of a thread share. Addresses are plain numbers, for the syscall batch. */
+/**
+ * The state that all TLS sessions of a thread share. Addresses are plain numbers, for the syscall
+ * batch.
+ */
 export class TlsEngine {
   readonly calls = openSsl()
   readonly batch = syscallBatch()
@@ -34,7 +38,10 @@ export class TlsEngine {
   readonly give = Number(this.calls.BIO_write.pointer)
   readonly pending = Number(this.calls.BIO_ctrl_pending.pointer)
 
-  /** Moves what is to be sent out of the outbox; 0 when that is empty. */
+  /**
+   * Moves pending output from the outbox to `at`, and returns its size. Returns 0 if the outbox is
+   * empty.
+   */
   takeOutput(at: number, room: number): number {
     return Math.max(0, this.batch.call(this.take, this.outboxAt, at, room))
   }
@@ -46,13 +53,19 @@ export class TlsEngine {
 }
 
 export class TlsSession {
-  /** `ended`: the other side has said so; we may go on writing. After `broken` nothing is left to do but `free`. */
+  /**
+   * `ended` means that the peer has sent close_notify, but writing is still possible. After
+   * `broken`, only `free` may be called.
+   */
   state: 'handshake' | 'open' | 'ended' | 'broken' = 'handshake'
   readonly #engine: TlsEngine
   readonly #ssl: bigint
   readonly #sslAt: number
 
-  /** As a client if it is given the server's name, or '' for none. Throws unavailable. */
+  /**
+   * The session is a client if `serverName` is given, and '' then means no SNI. Throws
+   * `unavailable`.
+   */
   constructor(engine: TlsEngine, context: bigint, serverName?: string) {
     const { calls, inbox, outbox } = engine
     const ssl = calls.SSL_new(context)
@@ -68,13 +81,16 @@ export class TlsSession {
     if (serverName) calls.SSL_ctrl(ssl, SSL_CTRL_SET_TLSEXT_HOSTNAME, 0n, cString(serverName))
   }
 
-  /** Takes what has come, and returns how many plain bytes it has written to `plainAt`: at most a record more. */
+  /**
+   * Decrypts received records to `plainAt` and returns the number of plaintext bytes, which can
+   * exceed `length` by up to one record.
+   */
   open(recordsAt: number, length: number, plainAt: number): number {
     const { batch, give, read, pending, inboxAt } = this.#engine
     if (length > 0) batch.call(give, inboxAt, recordsAt, length)
     if (this.state === 'handshake') this.#shake()
     let count = 0
-    // OpenSSL takes one record at a time, and keeps the beginning of one that is not whole.
+    // OpenSSL reads one record at a time, and buffers an incomplete record internally.
     while (this.state === 'open' && batch.call(pending, inboxAt) > 0) {
       const result = batch.call(read, this.#sslAt, plainAt + count, recordBytesMax)
       if (result > 0) count += result
@@ -85,20 +101,20 @@ export class TlsSession {
     return count
   }
 
-  /** Only after the handshake. */
+  /** Encrypts plaintext into the outbox. Call this only after the handshake. */
   seal(plainAt: number, length: number): void {
     const { batch, write } = this.#engine
     if (this.state === 'broken' || batch.call(write, this.#sslAt, plainAt, length) > 0) return
     this.#break()
   }
 
-  /** Says that nothing more will come (close_notify). */
+  /** Sends close_notify, which tells the peer that no more data will follow. */
   end(): void {
     if (this.state === 'handshake' || this.state === 'broken') return
     if (this.#engine.calls.SSL_shutdown(this.#ssl) < 0) this.#break()
   }
 
-  /** True if both have agreed on HTTP/2. */
+  /** True if ALPN has selected HTTP/2. */
   get isHttp2(): boolean {
     const found = Buffer.from(new ArrayBuffer(16))
     this.#engine.calls.SSL_get0_alpn_selected(this.#ssl, found, found.subarray(8))
@@ -106,7 +122,7 @@ export class TlsSession {
     return nativeMemory().toBuffer(found.readBigUInt64LE(0), 2).toString() === 'h2'
   }
 
-  /** True if the certificate that was shown is good for this name or address too. */
+  /** Reports whether the presented certificate is also valid for this host name or IP address. */
   covers(name: string): boolean {
     const { calls } = this.#engine
     const certificate = calls.SSL_get_certificate(this.#ssl)
@@ -120,7 +136,7 @@ export class TlsSession {
     return isCovered
   }
 
-  /** Once, and nothing may be called afterwards. */
+  /** Frees the session. No method may be called afterwards. */
   free(): void {
     this.#engine.calls.SSL_free(this.#ssl)
   }
@@ -140,7 +156,8 @@ export class TlsSession {
 
   #break(): void {
     this.state = 'broken'
-    // What stays in the thread's queue would be taken for the next session's failure.
+    // An error that stayed in the thread's queue would be mistaken for a failure of the next
+    // session.
     this.#engine.calls.ERR_clear_error()
   }
 }

@@ -1,7 +1,8 @@
-// The loop of the web thread: it waits in one epoll, not in Node's loop, which costs a second system call for each turn
-// and cannot let a thread end while a descriptor of ours is in it.
+// The event loop of the web thread, which waits directly in epoll. Node's loop would cost a second
+// system call per turn, and cannot let a thread exit while one of these descriptors is registered
+// with it.
 //
-//   wait --> onReady of each descriptor --> what was put off by `soon` --> wait
+//   wait --> onReady of each ready descriptor --> actions deferred by `soon` --> wait
 
 import { steadyMs } from '../linux/clock.ts'
 import { Epoll } from '../linux/sockets/epoll.ts'
@@ -10,7 +11,7 @@ import { SocketCalls } from '../linux/sockets/socket-calls.ts'
 import { hasErrno } from '../native/ffi.ts'
 
 export interface Served extends PolledDescriptor {
-  /** `onReady` has thrown: that is a bug, and ends this one alone. */
+  /** Called if `onReady` throws. That is a bug, and it should close only this descriptor. */
   readonly onFault?: () => void
 }
 
@@ -18,13 +19,13 @@ type Act = () => void
 
 export class WebLoop {
   readonly calls = new SocketCalls()
-  /** Of the steady clock, as of this turn. */
+  /** The monotonic time at the start of this turn. */
   nowMs = steadyMs()
   readonly #epoll = new Epoll()
   readonly #onFault: (error: unknown) => void
-  /** By descriptor. */
+  /** The handlers, indexed by descriptor. */
   readonly #served: (Served | undefined)[] = []
-  /** By descriptor: the turn in which it was added. */
+  /** The turn in which each descriptor was added, indexed by descriptor. */
   readonly #addedIn: number[] = []
   #turns = 0
   #soon: Act[] = []
@@ -35,7 +36,10 @@ export class WebLoop {
     this.#onFault = onFault
   }
 
-  /** False, and nothing has changed, where the kernel can watch no more. */
+  /**
+   * Starts watching a descriptor. Returns false and changes nothing if the kernel cannot watch more
+   * descriptors.
+   */
   add(fd: number, events: number, served: Served): boolean {
     try {
       this.#epoll.add(fd, events)
@@ -48,28 +52,40 @@ export class WebLoop {
     return true
   }
 
-  /** Another is told of a descriptor that is watched; undefined: nobody, for it is about to be closed. */
+  /**
+   * Replaces the handler of a watched descriptor. Pass undefined for a descriptor that is about to
+   * be closed.
+   */
   pass(fd: number, served: Served | undefined): void {
     this.#served[fd] = served
   }
 
-  /** To be called before a descriptor is given away, or closed while another one keeps its socket open. */
+  /**
+   * Stops watching a descriptor. Call this before handing it over, or before closing it while a
+   * duplicate keeps the socket open.
+   */
   remove(fd: number): void {
     this.#served[fd] = undefined
     this.#epoll.remove(fd)
   }
 
-  /** At the end of this turn; outside of one, in the next. */
+  /** Runs `act` at the end of this turn, or of the next turn if none is in progress. */
   soon(act: Act): void {
     this.#soon.push(act)
   }
 
-  /** Calls its `onReady` in the next turn, once and without any event; others have theirs first. */
+  /**
+   * Calls the handler's `onReady` once in the next turn, without event flags and after the ready
+   * descriptors.
+   */
   again(fd: number, served: Served): void {
     this.#again.set(fd, served)
   }
 
-  /** One turn; it waits for so long at most, and not at all while something was put off. */
+  /**
+   * Runs one turn. It waits up to `timeoutMs` for events, but does not wait if deferred work is
+   * pending.
+   */
   turn(timeoutMs: number): void {
     const again = this.#again.size > 0 ? this.#again : undefined
     if (again !== undefined) this.#again = new Map()
@@ -79,7 +95,8 @@ export class WebLoop {
     this.nowMs = steadyMs()
     for (let index = 0; index < count; index++) {
       const fd = epoll.fdAt(index)
-      // Else the events are those of a socket that had this number when the turn began.
+      // If the descriptor was added during this turn, the events belong to an earlier socket with
+      // the same number.
       if (this.#addedIn[fd] !== turn) this.#serve(fd, epoll.eventsAt(index))
     }
     if (again !== undefined) {
@@ -92,7 +109,7 @@ export class WebLoop {
     }
   }
 
-  /** Does it now; if it throws, that is told and the thread goes on. */
+  /** Runs `act` now. An exception is reported, and the thread continues. */
   attempt(act: Act): void {
     try {
       act()

@@ -1,8 +1,10 @@
-// The web thread as a whole: it takes the main thread's commands, turns its loop, and reports.
+// The top level of the web thread. It executes the main thread's commands, runs the loop, and sends
+// reports.
 //
 //   listener --> client --> exchange --> link pool --> task links --> main thread
 //
-// Node's own loop gets a turn once a second, and more often while a password is being checked: that waits for it.
+// Node's own event loop runs once a second. It runs more often during a password check, which
+// depends on it.
 
 import { unreachable } from '../../core/base/assert.ts'
 import { reasonOf } from '../../core/base/error.ts'
@@ -24,16 +26,20 @@ import { WebLoop } from './web-loop.ts'
 
 export interface WebServerOptions {
   readonly settings: WebSettings
-  /** The next command, if one waits. */
+  /** Returns the next pending command, if there is one. */
   readonly receive: () => WebCommand | undefined
   readonly post: (reports: readonly WebReport[]) => void
 }
 
 const sweepMs = 1_000
-/** Without any client there is nothing to sweep. */
+/**
+ * The loop sleeps this long if there are no clients, because no timeouts have to be checked then.
+ */
 const sleepMs = 30_000
 const passwordTurnMs = 2
-/** A bug that clients can bring about must not fill the log. */
+/**
+ * Limits the logged errors per second, so that a bug that clients can trigger cannot flood the log.
+ */
 const faultsPerSweepMax = 3
 
 export class WebServer {
@@ -43,7 +49,7 @@ export class WebServer {
   readonly #contexts: TlsContexts
   readonly #links: TaskLinks
   readonly #listeners: Readonly<Record<Scheme, Listener>>
-  /** By service, and the first digit of their status. */
+  /** Response counts by service name and by the first digit of the status. */
   readonly #answers = new Map<string, number[]>()
   #sites = new Sites({ sites: [], upstreams: [] })
   #reports: WebReport[] = []
@@ -52,7 +58,10 @@ export class WebServer {
   #checkCount = 0
   #sweepAtMs = 0
   #faults = 0
-  /** The thread's start and its clients leave garbage, which V8 keeps while nothing more is asked for. */
+  /**
+   * Startup and clients leave garbage, which V8 would not collect while the thread allocates
+   * nothing.
+   */
   #hasGarbage = true
   #busyAtMs = -Infinity
 
@@ -84,7 +93,10 @@ export class WebServer {
     this.#loop.add(wakeFd, EPOLLIN, { onReady: () => this.#takeCommands() })
   }
 
-  /** Serves until it is told to end; then nothing of it keeps the thread alive. */
+  /**
+   * Serves clients until a command stops the server. It then releases everything that keeps the
+   * thread alive.
+   */
   run(): void {
     const loop = this.#loop
     const { http, https } = this.#listeners
@@ -102,7 +114,10 @@ export class WebServer {
     setImmediate(() => this.run())
   }
 
-  /** Not between two clients: with the last objects of a shape V8 forgets the code that it has made for them. */
+  /**
+   * Collects garbage after a long idle period. Doing so between clients would make V8 discard the
+   * optimized code for their object shapes.
+   */
   #collectWhenQuiet(isBusy: boolean): void {
     const { nowMs } = this.#loop
     if (isBusy) this.#busyAtMs = nowMs
@@ -179,7 +194,8 @@ export class WebServer {
     this.#checkCount += 1
     if (this.#passwords !== undefined)
       return this.#passwords.check(auth, authorization, client, onKnown)
-    // With the first password: Node's crypto takes 2.6 MB in each thread that loads it.
+    // The module is loaded for the first password, because node:crypto takes 2.6 MB in each thread
+    // that loads it.
     import('./basic-auth.ts').then(
       ({ PasswordChecker }) => {
         this.#passwords ??= new PasswordChecker((error) => this.#noteFault(error))
@@ -201,7 +217,7 @@ export class WebServer {
     this.#report({ type: 'log', record: { level, event, fields } })
   }
 
-  /** Those of one turn leave together. */
+  /** Sends all reports of this turn in one message. */
   #post(): void {
     if (this.#reports.length === 0) return
     this.#options.post(this.#reports)

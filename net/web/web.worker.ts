@@ -1,4 +1,4 @@
-// The program of the web thread. Commands are fetched when the eventfd becomes readable.
+// The entry point of the web thread. The thread fetches commands when its eventfd becomes readable.
 
 import { parentPort, receiveMessageOnPort, workerData } from 'node:worker_threads'
 import { present } from '../../core/base/assert.ts'
@@ -8,11 +8,12 @@ import { WebServer } from './web-server.ts'
 
 const port = present(parentPort, 'the port to the main thread')
 
-// A flood of handshakes must make neither heartbeats late nor containers slow.
+// A lower priority keeps a flood of TLS handshakes from delaying heartbeats or slowing down
+// containers.
 deferThisThread()
 
 new WebServer({
-  // Ours: net/balance/web/web-thread.ts has started us.
+  // The cast is safe, because net/balance/web/web-thread.ts passes this data.
   settings: workerData as WebSettings,
   receive: () => receiveMessageOnPort(port)?.message as WebCommand | undefined,
   post: (reports) => port.postMessage(reports),

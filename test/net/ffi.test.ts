@@ -1,4 +1,4 @@
-// Calls into libc: results, and what a failed call says.
+// Tests the results and errors of calls into libc.
 
 import t from 'tap'
 import { hasCode } from '../../core/base/error.ts'

@@ -1,27 +1,28 @@
-// What one node asks of another for a client of a published port: which task, and who the client is.
+// Defines the request with which one node forwards a client of a published port to another node. It
+// names the task and the client.
 
 import { isUnicast, parseIp } from '../../../core/base/address.ts'
 import type { TaskId } from '../../../core/base/id.ts'
 
-/** Who asked, as the node with the port saw it. */
+/** The client's address and port, as seen by the node that accepted the connection. */
 export interface ClientAddress {
   readonly address: string
   readonly port: number
 }
 
 /**
- * The same as another node says it: an address and a port that a client can have come from, for the
- * task sees them as such. undefined for anything else.
+ * Validates a client address that another node has reported, because the task will see it as the
+ * source address. Returns undefined unless it is a unicast address with a valid port.
  */
 export function readClient(address: string, port: number): ClientAddress | undefined {
-  // Behind "%" stands an interface of that node.
+  // The zone after "%" names an interface of the other node, so it is dropped.
   const [plain = ''] = address.split('%', 1)
   const ip = parseIp(plain)
   const isPort = Number.isInteger(port) && port >= 0 && port < 65_536
   return ip !== undefined && isUnicast(ip) && isPort ? { address: plain, port } : undefined
 }
 
-/** A task of this node, the port that it answers on, and who asks for it. */
+/** A task on this node, its target port, and the client that wants to connect. */
 export interface MeshTarget {
   readonly taskId: TaskId
   readonly port: number

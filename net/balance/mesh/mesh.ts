@@ -1,11 +1,11 @@
-// Mesh: how a published port reaches tasks on other nodes. The port's node speaks to the client, the
-// task's node to the container, and what lies between is a stream of bytes with credit, which the
-// host provides:
+// The interfaces through which a published port reaches tasks on other nodes. The port's node talks
+// to the client, and the task's node talks to the container. The caller provides a flow-controlled
+// byte stream between the two nodes:
 //
 //   client ==socket==> [port, node A] ==stream==> [node B] ==socket==> container
 //
-// The stream is a Duplex as sockets are: a half-close goes through as one, a reset as an error. Where
-// two nodes have a tunnel for that (tunnel.ts), clients go by it, and the stream is for the rest.
+// The stream is a Duplex that behaves like a socket: it forwards a half-close, and reports a reset
+// as an error. It is used only if the two nodes have no tunnel (tunnel.ts).
 
 import type { Duplex } from 'node:stream'
 import type { NodeId } from '../../../core/base/id.ts'
@@ -14,7 +14,10 @@ import type { RemoteBackend } from '../backend.ts'
 import type { ClientAddress } from './mesh-target.ts'
 import type { IngressTunnel } from './tunnel.ts'
 
-/** Datagrams to one task, for one client. Here and in the events, who keeps bytes beyond the call copies them. */
+/**
+ * Carries the datagrams of one client to one task. The data passed to `send` and `onMessage` is
+ * valid only during the call.
+ */
 export interface DatagramPipe {
   readonly send: (data: Uint8Array) => void
   readonly close: () => void
@@ -22,15 +25,21 @@ export interface DatagramPipe {
 
 export interface DatagramEvents {
   readonly onMessage: (data: Uint8Array) => void
-  /** It failed and is closed. Not called after `close`. */
+  /** Reports that the pipe has failed and is now closed. It is never called after `close`. */
   readonly onFailed: () => void
 }
 
-/** The ways to other nodes. */
+/** Opens connections to tasks on other nodes. */
 export interface MeshDialer {
-  /** The tunnel to the node, if one stands; if none does, it is asked for. */
+  /**
+   * Returns the tunnel to the node. If there is no tunnel yet, starts to establish one and returns
+   * undefined.
+   */
   readonly tunnelTo?: (nodeId: NodeId) => IngressTunnel | undefined
-  /** Resolves when the task itself has answered. Rejects if it, or its node, did not. */
+  /**
+   * Resolves when the task has accepted the connection. Rejects if the task or its node does not
+   * respond.
+   */
   readonly connect: (
     to: RemoteBackend,
     options: { readonly client: ClientAddress; readonly timeoutMs: number },
@@ -41,9 +50,9 @@ export interface MeshDialer {
   ) => DatagramPipe
 }
 
-/** Ends both directions at once, so that the other side hears of a break, not of an end. */
+/** Aborts both directions, so that the other side sees a failure instead of an orderly close. */
 export function reset(duplex: Duplex): void {
-  // One of a pair has no address, and no reset.
+  // A socket from a socket pair has no address and cannot be reset.
   if (isTcp(duplex) && duplex.localPort !== undefined) duplex.resetAndDestroy()
   else duplex.destroy(new Error('reset'))
 }

@@ -1,11 +1,12 @@
-// The datagrams of one client whose task runs on another node, as a flow of the tunnel between the two.
+// Carries the datagrams of one client through the tunnel to a task on another node.
 //
 //   client's node                            task's node
-//     openFlow, datagram ...      ---->        a socket from the client's address, as for a client of its own
-//                                 <----      datagram ...; refused where there is no such task
-//     reset: the client is silent  <-->      reset: the task is gone, or nobody listens there
+//     openFlow, datagram ...      ---->      opens a socket from the client's address, as for a local client
+//                                 <----      datagram ..., or refused if the task does not exist
+//     reset: the client is idle    <-->      reset: the task is gone, or its port is closed
 //
-// Nothing is waited for and there is no credit: what the tunnel has no room for is lost, as datagrams may be.
+// There are no acknowledgements and no flow control. Datagrams are dropped when the tunnel is full,
+// as UDP allows.
 
 import { CodedError } from '../../../core/base/error.ts'
 import type { DatagramEvents, DatagramPipe } from './mesh.ts'
@@ -13,11 +14,11 @@ import type { MeshTarget } from './mesh-target.ts'
 import type { IngressTunnel, TunnelStreamUser } from './tunnel.ts'
 import { frame } from './tunnel-frame.ts'
 
-/** One end. It tells its `events` in turns of the poller. */
+/** One end of a datagram flow. Its `events` are called from callbacks of the poller. */
 export class TunnelDatagrams implements DatagramPipe, TunnelStreamUser {
   readonly #tunnel: IngressTunnel
   readonly #events: DatagramEvents
-  /** 0 while it is not open. */
+  /** The flow's ID, or 0 while the flow is not open. */
   #id = 0
 
   constructor(tunnel: IngressTunnel, events: DatagramEvents) {
@@ -25,12 +26,12 @@ export class TunnelDatagrams implements DatagramPipe, TunnelStreamUser {
     this.#events = events
   }
 
-  /** At the client's node, on a tunnel that `takesFlows`. */
+  /** Opens the flow on the client's node. The tunnel's `takesFlows` must be true. */
   open(to: MeshTarget): void {
     this.#id = this.#tunnel.openFlow(to, this)
   }
 
-  /** At the task's node, in the call that tells of the flow. */
+  /** Accepts the flow on the task's node. Call this during the tunnel's `onOpenFlow` callback. */
   accept(id: number): void {
     this.#id = id
     this.#tunnel.useFlow(id, this)
@@ -55,7 +56,7 @@ export class TunnelDatagrams implements DatagramPipe, TunnelStreamUser {
     if (this.#leave() !== 0) this.#events.onFailed()
   }
 
-  /** Returns the id that it had. */
+  /** Detaches the flow from the tunnel, and returns its former ID. */
   #leave(): number {
     const id = this.#id
     this.#id = 0
@@ -64,7 +65,10 @@ export class TunnelDatagrams implements DatagramPipe, TunnelStreamUser {
   }
 }
 
-/** At the task's node: joins the flow with what `openTask` returns, or refuses it if that throws. */
+/**
+ * Connects an incoming flow to the pipe that `openTask` returns. Rejects the flow if `openTask`
+ * throws.
+ */
 export function acceptFlow(
   tunnel: IngressTunnel,
   id: number,
@@ -81,7 +85,7 @@ export function acceptFlow(
     })
     toClient.accept(id)
   } catch (error) {
-    // No such task, its network is gone, or there are no descriptors.
+    // The task does not exist, its network is gone, or no descriptor is free.
     if (!(error instanceof CodedError)) throw error
     tunnel.send(frame.refused, id)
   }

@@ -1,4 +1,5 @@
-// Frames of a tunnel: what both ends send about the tunnel itself, and about each client's stream.
+// The frames that both ends of a tunnel exchange. A frame concerns either the tunnel itself or one
+// client's stream.
 //
 //   frame   +---------+----------+--------------------+--------------+
 //           | id u32  | type u8  | length u24         | length bytes |
@@ -7,53 +8,65 @@
 import { asId, type TaskId } from '../../../core/base/id.ts'
 import { type MeshTarget, readClient } from './mesh-target.ts'
 
-/** Frames by their number on the wire. Only ever add at the end; an unknown one is passed over. */
+/**
+ * The frame types and their numbers on the wire. Add new types only at the end. Receivers ignore
+ * unknown types.
+ */
 export const frame = {
-  /** Of the tunnel: a byte of flags, the first frame each way. */
+  /** The first frame of the tunnel in each direction. Its payload is one byte of `helloFlags`. */
   hello: 1,
   ping: 2,
   pong: 3,
-  /** A client came: the task and its port, and who asks. */
+  /** Opens a stream for a new client. The payload names the task, its port and the client. */
   open: 4,
-  /** The task has answered. */
+  /** The task has accepted the connection. */
   opened: 5,
-  /** It has not, and nothing of the client was sent to it. */
+  /** The task has not accepted the connection, and has received none of the client's data. */
   refused: 6,
   data: 7,
-  /** No more bytes from this side. */
+  /** The sender will send no more data (a half-close). */
   end: 8,
-  /** Neither side wants more: to both it is a break. */
+  /** Aborts the stream in both directions. */
   reset: 9,
-  /** u32: so many more bytes may come. */
+  /** Allows the peer to send more data. The payload is the number of additional bytes, as a u32. */
   credit: 10,
-  /** The task is to stop: end it in good order if the client is silent. */
+  /**
+   * The task is about to stop, so the client's node should close the stream gracefully if the
+   * client is idle.
+   */
   drain: 11,
-  /** Ended in good order, both ways. */
+  /** Closes the stream gracefully in both directions. */
   close: 12,
-  /** As `open`, for a client's datagrams; only to a peer whose hello has the flag. It gets no `opened`. */
+  /**
+   * Like `open`, for a client's datagrams, but without an `opened` reply. The peer must have set
+   * `helloFlags.flows`.
+   */
   openFlow: 13,
-  /** One, whole. */
+  /** Carries one complete datagram. */
   datagram: 14,
 } as const
 
-/** Of `hello`: the sender's processor has AES; it knows flows of datagrams. */
+/**
+ * The flags of a `hello` frame. `aes` means that the sender's CPU accelerates AES, and `flows` that
+ * it supports datagram flows.
+ */
 export const helloFlags = { aes: 1, flows: 2 } as const
 
 export const frameHeaderBytes = 8
 
 const textBytesMax = 64
 
-/** The payload of an `open`. */
+/** Encodes the payload of an `open` frame. */
 export function writeTarget({ taskId, port, client }: MeshTarget): Uint8Array {
   return Buffer.from(`${taskId} ${port} ${client.address} ${client.port}`, 'latin1')
 }
 
-/** Reads the payload of an `open`; undefined if it names no target. */
+/** Decodes the payload of an `open` frame. Returns undefined if the payload is malformed. */
 export function readTarget(payload: Uint8Array): MeshTarget | undefined {
   if (payload.length > 2 * textBytesMax) return undefined
   const [taskId, port, address, from, ...more] = Buffer.from(payload).toString('latin1').split(' ')
   const client = readClient(address ?? '', Number(from))
   if (taskId === undefined || client === undefined || more.length > 0) return undefined
-  // One that no task has leads nowhere.
+  // The task ID and port need no validation, because invalid values simply match no task.
   return { taskId: asId<TaskId>(taskId), port: Number(port), client }
 }

@@ -1,14 +1,17 @@
-// A tunnel: one connection between two nodes that multiplexes all clients of published ports whose task runs
-// on the other one. What is read of them in one turn of the event loop leaves as one encrypted record, and
-// is not copied in between.
+// A tunnel is one connection between two nodes. It multiplexes all clients of published ports whose
+// task runs on the other node. All client data that is read in one turn of the event loop is sent
+// as one encrypted record, without being copied.
 //
 //   client --read--> [frame frame ...] --encrypted--> tunnel --decrypted--> frames --send--> task
-//                          one record for all that was ready in a turn
+//                          one record for all data that was ready in a turn
 //
-// Either side may open streams; the dialer's ids are odd. A stream may send as many bytes as it has
-// credit for, so that a client that does not read holds up nobody else. What a stream is joined with is
-// left to tunnel-relay.ts, who dials and who may call to the host. A flow is a stream of datagrams
-// (tunnel-datagrams.ts): it has no credit, and flows are counted apart, for a DNS server has thousands.
+// Either side may open streams, and the side that dialed uses odd IDs. A stream may send only as
+// many bytes as it has credit for, so a client that does not read cannot block other clients.
+// tunnel-relay.ts connects a stream to a socket. The tunnel's owner decides which nodes dial and
+// which may connect.
+//
+// A flow is a stream of datagrams (tunnel-datagrams.ts). Flows have no credit, and they have a
+// separate limit because a DNS server has thousands of them.
 
 import { assert } from '../../../core/base/assert.ts'
 import { CodedError } from '../../../core/base/error.ts'
@@ -35,76 +38,98 @@ import type { RelayTools } from '../relay-tools.ts'
 import type { MeshTarget } from './mesh-target.ts'
 import { frame, frameHeaderBytes, helloFlags, readTarget, writeTarget } from './tunnel-frame.ts'
 
-/** What a record carries at most. */
+/** The maximum payload of a record. */
 export const recordBytesMax = 65_536
-/** With so many bytes a record is closed before another piece of a stream is read. */
+/** A record that has reached this size is encrypted before more stream data is read. */
 const recordBytesFull = 32_768
 /**
- * A piece of a stream. Small ones while the tunnel takes less than clients bring: a request must not wait
- * behind much of a large answer. Large ones cost less.
+ * A piece is the amount of data that is read from a stream at one time. Pieces are small while the
+ * tunnel is the bottleneck, so that a request does not wait long behind a large response. Otherwise
+ * they are large, which costs less CPU time.
  */
 const pieceBytesMin = 16 * 1024
 const pieceBytesMax = recordBytesMax
-/** A tunnel that takes nothing for so long is a thin one: 64 KiB at 200 Mbit/s. */
+/**
+ * A tunnel whose socket stays full for this long is considered slow. Sending 64 KiB takes about
+ * this long at 200 Mbit/s.
+ */
 const thinMsMin = 3
-/** One that has taken all for so long is not. */
+/** A tunnel is no longer considered slow when its socket has not been full for this long. */
 const smoothMsMin = 200
-/** Who has sent no more than that goes ahead of those who wait with large pieces. */
+/**
+ * A stream with little traffic may send this many bytes ahead of the streams that are waiting with
+ * large pieces.
+ */
 const lightBytesMax = 4 * 1024
-/** So many pieces are sent before the turn is over, and so many may wait; then streams do. */
+/**
+ * The buffer is flushed early when it holds `piecesToSend` pieces. Streams must wait when it holds
+ * `piecesMax` pieces.
+ */
 const piecesToSend = 2
 const piecesMax = 3
 const unsentBytesMax = piecesMax * pieceBytesMax
-/** The same for what cannot wait: answers to the peer. Who asks and does not read is sent away. */
+/**
+ * Extra buffer space for control frames, which cannot wait. If the peer fills it by not reading,
+ * the tunnel is closed.
+ */
 const controlBytesMax = 128 * 1024
 const outBytes = unsentBytesMax + controlBytesMax + 2 * (recordBytesMax + inPlaceOverheadBytes)
 const inBytes = 4 * recordBytesMax + inPlaceOverheadBytes
-/** Pieces of those who waited before others on this node have their turn. */
+/** The number of waiting streams that are served before other work on this thread gets a turn. */
 const turnsMax = 16
-/** Reads of one turn before others have theirs. */
+/** The number of reads from the tunnel before other descriptors are served. */
 const readsPerTurn = 4
-/** Streams of one side. */
+/** The maximum number of streams that each side may open. */
 const streamsMax = 4_096
-/** Flows of one side: as many as a port has. */
+/** The maximum number of flows that each side may open. It equals the limit of one UDP port. */
 export const flowsMax = 4_096
-/** What datagrams may add to a crowded tunnel until the streams have had their turn: neither starves the other. */
+/**
+ * How many bytes of datagrams a congested tunnel accepts between two turns of the streams, so that
+ * neither kind starves.
+ */
 const crowdingBytesMax = 32 * 1024
-/** What a stream may have on its way at first, and what all may have beyond that together. */
+/**
+ * `windowBytesMin` is a stream's initial window. `widerBytesMax` limits the total growth of all
+ * windows.
+ */
 export const windowBytesMin = 64 * 1024
 const widerBytesMax = 8 * 1024 * 1024
 
 const socketEvents = EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET
 
-/** Whoever has one end of a stream. */
+/** The owner of one end of a stream. */
 export interface TunnelStreamUser {
-  /** A frame of the peer's; its payload is at `at` of `tunnel.input` until this returns. */
+  /**
+   * Receives a frame from the peer. The payload is at offset `at` of `tunnel.input`, and is valid
+   * only during the call.
+   */
   readonly onFrame: (type: number, at: number, length: number) => void
-  /** The tunnel takes bytes again, after `waitForRoom`. */
+  /** Called after `waitForRoom`, when the tunnel can accept data again. */
   readonly onRoom?: () => void
-  /** The tunnel is gone, and the stream with it. */
+  /** Called when the tunnel has closed, which also closes the stream. */
   readonly onLost: () => void
 }
 
 export interface TunnelOptions {
   readonly tools: RelayTools
-  /** A connected socket; it is the tunnel's from now on. */
+  /** A connected socket. The tunnel takes ownership of it. */
   readonly fd: number
-  /** What was read of it already. */
+  /** The bytes that have already been read from the socket. */
   readonly rest: Uint8Array
   readonly sendKey: Uint8Array
   readonly receiveKey: Uint8Array
   readonly isDialer: boolean
   readonly hasAes: boolean
-  /** Another only in tests. */
+  /** Only tests override this value. */
   readonly recordsPerKey?: number
   /**
-   * The peer opens a stream; `use` it, or `send` that it is refused. What the peer says of its client was
-   * checked to be an address.
+   * Called when the peer opens a stream. The callback must either `use` the stream or `send` a
+   * `refused` frame. The client's address has already been validated.
    */
   readonly onOpen: (tunnel: IngressTunnel, id: number, to: MeshTarget) => void
-  /** The same for a flow, with `useFlow`. */
+  /** Like `onOpen`, for a datagram flow. The callback accepts the flow with `useFlow`. */
   readonly onOpenFlow: (tunnel: IngressTunnel, id: number, to: MeshTarget) => void
-  /** Once, last. undefined: closed by `close`. */
+  /** Called once, after all other callbacks. The error is undefined after a normal `close`. */
   readonly onClosed: (tunnel: IngressTunnel, error: CodedError | undefined) => void
 }
 
@@ -123,14 +148,20 @@ export class IngressTunnel implements PolledDescriptor {
   #peerKnowsFlows = false
   #crowdingBytes = 0
   #widerBytes = 0
-  /** Of `input`, what was read and is no whole record yet. */
+  /** The number of bytes in `input` that do not form a complete record yet. */
   #filled = 0
-  /** Of `#out`: what leaves next, where the record in the making begins, where the next frame goes. */
+  /**
+   * Offsets in `#out`: the next byte to send, the start of the unfinished record, and the position
+   * of the next frame.
+   */
   #sentAt = 0
   #recordAt = 0
   #at = inPlaceHeaderBytes
   #isFull = false
-  /** Since when it takes nothing, and whether that was long the last time. */
+  /**
+   * `#fullAtMs` is the time at which the socket last became full. `#isThin` is true if it stayed
+   * full for long.
+   */
   #fullAtMs = 0
   #isThin = false
   #isFlushDue = false
@@ -146,7 +177,7 @@ export class IngressTunnel implements PolledDescriptor {
     this.#nextId = options.isDialer ? 1 : 2
   }
 
-  /** Begins; what has come already is handled before this returns. */
+  /** Starts the tunnel. Data that has already arrived is processed before this returns. */
   start(): void {
     const { fd, rest, tools, hasAes } = this.#options
     const isWatched = tools.poller.add(fd, socketEvents, this)
@@ -158,13 +189,16 @@ export class IngressTunnel implements PolledDescriptor {
     this.#takeRecords()
   }
 
-  /** True while it takes new streams. */
+  /** True while the tunnel accepts new streams. */
   get isUsable(): boolean {
     const unsentBytes = this.#at - this.#sentAt
     return this.#isOpen && this.#ownStreams < streamsMax && unsentBytes < unsentBytesMax
   }
 
-  /** True while it takes new flows: never with an older agent, nor before the peer's hello. */
+  /**
+   * True while the tunnel accepts new flows. It is false before the peer's hello, and if the peer
+   * is an older agent.
+   */
   get takesFlows(): boolean {
     return this.#peerKnowsFlows && this.#ownFlows < flowsMax && this.#takesDatagrams
   }
@@ -174,7 +208,7 @@ export class IngressTunnel implements PolledDescriptor {
     return !this.isCrowded || this.#crowdingBytes < crowdingBytesMax
   }
 
-  /** True while pieces of streams must wait. */
+  /** True while so much data is unsent that streams must wait. */
   get isCrowded(): boolean {
     const pieces = this.#isFull ? 1 : piecesMax
     return this.#at - this.#sentAt >= pieces * this.#pieceBytes
@@ -184,19 +218,19 @@ export class IngressTunnel implements PolledDescriptor {
     return this.#isThin ? pieceBytesMin : pieceBytesMax
   }
 
-  /** Grows with all that comes: the peer lives. */
+  /** A counter that increases with every read, which shows that the peer is alive. */
   get heard(): number {
     return this.#receivedCount
   }
 
-  /** With the flows. */
+  /** The number of open streams, including datagram flows. */
   get streamCount(): number {
     return this.#users.size + this.#flows.size
   }
 
-  // What streams do
+  // Operations for streams
 
-  /** Opens one; the peer answers `opened`, `refused` or `reset`. */
+  /** Opens a stream and returns its ID. The peer responds with `opened`, `refused` or `reset`. */
   open(to: MeshTarget, user: TunnelStreamUser): number {
     const id = this.#takeId()
     this.#ownStreams++
@@ -205,35 +239,41 @@ export class IngressTunnel implements PolledDescriptor {
     return id
   }
 
-  /** From now on the frames of the stream go there; if the tunnel is gone, its `onLost` is called at once. */
+  /**
+   * Delivers the stream's frames to `user` from now on. If the tunnel is closed, calls
+   * `user.onLost` immediately.
+   */
   use(id: number, user: TunnelStreamUser): void {
     if (this.#isOpen) this.#users.set(id, user)
     else user.onLost()
   }
 
-  /** Its user is done with it; what still comes is passed over. */
+  /** Forgets a stream or flow. Frames that still arrive for it are ignored. */
   drop(id: number): void {
     if (this.#users.delete(id) && this.#isOwn(id)) this.#ownStreams--
     if (this.#flows.delete(id) && this.#isOwn(id)) this.#ownFlows--
   }
 
-  /** Opens one; the peer answers with datagrams, `refused` or `reset`. `user` hears nothing before this returns. */
+  /**
+   * Opens a flow and returns its ID. The peer responds with datagrams, `refused` or `reset`. `user`
+   * is not called before this returns.
+   */
   openFlow(to: MeshTarget, user: TunnelStreamUser): number {
     const id = this.#takeId()
     const target = writeTarget(to)
     this.#ownFlows++
     this.#flows.set(id, user)
-    // It leaves with the first datagram.
+    // The frame is not flushed here, so that it is sent together with the first datagram.
     this.#out.bytes.set(target, this.#begin(frame.openFlow, id, target.length))
     return id
   }
 
-  /** Takes the flow that `onOpenFlow` is telling of. */
+  /** Accepts a flow during the `onOpenFlow` callback. */
   useFlow(id: number, user: TunnelStreamUser): void {
     this.#flows.set(id, user)
   }
 
-  /** It is lost where there is no room. */
+  /** Sends a datagram, or drops it if the tunnel is full. */
   sendDatagram(id: number, bytes: Uint8Array): void {
     if (!this.#takesDatagrams) return
     if (this.isCrowded) this.#crowdingBytes += frameHeaderBytes + bytes.length
@@ -246,7 +286,10 @@ export class IngressTunnel implements PolledDescriptor {
     this.#flushSoon()
   }
 
-  /** Bytes of ours that fit into a record with their header, as the largest datagram does. */
+  /**
+   * Sends a frame with a payload. The frame must fit into one record, which is true even of the
+   * largest datagram.
+   */
   write(type: number, id: number, bytes: Uint8Array): void {
     this.#out.bytes.set(bytes, this.#begin(type, id, bytes.length))
     this.#flushSoon()
@@ -257,7 +300,10 @@ export class IngressTunnel implements PolledDescriptor {
     this.#flushSoon()
   }
 
-  /** How much `readFrom` may ask for, of so much credit. 0: wait for room. */
+  /**
+   * Returns how many bytes `readFrom` may read for a stream with this credit. If the result is 0,
+   * call `waitForRoom`.
+   */
   roomFor(credit: number, isLight: boolean): number {
     const isHurried = isLight && this.#at - this.#sentAt < unsentBytesMax
     if (this.isCrowded && !isHurried) return 0
@@ -266,7 +312,10 @@ export class IngressTunnel implements PolledDescriptor {
     return Math.min(credit, room, this.isCrowded ? lightBytesMax : this.#pieceBytes)
   }
 
-  /** Reads a descriptor into a frame of the stream. 0: it has ended; below zero: the errno. */
+  /**
+   * Reads from a descriptor into a data frame. Returns the byte count, 0 at the end of the input,
+   * or a negative errno.
+   */
   readFrom(fd: number, id: number, length: number): number {
     assert(length > 0 && length <= recordBytesMax, 'what is read fits into a record')
     this.#compact()
@@ -282,25 +331,28 @@ export class IngressTunnel implements PolledDescriptor {
     return read
   }
 
-  /** Calls its `onRoom` when the tunnel is not crowded any more. */
+  /** Calls `user.onRoom` when the tunnel is no longer congested. */
   waitForRoom(user: TunnelStreamUser): void {
     this.#waiting.push(user)
   }
 
-  /** So many bytes more than now may be on their way: those, or none. Less than none: given back. */
+  /**
+   * Reserves bytes of the shared budget for window growth, and returns false if too few are left. A
+   * negative count releases bytes.
+   */
   widen(bytes: number): boolean {
     if (this.#widerBytes + bytes > widerBytesMax) return false
     this.#widerBytes += bytes
     return true
   }
 
-  // What its keeper does
+  // Operations for the tunnel's owner
 
   ping(): void {
     this.send(frame.ping, 0)
   }
 
-  /** Ends it, and all its streams. */
+  /** Closes the tunnel and all of its streams. */
   close(error?: CodedError): void {
     this.#end(error)
   }
@@ -317,8 +369,9 @@ export class IngressTunnel implements PolledDescriptor {
   }
 
   /**
-   * What the others of this turn have brought leaves first, and acknowledges what has come. Read before that, two small
-   * records make the kernel send a segment for the acknowledgement alone, which costs as much as a record.
+   * Sends this turn's data before reading, so that the outgoing segment also acknowledges the
+   * received data. If two small records were read first, the kernel would send a separate ACK,
+   * which costs as much as a record.
    */
   readonly #sendThenReceive = (): void => {
     this.#flush()
@@ -327,7 +380,10 @@ export class IngressTunnel implements PolledDescriptor {
 
   // Sending
 
-  /** Writes a frame's header; returns where its payload is to be written before anything else. */
+  /**
+   * Writes a frame header and returns the offset of the payload. The caller must write the payload
+   * immediately.
+   */
   #begin(type: number, id: number, length: number): number {
     const frameBytes = frameHeaderBytes + length
     if (this.#at - this.#recordAt + frameBytes > recordBytesMax) this.#seal()
@@ -335,7 +391,7 @@ export class IngressTunnel implements PolledDescriptor {
     if (this.#isOpen && this.#at + frameBytes + inPlaceOverheadBytes > outBytes) {
       this.#end(new CodedError('resource-exhausted', 'the peer asks and does not read'))
     }
-    // Nobody reads it any more, but the caller will write.
+    // The tunnel is closed, but the caller still needs a valid offset to write to.
     if (!this.#isOpen) return 0
     const { view } = this.#out
     view.setUint32(this.#at, id)
@@ -356,7 +412,7 @@ export class IngressTunnel implements PolledDescriptor {
     this.#serveLater()
   }
 
-  /** Closes the record in the making. */
+  /** Finishes and encrypts the current record. */
   #seal(): void {
     const length = this.#at - this.#recordAt - inPlaceHeaderBytes
     if (length === 0) return
@@ -364,7 +420,7 @@ export class IngressTunnel implements PolledDescriptor {
     this.#at = this.#recordAt + inPlaceHeaderBytes
   }
 
-  /** Moves what has not left to the front, before the end is reached. */
+  /** Moves the unsent data to the front of the buffer when the space at the end runs low. */
   #compact(): void {
     if (this.#sentAt === 0 || outBytes - this.#at > recordBytesMax + inPlaceOverheadBytes) return
     this.#out.bytes.copyWithin(0, this.#sentAt, this.#at)
@@ -395,8 +451,8 @@ export class IngressTunnel implements PolledDescriptor {
   }
 
   /**
-   * Each has one piece in its turn; who is not done goes back to the end of the row. Never from within
-   * what a stream does: it might be its own turn.
+   * Lets each waiting stream send one piece. A stream with more data rejoins the end of the queue.
+   * This must not be called from a stream's own operation, because it could re-enter that stream.
    */
   #serveWaiting(): void {
     for (let turns = 0; turns < turnsMax && !this.isCrowded; turns++) {
@@ -464,19 +520,19 @@ export class IngressTunnel implements PolledDescriptor {
       if (type === frame.open || type === frame.openFlow)
         this.#takeOpen(type, id, payloadAt, length)
       else if (id === 0) this.#takeControl(type, payloadAt)
-      // Of one that we have given up more may be on its way.
+      // Frames may still arrive for a stream that this side has dropped. They are ignored.
       else (this.#users.get(id) ?? this.#flows.get(id))?.onFrame(type, payloadAt, length)
       at = payloadAt + length
     }
   }
 
-  /** A frame of the tunnel itself. */
+  /** Handles a frame that concerns the tunnel itself. */
   #takeControl(type: number, at: number): void {
     if (type === frame.ping) this.send(frame.pong, 0)
     if (type !== frame.hello) return
     const flags = this.input.bytes[at] ?? 0
     this.#peerKnowsFlows = (flags & helloFlags.flows) !== 0
-    // The record in the making is sealed as the next one is: each says how.
+    // The cipher can change at any time, because each record states which cipher it uses.
     this.#sealer.isAes = (flags & helloFlags.aes) !== 0 && this.#options.hasAes
   }
 
@@ -510,7 +566,7 @@ export class IngressTunnel implements PolledDescriptor {
     }
   }
 
-  /** A user has found the peer to break the rules of its stream. */
+  /** Closes the tunnel because the peer has violated the protocol on a stream. */
   breakOff(what: string): void {
     this.#end(broken(what))
   }

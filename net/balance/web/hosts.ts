@@ -1,6 +1,7 @@
-// Host names as the main thread has them: the upstreams with their tasks, and the web thread, which lives from the first
-// name to the last. Ports 80 and 443 are TcpPorts of the ingress like any other; they only leave accepting to the thread,
-// which gives back whoever asks for none of our names.
+// The main thread's side of routing by host name. It holds the upstreams with their tasks, and runs
+// the web thread while at least one host name is configured. Ports 80 and 443 are ordinary TcpPorts
+// of the ingress, except that the web thread accepts their clients. That thread hands back clients
+// that request none of the configured names.
 
 import { equal } from '../../../core/base/equal.ts'
 import { reasonOf } from '../../../core/base/error.ts'
@@ -20,13 +21,15 @@ import { tableChange } from './web-table.ts'
 import { WebThread } from './web-thread.ts'
 
 export interface HostsOptions extends Omit<PortOptions, 'port'> {
-  /** The web thread has ended by itself. Absent: that is thrown. */
+  /** Called if the web thread exits unexpectedly. By default, the error is thrown. */
   readonly onFatal?: (error: unknown) => void
-  /** Absent: 80 and 443. */
+  /** The default ports are 80 and 443. */
   readonly hostPorts?: Readonly<Record<Scheme, number>>
 }
 
-/** A port on which names are answered, and the service that publishes it besides. */
+/**
+ * A port that serves host names, and the service that also publishes this port, if there is one.
+ */
 export interface HostPort {
   readonly port: TcpPort
   readonly publisher: Publisher | undefined
@@ -37,19 +40,22 @@ const usualPorts = { http: 80, https: 443 }
 const noThread = 'host names cannot be served on this node'
 
 export class Hosts {
-  /** Answers since the start, by service ('' for none) and by the first digit of their status. */
+  /**
+   * Response counts since startup, by service name ('' for no service) and by the first digit of
+   * the HTTP status.
+   */
   readonly answers = new Map<string, number[]>()
-  /** Why the names of the table are not served. */
+  /** The reason why host names cannot be served, if the web thread failed to start. */
   fault: string | undefined
   readonly #options: HostsOptions
   #table = emptyHostTable
   readonly #upstreams = new Map<string, TaskConnector>()
-  /** Those that left the table, as long as connections are open through them. */
+  /** Connectors that were removed from the table but still have open connections. */
   readonly #leaving = new Set<TaskConnector>()
   #thread: WebThread | undefined
-  /** That one, and those that finish their last requests. */
+  /** The current web thread, and earlier threads that are finishing their last requests. */
   readonly #threads = new Set<WebThread>()
-  /** What it was told last. */
+  /** The table that was last sent to the web thread. */
   #told = emptyHostTable
   readonly #ports = new Map<Scheme, HostPort>()
 
@@ -61,7 +67,7 @@ export class Hosts {
     return this.#table
   }
 
-  /** All with which something may be open. */
+  /** Returns all connectors that may have open connections. */
   connectors(): readonly TaskConnector[] {
     return [...this.#upstreams.values(), ...this.#leaving]
   }
@@ -70,7 +76,7 @@ export class Hosts {
     return this.#upstreams.get(key)
   }
 
-  /** The ports that the names of the table need. */
+  /** Returns the ports that are needed to serve the host names in the table. */
   wantedPorts(): ReadonlyMap<Scheme, number> {
     const { sites } = this.#table
     const { hostPorts = usualPorts } = this.#options
@@ -78,7 +84,7 @@ export class Hosts {
     return new Map(schemes.flatMap((one) => (isWanted[one] ? [[one, hostPorts[one]]] : [])))
   }
 
-  /** Tasks that are drained are left out. To be followed by `setPorts`. */
+  /** Replaces the table, leaving out drained tasks. Call `setPorts` afterwards. */
   setTable(table: HostTable, drained: ReadonlySet<TaskId>): void {
     const known = new Set(this.#table.upstreams)
     this.#table = table
@@ -101,7 +107,7 @@ export class Hosts {
     for (const name of this.answers.keys()) if (!names.has(name)) this.answers.delete(name)
   }
 
-  /** The task has come among those that are drained. */
+  /** Updates the pools after a task has been added to `drained`. */
   drain(taskId: TaskId, drained: ReadonlySet<TaskId>): void {
     const hasIt = ({ backends }: HostUpstream): boolean =>
       backends.some((each) => each.taskId === taskId)
@@ -122,7 +128,10 @@ export class Hosts {
     for (const thread of this.#threads) thread.retireLeaving()
   }
 
-  /** One for each of `wantedPorts`. Starts or ends the thread, and tells it what is new. */
+  /**
+   * Takes a port for each entry of `wantedPorts`. Starts or stops the web thread as needed, and
+   * sends it the changes.
+   */
   setPorts(ports: ReadonlyMap<Scheme, HostPort>): void {
     const thread = ports.size === 0 ? undefined : (this.#thread ?? this.#start())
     if (ports.size === 0) this.fault = undefined
@@ -151,7 +160,7 @@ export class Hosts {
     this.#told = emptyHostTable
   }
 
-  /** Ends what has been silent for too long. */
+  /** Closes the connections that have been idle for too long. */
   expire(nowMs: number): void {
     for (const connector of this.connectors()) connector.expire(nowMs)
     for (const connector of this.#leaving) {
@@ -159,7 +168,7 @@ export class Hosts {
     }
   }
 
-  /** Resets whatever the threads have open. */
+  /** Resets all connections of the web threads, and waits for the threads to exit. */
   async close(): Promise<void> {
     for (const connector of this.connectors()) connector.close()
     for (const thread of this.#threads) thread.close()

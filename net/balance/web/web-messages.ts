@@ -1,11 +1,11 @@
-// What the main thread and the web thread say to each other. Descriptors travel as numbers: both are of one process,
-// and who is told of one has to close it.
+// The messages between the main thread and the web thread. Both threads belong to one process, so
+// descriptors are sent as numbers. The thread that receives a descriptor must close it.
 //
-//   web thread                                   main thread
+//   web thread                                     main thread
 //   dial: "shop, for 198.51.100.4, not task T" -->
-//                                            <-- dialed: a descriptor, or none within the time of a hold
-//                                            <-- retire: its task leaves
-//   used: what was counted, and when it is closed -->
+//                                              <-- dialed: a descriptor; unanswered: no task responded in time
+//                                              <-- retire: the connection's task is about to stop
+//   used: byte counts, and how it was closed   -->
 
 import type { TaskId } from '../../../core/base/id.ts'
 import type { LogRecord } from '../../../core/base/log-record.ts'
@@ -16,7 +16,7 @@ import type { ClientAddress } from '../mesh/mesh-target.ts'
 import type { IngressLimits } from '../published-port.ts'
 
 export interface WebSettings {
-  /** An eventfd, signalled after each command. */
+  /** An eventfd that the main thread signals after each command. */
   readonly wakeFd: number
   readonly limits: IngressLimits
   /** `Descriptors.shared` of the main thread. */
@@ -24,14 +24,17 @@ export interface WebSettings {
   readonly hasAes: boolean
 }
 
-/** What is new or other in the host table; without the tasks, which are the main thread's. */
+/**
+ * The new and changed entries of the host table. Tasks are omitted, because only the main thread
+ * needs them.
+ */
 export interface WebTableChange {
   readonly sites: readonly HostSite[]
   readonly upstreams: readonly WebUpstream[]
-  /** By name, and by key. */
+  /** Removed sites are listed by name, and removed upstreams by key. */
   readonly removedSites?: readonly string[]
   readonly removedUpstreams?: readonly string[]
-  /** As it is now, changed or not. */
+  /** The current thumbprint of the ACME account. It is sent even if it has not changed. */
   readonly accountThumbprint?: string
 }
 
@@ -43,7 +46,10 @@ export interface WebUpstream {
 
 export type Scheme = 'http' | 'https'
 
-/** A service that publishes the same port, and gets the clients that ask for none of our names. */
+/**
+ * A service that publishes the same port. It receives the clients that request none of the
+ * configured host names.
+ */
 export interface Publisher {
   readonly trustedProxies: readonly string[]
 }
@@ -51,7 +57,7 @@ export interface Publisher {
 export interface DialedLink {
   readonly fd: number
   readonly taskId: TaskId
-  /** One of a socket pair, with the main thread at its other end. */
+  /** True if the descriptor is one end of a socket pair whose other end is in the main thread. */
   readonly isPair: boolean
 }
 
@@ -67,43 +73,52 @@ export type WebCommand =
   | ({ readonly type: 'dialed'; readonly id: number } & DialedLink)
   | { readonly type: 'unanswered'; readonly id: number }
   | { readonly type: 'retire'; readonly id: number }
-  /** What lies behind a socket pair has broken, which that cannot say by itself. */
+  /** The connection behind a socket pair has failed. A socket pair cannot signal a reset. */
   | { readonly type: 'broken'; readonly id: number }
-  /** No names are left: requests under way end, and then the thread. */
+  /** No host names are left. The thread finishes its current requests and then exits. */
   | { readonly type: 'finish' }
-  /** All is reset, and the thread ends. */
+  /** The thread resets all connections and exits. */
   | { readonly type: 'close' }
 
 export interface DialReport {
   readonly type: 'dial'
-  /** Of the connection, in all that is said of it. */
+  /** Identifies the connection in all later messages. */
   readonly id: number
   readonly upstream: string
   readonly client: ClientAddress
-  /** Has just broken a request off: another one, if there is any. */
+  /** A task that has just failed a request. It is chosen again only if there is no other task. */
   readonly avoided: TaskId | undefined
 }
 
-/** Since the last one of this connection. */
+/** The traffic on a connection since its previous report. */
 export interface UseReport {
   readonly type: 'used'
   readonly id: number
   readonly bytesIn: number
   readonly bytesOut: number
-  /** `unanswered`: the task has broken it off before its first answer. `aborted`: the client has. */
+  /**
+   * `unanswered` means that the task closed the connection before its first response, and `aborted`
+   * that the client gave up.
+   */
   readonly end: 'closed' | 'aborted' | 'unanswered' | undefined
 }
 
 export type WebReport =
   | DialReport
   | UseReport
-  /** A client that asks for none of our names; nothing of it was read. */
+  /**
+   * Hands back a client that requested none of the configured host names. None of its data has been
+   * consumed.
+   */
   | {
       readonly type: 'foreign'
       readonly scheme: Scheme
       readonly fd: number
       readonly client: SocketAddress
     }
-  /** Since the last one, by the first digit of their status; the service is '' for requests that have none. */
+  /**
+   * Response counts since the previous report, by the first digit of the status. The name is '' if
+   * no service matched.
+   */
   | { readonly type: 'answers'; readonly serviceName: string; readonly counts: readonly number[] }
   | { readonly type: 'log'; readonly record: LogRecord }

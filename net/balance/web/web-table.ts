@@ -1,12 +1,12 @@
-// What the web thread is told when the host table changes: the difference, for each site has a certificate and a key,
-// and a message to a thread is a copy. Pure.
+// Computes the changes to the host table for the web thread. Only differences are sent, because
+// messages between threads are copied and each site includes a certificate and a key.
 
 import { defined } from '../../../core/base/defined.ts'
 import { equal } from '../../../core/base/equal.ts'
 import type { HostTable, HostUpstream } from '../../../core/dispatch/host-table.ts'
 import type { WebTableChange, WebUpstream } from './web-messages.ts'
 
-/** Undefined: nothing that it must know. */
+/** Returns the difference between two tables, or undefined if no change concerns the web thread. */
 export function tableChange(before: HostTable, after: HostTable): WebTableChange | undefined {
   const { accountThumbprint } = after
   const sites = compare([before.sites, after.sites], {

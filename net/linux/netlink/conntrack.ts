@@ -1,13 +1,13 @@
-// Connection tracking: which flows the kernel remembers, and how to make it forget some.
+// Lists and deletes the flows in the kernel's connection tracking table.
 //
-// A flow that was rewritten once (to one of a service's tasks) is rewritten the same way for as long
-// as packets come; new rules are for new flows. So when a task is gone, its flows are deleted, and
-// the next packet meets the rules again.
+// Once NAT has directed a flow to one of a service's tasks, all later packets of that flow go to
+// the same task. New rules affect only new flows. The flows of a stopped task must therefore be
+// deleted, so that their next packets go through the rules again.
 //
 //   original   client 10.0.1.7:4000 -> VIP 10.0.1.2:53
 //   reply      task 10.0.1.9:53 -> client 10.0.1.7:4000      found by replySource
 //
-// Works on the flows of the thread's present network namespace.
+// All functions act on the thread's current network namespace.
 //
 // Source: linux/netfilter/nfnetlink_conntrack.h (CTA_*), nf_conntrack_common.h (IPS_*).
 
@@ -32,7 +32,7 @@ import {
 import { NETLINK_NETFILTER, NetlinkSocket } from './netlink-socket.ts'
 import { type ProtocolName, protocolNumbers } from './nft-value.ts'
 
-/** One direction of a flow. Ports are there for TCP, UDP and SCTP. */
+/** One direction of a flow. The ports are present for TCP, UDP and SCTP. */
 export interface FlowDirection {
   readonly source: string
   readonly destination: string
@@ -40,17 +40,17 @@ export interface FlowDirection {
   readonly destinationPort?: number
 }
 
-/** A flow: how its packets were sent, and how the answers come in. */
+/** A tracked flow, with the addresses of its original packets and of its replies. */
 export interface ConntrackFlow {
   readonly version: 4 | 6
-  /** Number of the protocol over IP: 6 is TCP, 17 UDP. */
+  /** The IP protocol number, such as 6 for TCP or 17 for UDP. */
   readonly protocol: number
   readonly original: FlowDirection
   readonly reply: FlowDirection
   readonly mark?: number
 }
 
-/** Flows for which all that is given holds. */
+/** Selects the flows that match all of the given fields. */
 export interface FlowFilter {
   readonly version?: 4 | 6
   readonly protocol?: ProtocolName | number
@@ -68,7 +68,9 @@ const IPCTNL_MSG_CT_DELETE = 2
 const IPCTNL_MSG_CT_GET_STATS = 5
 const CTA_STATS_GLOBAL_ENTRIES = 1
 const nfgenBytes = 4
-/** Flows that are read here in the time of one walk through the kernel's table: some 5 ms. */
+/**
+ * Decoding this many flows takes as long as one scan of the kernel's table, which is about 5 ms.
+ */
 const flowsPerWalk = 150
 
 const CTA_TUPLE_ORIG = 1
@@ -79,7 +81,7 @@ const CTA_ZONE = 18
 const CTA_FILTER = 25
 const CTA_FILTER_ORIG_FLAGS = 1
 const CTA_FILTER_REPLY_FLAGS = 2
-/** Bits of the two (nf_internals.h). */
+/** The bits of the two filter flag attributes (nf_internals.h). */
 const CTA_FILTER_F_IP_SRC = 0x1
 const CTA_FILTER_F_IP_DST = 0x2
 const CTA_FILTER_F_PROTO_NUM = 0x8
@@ -93,21 +95,25 @@ const CTA_PROTO_NUM = 1
 const CTA_PROTO_SRC_PORT = 2
 const CTA_PROTO_DST_PORT = 3
 
-/** The flows that fit one of the filters; all without a filter. Throws unavailable, EPERM. */
+/**
+ * Returns the flows that match any of the filters, or all flows if there is no filter. Throws
+ * `unavailable`, or with EPERM.
+ */
 export function listFlows(...filters: readonly FlowFilter[]): readonly ConntrackFlow[] {
   return withSocket((socket) => findFlows(socket, filters).map(({ flow }) => flow))
 }
 
 /**
- * Makes the kernel forget the flows that fit one of the filters, of which there must be one; returns
- * how many. One that ends by itself meanwhile is not counted. Throws unavailable, EPERM.
+ * Deletes the flows that match any of the filters, and returns their number. Without a filter, it
+ * deletes nothing. Flows that expire meanwhile are not counted. Throws `unavailable`, or with
+ * EPERM.
  */
 export function deleteFlows(...filters: readonly FlowFilter[]): number {
   if (filters.length === 0) return 0
   return withSocket((socket) => deleteFlowsBy(socket, filters))
 }
 
-/** The same by a socket of netfilter's that is open, in the namespace where it was opened. */
+/** Like `deleteFlows`, but uses an open netfilter socket and acts on that socket's namespace. */
 export function deleteFlowsBy(socket: NetlinkSocket, filters: readonly FlowFilter[]): number {
   const found = filters.length === 0 ? [] : findFlows(socket, filters)
   return found.filter(({ flow, attributes }) => deleteFlow(socket, flow, attributes)).length
@@ -119,12 +125,13 @@ interface Found {
 }
 
 function findFlows(socket: NetlinkSocket, filters: readonly FlowFilter[]): readonly Found[] {
-  // The kernel has one table for all namespaces and walks through all of it, which takes it some
-  // milliseconds even where there is nothing to be found.
+  // Counting first can avoid a scan. The kernel has one table for all namespaces, so a scan takes
+  // milliseconds even if it finds nothing.
   const count = countFlows(socket)
   if (count === 0) return []
   const wanted = filters.length === 0 ? [{}] : filters
-  // Few flows are sooner read all at once than sought in a walk for each filter.
+  // If there are few flows, reading all of them once is faster than scanning the table for each
+  // filter.
   const isOneWalk = count !== undefined && count < wanted.length * flowsPerWalk
   const found = new Map<string, Found>()
   for (const filter of isOneWalk ? [{}] : wanted) {
@@ -132,7 +139,7 @@ function findFlows(socket: NetlinkSocket, filters: readonly FlowFilter[]): reado
       const { header, attributes } = splitBody(body, nfgenBytes)
       const flow = decodeFlow(header.readUInt8(0), attributes)
       if (flow === undefined || !wanted.some((one) => fitsFilter(flow, one))) continue
-      // One flow may fit several filters.
+      // The key removes duplicates, because one flow may match several filters.
       const tuple = attributes.get(CTA_TUPLE_ORIG)?.toString('latin1') ?? ''
       found.set(`${readBe32(attributes.get(CTA_ID))} ${tuple}`, { flow, attributes })
     }
@@ -140,7 +147,7 @@ function findFlows(socket: NetlinkSocket, filters: readonly FlowFilter[]): reado
   return [...found.values()]
 }
 
-/** How many flows this namespace has; undefined where the kernel does not say. */
+/** Returns the number of flows in this namespace, or undefined if the kernel does not report it. */
 function countFlows(socket: NetlinkSocket): number | undefined {
   const [body] = socket.request('count flows', requestOf(IPCTNL_MSG_CT_GET_STATS, 0, []))
   if (body === undefined) return undefined
@@ -148,9 +155,9 @@ function countFlows(socket: NetlinkSocket): number | undefined {
 }
 
 /**
- * The question for the flows that a filter fits. Addresses and protocol are compared by the kernel
- * (Linux 5.8; an older one lists all flows), which matters where there are many: a busy host has
- * a hundred thousand. All else is compared here.
+ * Encodes the dump request for a filter. Since Linux 5.8 the kernel filters by address and
+ * protocol, which matters because a busy host has 100,000 flows. Older kernels return all flows.
+ * The caller must check the other fields.
  */
 export function encodeFlowDump(filter: FlowFilter): NetlinkRequest {
   const { originalSource, originalDestination, replySource, replyDestination } = filter
@@ -174,7 +181,7 @@ export function encodeFlowDump(filter: FlowFilter): NetlinkRequest {
   return requestOf(IPCTNL_MSG_CT_GET, family, attributes)
 }
 
-/** What the kernel shall compare in one direction; undefined where no address is given. */
+/** Encodes the kernel's filter for one direction. Returns undefined if no address is given. */
 function encodeDirection(tuple: {
   readonly version: 4 | 6 | undefined
   readonly source: string | undefined
@@ -230,7 +237,7 @@ function decodeDirection(tuple: Attributes): FlowDirection {
   }
 }
 
-/** True if all that the filter gives holds for the flow. */
+/** Reports whether the flow matches every field of the filter. */
 export function fitsFilter(flow: ConntrackFlow, filter: FlowFilter): boolean {
   const { original, reply } = flow
   const pairs: readonly (readonly [unknown, unknown])[] = [
@@ -250,9 +257,9 @@ function protocolNumber(protocol: ProtocolName | number | undefined): number | u
   return typeof protocol === 'string' ? protocolNumbers[protocol] : protocol
 }
 
-/** False if it has ended meanwhile. */
+/** Deletes one flow. Returns false if the flow has already expired. */
 function deleteFlow(socket: NetlinkSocket, flow: ConntrackFlow, attributes: Attributes): boolean {
-  // Without a tuple the kernel would forget all flows.
+  // A request without a tuple would delete all flows.
   const tuple = attributes.get(CTA_TUPLE_ORIG)
   const id = readBe32(attributes.get(CTA_ID))
   if (tuple === undefined || id === undefined) {

@@ -1,8 +1,8 @@
-// Changes in the kernel's network: a sign that somebody has changed links, addresses, policy rules, forwarding
-// or the firewall (nftables) of this network namespace. Not what: who hears it looks for himself, and our own
-// changes are heard, too.
+// Reports changes to the links, addresses, policy rules, forwarding settings and nftables rules of
+// this network namespace. The notification does not say what has changed, so the caller must
+// inspect the state. The agent's own changes are reported too.
 //
-// Two netlink sockets are members of the kernel's groups for such news; on a quiet host nothing wakes anybody.
+// Two netlink sockets subscribe to the kernel's multicast groups, so there is no polling.
 //
 // Source: linux/rtnetlink.h (RTNLGRP_*), linux/netfilter/nfnetlink.h (NFNLGRP_NFTABLES).
 
@@ -21,15 +21,15 @@ const routeGroups = {
   rule4: 8,
   address6: 9,
   rule6: 19,
-  // Whether packets are forwarded.
+  // These groups report changes to IP forwarding.
   settings4: 24,
   settings6: 25,
 }
 const nftablesGroup = 7
 
 /**
- * Calls back, at once and maybe often, when something has changed; for good: for as long as the thread lives.
- * Throws unavailable where the kernel has no such news.
+ * Calls `onChange` after each change, possibly many times, until the thread exits. Throws
+ * `unavailable` if the kernel does not support these notifications.
  */
 export function watchKernelChanges(onChange: () => void): void {
   listen(NETLINK_ROUTE, Object.values(routeGroups), onChange)
@@ -48,7 +48,8 @@ function listen(family: number, groups: readonly number[], onChange: () => void)
   checked(what, libc().bind(fd, address, address.length))
   const news = Buffer.alloc(1)
   watchForGood(fd, () => {
-    // The rest of each is cut off. One that says that news were lost (ENOBUFS) is news as well.
+    // Each message is truncated to one byte, because its content is not needed. An overflow
+    // (ENOBUFS) also counts as a change.
     while (libc().recv(fd, news, 1n, MSG_DONTWAIT) !== -1n);
     setImmediate(onChange)
   })

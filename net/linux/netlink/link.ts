@@ -1,4 +1,5 @@
-// Links: network devices as rtnetlink reports and takes them. Pure; Netlink sends it.
+// Encodes and decodes the rtnetlink messages for links (network devices). The class `Netlink` sends
+// these messages.
 //
 // Source: linux/if_link.h (IFLA_*, IFLA_INFO_*, IFLA_BRPORT_*, IFLA_BR_*), linux/veth.h,
 // linux/rtnetlink.h (ifinfomsg: u8 family, u8, u16 type, i32 index, u32 flags, u32 change).
@@ -27,75 +28,87 @@ import {
 export interface Link {
   readonly index: number
   readonly name: string
-  /** "bridge", "veth", "tun", ...; undefined for hardware and for lo. */
+  /**
+   * The device type, such as "bridge", "veth" or "tun". It is undefined for physical devices and
+   * for lo.
+   */
   readonly kind?: string
   readonly mtu: number
-  /** "02:42:0a:00:01:05"; undefined where the device has none of six bytes. */
+  /**
+   * The MAC address, such as "02:42:0a:00:01:05". It is undefined if the device has no six-byte
+   * address.
+   */
   readonly mac?: string
-  /** Switched on; whether frames pass is hasCarrier. */
+  /**
+   * True if the link is administratively up. `hasCarrier` shows whether it can actually carry
+   * frames.
+   */
   readonly isUp: boolean
   readonly hasCarrier: boolean
   readonly isLoopback: boolean
-  /** Index of the bridge whose port it is. */
+  /** The index of the bridge to which this link is attached. */
   readonly master?: number
-  /** Index of its other end or of the device under it, maybe in another namespace. */
+  /** The index of the veth peer or of the underlying device, which may be in another namespace. */
   readonly peer?: number
   readonly alias?: string
-  /** What the bridge does with this port; undefined where it is none. */
+  /** The link's bridge port settings, if it is attached to a bridge. */
   readonly bridgePort?: BridgePort
 }
 
-/** What a bridge does at one of its ports. */
+/** The settings of one bridge port. */
 export interface BridgePort {
-  /** Learns MACs from the frames that come in. */
+  /** The bridge learns MAC addresses from the frames that arrive on this port. */
   readonly hasLearning: boolean
-  /** Sends frames for unknown MACs out here. */
+  /** The bridge floods frames for unknown MAC addresses to this port. */
   readonly hasFlood: boolean
   readonly hasMulticastFlood: boolean
   readonly hasBroadcastFlood: boolean
-  /** Answers ARP and ND out of its own neighbour table instead of sending them out here. */
+  /**
+   * The bridge answers ARP and neighbor discovery requests from its own table instead of sending
+   * them to this port.
+   */
   readonly hasNeighborSuppress: boolean
-  /** Speaks with ports only that are not isolated. */
+  /** The port can communicate only with ports that are not isolated. */
   readonly isIsolated: boolean
   readonly hasHairpin: boolean
 }
 
-/** What can be changed of a link; what is missing stays. */
+/** The settings of a link that can be changed. Omitted settings keep their values. */
 export interface LinkChange {
   readonly isUp?: boolean
   readonly name?: string
   readonly mtu?: number
   readonly mac?: string
-  /** Index of the bridge to be a port of; 0 for none. */
+  /** The index of the bridge to attach the link to, or 0 to detach it. */
   readonly master?: number
-  /** Moves it: descriptor of a network namespace. */
+  /** The descriptor of a network namespace to move the link into. */
   readonly namespaceFd?: number
   readonly alias?: string
   readonly txQueueLength?: number
-  /** Frames that the kernel may build for it by segmentation offload. */
+  /** The maximum size of a frame that the kernel builds for segmentation offload. */
   readonly gsoBytesMax?: number
 }
 
-/** A link to be made. */
+/** The description of a link to create. */
 export interface NewLink extends LinkChange {
   readonly name: string
   readonly kind: string
-  /** Of a veth: its other end, born in the namespace it names. */
+  /** The other end of a veth pair, which is created in the namespace that it specifies. */
   readonly peerLink?: LinkChange & { readonly name: string }
-  /** Of a bridge. */
   readonly bridge?: BridgeOptions
-  /** Of a vxlan. */
   readonly vxlan?: VxlanOptions
 }
 
-/** Options of a bridge; what is missing stays at the kernel's default. */
+/** The options of a bridge. Omitted options use the kernel's defaults. */
 export interface BridgeOptions {
   readonly ageingSeconds?: number
   readonly hasMulticastSnooping?: boolean
   readonly hasStp?: boolean
 }
 
-/** Options of a kernel VXLAN, for comparison with ours. */
+/**
+ * The options of a kernel VXLAN device, which is used only for comparison with Skep's own overlay.
+ */
 export interface VxlanOptions {
   readonly vni: number
   readonly local: string
@@ -106,9 +119,9 @@ export interface VxlanOptions {
 export const RTM_NEWLINK = 16
 export const RTM_DELLINK = 17
 export const RTM_GETLINK = 18
-/** Like RTM_NEWLINK; the only one that bridges take for their ports. */
+/** Similar to RTM_NEWLINK. Bridges accept only this message type for changes to their ports. */
 export const RTM_SETLINK = 19
-/** Bytes of ifinfomsg. */
+/** The size of struct ifinfomsg. */
 const linkHeaderBytes = 16
 
 const IFLA_ADDRESS = 1
@@ -135,7 +148,7 @@ const IFLA_VXLAN_LOCAL = 4
 const IFLA_VXLAN_LEARNING = 7
 const IFLA_VXLAN_PORT = 15
 
-/** Field of BridgePort -> IFLA_BRPORT_*. */
+/** Maps each field of BridgePort to its IFLA_BRPORT_* attribute. */
 const bridgePortAttributes = {
   hasHairpin: 4,
   hasLearning: 8,
@@ -154,7 +167,7 @@ const IFF_LOWER_UP = 0x10000
 /** A name is at most 15 bytes and has no slash, colon or blank (dev_valid_name). */
 const linkName = /^(?!\.{1,2}$)[^\s/:\0]{1,15}$/
 
-/** Returns the name if a link may bear it. Throws invalid-argument otherwise. */
+/** Returns the name if it is a valid link name. Throws `invalid-argument` otherwise. */
 export function checkedLinkName(name: string): string {
   if (linkName.test(name) && Buffer.byteLength(name) <= 15) return name
   throw new CodedError(
@@ -163,7 +176,9 @@ export function checkedLinkName(name: string): string {
   )
 }
 
-/** Header of a link message; `isUp` sets the flag, undefined leaves it. */
+/**
+ * Builds the header of a link message. If `isUp` is undefined, the link's state does not change.
+ */
 export function linkHeader(options: {
   readonly index?: number
   readonly isUp?: boolean | undefined
@@ -184,7 +199,10 @@ export function bridgePortHeader(index: number): Buffer {
   return linkHeader({ index, family: AF_BRIDGE })
 }
 
-/** Attributes of a new link. Throws invalid-argument for a bad name, MAC or kind. */
+/**
+ * Encodes the attributes of a new link. Throws `invalid-argument` for an invalid name, MAC address
+ * or kind.
+ */
 export function encodeNewLink(link: NewLink): readonly Attribute[] {
   const data = kindData(link)
   const info = [text(IFLA_INFO_KIND, link.kind)]
@@ -192,10 +210,10 @@ export function encodeNewLink(link: NewLink): readonly Attribute[] {
   return [...encodeLinkChange(link), nested(IFLA_LINKINFO, info)]
 }
 
-/** Which links a dump is to have: those of a kind, or the ports of a link. */
+/** Restricts a dump to the links of one kind, or to the ports of one bridge. */
 export type LinkFilter = Partial<Pick<Link, 'kind' | 'master'>>
 
-/** Attributes of such a dump. */
+/** Encodes the attributes of a filtered dump request. */
 export function encodeLinkFilter({ kind, master }: LinkFilter): readonly Attribute[] {
   return [
     ...(kind === undefined ? [] : [nested(IFLA_LINKINFO, [text(IFLA_INFO_KIND, kind)])]),
@@ -210,7 +228,7 @@ function kindData(link: NewLink): readonly Attribute[] {
   return []
 }
 
-/** The other end of a veth: a link message inside of an attribute. */
+/** Encodes the other end of a veth pair, which is a link message nested in an attribute. */
 function encodePeer(peer: LinkChange): Attribute {
   const header = linkHeader({ isUp: peer.isUp })
   const attributes = encodeAttributes(encodeLinkChange(peer))
@@ -220,7 +238,7 @@ function encodePeer(peer: LinkChange): Attribute {
 function encodeBridge(options: BridgeOptions): readonly Attribute[] {
   const { ageingSeconds, hasMulticastSnooping, hasStp } = options
   const attributes: Attribute[] = []
-  // In hundredths of a second (USER_HZ).
+  // The kernel expects hundredths of a second (USER_HZ).
   if (ageingSeconds !== undefined) attributes.push(u32(IFLA_BR_AGEING_TIME, ageingSeconds * 100))
   if (hasStp !== undefined) attributes.push(u32(IFLA_BR_STP_STATE, Number(hasStp)))
   if (hasMulticastSnooping !== undefined) {
@@ -238,7 +256,10 @@ function encodeVxlan(options: VxlanOptions): readonly Attribute[] {
   ]
 }
 
-/** Attributes of a change; isUp is in the header. Throws invalid-argument for a bad name or MAC. */
+/**
+ * Encodes a change, except for `isUp`, which belongs in the header. Throws `invalid-argument` for
+ * an invalid name or MAC address.
+ */
 export function encodeLinkChange(change: LinkChange): readonly Attribute[] {
   const { name, mtu, mac, master, namespaceFd, alias, txQueueLength, gsoBytesMax } = change
   const attributes: Attribute[] = []
@@ -253,7 +274,10 @@ export function encodeLinkChange(change: LinkChange): readonly Attribute[] {
   return attributes
 }
 
-/** Six bytes. Throws invalid-argument for a text that is no MAC. */
+/**
+ * Returns the six bytes of a MAC address. Throws `invalid-argument` if the text is not a MAC
+ * address.
+ */
 export function macBytes(mac: string): Uint8Array {
   const bytes = parseMac(mac)
   if (bytes === undefined) {
@@ -265,7 +289,7 @@ export function macBytes(mac: string): Uint8Array {
   return bytes
 }
 
-/** Attributes of a port's change, for a message with bridgePortHeader. */
+/** Encodes a change to a bridge port. Use `bridgePortHeader` for the header of the message. */
 export function encodeBridgePort(change: Partial<BridgePort>): readonly Attribute[] {
   const attributes = portFields.flatMap((field) => {
     const value = change[field]

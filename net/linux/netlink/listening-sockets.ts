@@ -1,11 +1,13 @@
-// The TCP sockets that listen in the network namespace of a process. The kernel is asked for just these (sock_diag(7)).
-// Where it has not that module, or we may not enter the namespace, they are read from /proc/PID/net/tcp and tcp6, for
-// which it walks its table of all connections of the machine: some milliseconds each time.
+// Lists the listening TCP sockets in the network namespace of a process, preferably with
+// sock_diag(7). If that kernel module is missing or the agent may not enter the namespace,
+// /proc/PID/net/tcp and tcp6 are read instead. That takes several milliseconds, because the kernel
+// scans all connections of the machine.
 //
 //   sl  local_address rem_address   st tx_queue:rx_queue tr:tm->when retrnsmt uid timeout inode
 //    0: 0100007F:0BB8 00000000:0000 0A 00000000:00000000 00:00000000 00000000   0       0 51966
 //
-// The kernel lists those that listen before all others, so a server's thousands of connections are not read.
+// These files list the listening sockets first, so reading stops before a server's thousands of
+// connections.
 
 import { closeSync, openSync, readSync } from 'node:fs'
 import { endianness } from 'node:os'
@@ -27,19 +29,24 @@ export interface ListeningSocket {
 const TCP_LISTEN = 10
 const NETLINK_SOCK_DIAG = 4
 const SOCK_DIAG_BY_FAMILY = 20
-/** struct inet_diag_req_v2. */
+/** The size of struct inet_diag_req_v2. */
 const requestBytes = 56
 const chunkBytes = 4_096
 
-/** Each question would have the kernel look for the module again. */
+/**
+ * A missing sock_diag module is remembered, because every request would make the kernel search for
+ * it again.
+ */
 let hasDiag = true
 
-/** Undefined where they cannot be read: the process is gone, or not ours to see. */
+/**
+ * Returns the listening sockets, or undefined if the process has exited or may not be inspected.
+ */
 export function listeningSockets(pid: number | 'self'): readonly ListeningSocket[] | undefined {
   return askListeningSockets(pid) ?? readListeningSockets(pid)
 }
 
-/** By sock_diag alone. */
+/** Lists the sockets with sock_diag only. */
 export function askListeningSockets(pid: number | 'self'): readonly ListeningSocket[] | undefined {
   if (!hasDiag) return undefined
   let namespace: number | undefined
@@ -73,7 +80,7 @@ function askFamily(socket: NetlinkSocket, family: number): readonly ListeningSoc
   })
 }
 
-/** From /proc alone. */
+/** Lists the sockets from /proc only. */
 export function readListeningSockets(pid: number | 'self'): readonly ListeningSocket[] | undefined {
   const ip4 = readTable(`/proc/${pid}/net/tcp`)
   // A kernel without IPv6 has no such file.
@@ -111,7 +118,7 @@ function* linesOf(fd: number): Generator<string, void, undefined> {
   }
 }
 
-/** Words of 32 bits, each in the byte order of this machine. */
+/** Parses an address that is written as 32-bit words in the host's byte order. */
 function parseAddress(hex: string): Ip | undefined {
   const bytes = Buffer.from(hex, 'hex')
   if (endianness() === 'LE') bytes.swap32()

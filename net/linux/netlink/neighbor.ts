@@ -1,10 +1,10 @@
-// Neighbours (which MAC an address has) and a bridge's forwarding table (which port a MAC is
-// behind), as rtnetlink reports and takes them. Pure.
+// Encodes and decodes the rtnetlink messages for neighbors (IP address to MAC address) and for a
+// bridge's forwarding table (MAC address to port).
 //
 //   ndmsg: u8 family, u8, u16, i32 index, u16 state, u8 flags, u8 type
 //
-// The two are one message: with family AF_INET or AF_INET6 it is a neighbour, with AF_BRIDGE an
-// entry of the forwarding table.
+// Both use the same message. The families AF_INET and AF_INET6 denote a neighbor, and AF_BRIDGE
+// denotes a forwarding entry.
 //
 // Source: linux/neighbour.h (NDA_*, NUD_*, NTF_*).
 
@@ -19,23 +19,26 @@ import { type Attribute, bytesAttribute, readU32, splitBody, u32 } from './netli
 export interface Neighbor {
   readonly index: number
   readonly ip: string
-  /** Undefined where it is being asked for, or did not answer. */
+  /** Undefined while the address is being resolved, or if resolution has failed. */
   readonly mac?: string
-  /** Written by somebody and never forgotten. */
+  /** True for an entry that was added explicitly and never expires. */
   readonly isPermanent: boolean
 }
 
 /** An entry of a bridge's forwarding table. */
 export interface FdbEntry {
-  /** The port that frames for it leave by. */
+  /** The bridge port through which frames for this MAC address are sent. */
   readonly index: number
   readonly mac: string
   readonly master?: number
-  /** Not learned, so never forgotten. */
+  /** True for an entry that was configured instead of learned, and therefore never expires. */
   readonly isStatic: boolean
-  /** The MAC of the bridge or port itself: frames for it are for this host. */
+  /**
+   * True if the MAC address belongs to the bridge or port itself, so that its frames are delivered
+   * to this host.
+   */
   readonly isOwn: boolean
-  /** Of a vxlan: the host behind which it is. */
+  /** For a VXLAN device, the remote host that has this MAC address. */
   readonly destination?: string
 }
 
@@ -59,12 +62,12 @@ interface Encoded {
   readonly attributes: readonly Attribute[]
 }
 
-/** A neighbour for RTM_NEWNEIGH; without MAC for RTM_DELNEIGH. */
+/** Encodes a neighbor for RTM_NEWNEIGH. Omit the MAC address for RTM_DELNEIGH. */
 export function encodeNeighbor(neighbor: {
   readonly index: number
   readonly ip: string
   readonly mac?: string
-  /** Default true; otherwise it is known now and may be forgotten. */
+  /** The default is true. If false, the entry is marked as reachable and may expire. */
   readonly isPermanent?: boolean
 }): Encoded {
   const { family, bytes } = encodeIp(neighbor.ip)
@@ -77,7 +80,10 @@ export function encodeNeighbor(neighbor: {
   return { header, attributes }
 }
 
-/** An entry for a MAC behind a port, permanent; with `destination` one of a vxlan's own table. */
+/**
+ * Encodes a permanent forwarding entry. With `destination`, the entry is for the table of a VXLAN
+ * device.
+ */
 export function encodeFdb(entry: {
   readonly index: number
   readonly mac: string
@@ -94,7 +100,7 @@ export function encodeFdb(entry: {
   return { header, attributes }
 }
 
-/** Header and attributes for a dump: neighbours of one link, or entries of one bridge. */
+/** Encodes a dump request for the neighbors of one link or the forwarding entries of one bridge. */
 export function encodeNeighborDump(options: {
   readonly index?: number
   readonly bridge?: number

@@ -1,24 +1,24 @@
-// Netlink messages as bytes: what goes to the kernel and what comes back. Pure; sockets are next
-// door, in netlink-socket.ts.
+// Encodes and decodes netlink messages. netlink-socket.ts sends and receives them.
 //
 //   0      4     6      8     12    16            16+n
 //   | len  | type| flags| seq | port| header (n) | attribute | attribute | ...
 //                                                  |len u16|type u16|data|pad to 4|
 //
-// All of it little-endian, as both our machines are; values inside nftables' and conntrack's
-// attributes are in network order. A nested attribute's data is attributes again.
+// Fields are little-endian, like both supported architectures. Values inside nftables and conntrack
+// attributes are in network byte order. The data of a nested attribute is another list of
+// attributes.
 //
 // Source: linux/netlink.h (nlmsghdr, nlattr, nlmsgerr, NLMSGERR_ATTR_*).
 
 import { CodedError } from '../../../core/base/error.ts'
 
-/** One attribute of a message to be sent: its number and its bytes, or the attributes in it. */
+/** An attribute of an outgoing message. Its value is either bytes or nested attributes. */
 export interface Attribute {
   readonly type: number
   readonly value: Uint8Array | readonly Attribute[]
 }
 
-/** A message to be sent. `header` is the fixed part that its type asks for. */
+/** An outgoing message. `header` is the fixed-size structure that the message type requires. */
 export interface NetlinkRequest {
   readonly type: number
   readonly flags: number
@@ -26,7 +26,7 @@ export interface NetlinkRequest {
   readonly attributes: readonly Attribute[]
 }
 
-/** A message of the kernel; `body` is all after the netlink header. */
+/** A message from the kernel. `body` contains everything after the netlink header. */
 export interface NetlinkReply {
   readonly type: number
   readonly flags: number
@@ -34,26 +34,29 @@ export interface NetlinkReply {
   readonly body: Buffer
 }
 
-/** Attributes that came, by number; of one that came more than once the last. */
+/** Received attributes, indexed by type. If a type occurs more than once, the last value wins. */
 export type Attributes = ReadonlyMap<number, Buffer>
 
 export const NLMSG_ERROR = 2
 const NLMSG_DONE = 3
-/** Message types below this are netlink's own. */
+/** Message types below this value are netlink control messages. */
 export const NLMSG_MIN_TYPE = 16
 
 export const NLM_F_REQUEST = 0x1
 export const NLM_F_ACK = 0x4
-/** The dump is inconsistent: something changed while it ran. Ask again. */
+/**
+ * The table changed during the dump, so the result is inconsistent and the request must be
+ * repeated.
+ */
 const NLM_F_DUMP_INTR = 0x10
 export const NLM_F_REPLACE = 0x100
 export const NLM_F_EXCL = 0x200
 export const NLM_F_CREATE = 0x400
 export const NLM_F_APPEND = 0x800
 export const NLM_F_DUMP = 0x300
-/** In an error: the request is not copied behind it. */
+/** Set in an error message that does not include a copy of the request's payload. */
 const NLM_F_CAPPED = 0x100
-/** In an error: attributes that explain it follow. */
+/** Set in an error message that is followed by explanatory attributes. */
 const NLM_F_ACK_TLVS = 0x200
 
 const NLMSGERR_ATTR_MSG = 1
@@ -62,7 +65,7 @@ const NLA_F_NESTED = 0x8000
 const attributeTypeMask = 0x3fff
 const headerBytes = 16
 const attributeHeaderBytes = 4
-/** A length is a u16. */
+/** An attribute's length field has 16 bits. */
 const attributeBytesMax = 0xffff
 
 export function bytesAttribute(type: number, value: Uint8Array): Attribute {
@@ -89,33 +92,36 @@ export function u32(type: number, value: number): Attribute {
   return { type, value: bytes }
 }
 
-/** Two bytes in network order: a port. */
+/** Builds a 16-bit attribute in network byte order, such as a port. */
 export function be16(type: number, value: number): Attribute {
   const bytes = Buffer.alloc(2)
   bytes.writeUInt16BE(value)
   return { type, value: bytes }
 }
 
-/** Four bytes in network order; a negative number is its two's complement. */
+/**
+ * Builds a 32-bit attribute in network byte order. A negative number is written in two's
+ * complement.
+ */
 export function be32(type: number, value: number): Attribute {
   const bytes = Buffer.alloc(4)
   bytes.writeUInt32BE(value >>> 0)
   return { type, value: bytes }
 }
 
-/** Eight bytes in network order. */
+/** Builds a 64-bit attribute in network byte order. */
 export function be64(type: number, value: bigint): Attribute {
   const bytes = Buffer.alloc(8)
   bytes.writeBigUInt64BE(value)
   return { type, value: bytes }
 }
 
-/** Text with its end mark. */
+/** Builds a string attribute with a terminating zero byte. */
 export function text(type: number, value: string): Attribute {
   return { type, value: Buffer.from(`${value}\0`) }
 }
 
-/** The bytes of one message. Throws too-large for an attribute of 64 kB and more. */
+/** Encodes one message. Throws `too-large` for an attribute of 64 KiB or more. */
 export function encodeRequest(request: NetlinkRequest, sequence: number): Buffer {
   const body = encodeAttributes(request.attributes)
   const header = padded(request.header)
@@ -129,9 +135,9 @@ export function encodeRequest(request: NetlinkRequest, sequence: number): Buffer
   return message
 }
 
-/** The bytes of a list of attributes, each padded to four. */
+/** Encodes a list of attributes, and pads each attribute to a multiple of four bytes. */
 export function encodeAttributes(attributes: readonly Attribute[]): Buffer {
-  // In one piece: a map of a thousand elements has ten thousand attributes.
+  // A single buffer is allocated, because a map with 1,000 elements has 10,000 attributes.
   const bytes = Buffer.alloc(sizeOf(attributes))
   writeAttributes(bytes, 0, attributes)
   return bytes
@@ -146,7 +152,7 @@ function sizeOf(attributes: readonly Attribute[]): number {
   return size
 }
 
-/** Returns where the next would begin. */
+/** Writes the attributes and returns the offset after them. */
 function writeAttributes(bytes: Buffer, start: number, attributes: readonly Attribute[]): number {
   let at = start
   for (const { type, value } of attributes) {
@@ -179,7 +185,7 @@ function aligned(length: number): number {
   return (length + 3) & ~3
 }
 
-/** The messages of one datagram. Throws damaged-data where a length leads out of it. */
+/** Splits a datagram into messages. Throws `damaged-data` if a length is out of bounds. */
 export function parseReplies(datagram: Buffer): readonly NetlinkReply[] {
   const replies: NetlinkReply[] = []
   for (let at = 0; at < datagram.length; ) {
@@ -197,12 +203,12 @@ export function parseReplies(datagram: Buffer): readonly NetlinkReply[] {
   return replies
 }
 
-/** The attributes in the bytes. Throws damaged-data where a length leads out of them. */
+/** Parses attributes into a map. Throws `damaged-data` if a length is out of bounds. */
 export function parseAttributes(bytes: Buffer): Attributes {
   return new Map(parseList(bytes))
 }
 
-/** The same in their order, also those of one number. */
+/** Parses attributes into a list, which preserves their order and repeated types. */
 export function parseList(bytes: Buffer): readonly (readonly [number, Buffer])[] {
   const list: (readonly [number, Buffer])[] = []
   for (let at = 0; at < bytes.length; ) {
@@ -226,50 +232,70 @@ function damaged(what: string, place: { at: number; length: number; left: number
   )
 }
 
-/** Attributes inside an attribute; none where it is missing. */
+/** Parses the contents of a nested attribute. Returns an empty map if the attribute is missing. */
 export function parseNested(bytes: Buffer | undefined): Attributes {
   return bytes === undefined ? new Map() : parseAttributes(bytes)
 }
 
-/** Text up to its end mark. */
+/** Decodes a zero-terminated string. */
 export function parseText(bytes: Buffer): string {
   const end = bytes.indexOf(0)
   return bytes.toString('utf8', 0, end === -1 ? bytes.length : end)
 }
 
-/** Four bytes as this machine has them; undefined where they are missing, or fewer. */
+/**
+ * Reads a 32-bit number in host byte order. Returns undefined if the attribute is missing or too
+ * short.
+ */
 export function readU32(bytes: Buffer | undefined): number | undefined {
   return bytes === undefined || bytes.length < 4 ? undefined : bytes.readUInt32LE()
 }
 
-/** Two bytes in network order; undefined where they are missing, or fewer. */
+/**
+ * Reads a 16-bit number in network byte order. Returns undefined if the attribute is missing or too
+ * short.
+ */
 export function readBe16(bytes: Buffer | undefined): number | undefined {
   return bytes === undefined || bytes.length < 2 ? undefined : bytes.readUInt16BE()
 }
 
-/** Four bytes in network order; undefined where they are missing, or fewer. */
+/**
+ * Reads a 32-bit number in network byte order. Returns undefined if the attribute is missing or too
+ * short.
+ */
 export function readBe32(bytes: Buffer | undefined): number | undefined {
   return bytes === undefined || bytes.length < 4 ? undefined : bytes.readUInt32BE()
 }
 
-/** Eight bytes in network order; undefined where they are missing, or fewer. */
+/**
+ * Reads a 64-bit number in network byte order. Returns undefined if the attribute is missing or too
+ * short.
+ */
 export function readBe64(bytes: Buffer | undefined): bigint | undefined {
   return bytes === undefined || bytes.length < 8 ? undefined : bytes.readBigUInt64BE()
 }
 
-/** The fixed part in front of the attributes. Throws damaged-data where it is shorter. */
+/**
+ * Splits a body into its fixed-size header and its attributes. Throws `damaged-data` if the body is
+ * too short.
+ */
 export function splitBody(body: Buffer, bytes: number): { header: Buffer; attributes: Attributes } {
   if (body.length < bytes) throw damaged('header', { at: 0, length: bytes, left: body.length })
   return { header: body.subarray(0, bytes), attributes: parseAttributes(body.subarray(bytes)) }
 }
 
-/** What an acknowledgement says: errno (0: done), and the kernel's own words where it has some. */
+/**
+ * The result of a request: an errno, which is 0 on success, and the kernel's error text if it sent
+ * one.
+ */
 export interface NetlinkAcknowledgement {
   readonly errno: number
   readonly text?: string
 }
 
-/** Reads NLMSG_ERROR and NLMSG_DONE, which tells of a failed dump in the same way. */
+/**
+ * Parses an NLMSG_ERROR or NLMSG_DONE message. The latter reports a failed dump in the same format.
+ */
 export function parseAcknowledgement(reply: NetlinkReply): NetlinkAcknowledgement {
   const { type, flags, body } = reply
   if (body.length < 4) return { errno: 0 }
@@ -279,7 +305,8 @@ export function parseAcknowledgement(reply: NetlinkReply): NetlinkAcknowledgemen
 }
 
 function explanationOf(body: Buffer, type: number, flags: number): string | undefined {
-  // Behind the number: the header of the request, all of the request (unless capped), attributes.
+  // The errno is followed by the request's header, the request's payload (unless capped), and the
+  // attributes.
   let at = 4
   if (type === NLMSG_ERROR) {
     if (body.length < 4 + headerBytes) return undefined
@@ -290,23 +317,23 @@ function explanationOf(body: Buffer, type: number, flags: number): string | unde
   return words === undefined ? undefined : parseText(words)
 }
 
-/** A table that comes in many messages, as far as it has come. */
+/** The messages of a dump that have been received so far. */
 export interface Dump {
   readonly sequence: number
   readonly bodies: Buffer[]
   bytes: number
-  /** Something changed while the kernel was telling: entries may be missing or come twice. */
+  /** True if the table changed during the dump, so that entries may be missing or duplicated. */
   isInterrupted: boolean
-  /** How it ended; undefined: more is to come. */
+  /** The final status of the dump, or undefined while more messages are expected. */
   end: NetlinkAcknowledgement | undefined
 }
 
-/** A dump that was asked for with this number. */
+/** Returns the initial state for the dump with this sequence number. */
 export function emptyDump(sequence: number): Dump {
   return { sequence, bodies: [], bytes: 0, isInterrupted: false, end: undefined }
 }
 
-/** Adds what one datagram brings; answers to other questions are left out. */
+/** Adds the messages of one datagram to the dump, and ignores replies to other requests. */
 export function collectDump(dump: Dump, replies: readonly NetlinkReply[]): void {
   for (const reply of replies) {
     if (reply.sequence !== dump.sequence || dump.end !== undefined) continue

@@ -1,12 +1,13 @@
-// A netlink socket: requests go to the kernel, acknowledgements, answers and dumps come back.
+// A netlink socket, which sends requests to the kernel and receives acknowledgements, replies and
+// dumps.
 //
-// The kernel answers a request while it is being sent, and a dump as fast as it is read; so all of
-// this is synchronous, and a blocking read with a time limit is no wait. The socket belongs to the
+// All calls are synchronous. The kernel handles a request during the send call and produces a dump
+// as fast as it is read, so the blocking reads do not actually wait. The socket belongs to the
 // network namespace in which it was opened.
 //
 //   request      ->  ACK or error
-//   dump         ->  message, message, ... DONE       interrupted (NLM_F_DUMP_INTR): from the start
-//   batch        ->  one ACK for each message, or the errors of those that failed
+//   dump         ->  message, message, ... DONE       restarted if interrupted (NLM_F_DUMP_INTR)
+//   batch        ->  one ACK for each message, or errors for the messages that failed
 //
 // Source: netlink(7), linux/netlink.h.
 
@@ -29,7 +30,7 @@ import {
   parseReplies,
 } from './netlink-message.ts'
 
-/** Families of netlink: addresses and links; netfilter. */
+/** The netlink families for routing (links, addresses, routes) and for netfilter. */
 export const NETLINK_ROUTE = 0
 export const NETLINK_NETFILTER = 12
 
@@ -40,21 +41,24 @@ const SOL_NETLINK = 270
 const NETLINK_CAP_ACK = 10
 const NETLINK_EXT_ACK = 11
 const NETLINK_GET_STRICT_CHK = 12
-/** Answer with the length of a datagram that was longer than the buffer. */
+/** Makes recv return the full length of a datagram that is longer than the buffer. */
 const MSG_TRUNC = 0x20
 
-/** The kernel builds datagrams of at most 32 kB for a dump; an error copies the request. */
+/**
+ * Datagrams of a dump have at most 32 kB, but an error can be larger because it includes a copy of
+ * the request.
+ */
 const replyBytesMax = 256 * 1024
-/** A batch that is longer than this must be cut: the kernel copies it in one piece. */
+/** A longer batch must be split, because the kernel copies a batch in one piece. */
 const batchBytesMax = 8 * 1024 * 1024
-/** All messages of a dump: far above any table we read, and no more than memory bears. */
+/** The maximum total size of a dump. It is far above any real table, and only protects memory. */
 const dumpBytesMax = 256 * 1024 * 1024
-/** A dump that never comes out whole meets a table that changes all the time. */
+/** Limits the retries of an interrupted dump, because a table may be changing constantly. */
 const dumpAttemptsMax = 20
-/** The kernel answers at once; a silence of this length is a fault. */
+/** The kernel responds immediately, so reaching this timeout indicates a failure. */
 const answerSeconds = 10
 
-/** One buffer for all: each answer is read and copied before the next call. */
+/** All sockets share this buffer, because each reply is copied before the next call. */
 let replyBuffer: Buffer | undefined
 
 export class NetlinkSocket {
@@ -62,7 +66,10 @@ export class NetlinkSocket {
   #sequence = 0
   #isClosed = false
 
-  /** Opens one in the thread's present network namespace. Throws unavailable without the family. */
+  /**
+   * Opens a socket in the thread's current network namespace. Throws `unavailable` if the kernel
+   * lacks the family.
+   */
   constructor(family: number) {
     const what = `open of a netlink socket of family ${family}`
     this.#fd = checked(what, libc().socket(AF_NETLINK, SOCK_RAW | SOCK_CLOEXEC, family))
@@ -71,20 +78,22 @@ export class NetlinkSocket {
     this.#setOption(SOL_SOCKET, SO_RCVTIMEO, timeout)
     this.#setOption(SOL_SOCKET, SO_RCVBUFFORCE, int32(replyBytesMax * 4))
     this.#setOption(SOL_NETLINK, NETLINK_EXT_ACK, int32(1))
-    // An error need not bring the request back; and dumps are filtered by what they are asked for.
+    // These options omit the request from error messages, and make the kernel apply the filters of
+    // dump requests.
     this.#setOption(SOL_NETLINK, NETLINK_CAP_ACK, int32(1))
     this.#setOption(SOL_NETLINK, NETLINK_GET_STRICT_CHK, int32(1))
   }
 
   #setOption(level: number, name: number, value: Buffer): void {
-    // Older kernels lack some; nothing depends on them but words and speed.
+    // Failures are ignored. Older kernels lack some options, which affects only error texts and
+    // speed.
     libc().setsockopt(this.#fd, level, name, value, value.length)
   }
 
   /**
-   * Sends one request and waits for its acknowledgement; returns the messages that came before it
-   * (a request for one thing brings that thing). Throws the kernel's error, with its own words;
-   * `what` says what was tried: "add bridge sk-1".
+   * Sends a request, waits for its acknowledgement, and returns the bodies of the replies that
+   * preceded it. Throws the kernel's error. `what` describes the operation for the error message,
+   * for example "add bridge sk-1".
    */
   request(what: string, request: NetlinkRequest): readonly Buffer[] {
     const flags = request.flags | NLM_F_REQUEST | NLM_F_ACK
@@ -102,7 +111,7 @@ export class NetlinkSocket {
     }
   }
 
-  /** Asks for a whole table; the bodies of its messages. Repeated while it was interrupted. */
+  /** Dumps a table and returns the message bodies. An interrupted dump is repeated. */
   dump(what: string, request: NetlinkRequest): readonly Buffer[] {
     for (let attempt = 1; attempt <= dumpAttemptsMax; attempt += 1) {
       const bodies = this.#dumpOnce(what, request)
@@ -114,7 +123,7 @@ export class NetlinkSocket {
     )
   }
 
-  /** Undefined where it was interrupted. */
+  /** Returns undefined if the dump was interrupted. */
   #dumpOnce(what: string, request: NetlinkRequest): readonly Buffer[] | undefined {
     const flags = request.flags | NLM_F_REQUEST | NLM_F_DUMP
     const dump = emptyDump(this.#send(what, [{ ...request, flags }]))
@@ -129,9 +138,9 @@ export class NetlinkSocket {
   }
 
   /**
-   * Sends messages in one piece and waits until each that asked for it (NLM_F_ACK) has its
-   * acknowledgement. Throws the first error, with the words of nameOf for the place of
-   * its message; with nftables nothing of the batch has happened then.
+   * Sends the messages in one datagram, and waits for the acknowledgement of each message that has
+   * NLM_F_ACK. Throws the first error, and describes it by calling `nameOf` with the message's
+   * index. A failed nftables batch changes nothing.
    */
   batch(nameOf: (index: number) => string, requests: readonly NetlinkRequest[]): void {
     const what = nameOf(0)
@@ -150,7 +159,10 @@ export class NetlinkSocket {
     }
   }
 
-  /** Returns the number of the first of them. What an earlier call has left unread goes away. */
+  /**
+   * Sends the requests and returns the first sequence number. Callers use it to skip unread replies
+   * to earlier requests.
+   */
   #send(what: string, requests: readonly NetlinkRequest[]): number {
     const first = this.#sequence + 1
     this.#sequence += requests.length
@@ -163,7 +175,8 @@ export class NetlinkSocket {
         `${what}: ${bytes.length} bytes in one piece, at most ${batchBytesMax}; send it in parts`,
       )
     }
-    // The kernel refuses a datagram that is longer than the buffer for sending (200 kB at first).
+    // The kernel rejects a datagram that is larger than the send buffer, which is 200 kB by
+    // default.
     if (bytes.length > 100 * 1024)
       this.#setOption(SOL_SOCKET, SO_SNDBUFFORCE, int32(bytes.length * 2))
     checkedSize(what, libc().send(this.#fd, bytes, BigInt(bytes.length), 0))
@@ -174,7 +187,7 @@ export class NetlinkSocket {
     replyBuffer ??= Buffer.alloc(replyBytesMax)
     const size = BigInt(replyBuffer.length)
     let received = libc().recv(this.#fd, replyBuffer, size, MSG_TRUNC)
-    // A call with a time limit is not taken up again by itself after a signal.
+    // The kernel does not restart a call with a timeout after a signal.
     while (received === -1n && errno() === EINTR) {
       received = libc().recv(this.#fd, replyBuffer, size, MSG_TRUNC)
     }
@@ -188,7 +201,7 @@ export class NetlinkSocket {
     return parseReplies(Buffer.from(replyBuffer.subarray(0, length)))
   }
 
-  /** Safe to call twice. */
+  /** Closes the socket. It is safe to call this twice. */
   close(): void {
     if (this.#isClosed) return
     this.#isClosed = true

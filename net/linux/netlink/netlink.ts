@@ -1,9 +1,9 @@
-// Links, addresses, routes, rules and neighbours of one network namespace, read and changed: what
-// the `ip` and `bridge` programs do, without them.
+// Reads and changes the links, addresses, routes, rules and neighbors of one network namespace. It
+// replaces the `ip` and `bridge` programs.
 //
-// Held open: opened once in the namespace that it is for (inNamespace), it stays there. Each call is
-// one question to the kernel and takes some 50 us. What fails throws the kernel's error with its own
-// words (systemError) and has changed nothing; hasErrno tells EEXIST and ENOENT.
+// An instance stays bound to the namespace in which it was created (see `inNamespace`). Each call
+// is one kernel request and takes about 50 us. A failed request changes nothing and throws the
+// kernel's error. Use `hasErrno` to check for codes such as EEXIST and ENOENT.
 
 import { defined } from '../../../core/base/defined.ts'
 import { hasErrno } from '../../native/ffi.ts'
@@ -74,25 +74,31 @@ import {
 
 const createNew = NLM_F_CREATE | NLM_F_EXCL
 const createOrReplace = NLM_F_CREATE | NLM_F_REPLACE
-/** Neighbours that are sent in one piece: some 50 bytes each, far below a socket's buffer. */
+/**
+ * The number of entries per batch. Each has about 50 bytes, so a batch easily fits into the
+ * socket's buffer.
+ */
 const batchMax = 1_000
 
 export class Netlink {
   readonly #socket: NetlinkSocket
 
-  /** Opens one in the thread's present network namespace. Throws unavailable. */
+  /** Opens a socket in the thread's current network namespace. Throws `unavailable`. */
   constructor() {
     this.#socket = new NetlinkSocket(NETLINK_ROUTE)
   }
 
-  /** Safe to call twice. */
+  /** Closes the socket. It is safe to call this twice. */
   close(): void {
     this.#socket.close()
   }
 
   // Links
 
-  /** All links of the namespace, or those that fit. The kernel leaves out the others, unless it lacks the kind. */
+  /**
+   * Returns the links that match the filter. They are filtered here too, because the kernel ignores
+   * a kind that it does not know.
+   */
   links(filter: LinkFilter = {}): readonly Link[] {
     const encoded = { header: linkHeader({}), attributes: encodeLinkFilter(filter) }
     return this.#socket
@@ -102,7 +108,7 @@ export class Netlink {
       .filter(({ master }) => filter.master === undefined || master === filter.master)
   }
 
-  /** The link of a name or index; undefined where there is none. */
+  /** Returns the link with this name or index, or undefined if it does not exist. */
   link(which: string | number): Link | undefined {
     const header = linkHeader(typeof which === 'number' ? { index: which } : {})
     const attributes = typeof which === 'number' ? [] : encodeLinkName(which)
@@ -112,17 +118,20 @@ export class Netlink {
     return body === undefined ? undefined : decodeLink(body)
   }
 
-  /** Makes a link and returns it. Throws EEXIST where the name is taken. */
+  /** Creates a link and returns it. Throws with EEXIST if the name is in use. */
   addLink(link: NewLink): Link {
     const what = `add ${link.kind} ${link.name}`
     const header = linkHeader({ isUp: link.isUp })
     this.#ask(what, RTM_NEWLINK, createNew, { header, attributes: encodeNewLink(link) })
-    // Born elsewhere, it cannot be looked at from here.
+    // A link that was created in another namespace cannot be queried through this socket.
     const made = link.namespaceFd === undefined ? this.link(link.name) : undefined
     return made ?? { ...unseen, name: link.name, kind: link.kind }
   }
 
-  /** Makes a bridge. Give it a MAC: otherwise it takes its ports' lowest, and changes with them. */
+  /**
+   * Creates a bridge. Specify a MAC address, because otherwise the bridge uses the lowest address
+   * of its ports, which can change.
+   */
   addBridge(bridge: LinkChange & BridgeOptions & { readonly name: string }): Link {
     const { ageingSeconds, hasMulticastSnooping, hasStp, ...link } = bridge
     const options = {
@@ -131,7 +140,7 @@ export class Netlink {
     return this.addLink({ ...link, kind: 'bridge', bridge: options })
   }
 
-  /** Makes a veth pair; the peer is born in the namespace of `peerNamespaceFd`, if given. */
+  /** Creates a veth pair. If `peerNamespaceFd` is given, the peer is created in that namespace. */
   addVeth(
     veth: LinkChange & {
       readonly name: string
@@ -148,14 +157,14 @@ export class Netlink {
     return this.addLink({ ...link, kind: 'veth', peerLink })
   }
 
-  /** Removes a link by name or index; false where there was none. */
+  /** Removes a link by name or index. Returns false if the link did not exist. */
   removeLink(which: string | number): boolean {
     const header = linkHeader(typeof which === 'number' ? { index: which } : {})
     const attributes = typeof which === 'number' ? [] : encodeLinkName(which)
     return this.#remove(`remove link ${which}`, RTM_DELLINK, { header, attributes }, 'ENODEV')
   }
 
-  /** Changes a link. Throws ENODEV where there is none. */
+  /** Changes a link. Throws with ENODEV if the link does not exist. */
   setLink(change: LinkChange & { readonly index: number }): void {
     const { index, isUp } = change
     const encoded = {
@@ -165,7 +174,10 @@ export class Netlink {
     this.#ask(`change link ${index}`, RTM_NEWLINK, 0, encoded)
   }
 
-  /** Changes what a bridge does at one of its ports. Throws ENOTSUP for a link that is no port. */
+  /**
+   * Changes the settings of a bridge port. Throws with ENOTSUP if the link is not attached to a
+   * bridge.
+   */
   setBridgePort(change: Partial<BridgePort> & { readonly index: number }): void {
     const header = bridgePortHeader(change.index)
     const encoded = { header, attributes: encodeBridgePort(change) }
@@ -174,7 +186,7 @@ export class Netlink {
 
   // Addresses
 
-  /** Addresses of all links, or of one. */
+  /** Returns the addresses of one link, or of all links if no index is given. */
   addresses(index?: number): readonly LinkAddress[] {
     const request = requestOf(RTM_GETADDR, 0, { header: dumpHeader('address'), attributes: [] })
     return this.#socket
@@ -183,7 +195,10 @@ export class Netlink {
       .filter((address) => index === undefined || address.index === index)
   }
 
-  /** Gives a link an address; hasNoDad uses an IPv6 one at once. Throws EEXIST if it has it. */
+  /**
+   * Adds an address to a link. `hasNoDad` skips IPv6 duplicate address detection. Throws with
+   * EEXIST if the link already has the address.
+   */
   addAddress(address: {
     readonly index: number
     readonly cidr: string
@@ -193,7 +208,7 @@ export class Netlink {
     this.#ask(what, RTM_NEWADDR, createNew, encodeAddress(address))
   }
 
-  /** The same; false where the link has it. */
+  /** Adds an address if it is missing. Returns false if the link already had it. */
   ensureAddress(address: { readonly index: number; readonly cidr: string }): boolean {
     try {
       this.addAddress({ ...address, hasNoDad: true })
@@ -204,7 +219,7 @@ export class Netlink {
     }
   }
 
-  /** False where the link had no such address. */
+  /** Removes an address. Returns false if the link did not have it. */
   removeAddress(address: { readonly index: number; readonly cidr: string }): boolean {
     const what = `remove address ${address.cidr} from link ${address.index}`
     return this.#remove(what, RTM_DELADDR, encodeAddress(address), 'EADDRNOTAVAIL')
@@ -212,7 +227,7 @@ export class Netlink {
 
   // Routes and rules
 
-  /** Routes of all tables (or one), both versions (or one). */
+  /** Returns the routes, optionally restricted to one table or one IP version. */
   routes(options: { readonly version?: 4 | 6; readonly table?: number } = {}): readonly Route[] {
     const header = dumpHeader('route', options.version)
     return this.#socket
@@ -221,30 +236,30 @@ export class Netlink {
       .filter((route) => options.table === undefined || route.table === options.table)
   }
 
-  /** Makes a route, or replaces the one with the same destination, table and priority. */
+  /** Adds a route, or replaces the route with the same destination, table and priority. */
   addRoute(route: RouteChange): void {
     const what = `add route to ${route.destination}`
     this.#ask(what, RTM_NEWROUTE, createOrReplace, encodeRoute(route))
   }
 
-  /** False where there was none. */
+  /** Removes a route. Returns false if the route did not exist. */
   removeRoute(route: RouteChange): boolean {
     const what = `remove route to ${route.destination}`
     return this.#remove(what, RTM_DELROUTE, encodeRoute(route), 'ESRCH')
   }
 
-  /** Policy rules of both versions, in the order of their priorities. */
+  /** Returns the IPv4 and IPv6 policy rules in order of priority. */
   rules(): readonly Rule[] {
     const request = requestOf(RTM_GETRULE, 0, { header: dumpHeader('rule'), attributes: [] })
     return this.#socket.dump('list rules', request).flatMap((body) => decodeRule(body) ?? [])
   }
 
-  /** Adds a rule. Throws EEXIST where the same one is. */
+  /** Adds a rule. Throws with EEXIST if an identical rule exists. */
   addRule(rule: Rule): void {
     this.#ask(`add rule for table ${rule.table}`, RTM_NEWRULE, createNew, encodeNewRule(rule))
   }
 
-  /** Removes the first rule that fits; false where there was none. */
+  /** Removes the first matching rule. Returns false if no rule matched. */
   removeRule(rule: Rule): boolean {
     const what = `remove rule for table ${rule.table}`
     return this.#remove(what, RTM_DELRULE, encodeRule(rule), 'ENOENT')
@@ -252,7 +267,7 @@ export class Netlink {
 
   // Neighbours and forwarding
 
-  /** Neighbours of all links, or of one. */
+  /** Returns the neighbors of one link, or of all links if no index is given. */
   neighbors(index?: number): readonly Neighbor[] {
     const request = requestOf(
       RTM_GETNEIGH,
@@ -265,12 +280,15 @@ export class Netlink {
       .filter((neighbor) => index === undefined || neighbor.index === index)
   }
 
-  /** Writes who has an address, for ever by default; what was known of it is replaced. */
+  /** Adds or replaces a neighbor entry, which is permanent by default. */
   setNeighbor(neighbor: NeighborEntry): void {
     this.setNeighbors([neighbor])
   }
 
-  /** The same for many, in a few calls. Those before the one that fails are written. */
+  /**
+   * Adds or replaces many neighbor entries in batches. If an entry fails, the earlier entries
+   * remain.
+   */
   setNeighbors(neighbors: readonly NeighborEntry[]): void {
     const requests = neighbors.map((neighbor) =>
       requestOf(RTM_NEWNEIGH, createOrReplace, encodeNeighbor(neighbor)),
@@ -278,7 +296,7 @@ export class Netlink {
     this.#askAll('set neighbors', requests)
   }
 
-  /** False where there was none. */
+  /** Removes a neighbor entry. Returns false if the entry did not exist. */
   removeNeighbor(neighbor: { readonly index: number; readonly ip: string }): boolean {
     const what = `remove neighbor ${neighbor.ip} of link ${neighbor.index}`
     return this.#remove(what, RTM_DELNEIGH, encodeNeighbor(neighbor), 'ENOENT')
@@ -288,19 +306,19 @@ export class Netlink {
   fdb(bridge: number): readonly FdbEntry[] {
     const request = requestOf(RTM_GETNEIGH, 0, encodeNeighborDump({ bridge }))
     const what = `list forwarding table of bridge ${bridge}`
-    // The kernel adds what the ports themselves listen to.
+    // The dump also contains the ports' own address lists, which are filtered out.
     return this.#socket
       .dump(what, request)
       .flatMap((body) => decodeFdb(body) ?? [])
       .filter((entry) => entry.master === bridge)
   }
 
-  /** Writes behind which port a MAC is, for ever; where it was before is forgotten. */
+  /** Adds a permanent forwarding entry, and replaces any existing entry for the MAC address. */
   setFdb(entry: ForwardingEntry): void {
     this.setFdbs([entry])
   }
 
-  /** The same for many, in a few calls. Those before the one that fails are written. */
+  /** Adds many forwarding entries in batches. If an entry fails, the earlier entries remain. */
   setFdbs(entries: readonly ForwardingEntry[]): void {
     const requests = entries.map((entry) =>
       requestOf(RTM_NEWNEIGH, createOrReplace, encodeFdb(entry)),
@@ -308,7 +326,7 @@ export class Netlink {
     this.#askAll('set forwarding entries', requests)
   }
 
-  /** False where there was none. */
+  /** Removes a forwarding entry. Returns false if the entry did not exist. */
   removeFdb(entry: ForwardingEntry): boolean {
     const what = `remove forwarding entry ${entry.mac} of link ${entry.index}`
     return this.#remove(what, RTM_DELNEIGH, encodeFdb(entry), 'ENOENT')
@@ -337,7 +355,7 @@ export class Netlink {
   }
 }
 
-/** Who has an address, on a link. */
+/** Maps an IP address to a MAC address on a link. */
 export interface NeighborEntry {
   readonly index: number
   readonly ip: string
@@ -345,7 +363,7 @@ export interface NeighborEntry {
   readonly isPermanent?: boolean
 }
 
-/** Behind which port a MAC is; with `destination`, behind which host of a vxlan. */
+/** Maps a MAC address to a bridge port or, with `destination`, to a remote VXLAN host. */
 export interface ForwardingEntry {
   readonly index: number
   readonly mac: string
@@ -354,7 +372,7 @@ export interface ForwardingEntry {
 
 type Encoded = Pick<NetlinkRequest, 'header' | 'attributes'>
 
-/** What is known of a link that was born in another namespace. */
+/** Placeholder values for a link that was created in another namespace. */
 const unseen: Link = {
   index: 0,
   name: '',
@@ -368,7 +386,7 @@ function requestOf(type: number, flags: number, encoded: Encoded): NetlinkReques
   return { type, flags, ...encoded }
 }
 
-/** Undefined where act fails with the named errno. */
+/** Runs `act`, and returns undefined if it fails with the named errno. */
 function unless<T>(name: string, act: () => T): T | undefined {
   try {
     return act()

@@ -1,23 +1,23 @@
-// Expressions: what nftables' rules are made of. A rule is a little program: each expression loads
-// something into registers, compares them, looks them up, or acts; the first comparison that fails
-// ends it. Pure.
+// Encodes the expressions that make up nftables rules. A rule is a small program. Each expression
+// loads a value into registers, compares or looks up a register, or performs an action. The first
+// failed comparison ends the rule.
 //
 //   ip daddr 10.0.1.2   dnat to numgen random mod 3 map @backends
 //
 //   payload network 16, 4 -> r0 | compare r0 == 0a000102 | numgen mod 3 -> r0
 //   | lookup backends r0 -> r0  | nat dnat address r0
 //
-// There are sixteen registers of four bytes, here called slots 0 to 15; an IPv6 address takes four.
-// Where none is named, it is slot 0.
+// There are sixteen four-byte registers, which this code calls slots 0 to 15. An IPv6 address takes
+// four slots. The default slot is 0.
 //
 // Source: linux/netfilter/nf_tables.h (NFTA_*, NFT_META_*, NFT_CT_*, NFT_REG32_*).
 
 import { type Attribute, be32, bytesAttribute, nested, text, u8 } from './netlink-message.ts'
 
-/** A register of four bytes: 0 to 15. */
+/** The number of a four-byte register, from 0 to 15. */
 export type NftRegister = number
 
-/** What becomes of the packet. */
+/** The decision about a packet. */
 export type NftVerdict =
   | { readonly type: 'accept' | 'drop' | 'continue' | 'return' }
   | { readonly type: 'jump' | 'goto'; readonly chain: string }
@@ -25,10 +25,10 @@ export type NftVerdict =
 export type CompareOperator = '==' | '!=' | '<' | '<=' | '>' | '>='
 
 export type NftExpression =
-  /** Loads a fact about the packet. */
+  /** Loads metadata of the packet. */
   | { readonly type: 'meta'; readonly key: MetaKey; readonly to?: NftRegister }
   | { readonly type: 'set-meta'; readonly key: MetaKey; readonly from?: NftRegister }
-  /** Loads bytes of one of its headers. */
+  /** Loads bytes from one of the packet's headers. */
   | {
       readonly type: 'payload'
       readonly base: PayloadBase
@@ -36,7 +36,7 @@ export type NftExpression =
       readonly length: number
       readonly to?: NftRegister
     }
-  /** Loads a fact about its connection. */
+  /** Loads a property of the packet's conntrack entry. */
   | {
       readonly type: 'ct'
       readonly key: CtKey
@@ -44,12 +44,12 @@ export type NftExpression =
       readonly to?: NftRegister
     }
   | { readonly type: 'set-ct'; readonly key: CtKey; readonly from?: NftRegister }
-  /** Loads a fact about the socket that it is for; none: the rule ends. */
+  /** Loads a property of the packet's local socket. The rule ends if there is no such socket. */
   | { readonly type: 'socket'; readonly key: SocketKey; readonly to?: NftRegister }
-  /** Loads the type of an address: NFT_FIB_RESULT_ADDRTYPE, RTN_LOCAL is 2. */
+  /** Loads the route type of an address (NFT_FIB_RESULT_ADDRTYPE). RTN_LOCAL is 2. */
   | { readonly type: 'fib-type'; readonly of: 'source' | 'destination'; readonly to?: NftRegister }
   | { readonly type: 'immediate'; readonly data: Uint8Array; readonly to?: NftRegister }
-  /** (from & mask) ^ xor, over as many bytes as the mask has. */
+  /** Computes (from & mask) ^ xor over the length of the mask. */
   | {
       readonly type: 'bitwise'
       readonly mask: Uint8Array
@@ -63,7 +63,10 @@ export type NftExpression =
       readonly data: Uint8Array
       readonly from?: NftRegister
     }
-  /** In the set or not; of a map with `to`, loads what it maps to. 'verdict' acts on it at once. */
+  /**
+   * Tests membership in a set. For a map, `to` receives the mapped value, and 'verdict' applies
+   * that value as the verdict.
+   */
   | {
       readonly type: 'lookup'
       readonly set: string
@@ -71,7 +74,7 @@ export type NftExpression =
       readonly to?: NftRegister | 'verdict'
       readonly isInverted?: boolean
     }
-  /** A number from `offset` on, below offset + modulus: at random, or one after the other. */
+  /** Generates a random or sequential number from `offset` to `offset + modulus - 1`. */
   | {
       readonly type: 'numgen'
       readonly modulus: number
@@ -79,7 +82,9 @@ export type NftExpression =
       readonly mode?: 'random' | 'incremental'
       readonly to?: NftRegister
     }
-  /** A number out of `length` bytes from a slot on: the same for the same bytes and seed. */
+  /**
+   * Hashes `length` bytes, starting at a slot. The same bytes and seed always give the same number.
+   */
   | {
       readonly type: 'hash'
       readonly from: NftRegister
@@ -89,7 +94,7 @@ export type NftExpression =
       readonly offset?: number
       readonly to?: NftRegister
     }
-  /** Rewrites destination or source from slots: address, port, or both. */
+  /** Rewrites the destination or source with the address and port in the given slots. */
   | {
       readonly type: 'nat'
       readonly what: 'destination' | 'source'
@@ -98,20 +103,20 @@ export type NftExpression =
       readonly port?: NftRegister
     }
   | { readonly type: 'masquerade' }
-  /** To this host itself, to the port in the slot or the packet's own. */
+  /** Redirects the packet to this host. The port is taken from the slot, or stays unchanged. */
   | { readonly type: 'redirect'; readonly port?: NftRegister }
-  /** Refuses with an answer: ICMP's, or a reset for TCP. */
+  /** Rejects the packet with an ICMP error or a TCP reset. */
   | { readonly type: 'reject'; readonly by: RejectKind }
-  /** Ends the rule for packets over so many a second. */
+  /** Matches packets only up to the given rate. */
   | {
       readonly type: 'limit'
       readonly packetsPerSecond: number
       readonly burst?: number
-      /** The packets over it instead. */
+      /** If true, the expression matches the packets above the rate instead. */
       readonly isOver?: boolean
     }
   | { readonly type: 'counter' }
-  /** The packet is not tracked (raw priority). */
+  /** Exempts the packet from connection tracking. The chain must have raw priority. */
   | { readonly type: 'untrack' }
   | { readonly type: 'verdict'; readonly verdict: NftVerdict }
 
@@ -128,7 +133,7 @@ const metaKeys = {
   familyNumber: 15,
   l4Protocol: 16,
   packetType: 19,
-  /** Linux 5.1; hardware has no kind, and ends the rule. */
+  /** Requires Linux 5.1. Physical devices have no kind, so the rule does not match them. */
   inputKind: 26,
 } as const
 
@@ -156,7 +161,7 @@ const ctKeys = {
 
 export type CtKey = keyof typeof ctKeys
 
-/** Bits of the key state of ct. */
+/** The bits of the conntrack key `state`. */
 export const ctStates = { invalid: 1, established: 2, related: 4, new: 8, untracked: 64 } as const
 
 /** NFT_SOCKET_*. */
@@ -164,7 +169,7 @@ const socketKeys = { transparent: 0, mark: 1, wildcard: 2 } as const
 
 export type SocketKey = keyof typeof socketKeys
 
-/** NFT_REJECT_*, and the code for those that have one. */
+/** The NFT_REJECT_* type and the ICMP code of each kind of rejection. */
 const rejects = {
   'no-route': [2, 0],
   'port-unreachable': [2, 1],
@@ -198,7 +203,7 @@ const NFTA_DATA_VERDICT = 2
 const NFTA_VERDICT_CODE = 1
 const NFTA_VERDICT_CHAIN = 2
 
-/** The attributes of a rule's expressions, in their order. */
+/** Encodes a rule's expressions as netlink attributes. */
 export function encodeExpressions(expressions: readonly NftExpression[]): readonly Attribute[] {
   return expressions.map((expression) => {
     const [name, attributes] = encodeExpression(expression)
@@ -207,12 +212,12 @@ export function encodeExpressions(expressions: readonly NftExpression[]): readon
   })
 }
 
-/** A value, as an attribute's content. */
+/** Encodes a value as the content of an attribute. */
 export function encodeData(value: Uint8Array): readonly Attribute[] {
   return [bytesAttribute(NFTA_DATA_VALUE, value)]
 }
 
-/** A verdict, as an attribute's content. */
+/** Encodes a verdict as the content of an attribute. */
 export function encodeVerdict(verdict: NftVerdict): readonly Attribute[] {
   const attributes = [be32(NFTA_VERDICT_CODE, verdictCodes[verdict.type])]
   if ('chain' in verdict) attributes.push(text(NFTA_VERDICT_CHAIN, verdict.chain))

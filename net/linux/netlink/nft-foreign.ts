@@ -1,11 +1,12 @@
-// Rules of nftables that other programs have written, read as far as a firewall's owner must be told of them: for
-// which ports they are, and whether they refuse. iptables-nft writes some matches as the old iptables had them.
+// Interprets the nftables rules of other programs, so that the agent can warn about a firewall that
+// blocks its ports. It extracts only the ports that a rule matches and whether the rule blocks
+// packets. It also understands the legacy iptables matches that iptables-nft writes.
 //
 // Source: linux/netfilter/nf_tables.h, nf_tables_compat.h, xt_tcpudp.h, xt_multiport.h.
 
 import { type Attributes, parseAttributes, parseText } from './netlink-message.ts'
 
-/** The first and the last. */
+/** The first and last port of a range, both inclusive. */
 export type PortRange = readonly [number, number]
 
 /** One expression of a rule, as the kernel lists it. */
@@ -15,13 +16,13 @@ export interface ListedExpression {
 }
 
 export interface ForeignRule {
-  /** Destination ports that it asks for by number. */
+  /** The destination ports that the rule matches by number. */
   readonly ports: readonly PortRange[]
-  /** Sets in which it looks the destination port up. */
+  /** The names of the sets in which the rule looks up the destination port. */
   readonly portSets: readonly string[]
-  /** It drops or rejects. */
+  /** True if the rule drops or rejects packets. */
   readonly isRefusal: boolean
-  /** It asks nothing of a packet. */
+  /** True if the rule has no conditions, and so matches every packet. */
   readonly isForAll: boolean
 }
 
@@ -33,7 +34,10 @@ const XT_MULTIPORT_SOURCE = 0
 const XT_MULTI_PORTS = 15
 const empty = Buffer.alloc(0)
 
-/** What a comparison lets through, by its operator: ==, <, <=, >, >=. One that says != names no port. */
+/**
+ * Maps each operator (==, <, <=, >, >=) to the port range that it matches. The operator != is
+ * ignored.
+ */
 const comparisons: Readonly<Record<number, (port: number) => PortRange>> = {
   0: (port) => [port, port],
   2: (port) => [0, port - 1],
@@ -47,7 +51,7 @@ export function readForeignRule(expressions: readonly ListedExpression[]): Forei
   const bounds = tests.flatMap(boundsOf)
   const [firsts, lasts] = [bounds.map(([first]) => first), bounds.map(([, last]) => last)]
   const compared: PortRange = [Math.max(...firsts), Math.min(...lasts)]
-  // Its one flag turns it round.
+  // The only flag of a lookup inverts it, and inverted lookups are ignored.
   const lookups = tests.filter(({ name, data }) => name === 'lookup' && numberOf(data, 5) === 0)
   return {
     ports: [...(bounds.length === 0 ? [] : [compared]), ...expressions.flatMap(matchedPorts)],
@@ -57,7 +61,10 @@ export function readForeignRule(expressions: readonly ListedExpression[]): Forei
   }
 }
 
-/** The ports of a set, from its elements. In one of ranges a second element stands behind the last port of each. */
+/**
+ * Returns the port ranges of a set. In an interval set, each range has a second element just after
+ * its last port.
+ */
 export function readPortSet(elements: readonly Attributes[]): readonly PortRange[] {
   const marks = elements.flatMap((element) => {
     const port = portOf(element, 1)
@@ -72,7 +79,7 @@ export function readPortSet(elements: readonly Attributes[]): readonly PortRange
   })
 }
 
-/** Those that follow where the destination port is loaded, and look at it. */
+/** Returns the expressions that test the destination port after it has been loaded. */
 function portTests(expressions: readonly ListedExpression[]): readonly ListedExpression[] {
   let isLoaded = false
   return expressions.filter(({ name, data }) => {
@@ -92,7 +99,10 @@ function boundsOf({ name, data }: ListedExpression): readonly PortRange[] {
   return range === undefined ? [] : [range]
 }
 
-/** Of iptables' `--dport` and `--dports`, in this machine's byte order. */
+/**
+ * Returns the ports of iptables' `--dport` and `--dports` matches, which are stored in host byte
+ * order.
+ */
 function matchedPorts(expression: ListedExpression): readonly PortRange[] {
   if (expression.name !== 'match') return []
   const [kind, info] = [argumentOf(expression), expression.data.get(3) ?? empty]
@@ -120,7 +130,7 @@ function isRemark(expression: ListedExpression): boolean {
   return name === 'match' ? argumentOf(expression) === 'comment' : ['counter', 'log'].includes(name)
 }
 
-/** The name of its set, match or target. */
+/** Returns the name of the expression's set, match or target. */
 function argumentOf({ data }: ListedExpression): string {
   return parseText(data.get(1) ?? empty)
 }

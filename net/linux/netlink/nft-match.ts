@@ -1,19 +1,20 @@
-// The usual phrases of nftables' rules, made of expressions: what `nft` would write in words. Pure.
+// Builds the expression sequences for common nftables matches and actions. The comments give the
+// equivalent `nft` syntax.
 //
 //   [...destinationIp('10.0.1.2'), ...l4Protocol('tcp'), ...destinationPort(80), accept]
 //
-// Each loads into slot 0 and compares there, so they may follow each other in any order.
+// Each match loads into slot 0 and compares there, so matches can be combined in any order.
 
 import { defined } from '../../../core/base/defined.ts'
 import { encodeCidr, encodeIp } from '../sockets/ip-bytes.ts'
 import { ctStates, type NftExpression, type NftVerdict } from './nft-expression.ts'
 import { encodeNftValue, type ProtocolName } from './nft-value.ts'
 
-/** Where addresses stand in the headers of IPv4 and IPv6. */
+/** The offsets of the addresses in the IPv4 and IPv6 headers. */
 const addressOffsets = { 4: { source: 12, destination: 16 }, 6: { source: 8, destination: 24 } }
 const sourcePortOffset = 0
 const destinationPortOffset = 2
-/** nfproto, for tables of family inet. */
+/** The nfproto values, which tables of the inet family need. */
 const familyNumbers = { 4: 2, 6: 10 } as const
 /** RTN_LOCAL. */
 const localAddressType = 2
@@ -32,7 +33,7 @@ export function loadAddress(options: {
   return { type: 'payload', base: 'network', offset, length, ...defined({ to }) }
 }
 
-/** Loads a port of the packet into a slot; ask for the protocol first. */
+/** Loads a port of the packet into a slot. The rule must match the protocol first. */
 export function loadPort(which: 'source' | 'destination', to?: number): NftExpression {
   const offset = which === 'source' ? sourcePortOffset : destinationPortOffset
   return {
@@ -44,22 +45,25 @@ export function loadPort(which: 'source' | 'destination', to?: number): NftExpre
   }
 }
 
-/** The packet's IP version; needed in tables of family inet before an address is looked at. */
+/** Matches the IP version. In a table of the inet family, this must precede any address match. */
 export function ipVersion(version: 4 | 6): Phrase {
   return [{ type: 'meta', key: 'familyNumber' }, equals(Uint8Array.of(familyNumbers[version]))]
 }
 
-/** ip saddr: an address, or a subnet "10.0.1.0/24". */
+/** Matches a source address or a subnet such as "10.0.1.0/24" (`ip saddr`). */
 export function sourceIp(text: string): Phrase {
   return ipMatch('source', text)
 }
 
-/** ip daddr: an address, or a subnet "10.0.1.0/24". */
+/** Matches a destination address or a subnet such as "10.0.1.0/24" (`ip daddr`). */
 export function destinationIp(text: string): Phrase {
   return ipMatch('destination', text)
 }
 
-/** ip saddr & mask: loads the first address of the IPv4 subnet of that length, to be looked up. */
+/**
+ * Loads the IPv4 source address and masks it to the prefix length, for a later lookup (`ip saddr &
+ * mask`).
+ */
 export function sourcePrefix(prefix: number): Phrase {
   return [
     loadAddress({ version: 4, which: 'source' }),
@@ -85,32 +89,32 @@ function maskOf(prefix: number, length: number): Uint8Array {
   })
 }
 
-/** meta l4proto. */
+/** Matches the transport protocol (`meta l4proto`). */
 export function l4Protocol(protocol: ProtocolName | number): Phrase {
   return [{ type: 'meta', key: 'l4Protocol' }, equals(encodeNftValue('protocol', protocol))]
 }
 
-/** th dport: ask for the protocol first. */
+/** Matches the destination port (`th dport`). The rule must match the protocol first. */
 export function destinationPort(port: number): Phrase {
   return [loadPort('destination'), equals(encodeNftValue('port', port))]
 }
 
-/** iifname; "sk-*" means all names that begin so. */
+/** Matches the input interface (`iifname`). A trailing asterisk, as in "sk-*", matches a prefix. */
 export function inputInterface(name: string): Phrase {
   return [{ type: 'meta', key: 'inputName' }, nameEquals(name, '==')]
 }
 
-/** iifname != name. */
+/** Matches every input interface except this one (`iifname != name`). */
 export function notInputInterface(name: string): Phrase {
   return [{ type: 'meta', key: 'inputName' }, nameEquals(name, '!=')]
 }
 
-/** iifkind: "bridge", "veth", ... */
+/** Matches the kind of the input interface, such as "bridge" or "veth" (`iifkind`). */
 export function inputKind(kind: string): Phrase {
   return [{ type: 'meta', key: 'inputKind' }, nameEquals(kind, '==')]
 }
 
-/** iifname @set. */
+/** Matches the input interfaces in a set (`iifname @set`). */
 export function inputInterfaceIn(set: string): Phrase {
   return [
     { type: 'meta', key: 'inputName' },
@@ -118,7 +122,7 @@ export function inputInterfaceIn(set: string): Phrase {
   ]
 }
 
-/** oifname @set. */
+/** Matches the output interfaces in a set (`oifname @set`). */
 export function outputInterfaceIn(set: string): Phrase {
   return [
     { type: 'meta', key: 'outputName' },
@@ -126,25 +130,27 @@ export function outputInterfaceIn(set: string): Phrase {
   ]
 }
 
-/** oifname; "sk-*" means all names that begin so. */
+/**
+ * Matches the output interface (`oifname`). A trailing asterisk, as in "sk-*", matches a prefix.
+ */
 export function outputInterface(name: string): Phrase {
   return [{ type: 'meta', key: 'outputName' }, nameEquals(name, '==')]
 }
 
-/** oifname != name. */
+/** Matches every output interface except this one (`oifname != name`). */
 export function notOutputInterface(name: string): Phrase {
   return [{ type: 'meta', key: 'outputName' }, nameEquals(name, '!=')]
 }
 
 function nameEquals(name: string, operator: '==' | '!='): NftExpression {
-  // A prefix is compared without the zeros that end a whole name.
+  // A prefix is compared without the zero padding of a complete name.
   const data = name.endsWith('*')
     ? Buffer.from(name.slice(0, -1))
     : encodeNftValue('interface', name)
   return { type: 'compare', operator, data }
 }
 
-/** ct state: any of them. */
+/** Matches any of the connection states (`ct state`). */
 export function connectionState(...states: readonly (keyof typeof ctStates)[]): Phrase {
   const bits = states.reduce((sum, state) => sum | ctStates[state], 0)
   return [
@@ -154,14 +160,14 @@ export function connectionState(...states: readonly (keyof typeof ctStates)[]): 
   ]
 }
 
-/** ct status dnat: it came to another address, or port, and was led here. */
+/** Matches connections whose destination was rewritten by DNAT (`ct status dnat`). */
 export const destinationWasChanged: Phrase = [
   { type: 'ct', key: 'status' },
   { type: 'bitwise', mask: encodeNftValue('mark', 32) },
   { type: 'compare', operator: '!=', data: new Uint8Array(4) },
 ]
 
-/** meta mark set. With a mask only these bits change. */
+/** Sets the packet mark (`meta mark set`). Only the bits in the mask are changed. */
 export function setPacketMark(mark: number, mask = 0xffff_ffff): Phrase {
   if (mask === 0xffff_ffff) {
     return [
@@ -177,19 +183,19 @@ export function setPacketMark(mark: number, mask = 0xffff_ffff): Phrase {
   ]
 }
 
-/** socket transparent 1: it belongs to a socket with IP_TRANSPARENT of this host. */
+/** Matches packets that belong to a local socket with IP_TRANSPARENT (`socket transparent 1`). */
 export const transparentSocket: Phrase = [
   { type: 'socket', key: 'transparent' },
   equals(Uint8Array.of(1)),
 ]
 
-/** fib daddr type local: it is for this host. */
+/** Matches packets that are addressed to this host (`fib daddr type local`). */
 export const localDestination: Phrase = [
   { type: 'fib-type', of: 'destination' },
   equals(encodeNftValue('number', localAddressType)),
 ]
 
-/** dnat to one address, and port. */
+/** Rewrites the destination address, and optionally the port (`dnat to`). */
 export function dnatTo(address: string, port?: number): Phrase {
   const what = 'destination'
   const { bytes } = encodeIp(address)
@@ -208,7 +214,10 @@ export function dnatTo(address: string, port?: number): Phrase {
   ]
 }
 
-/** dnat to numgen random mod COUNT map @MAP: one of the addresses that the map has for 0 to n-1. */
+/**
+ * Rewrites the destination to a random address from a map with the keys 0 to `count - 1` (`dnat to
+ * numgen random mod COUNT map @MAP`).
+ */
 export function dnatToOneOf(options: {
   readonly map: string
   readonly count: number
@@ -222,12 +231,14 @@ export function dnatToOneOf(options: {
   ]
 }
 
-/** What becomes of the packet, as an expression. */
+/** Returns an expression that applies the verdict. */
 export function verdict(type: 'accept' | 'drop' | 'return'): NftExpression {
   return { type: 'verdict', verdict: { type } }
 }
 
-/** Goes through another chain, and on behind this rule when that has no verdict. */
+/**
+ * Jumps to another chain. If that chain reaches no verdict, evaluation continues after this rule.
+ */
 export function jump(chain: string): NftExpression {
   return { type: 'verdict', verdict: { type: 'jump', chain } satisfies NftVerdict }
 }

@@ -1,13 +1,12 @@
-// Values in nftables: what keys and data of sets are made of, as the kernel's registers hold them.
-// Pure.
+// Encodes and decodes the keys and data of nftables sets in the format of the kernel's registers.
 //
 //   types ['ipv4', 'port'], values ['10.0.1.5', 80]  ->  0a 00 01 05 | 00 50 00 00
 //
-// A register is four bytes, and a value takes as many as it needs. Addresses and ports are in
-// network order; marks and numbers that the machine itself made are in its own.
+// A register has four bytes, and a value takes as many registers as it needs. Addresses and ports
+// are in network byte order. Marks and generated numbers are in host byte order.
 //
-// Source: linux/netfilter/nf_tables.h; the numbers of types are those that the nft program writes,
-// and reads when it lists (the kernel keeps them and asks nothing).
+// Source: linux/netfilter/nf_tables.h. The type numbers are those of the nft program, which needs
+// them to list a set. The kernel only stores them.
 
 import { formatMac } from '../../../core/base/address.ts'
 import { CodedError } from '../../../core/base/error.ts'
@@ -25,7 +24,10 @@ export type NftType =
   | 'number'
   | 'interface'
 
-/** An address, MAC or name of an interface as text; a port, protocol, mark or number. */
+/**
+ * A string for an IP address, MAC address or interface name, or a number for a port, protocol or
+ * mark.
+ */
 export type NftValue = string | number
 
 interface TypeRow {
@@ -48,12 +50,12 @@ const types: Readonly<Record<NftType, TypeRow>> = {
   interface: { number: 41, bytes: interfaceNameBytes, encode: nameBytes, decode: parseText },
 }
 
-/** Protocols over IP by name. */
+/** IP protocol numbers by name. */
 export const protocolNumbers = { icmp: 1, tcp: 6, udp: 17, icmpv6: 58, sctp: 132 } as const
 
 export type ProtocolName = keyof typeof protocolNumbers
 
-/** The bytes of values side by side, each filled up to whole registers. */
+/** Encodes a concatenation of values, and pads each value to whole registers. */
 export function encodeNftValues(kinds: readonly NftType[], values: readonly NftValue[]): Buffer {
   if (kinds.length !== values.length) {
     const want = kinds.join(' . ')
@@ -67,12 +69,12 @@ export function encodeNftValues(kinds: readonly NftType[], values: readonly NftV
   return Buffer.concat(parts)
 }
 
-/** The bytes of one value. Throws invalid-argument for one that is not of the type. */
+/** Encodes one value. Throws `invalid-argument` if the value does not fit the type. */
 export function encodeNftValue(kind: NftType, value: NftValue): Buffer {
   return Buffer.from(types[kind].encode(value))
 }
 
-/** The opposite of encodeNftValues. Throws damaged-data for too few bytes. */
+/** Decodes the output of `encodeNftValues`. Throws `damaged-data` if there are too few bytes. */
 export function decodeNftValues(kinds: readonly NftType[], bytes: Buffer): readonly NftValue[] {
   const values: NftValue[] = []
   let at = 0
@@ -90,14 +92,17 @@ export function decodeNftValues(kinds: readonly NftType[], bytes: Buffer): reado
   return values
 }
 
-/** How many bytes such a key has in a set. */
+/** Returns the size in bytes of a set key with these types. */
 export function nftBytes(kinds: readonly NftType[]): number {
   const [only, ...more] = kinds
   if (only !== undefined && more.length === 0) return types[only].bytes
   return kinds.reduce((sum, kind) => sum + registerBytes(types[kind].bytes), 0)
 }
 
-/** The number of a type; of several side by side each six bits, the first the highest. */
+/**
+ * Returns the type number of a concatenation. Each type takes six bits, and the first type takes
+ * the highest bits.
+ */
 export function nftTypeNumber(kinds: readonly NftType[]): number {
   return kinds.reduce((sum, kind) => (sum << 6) | types[kind].number, 0)
 }

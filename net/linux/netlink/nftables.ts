@@ -1,12 +1,13 @@
-// nftables: tables, chains, sets and rules of one network namespace, without the nft program.
+// Manages the nftables tables, chains, sets and rules of one network namespace, without the nft
+// program.
 //
-// A change is a list of operations, carried out together or not at all: while the kernel goes from
-// the old rules to the new ones no packet meets half of them. That is what makes the swap of a
-// service's backends safe under load.
+// A change is a list of operations that the kernel applies atomically, so no packet sees a partial
+// update. This makes it safe to replace a service's backends under load.
 //
 //   BEGIN | NEWTABLE | NEWCHAIN | NEWSET | NEWSETELEM | NEWRULE | ... | END      one datagram
 //
-// Names: a set that maps is a map. Tables are ours by their names; we touch no other.
+// A map is a set whose elements have data. The agent identifies its own tables by name, and never
+// changes other tables.
 //
 // Source: linux/netfilter/nfnetlink.h (nfgenmsg: u8 family, u8 version, be16 resource),
 // linux/netfilter/nf_tables.h.
@@ -56,32 +57,37 @@ import {
   nftTypeNumber,
 } from './nft-value.ts'
 
-/** What a table sees; inet is IPv4 and IPv6 together. */
+/** The family decides which packets a table sees. The family inet covers both IPv4 and IPv6. */
 const families = { inet: 1, ip: 2, netdev: 5, bridge: 7, ip6: 10 } as const
 
 export type NftFamily = keyof typeof families
 
-/** A table by its name. */
+/** Identifies a table. */
 export interface NftTable {
   readonly family: NftFamily
   readonly table: string
 }
 
-/** A chain. With a base it is where packets come in; without, it is jumped to. */
+/**
+ * A chain. With `base`, it is attached to a netfilter hook. Otherwise it is reached only by jumps.
+ */
 export interface NftChain extends NftTable {
   readonly chain: string
   readonly base?: {
     readonly type: 'filter' | 'nat' | 'route'
     readonly hook: NftHook
-    /** Lower is earlier: -100 is dstnat, 0 filter, 100 srcnat, -150 mangle, -300 raw. */
+    /**
+     * Chains with lower values run first: -300 is raw, -150 mangle, -100 dstnat, 0 filter and 100
+     * srcnat.
+     */
     readonly priority: number
     readonly policy?: 'accept' | 'drop'
-    /** Of a netdev chain: the link. */
+    /** The network device of a netdev chain. */
     readonly device?: string
   }
 }
 
-/** NF_INET_*; ingress of a netdev chain. */
+/** The NF_INET_* hook numbers, and the ingress hook of netdev chains. */
 const hooks = {
   prerouting: 0,
   input: 1,
@@ -98,15 +104,15 @@ export interface NftRulePlace extends NftTable {
   readonly chain?: string
 }
 
-/** A chain where packets come in, as it is there. */
+/** An existing chain that is attached to a netfilter hook. */
 export interface NftBaseChain extends NftTable {
   readonly chain: string
   readonly hook: NftHook
-  /** What becomes of packets that no rule decides about. */
+  /** The verdict for packets that no rule accepts or drops. */
   readonly policy: 'accept' | 'drop'
 }
 
-/** A set of keys; with `data` a map. */
+/** A set of keys, or a map if `data` is present. */
 export interface NftSet extends NftTable {
   readonly set: string
   readonly key: readonly NftType[]
@@ -122,25 +128,28 @@ export interface NftElement {
 export interface NftRule extends NftTable {
   readonly chain: string
   readonly expressions: readonly NftExpression[]
-  /** Shown by the nft program, and by rules(). */
+  /** The comment appears in the output of the nft program and of `rules`. */
   readonly comment?: string
-  /** In front of all others instead of behind them. */
+  /** Inserts the rule at the start of the chain instead of appending it. */
   readonly isFirst?: boolean
 }
 
 export type NftOperation =
-  /** Adding what is there already is fine, if it is the same. */
+  /** Adding an object that already exists with the same definition is not an error. */
   | ({ readonly type: 'add-table' } & NftTable)
-  /** With all in it. Throws ENOENT without one: add it first, to be sure. */
+  /**
+   * Deletes the table and its contents. It fails with ENOENT if the table does not exist, so add
+   * the table first if in doubt.
+   */
   | ({ readonly type: 'delete-table' } & NftTable)
   | ({ readonly type: 'add-chain' } & NftChain)
-  /** Removes its rules. */
+  /** Removes all rules of the chain. */
   | ({ readonly type: 'flush-chain'; readonly chain: string } & NftTable)
   | ({ readonly type: 'delete-chain'; readonly chain: string } & NftTable)
   | ({ readonly type: 'add-rule' } & NftRule)
   | ({ readonly type: 'delete-rule'; readonly chain: string; readonly handle: bigint } & NftTable)
   | ({ readonly type: 'add-set' } & NftSet)
-  /** Removes its elements. */
+  /** Removes all elements of the set. */
   | ({ readonly type: 'flush-set'; readonly set: string } & NftTable)
   | ({ readonly type: 'delete-set'; readonly set: string } & NftTable)
   | { readonly type: 'add-elements'; readonly of: NftSet; readonly elements: readonly NftElement[] }
@@ -150,14 +159,14 @@ export type NftOperation =
       readonly elements: readonly NftElement[]
     }
 
-/** A rule that is there. */
+/** An existing rule, as the kernel reports it. */
 export interface ListedRule {
   readonly chain: string
   readonly handle: bigint
   readonly comment?: string
-  /** Names of its expressions, as the kernel calls them: "payload", "cmp", "nat". */
+  /** The kernel's names of the rule's expressions, such as "payload", "cmp" and "nat". */
   readonly expressions: readonly string[]
-  /** Of its counter, if it has one. */
+  /** The values of the rule's counter, if it has one. */
   readonly packets?: bigint
   readonly bytes?: bigint
 }
@@ -187,13 +196,18 @@ const messages = {
 
 const NFT_SET_MAP = 0x8
 const NFT_DATA_VERDICT = 0xffff_ff00
-/** Bytes of a verdict in a set's data (nft_verdict); the kernel takes no other. */
+/** The size of a verdict in a map's data (struct nft_verdict). The kernel accepts no other size. */
 const verdictBytes = 16
 const NF_DROP = 0
 const NF_ACCEPT = 1
-/** Elements of one message: its list is one attribute, and that has 64 kB. */
+/**
+ * The maximum number of elements per message. They all go into one attribute, which is limited to
+ * 64 kB.
+ */
 const elementsMax = 500
-/** User data of a set: types, and the value that says "as this machine has it". */
+/**
+ * The two types in a set's user data that declare a byte order, and the value for host byte order.
+ */
 const setKeyByteOrder = 0
 const setDataByteOrder = 1
 const hostByteOrder = 1
@@ -202,32 +216,35 @@ const hostOrdered: ReadonlySet<NftType> = new Set(['number', 'mark', 'interface'
 export class Nftables {
   readonly #socket: NetlinkSocket
 
-  /** Opens one in the thread's present network namespace, or takes that of netfilter's. Throws unavailable. */
+  /**
+   * Uses the given netfilter socket, or opens one in the thread's current network namespace. Throws
+   * `unavailable`.
+   */
   constructor(socket = new NetlinkSocket(NETLINK_NETFILTER)) {
     this.#socket = socket
   }
 
-  /** Safe to call twice. */
+  /** Closes the socket. It is safe to call this twice. */
   close(): void {
     this.#socket.close()
   }
 
   /**
-   * Carries out all operations in one step. Throws the kernel's error of the first that it refuses;
-   * then nothing has changed.
+   * Applies all operations atomically. If the kernel rejects an operation, throws its error and
+   * changes nothing.
    */
   run(operations: readonly NftOperation[]): void {
     if (operations.length === 0) return
     const { requests, owners } = encodeNftBatch(operations)
     const nameOf = (index: number): string => {
-      // The batch begins with a mark.
+      // The first message of the batch is the BEGIN marker, which belongs to no operation.
       const operation = owners[index - 1]
       return operation === undefined ? 'nftables' : `nftables: ${describe(operation)}`
     }
     this.#socket.batch(nameOf, requests)
   }
 
-  /** Tables of one family, or of all. */
+  /** Returns the tables of one family, or of all families. */
   tables(family?: NftFamily): readonly NftTable[] {
     return this.#syscalls('tables', messages.getTable, { family }).flatMap((body) => {
       const { header, attributes } = splitBody(body, nfgenBytes)
@@ -239,7 +256,7 @@ export class Nftables {
     })
   }
 
-  /** All chains where packets come in, of all tables. */
+  /** Returns the chains of all tables that are attached to a netfilter hook. */
   baseChains(): readonly NftBaseChain[] {
     return this.#syscalls('chains', messages.getChain, {}).flatMap((body) => {
       const { header, attributes } = splitBody(body, nfgenBytes)
@@ -275,30 +292,35 @@ export class Nftables {
     })
   }
 
-  /** Rules of a table, or of one of its chains, in their order. */
+  /** Returns the rules of a table or chain in order. */
   rules(where: NftRulePlace): readonly ListedRule[] {
     return this.ruleBytes(where).map(decodeListedRule)
   }
 
-  /** The same of another program, by what they mean. */
+  /** Returns the ports and verdicts of the rules in another program's table or chain. */
   foreignRules(where: NftRulePlace): readonly ForeignRule[] {
     return this.ruleBytes(where).map((body) =>
       readForeignRule(expressionsOf(splitBody(body, nfgenBytes).attributes)),
     )
   }
 
-  /** The same as the kernel has them. */
+  /** Returns the undecoded rule messages of a table or chain. */
   ruleBytes({ family, table, chain }: NftRulePlace): readonly Buffer[] {
     const filter = [text(1, table), ...(chain === undefined ? [] : [text(2, chain)])]
     return this.#syscalls('rules', messages.getRule, { family, filter })
   }
 
-  /** What is in a set; of a map of verdicts the keys alone. Throws ENOENT where there is none. */
+  /**
+   * Returns the elements of a set, but only the keys of a verdict map. Throws with ENOENT if the
+   * set does not exist.
+   */
   elements(set: NftSet): readonly NftElement[] {
     return this.#elementBytes(set, set.set).flatMap((body) => decodeElements(body, set))
   }
 
-  /** The ports in a set of another program's. Throws the same. */
+  /**
+   * Returns the port ranges in another program's set. Throws with ENOENT if the set does not exist.
+   */
   portsIn(table: NftTable, set: string): readonly PortRange[] {
     return readPortSet(this.#elementBytes(table, set).flatMap(elementsOf))
   }
@@ -326,7 +348,7 @@ export class Nftables {
   }
 }
 
-/** Carries out operations in the thread's present network namespace. Throws as Nftables.run. */
+/** Applies operations in the thread's current network namespace. Throws like `Nftables.run`. */
 export function runNft(operations: readonly NftOperation[]): void {
   const nftables = new Nftables()
   try {
@@ -336,7 +358,10 @@ export function runNft(operations: readonly NftOperation[]): void {
   }
 }
 
-/** How many rules all of these tables have; a table that is not there has none. Throws unavailable. */
+/**
+ * Returns the total number of rules in the tables. A missing table counts as empty. Throws
+ * `unavailable`.
+ */
 export function countRules(tables: readonly NftTable[]): number {
   const nftables = new Nftables()
   try {
@@ -346,7 +371,7 @@ export function countRules(tables: readonly NftTable[]): number {
   }
 }
 
-/** Makes a set with these keys in it. */
+/** Returns the operations that create a set with these keys. */
 export function filledSet(
   set: NftSet,
   keys: readonly NftElement['key'][],
@@ -367,7 +392,8 @@ export const encodeNftBatch = memoized((operations: readonly NftOperation[]) => 
 })
 
 function encloseBatch(inside: readonly NetlinkRequest[]): readonly NetlinkRequest[] {
-  // One acknowledgement for all; errors come without being asked for.
+  // Only the last message requests an acknowledgement. The kernel reports errors for all messages
+  // anyway.
   const last = inside.length - 1
   const asked = inside.map((message, index) =>
     index === last ? { ...message, flags: message.flags | NLM_F_ACK } : message,
@@ -375,7 +401,7 @@ function encloseBatch(inside: readonly NetlinkRequest[]): readonly NetlinkReques
   return [batchMark(NFNL_MSG_BATCH_BEGIN), ...asked, batchMark(NFNL_MSG_BATCH_END)]
 }
 
-/** "add-rule in ip skep out". */
+/** Describes an operation for an error message, for example "add-rule in ip skep out". */
 function describe(operation: NftOperation): string {
   const where = 'of' in operation ? operation.of : operation
   const inside = 'chain' in where ? ` ${where.chain}` : 'set' in where ? ` ${where.set}` : ''
@@ -470,7 +496,10 @@ function encodeRule(rule: NftRule): readonly Attribute[] {
   return attributes
 }
 
-/** User data: u8 type (0: comment), u8 length, text with its end mark. */
+/**
+ * Encodes a comment as user data: a u8 type (0 means comment), a u8 length and zero-terminated
+ * text.
+ */
 function commentData(comment: string): Buffer {
   const bytes = Buffer.from(`${comment.slice(0, 120)}\0`)
   return Buffer.concat([Buffer.of(0, bytes.length), bytes])
@@ -495,7 +524,10 @@ function encodeSet(set: NftSet, id: number): readonly Attribute[] {
   return attributes
 }
 
-/** User data for the nft program, which shows numbers of unknown byte order turned round. */
+/**
+ * Encodes the set's byte order as user data. Without it, the nft program would show host-order
+ * numbers byte-swapped.
+ */
 function byteOrderData({ key, data }: NftSet): Buffer {
   const isHostOrdered = (kinds: NftSet['data']): boolean =>
     kinds !== 'verdict' && kinds?.length === 1 && hostOrdered.has(kinds[0] ?? 'ipv4')

@@ -1,4 +1,4 @@
-// Addresses of links, routes and policy rules as rtnetlink reports and takes them. Pure.
+// Encodes and decodes the rtnetlink messages for addresses, routes and policy rules.
 //
 //   rtmsg: u8 family, u8 dst prefix, u8 src prefix, u8 tos, u8 table, u8 protocol, u8 scope,
 //          u8 type, u32 flags           (a fib rule's header has the same shape)
@@ -26,10 +26,10 @@ import {
 /** An address of a link. */
 export interface LinkAddress {
   readonly index: number
-  /** "10.0.1.1/24". */
+  /** The address and its prefix length, such as "10.0.1.1/24". */
   readonly cidr: string
   readonly scope: RouteScope
-  /** Goes away by itself: given by DHCP or a router. */
+  /** False for an address that expires, such as one from DHCP or a router advertisement. */
   readonly isPermanent: boolean
 }
 
@@ -49,9 +49,12 @@ export type RouteScope = 'global' | 'site' | 'link' | 'host' | 'nowhere'
 
 /** A route of any table. */
 export interface Route {
-  /** "10.0.1.0/24"; "0.0.0.0/0" or "::/0" is the default route. */
+  /** A subnet such as "10.0.1.0/24". The default route is "0.0.0.0/0" or "::/0". */
   readonly destination: string
-  /** Undefined where it leads to no device, or to several (ECMP): then each is listed apart. */
+  /**
+   * The index of the output link, if the route has one. A multipath route (ECMP) is listed once for
+   * each next hop.
+   */
   readonly index?: number
   readonly gateway?: string
   readonly source?: string
@@ -61,20 +64,23 @@ export interface Route {
   readonly priority?: number
 }
 
-/** A route to be made or removed. Without gateway it is a link's own, without index any link's. */
+/**
+ * A route to add or remove. Without a gateway, the destination is directly on the link. Without an
+ * index, any link may be used.
+ */
 export interface RouteChange {
   readonly destination: string
   readonly index?: number
   readonly gateway?: string
   readonly source?: string
-  /** Default: main; local for type local. */
+  /** The default is the main table, or the local table for a route of type local. */
   readonly table?: number
   /** Default: unicast. */
   readonly type?: RouteType
   readonly priority?: number
 }
 
-/** A policy rule: packets that it fits look into the table. */
+/** A policy rule, which routes the matching packets by the given table. */
 export interface Rule {
   readonly version: 4 | 6
   readonly table: number
@@ -82,7 +88,7 @@ export interface Rule {
   readonly inputInterface?: string
   readonly mark?: number
   readonly markMask?: number
-  /** "10.0.1.0/24": where the packet comes from. */
+  /** The source subnet to match, such as "10.0.1.0/24". */
   readonly source?: string
 }
 
@@ -96,7 +102,7 @@ export const RTM_NEWRULE = 32
 export const RTM_DELRULE = 33
 export const RTM_GETRULE = 34
 
-/** The tables that every kernel has. */
+/** The built-in routing tables. */
 export const RT_TABLE_MAIN = 254
 const RT_TABLE_LOCAL = 255
 
@@ -116,13 +122,16 @@ const RTA_PRIORITY = 6
 const RTA_PREFSRC = 7
 const RTA_MULTIPATH = 9
 const RTA_TABLE = 15
-/** A gateway of another family: u16 family, address. */
+/** A gateway in another address family, encoded as a u16 family followed by the address. */
 const RTA_VIA = 18
-/** Made by the kernel itself. */
+/** Marks a route or rule that the kernel created. */
 const RTPROT_KERNEL = 2
-/** Made by an administrator: what the kernel asks of all who are not a routing daemon. */
+/**
+ * Marks a route that an administrator created. Programs other than routing daemons should use this
+ * value.
+ */
 const RTPROT_STATIC = 4
-/** Bytes of rtnexthop: u16 length, u8 flags, u8 hops, i32 index. */
+/** The size of struct rtnexthop: u16 length, u8 flags, u8 hops, i32 index. */
 const nextHopBytes = 8
 
 const FRA_SRC = 2
@@ -149,7 +158,7 @@ const scopeNumbers: Readonly<Record<RouteScope, number>> = {
   nowhere: 255,
 }
 
-/** Header for a dump of addresses, routes or rules of one version, or of both. */
+/** Builds the header of a dump request for one IP version, or for both if none is given. */
 export function dumpHeader(what: 'address' | 'route' | 'rule', version?: 4 | 6): Buffer {
   const header = Buffer.alloc(what === 'address' ? addressHeaderBytes : routeHeaderBytes)
   if (version !== undefined) header.writeUInt8(familyOf(version), 0)
@@ -161,7 +170,9 @@ interface Encoded {
   readonly attributes: readonly Attribute[]
 }
 
-/** An address for RTM_NEWADDR and RTM_DELADDR. `hasNoDad` skips the search for a duplicate. */
+/**
+ * Encodes an address for RTM_NEWADDR or RTM_DELADDR. `hasNoDad` skips duplicate address detection.
+ */
 export function encodeAddress(address: {
   readonly index: number
   readonly cidr: string
@@ -182,7 +193,7 @@ export function encodeAddress(address: {
 /** Reads the body of RTM_NEWADDR; undefined for another family. Throws damaged-data. */
 export function decodeAddress(body: Buffer): LinkAddress | undefined {
   const { header, attributes } = splitBody(body, addressHeaderBytes)
-  // On a point-to-point link IFA_ADDRESS is the other side.
+  // On a point-to-point link, IFA_ADDRESS is the peer's address.
   const ip = decodeIp(attributes.get(IFA_LOCAL) ?? attributes.get(IFA_ADDRESS))
   if (ip === undefined || versionOf(header.readUInt8(0)) === undefined) return undefined
   const flags = readU32(attributes.get(IFA_FLAGS)) ?? header.readUInt8(2)
@@ -202,7 +213,7 @@ export function encodeRoute(route: RouteChange): Encoded {
   const header = Buffer.alloc(routeHeaderBytes)
   header.writeUInt8(family, 0)
   header.writeUInt8(prefix, 1)
-  // A table above 255 has its number in the attribute alone.
+  // A table number above 255 does not fit into the header, and appears only in the attribute.
   header.writeUInt8(table > 255 ? 0 : table, 4)
   header.writeUInt8(RTPROT_STATIC, 5)
   header.writeUInt8(scopeNumbers[scopeFor(type, route)], 6)
@@ -220,7 +231,10 @@ export function encodeRoute(route: RouteChange): Encoded {
   return { header, attributes }
 }
 
-/** What the kernel asks for: a local route ends in the host, one without gateway at the link. */
+/**
+ * Returns the scope that the kernel requires: host for a local route, and link for a route without
+ * a gateway.
+ */
 function scopeFor(type: RouteType, route: RouteChange): RouteScope {
   if (type === 'local') return 'host'
   return type === 'unicast' && route.gateway === undefined ? 'link' : 'global'
@@ -233,8 +247,8 @@ function typeNumber(type: RouteType): number {
 }
 
 /**
- * Reads the body of RTM_NEWROUTE: one route, or one for each way of a multipath route; none for
- * another family, and for the kernel's cache. Throws damaged-data.
+ * Decodes the body of RTM_NEWROUTE. A multipath route yields one route for each next hop, and a
+ * family other than IPv4 and IPv6 yields none. Throws `damaged-data`.
  */
 export function decodeRoutes(body: Buffer): readonly Route[] {
   const { header, attributes } = splitBody(body, routeHeaderBytes)
@@ -278,15 +292,18 @@ function nextHops(bytes: Buffer | undefined): readonly Pick<Route, 'index' | 'ga
 }
 
 /**
- * A rule for RTM_NEWRULE. It passes for one of the kernel's own: systemd-networkd removes all others that it
- * does not know, at each change of a link (networkd.conf, ManageForeignRoutingPolicyRules).
+ * Encodes a rule for RTM_NEWRULE. The rule is marked as created by the kernel, because
+ * systemd-networkd removes all other unknown rules whenever a link changes (networkd.conf,
+ * ManageForeignRoutingPolicyRules).
  */
 export function encodeNewRule(rule: Rule): Encoded {
   const { header, attributes } = encodeRule(rule)
   return { header, attributes: [...attributes, u8(FRA_PROTOCOL, RTPROT_KERNEL)] }
 }
 
-/** A rule for RTM_DELRULE, whoever has made it. */
+/**
+ * Encodes a rule for RTM_DELRULE, which matches regardless of the program that created the rule.
+ */
 export function encodeRule(rule: Rule): Encoded {
   const header = Buffer.alloc(routeHeaderBytes)
   header.writeUInt8(familyOf(rule.version), 0)

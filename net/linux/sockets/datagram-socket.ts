@@ -1,10 +1,10 @@
-// UDP in Node's event loop: the one door to node:dgram.
+// A UDP socket in Node's event loop. This is the only file that imports node:dgram.
 //
 //   bound descriptor (socket.ts) --> DatagramSocket --onMessage, onError--> its user
 //
-// node:dgram tells of errors in four ways: it throws, emits 'error', gives them to a callback, or
-// keeps them to itself. What is thrown in a callback, or emitted to nobody, ends the process. Here
-// opening throws, sending never does, and all that goes wrong later comes to onError.
+// node:dgram may throw an error, emit it, pass it to a callback or swallow it, and an unhandled
+// error terminates the process. This wrapper is simpler: the constructor can throw, `send` never
+// throws, and all later errors go to `onError`.
 
 import { createSocket, type Socket } from 'node:dgram'
 import { isIP } from 'node:net'
@@ -14,14 +14,18 @@ import { localAddress } from './socket.ts'
 import type { SocketAddress } from './socket-address.ts'
 
 export interface DatagramSocketOptions {
-  /** Of openUdpSocket; the socket's from now on. */
+  /** A descriptor from `openUdpSocket`. The socket takes ownership of it. */
   readonly fd: number
-  /** The only one that it speaks with and hears. Its host may have a zone ("fe80::1%eth0"). */
+  /**
+   * The only address with which the socket exchanges datagrams. The host may include a zone
+   * ("fe80::1%eth0").
+   */
   readonly peer?: SocketAddress
   readonly onMessage: (data: Buffer, from: SocketAddress) => void
   /**
-   * Something that was sent did not leave (no route, a firewall, no memory), or came back: nobody
-   * listens there. The socket goes on. Never called while it is sent, nor after close.
+   * Reports that a datagram could not be sent (no route, a firewall, no memory) or that the
+   * destination port is closed. The socket stays usable. This is never called during `send` or
+   * after `close`.
    */
   readonly onError: (error: CodedError) => void
 }
@@ -32,8 +36,8 @@ export class DatagramSocket {
   #isOpen = true
 
   /**
-   * Throws with the errno where the peer cannot be reached at all (ENETUNREACH, EHOSTUNREACH),
-   * invalid-argument where it is no address; the descriptor is closed then.
+   * Throws with the errno if the peer is unreachable (ENETUNREACH, EHOSTUNREACH), and throws
+   * `invalid-argument` if its address is invalid. The descriptor is closed in both cases.
    */
   constructor({ fd, peer, onMessage, onError }: DatagramSocketOptions) {
     this.#onError = onError
@@ -51,9 +55,9 @@ export class DatagramSocket {
     }
   }
 
-  /** To its peer; without one to somebody who has spoken. */
+  /** Sends a datagram to the connected peer, or to `to` if the socket has no peer. */
   send(data: Uint8Array, to?: SocketAddress): void {
-    // From port 0 a datagram can come, and none can go there.
+    // A datagram can arrive from port 0, but a reply cannot be sent to that port.
     if (!this.#isOpen || to?.port === 0) return
     const done = (error: Error | null): void => {
       if (error !== null) this.#fail('send by UDP', error)
@@ -62,7 +66,7 @@ export class DatagramSocket {
     else this.#socket.send(data, to.port, to.host, done)
   }
 
-  /** Safe to call twice. */
+  /** Closes the socket. It is safe to call this twice. */
   close(): void {
     if (!this.#isOpen) return
     this.#isOpen = false
@@ -80,7 +84,7 @@ function adopt(fd: number): Socket {
     const version = localAddress(fd).host.includes(':') ? 6 : 4
     socket = createSocket({
       type: `udp${version}`,
-      // Only addresses come here: nothing is to be looked up, and nothing waits for it.
+      // Hosts are always IP addresses, so the lookup can finish synchronously.
       lookup: (host, _options, tell) => tell(null, host, version),
     })
     return socket.bind({ fd })
@@ -102,7 +106,7 @@ function connect(socket: Socket, { host, port }: SocketAddress): void {
   }
 }
 
-/** An error of the kernel's in our words; any other is a bug, and stays as it is. */
+/** Converts a kernel error to a CodedError. Any other error is a bug and is rethrown. */
 function asSystemError(what: string, error: unknown): CodedError {
   if (error instanceof CodedError) return error
   const errno: unknown = error instanceof Error && 'errno' in error ? error.errno : undefined

@@ -1,11 +1,11 @@
-// epoll(7): which of many descriptors can be read or written, asked in one call that may wait.
+// Wraps epoll(7), which waits until any of many descriptors is readable or writable.
 //
 //   struct epoll_event     x86-64, packed      elsewhere, aligned
 //     events  u32          at 0                at 0
 //     data    u64          at 4                at 8
 //     size                 12                  16
 //
-// (linux/eventpoll.h.) `data` carries the descriptor itself.
+// The layout comes from linux/eventpoll.h. This code stores the descriptor in the `data` field.
 
 import { checked, closeFd, errno, fastLibc, systemError } from '../../native/ffi.ts'
 import { Memory } from '../../native/memory.ts'
@@ -17,7 +17,10 @@ export const EPOLLOUT = 4
 export const EPOLLERR = 8
 export const EPOLLHUP = 16
 export const EPOLLRDHUP = 0x2000
-/** Told once, when it becomes so; not again while it stays so. */
+/**
+ * Edge-triggered mode, which reports a descriptor only when it becomes ready, not while it stays
+ * ready.
+ */
 export const EPOLLET = 0x8000_0000
 
 const EPOLL_CLOEXEC = 0o2000000
@@ -25,14 +28,17 @@ const EPOLL_CTL_ADD = 1
 const EPOLL_CTL_DEL = 2
 const EPOLL_CTL_MOD = 3
 
-/** Where the fields lie, by process.arch. */
+/** Returns the layout of struct epoll_event for a value of process.arch. */
 export function epollLayout(arch: string): { readonly size: number; readonly data: number } {
   return arch === 'x64' ? { size: 12, data: 4 } : { size: 16, data: 8 }
 }
 
 const eventsMax = 64
 
-/** One epoll descriptor, level-triggered unless EPOLLET is asked for. close() it. */
+/**
+ * An epoll instance, which is level-triggered unless EPOLLET is requested. The owner must call
+ * `close`.
+ */
 export class Epoll {
   readonly fd: number
   readonly #layout = epollLayout(process.arch)
@@ -50,7 +56,10 @@ export class Epoll {
     this.fd = checked('epoll_create1', fastLibc().epoll_create1(EPOLL_CLOEXEC))
   }
 
-  /** Throws with EEXIST, EPERM (a plain file) or the like. */
+  /**
+   * Starts watching a descriptor. Throws with the errno, such as EEXIST, or EPERM for a regular
+   * file.
+   */
   add(fd: number, events: number): void {
     this.#control(EPOLL_CTL_ADD, fd, events)
   }
@@ -64,9 +73,9 @@ export class Epoll {
   }
 
   /**
-   * Waits until something is ready or the time is over; returns how many are, for `fdAt` and
-   * `eventsAt`. A signal ends the waiting with 0. It blocks the thread: never without an end, or the
-   * process cannot exit.
+   * Waits for events and returns their number. Read them with `fdAt` and `eventsAt`. Returns 0 on a
+   * timeout or a signal. This blocks the thread, so the timeout must be finite or the process could
+   * not exit.
    */
   wait(timeoutMs: number): number {
     const { callees } = this.#syscalls
@@ -106,7 +115,7 @@ export class Epoll {
       fd,
       this.#one,
     )
-    // The words are made when they are needed: this is called for each connection.
+    // The message is built only on failure, because this code runs for every connection.
     if (result === -1) throw systemError(`epoll_ctl ${what} of descriptor ${fd}`, errno())
   }
 }

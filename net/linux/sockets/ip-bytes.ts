@@ -1,4 +1,5 @@
-// Addresses as the kernel takes them: bytes in network order beside a family.
+// Converts IP addresses between text and the kernel's format, which is an address family and bytes
+// in network order.
 
 import { formatIp, parseCidr, parseIp } from '../../../core/base/address.ts'
 import { CodedError } from '../../../core/base/error.ts'
@@ -10,7 +11,7 @@ export interface IpBytes {
   readonly bytes: Buffer
 }
 
-/** Throws invalid-argument for a text that is no address. */
+/** Encodes an IP address. Throws `invalid-argument` if the text is not an IP address. */
 export function encodeIp(text: string): IpBytes {
   const ip = parseIp(text)
   if (ip === undefined) {
@@ -21,7 +22,10 @@ export function encodeIp(text: string): IpBytes {
   return { family: familyOf(ip.version), bytes }
 }
 
-/** "10.0.1.0/24" -> family, bytes, 24. Throws invalid-argument for another text. */
+/**
+ * Encodes an address with a prefix length, such as "10.0.1.0/24". Throws `invalid-argument` for any
+ * other text.
+ */
 export function encodeCidr(text: string): IpBytes & { readonly prefix: number } {
   const cidr = parseCidr(text)
   if (cidr === undefined) {
@@ -30,20 +34,20 @@ export function encodeCidr(text: string): IpBytes & { readonly prefix: number } 
   return { ...encodeIp(formatIp(cidr.ip)), prefix: cidr.prefix }
 }
 
-/** 4 or 16 bytes as text; undefined for another length. */
+/** Formats 4 or 16 bytes as an IP address. Returns undefined for any other length. */
 export function decodeIp(bytes: Buffer | undefined): string | undefined {
-  // Tables of a hundred thousand are read: no detour by way of numbers.
+  // IPv4 addresses are formatted directly, because kernel tables can have 100,000 entries.
   if (bytes?.length === 4) return `${bytes[0]}.${bytes[1]}.${bytes[2]}.${bytes[3]}`
   if (bytes?.length !== 16) return undefined
   return formatIp({ version: 6, value: BigInt(`0x${bytes.toString('hex')}`) })
 }
 
-/** The family's number of IP version 4 or 6. */
+/** Returns the address family of an IP version. */
 export function familyOf(version: 4 | 6): number {
   return version === 4 ? AF_INET : AF_INET6
 }
 
-/** 4 or 6; undefined for another family. */
+/** Returns the IP version of an address family, or undefined if the family is not IP. */
 export function versionOf(family: number): 4 | 6 | undefined {
   if (family === AF_INET) return 4
   return family === AF_INET6 ? 6 : undefined

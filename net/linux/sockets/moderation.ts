@@ -1,44 +1,58 @@
-// Moderation of wake-ups, as network cards moderate their interrupts. To wake a thread for one request costs as much as
-// to relay it, and its sender pays too. So while many clients are busy and the machine is short of processors, the
-// poller pauses after each turn, and then serves what has gathered. With processors to spare a pause would only delay.
+// Reduces wake-ups under load, like the interrupt moderation of a network card. Waking a thread for
+// one request costs as much as relaying the request, and it costs the sender too. When many clients
+// are busy and CPU time is scarce, the poller therefore pauses after each turn and then serves the
+// accumulated events. With spare CPU time, a pause would only add latency.
 //
-//   watching --many sources, many events--> pausing --after a while, to measure anew--> watching
+//   watching --many sources, many events--> pausing --after a while, to measure again--> watching
 //       ^                                      |
-//       +--- after a rest, longer each time ---+ events have become rarer
+//       +--- after a growing back-off ---------+ the event rate has dropped
 //
-// Few clients, or slow ones, never wait; nor do those of a thread that is always busy. Clients that each wait for the
-// answer to another one look like many; they are found out by becoming slower. Pure: time is given.
+// There are no pauses for few or slow clients, or if the thread is always busy. Clients that wait
+// for each other's responses look like many independent clients, but pausing lowers their event
+// rate, which ends the pauses.
 
-/** What is judged together: so many events, or what has come in so long. */
+/** A measurement window ends after this many events or this much time. */
 const windowEvents = 256
 const windowMsMax = 25
-/** Of a window in which a pause is tried: the sources heard, and the mean time between two events. */
+/**
+ * Pauses are tried only after a window with at least this many sources and at most this mean gap
+ * between events.
+ */
 const sourcesMin = 12
 const gapUsMax = 100
-/** A pause is to gather so many events, of at most a third of the sources, and is never longer than that. */
+/**
+ * A pause aims to collect `gatherMax` events, or a third of the number of sources if that is less.
+ * It never exceeds `pauseUsMax`.
+ */
 const gatherMax = 12
 export const pauseUsMax = 300
-/** Pauses end where events have become rarer by this factor, and after so many windows. */
+/** Pausing stops when the event rate drops by this factor, or after `pausingWindowsMax` windows. */
 const slowerMax = 1.3
 const pausingWindowsMax = 48
 const restWindowsMax = 128
-/** Sources are told apart by so many values. */
+/** The number of buckets that are used to count distinct sources. */
 const slots = 1_024
 
 export class Moderation {
   readonly #isShortOfProcessors: (nowMs: number) => boolean
-  /** 1 for each source that this window has heard. */
+  /** Contains 1 for each source that had an event in this window. */
   readonly #heard = new Uint8Array(slots)
   #sources = 0
   #events = 0
   #turns = 0
   #beganMs = 0
-  /** 0 while watching. */
+  /** The current length of a pause, or 0 while there are no pauses. */
   #pauseUs = 0
-  /** Between two events before the pauses; and what has come in how long since, in how many windows. */
+  /**
+   * `#freeGapUs` is the mean gap between events before pausing began. `#paused` holds the totals
+   * since then.
+   */
   #freeGapUs = 0
   readonly #paused = { events: 0, us: 0, windows: 0 }
-  /** Windows until the next try, and how many after its failure. */
+  /**
+   * `#restLeft` counts the windows until pauses are tried again. `#restNext` is the back-off after
+   * the next failed try.
+   */
   #restLeft = 0
   #restNext = 0
 
@@ -46,7 +60,7 @@ export class Moderation {
     this.#isShortOfProcessors = isShortOfProcessors
   }
 
-  /** An event of a descriptor. */
+  /** Records an event of a descriptor. */
   note(source: number): void {
     this.#events++
     if (this.#heard[source % slots] === 1) return
@@ -59,7 +73,7 @@ export class Moderation {
     this.#turns++
     const ms = nowMs - this.#beganMs
     if (this.#events < windowEvents && ms < windowMsMax) return this.#pauseUs
-    // After a silence nothing that was measured holds.
+    // After an idle period, the earlier measurements are no longer valid.
     if (ms > 2 * windowMsMax || !this.#isWorthIt(nowMs, ms)) this.#pauseUs = 0
     else if (this.#pauseUs > 0) this.#judgePauses(1_000 * ms)
     else if (this.#restLeft > 0) this.#restLeft--
@@ -72,7 +86,10 @@ export class Moderation {
     return this.#pauseUs
   }
 
-  /** The kernel is asked only under such a load. */
+  /**
+   * Reports whether pausing may help. The CPU load is queried only if the poller is busy or already
+   * pausing.
+   */
   #isWorthIt(nowMs: number, ms: number): boolean {
     const isBusy = this.#sources >= sourcesMin && (1_000 * ms) / this.#events <= gapUsMax
     return (isBusy || this.#pauseUs > 0) && this.#isShortOfProcessors(nowMs)
@@ -80,7 +97,7 @@ export class Moderation {
 
   #tryPauses(gapUs: number): void {
     const gather = Math.min(gatherMax, this.#sources / 3)
-    // A thread that is never done has its batches by itself, and no time to pause.
+    // A thread that is always busy already handles events in batches, and has no time to pause.
     if (this.#events / this.#turns >= gather) return
     this.#pauseUs = Math.min(pauseUsMax, Math.ceil(gather * gapUs))
     this.#freeGapUs = gapUs
@@ -92,7 +109,7 @@ export class Moderation {
     paused.events += this.#events
     paused.us += us
     paused.windows++
-    // The fewer windows there were, the more of a difference is chance.
+    // The tolerance is wider after few windows, because the measurement is still noisy.
     if (paused.us / paused.events > (slowerMax + 1 / paused.windows) * this.#freeGapUs) {
       this.#pauseUs = 0
       this.#restLeft = this.#restNext

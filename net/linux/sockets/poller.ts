@@ -1,11 +1,10 @@
-// Poller: many descriptors served in this thread's own event loop, beside Node's sockets and without
-// them.
+// The poller serves many descriptors from this thread's event loop, without using Node's sockets.
 //
 //   libuv's loop --readable--> one epoll --which?--> onReady of each descriptor
 //
-// One turn of the loop serves a bounded number of events, so that timers and Node's own sockets get
-// their turns however much is going on here. While many are busy a timer wakes us in their place, a moment
-// after the last turn (moderation.ts); Node's own sockets and timers are served meanwhile.
+// Each turn of the loop handles a limited number of events, so that timers and Node's own sockets
+// are never starved. Under load, a timer wakes the poller shortly after each turn, instead of the
+// descriptors doing so (moderation.ts). Node's sockets and timers are served during these pauses.
 
 import { hasCode } from '../../../core/base/error.ts'
 import { hasErrno, type Watch, watchForGood } from '../../native/ffi.ts'
@@ -15,44 +14,53 @@ import { Moderation } from './moderation.ts'
 import { ProcessorLoad } from './processor-load.ts'
 import { TimerFd } from './timerfd.ts'
 
-/** Something that waits for its descriptor. Events are hints: it may have been served already. */
+/**
+ * The handler of a descriptor. Events are only hints, because the descriptor may already have been
+ * served.
+ */
 export interface PolledDescriptor {
   readonly onReady: (fd: number, events: number) => void
 }
 
 type Moderator = Pick<Moderation, 'note' | 'pauseAfterTurn'>
 
-/** Looks at the epoll in one turn, and how long the turn may last to begin another one. */
+/** A turn polls epoll at most `looksPerTurn` times, and does not poll again after `turnMsMax`. */
 const looksPerTurn = 4
 const turnMsMax = 3
-/** With so many events at once more will have come by the time that they are served. */
+/** If a poll returns this many events, more have probably arrived while they were served. */
 const busyCount = 8
-/** The same after a pause, which is meant to gather some. */
+/** The higher threshold after a pause, which collects events on purpose. */
 const busyCountPaused = 32
 
 export class Poller {
   readonly #epoll = new Epoll()
-  /** By descriptor. */
+  /** The handlers, indexed by descriptor. */
   readonly #waiting: (PolledDescriptor | undefined)[] = []
   #again: (() => void)[] = []
   readonly #soon: (() => void)[] = []
-  /** Descriptors are being served, one after the other. */
+  /** True while the handlers are being called. */
   #isServing = false
-  /** Somebody came in this turn, and may have brought something. */
+  /** A descriptor was added during this iteration and may already be readable. */
   #hasNewcomer = false
   readonly #moderation: Moderator
   readonly #watch: Watch
-  /** Made for the first pause. */
+  /** The timer is created for the first pause. */
   #timer: TimerFd | undefined
   #isPaused = false
 
-  /** Lives as long as the thread. Throws unavailable. Another moderation only in tests. */
+  /**
+   * A poller lives as long as its thread. Throws `unavailable`. Only tests pass their own
+   * `moderation`.
+   */
   constructor(moderation: Moderator = machinesModeration()) {
     this.#moderation = moderation
     this.#watch = watchForGood(this.#epoll.fd, this.#onWake)
   }
 
-  /** False, and nothing has changed, where the kernel can watch no more (its memory, or a limit). */
+  /**
+   * Starts watching a descriptor. Returns false and changes nothing if the kernel is out of memory
+   * or has reached its limit.
+   */
   add(fd: number, events: number, waiting: PolledDescriptor): boolean {
     try {
       this.#epoll.add(fd, events)
@@ -65,26 +73,30 @@ export class Poller {
     return true
   }
 
-  /** To be called before the descriptor is closed or given away. */
+  /** Stops watching a descriptor. Call this before the descriptor is closed or handed over. */
   remove(fd: number): void {
     this.#waiting[fd] = undefined
     this.#epoll.remove(fd)
   }
 
-  /** The descriptor is about to be closed: the kernel forgets it by itself. */
+  /**
+   * Drops the handler of a descriptor that is about to be closed. The kernel removes a closed
+   * descriptor from epoll automatically.
+   */
   forget(fd: number): void {
     this.#waiting[fd] = undefined
   }
 
-  /** Goes on with something in the next turn of the loop; others have theirs first. */
+  /** Runs `act` in the next turn of the event loop, so that other work can run first. */
   again(act: () => void): void {
     if (this.#again.length === 0) setImmediate(() => this.#runAgain())
     this.#again.push(act)
   }
 
   /**
-   * Does something when all that is ready now was served, so that what they have to say leaves
-   * together; at once where nothing is being served. What it puts off in turn is done after it.
+   * Runs `act` after all ready descriptors have been served, so that their output can be sent
+   * together. If no descriptors are being served, `act` runs immediately. Actions that `act` defers
+   * run after it.
    */
   soon(act: () => void): void {
     if (this.#isServing) this.#soon.push(act)
@@ -108,14 +120,17 @@ export class Poller {
     try {
       this.#pause(this.#turn())
     } catch (error) {
-      // An error must not run through libuv's own frames.
+      // An exception must not unwind through libuv's stack frames.
       setImmediate(() => {
         throw error
       })
     }
   }
 
-  /** Returns how long to pause after it: not at all where nothing has come, or more is waiting. */
+  /**
+   * Serves the ready descriptors and returns the length of the following pause. It is 0 if there
+   * were no events, or if more are waiting.
+   */
   #turn(): number {
     const beganMs = steadyMs()
     const countMax = this.#isPaused ? busyCountPaused : busyCount
@@ -136,7 +151,10 @@ export class Poller {
     return 0
   }
 
-  /** For so long the timer wakes us in place of the descriptors; 0: these do. */
+  /**
+   * Lets the timer, instead of the descriptors, wake the poller after `us` microseconds. With 0,
+   * the descriptors wake it again.
+   */
   #pause(us: number): void {
     if (us === 0 && !this.#isPaused) return
     this.#timer ??= this.#openTimer()

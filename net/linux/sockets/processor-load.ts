@@ -1,14 +1,17 @@
-// Whether this machine is short of processors, by the time that they were idle (proc_stat(5)). It is read only while
-// somebody asks.
+// Estimates from the idle time in /proc/stat (proc_stat(5)) whether the machine is short of CPU
+// time. The file is read only on demand.
 
 import { parseProcessorTimes } from '../processor-times.ts'
 import { readTextIfAny } from '../text-file.ts'
 
-/** The kernel tells hundredths of a second: a shorter look says little. */
+/** The kernel counts in hundredths of a second, so a shorter sample would be too imprecise. */
 const sampleMsMin = 80
-/** An older one is mostly of the time in which nobody asked. */
+/** A longer sample is discarded, because it mostly covers a period without load. */
 const sampleMsMax = 500
-/** Shares of idle time at which a shortage begins and ends: what is done against it frees some. */
+/**
+ * The idle fractions at which a shortage begins and ends. They differ because the response to a
+ * shortage frees CPU time.
+ */
 const idleShares = { begins: 0.3, ends: 0.55 } as const
 
 export class ProcessorLoad {
@@ -20,7 +23,10 @@ export class ProcessorLoad {
     this.#read = read
   }
 
-  /** As it was when it was last known; false where the kernel does not tell. */
+  /**
+   * Reports whether CPU time was scarce in the last valid sample. Returns false if the kernel
+   * provides no data.
+   */
   isShort(nowMs: number): boolean {
     const ms = nowMs - this.#last.atMs
     if (ms < sampleMsMin) return this.#isShort

@@ -1,5 +1,5 @@
-// A receive batch: the datagrams that wait at a socket, taken in one system call (recvmmsg(2)). Fewer than there is room
-// for say that no more wait, so no call is made only to hear that.
+// Receives several datagrams with one system call (recvmmsg(2)). A batch that is not full shows
+// that the socket is empty, which saves the call that would return EAGAIN.
 //
 //   struct msghdr (56 bytes, bits/socket.h)     struct mmsghdr (64): msghdr, then u32 length at 56
 //     0 name  8 its length  16 iovec  24 their count  32 control  40 its length  48 flags
@@ -17,15 +17,17 @@ export const messageHeaderBytes = 64
 const addressBytes = 32
 const controlBytes = 64
 const iovecBytes = 16
-/** The largest datagram, or all that GRO has joined. */
+/** A buffer holds the largest datagram, or several datagrams that GRO has merged. */
 const bufferBytes = 65_536
 const messagesMax = 8
 
-/** What one takes of its memory. */
+/** The number of bytes that a ReceiveBatch takes from its `Memory`. */
 export const receiveBatchBytes =
   messagesMax * (messageHeaderBytes + addressBytes + controlBytes + iovecBytes + bufferBytes)
 
-/** All places are offsets in `memory`. What was received stands there until the next `receive`. */
+/**
+ * All positions are offsets in `memory`. Received data is valid until the next call of `receive`.
+ */
 export class ReceiveBatch {
   readonly memory: Memory
   readonly #syscalls = syscallBatch()
@@ -56,7 +58,7 @@ export class ReceiveBatch {
     }
   }
 
-  /** Takes what has come, up to 8 buffers; returns how many, or the negative errno. */
+  /** Receives up to 8 messages. Returns their number, or a negative errno. */
   receive(fd: number): number {
     const { view } = this.memory
     for (let index = 0; index < this.#received; index++) {
@@ -70,39 +72,42 @@ export class ReceiveBatch {
     return count >= 0 ? count : -errno()
   }
 
-  /** True if the last `receive` took all there was. */
+  /** True if the last `receive` emptied the socket. */
   get isDrained(): boolean {
     return this.#received < messagesMax
   }
 
-  /** Where the buffer of a message begins. */
+  /** Returns the offset of a message's buffer. */
   bufferAt(index: number): number {
     return this.#buffersAt + index * bufferBytes
   }
 
-  /** Bytes in it. */
+  /** Returns the length of a message in bytes. */
   lengthOf(index: number): number {
     return this.memory.view.getUint32(this.#headersAt + index * messageHeaderBytes + 56, true)
   }
 
-  /** The same two as a view. */
+  /** Returns a view of a message's bytes. */
   bytesOf(index: number): Uint8Array {
     const at = this.bufferAt(index)
     return this.memory.bytes.subarray(at, at + this.lengthOf(index))
   }
 
-  /** Where the sender's socket address stands. */
+  /** Returns the offset of the sender's socket address. */
   addressAt(index: number): number {
     return this.#addressesAt + index * addressBytes
   }
 
-  /** A copy of it. */
+  /** Returns a copy of the sender's socket address. */
   addressOf(index: number): Uint8Array {
     const at = this.addressAt(index)
     return this.memory.bytes.slice(at, at + socketAddressBytes)
   }
 
-  /** Bytes of each datagram in the buffer, on a socket with GRO; the last may be shorter. */
+  /**
+   * Returns the size of each datagram in a message that GRO has merged. The last datagram may be
+   * shorter.
+   */
   pieceBytesOf(index: number): number {
     const { view } = this.memory
     const used = view.getUint32(this.#headersAt + index * messageHeaderBytes + 40, true)

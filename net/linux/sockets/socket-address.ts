@@ -1,9 +1,9 @@
-// struct sockaddr: an address and a port as the socket calls take them. Pure.
+// Encodes and decodes struct sockaddr, the address format of the socket system calls.
 //
 //   sockaddr_in   (16): u16 family | be16 port | 4 bytes address | 8 zeros
 //   sockaddr_in6  (28): u16 family | be16 port | u32 flow | 16 bytes address | u32 scope
 //
-// Source: linux/in.h, linux/in6.h. The same on x86-64 and arm64.
+// Source: linux/in.h, linux/in6.h. The layout is the same on x86-64 and arm64.
 
 import { formatIp, parseIp } from '../../../core/base/address.ts'
 import { CodedError } from '../../../core/base/error.ts'
@@ -19,10 +19,10 @@ const portAt = 2
 const ip4At = 4
 const ip6At = 8
 const ip4Bytes = 16
-/** The longer of the two. */
+/** The size of sockaddr_in6, which is the larger of the two structures. */
 export const socketAddressBytes = 28
 
-/** Throws invalid-argument for a host that is no address. */
+/** Throws `invalid-argument` if the host is not an IP address. */
 export function encodeSocketAddress({ host, port }: SocketAddress): Buffer {
   const { family, bytes } = encodeIp(host)
   const isIp4 = family === AF_INET
@@ -33,7 +33,7 @@ export function encodeSocketAddress({ host, port }: SocketAddress): Buffer {
   return address
 }
 
-/** Throws damaged-data for another family. */
+/** Throws `damaged-data` for a family other than IPv4 and IPv6. */
 export function decodeSocketAddress(address: Buffer): SocketAddress {
   const family = address.readUInt16LE(0)
   const at = family === AF_INET ? ip4At : ip6At
@@ -47,8 +47,9 @@ export function decodeSocketAddress(address: Buffer): SocketAddress {
 }
 
 /**
- * For a socket of this family: one for IPv6 is dual-stack and has IPv4 addresses as mapped ones
- * (::ffff:1.2.3.4). Always 28 bytes; undefined for what it cannot reach, and for a text that is no address.
+ * Encodes an address in 28 bytes for a socket of the given family. An IPv6 socket is dual-stack,
+ * and uses mapped IPv4 addresses (::ffff:1.2.3.4). Returns undefined if the host is invalid, or is
+ * an IPv6 address for an IPv4 socket.
  */
 export function encodeDualStackAddress(
   family: 4 | 6,
@@ -70,7 +71,10 @@ export function encodeDualStackAddress(
   return raw
 }
 
-/** The socket address at that offset as a key of a Map. For IPv4 it is a number, which costs no text. */
+/**
+ * Converts the socket address at the offset to a Map key. An IPv4 address becomes a number, which
+ * avoids allocating a string.
+ */
 export function socketAddressKey(view: DataView, at: number): number | string {
   const port = view.getUint16(at + portAt)
   if (view.getUint16(at, true) === AF_INET) return view.getUint32(at + ip4At) * 0x1_0000 + port
@@ -82,7 +86,7 @@ export function socketAddressKey(view: DataView, at: number): number | string {
   return isMapped ? d * 0x1_0000 + port : `${a} ${b} ${c} ${d} ${port}`
 }
 
-/** The address that such a socket gives; a mapped one as the IPv4 address that it is. */
+/** Decodes an address from a dual-stack socket. A mapped IPv4 address is returned as plain IPv4. */
 export function decodeDualStackAddress(raw: Uint8Array): SocketAddress {
   const view = new DataView(raw.buffer, raw.byteOffset, raw.byteLength)
   const port = view.getUint16(2)

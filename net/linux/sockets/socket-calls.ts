@@ -1,6 +1,7 @@
-// Sockets by system calls alone, for whoever moves much by many: no object is made for a call, and
-// a failure is a number. All share one buffer: what was read stands there until the next read. Calls
-// of which only the last one's result matters are made in one syscall batch.
+// Socket operations as raw system calls, for code that handles many busy sockets. The calls
+// allocate no objects, and failures are returned as numbers. They share one buffer, whose data is
+// valid until the next read. A sequence of calls runs as one syscall batch if only its last result
+// matters.
 //
 //   TCP   accept -> peer()      dial -> dialState      read, send, splice -> end, reset
 //   UDP   (receive-batch.ts)    connect                read, send, sendTo -> close
@@ -39,20 +40,21 @@ const F_SETPIPE_SZ = 1031
 const SPLICE_F_MOVE_NONBLOCK = 3
 
 /**
- * accept has failed for want of descriptors (ENFILE, EMFILE) or memory (ENOMEM, ENOBUFS): so will the
- * next. All other errors concern one client, who is gone.
+ * The results of accept that indicate a lack of descriptors (ENFILE, EMFILE) or memory (ENOMEM,
+ * ENOBUFS), so that the next call would fail too. Any other error concerns a single client that has
+ * disconnected.
  */
 export const exhaustedResults: ReadonlySet<number> = new Set([-12, -23, -24, -105])
 
 export const bufferBytes = 65_536
-/** What a pipe takes where it may grow; pages are used as they are needed. */
+/** The requested capacity of a pipe. The kernel allocates its pages on demand. */
 export const pipeBytes = 1_048_576
 const ip4Bytes = 16
 const ip6Bytes = 28
-/** As net.Socket's setKeepAlive(true, 60_000). */
+/** Equivalent to setKeepAlive(true, 60_000) of net.Socket. */
 const keepAliveSeconds = 60
 
-/** A descriptor or a count; below zero: the negative errno. */
+/** A descriptor or a byte count, or a negative errno on failure. */
 type Result = number
 
 export class SocketCalls {
@@ -80,17 +82,20 @@ export class SocketCalls {
       return this.#memory.locate(at)
     }
     this.#one = take(1)
-    // On, with no time at all: closing resets.
+    // SO_LINGER with a timeout of zero makes close send a reset.
     this.#linger = take(1, 0)
     this.#idle = take(keepAliveSeconds)
   }
 
-  /** What was read last, up to so many bytes; valid until the next read. */
+  /** Returns the first `length` bytes of the last read. They are valid until the next read. */
   bytes(length: number): Uint8Array {
     return this.#memory.bytes.subarray(this.#bufferAt, this.#bufferAt + length)
   }
 
-  /** Those that it accepts have the same options: no delay, and a sign of life each minute. */
+  /**
+   * Enables TCP_NODELAY and keepalive after one idle minute. Accepted sockets inherit these
+   * options.
+   */
   tuneListener(fd: number): void {
     const { setsockopt } = this.#callees
     this.#syscalls.add(setsockopt, fd, IPPROTO_TCP, TCP_NODELAY, this.#one, 4)
@@ -104,7 +109,10 @@ export class SocketCalls {
     return this.#call(this.#callees.accept4, listener, this.#name, this.#length, flags)
   }
 
-  /** Who was accepted last. Never a mapped IPv4 address. */
+  /**
+   * Returns the address of the most recently accepted client. A mapped IPv4 address is returned as
+   * plain IPv4.
+   */
   peer(): SocketAddress {
     const { bytes, view } = this.#memory
     const at = this.#nameAt
@@ -115,7 +123,10 @@ export class SocketCalls {
     return { host: decodeIp(Buffer.from(bytes.subarray(at + 8, at + 24))) ?? '', port }
   }
 
-  /** Begins a connection, from somebody else's address if one is given. */
+  /**
+   * Starts connecting. If `from` is given, it is used as the source address, even if it does not
+   * belong to this host.
+   */
   dial(to: SocketAddress, from?: string): Result {
     const family = to.host.includes(':') ? AF_INET6 : AF_INET
     const { socket, setsockopt } = this.#callees
@@ -136,7 +147,8 @@ export class SocketCalls {
   #bindTo(fd: number, family: number, from: string): Result {
     const { setsockopt, bind } = this.#callees
     const [level, name] = family === AF_INET ? [0, IP_TRANSPARENT] : [41, IPV6_TRANSPARENT]
-    // The port is chosen when it connects: then it need only differ for the same target.
+    // This option defers the choice of the source port until connect, so the port has to be unique
+    // only per destination.
     this.#syscalls.add(setsockopt, fd, 0, IP_BIND_ADDRESS_NO_PORT, this.#one, 4)
     const result = this.#call(setsockopt, fd, level, name, this.#one, 4)
     if (result < 0) return result
@@ -148,17 +160,20 @@ export class SocketCalls {
     return result
   }
 
-  /** 0: connected; -EAGAIN: not yet; else why not. */
+  /**
+   * Returns 0 if the socket is connected, -EAGAIN if it is still connecting, or another negative
+   * errno on failure.
+   */
   dialState(fd: number): Result {
     return this.sendRead(fd, 0)
   }
 
-  /** Into the buffer. 0: the other side has ended. */
+  /** Reads into the shared buffer. Returns 0 at the end of the stream. */
   read(fd: number): Result {
     return this.readTo(fd, this.#buffer, bufferBytes)
   }
 
-  /** The same, and the bytes stay to be read. */
+  /** Reads into the shared buffer without consuming the bytes. */
   peek(fd: number): Result {
     return this.#call(this.#callees.recv, fd, this.#buffer, bufferBytes, MSG_PEEK)
   }
@@ -170,7 +185,7 @@ export class SocketCalls {
 
   /** Reads into other memory, at an address that `Memory.locate` has returned. */
   readTo(fd: number, at: number, length: number): Result {
-    // Not read(2), which goes through the layer of files first.
+    // recv is faster than read(2), which goes through the file layer first.
     return this.#call(this.#callees.recv, fd, at, length)
   }
 
@@ -179,18 +194,21 @@ export class SocketCalls {
     return this.#call(this.#callees.send, fd, at, length, sendFlags)
   }
 
-  /** The first bytes of the buffer. */
+  /** Sends the first `length` bytes of the shared buffer. */
   sendRead(fd: number, length: number): Result {
     return this.#call(this.#callees.send, fd, this.#buffer, length, sendFlags)
   }
 
-  /** At most as many as the buffer has room for: they replace what was read. */
+  /**
+   * Sends bytes by way of the shared buffer. They must fit into the buffer, and they overwrite the
+   * last read.
+   */
   send(fd: number, bytes: Uint8Array): Result {
     this.#memory.bytes.set(bytes, this.#bufferAt)
     return this.sendRead(fd, bytes.length)
   }
 
-  /** A datagram to a socket address (socket-address.ts). */
+  /** Sends a datagram to an encoded socket address (socket-address.ts). */
   sendTo(fd: number, bytes: Uint8Array, name: Uint8Array): Result {
     this.#memory.bytes.set(bytes, this.#bufferAt)
     this.#memory.bytes.set(name, this.#nameAt)
@@ -206,22 +224,26 @@ export class SocketCalls {
     return resultOf(this.#syscalls.run())
   }
 
-  /** Both ends of a new pipe; undefined where there is none to be had. */
+  /** Creates a pipe and returns both ends, or undefined on failure. */
   pipe(): { readonly out: number; readonly into: number } | undefined {
     if (this.#call(this.#callees.pipe2, this.#pipe, flags) < 0) return undefined
     const { view } = this.#memory
     const [out, into] = [view.getInt32(this.#pipeAt, true), view.getInt32(this.#pipeAt + 4, true)]
-    // A refusal leaves it at 64 kB, which works as well, in smaller steps.
+    // If this fails, the pipe keeps its default capacity of 64 kB, which only makes the transfers
+    // smaller.
     libc().fcntl(out, F_SETPIPE_SZ, BigInt(pipeBytes))
     return { out, into }
   }
 
-  /** Says that nothing more will come. */
+  /** Shuts down the sending direction (a half-close). */
   end(fd: number): void {
     this.#call(this.#callees.shutdown, fd, SHUT_WR)
   }
 
-  /** Of one of a pair: what has come can still be read, then the end; nothing can be sent. */
+  /**
+   * Shuts down both directions of one end of a socket pair. Data that has already arrived can still
+   * be read.
+   */
   endBoth(fd: number): void {
     this.#call(this.#callees.shutdown, fd, SHUT_RDWR)
   }
@@ -231,13 +253,13 @@ export class SocketCalls {
     if (result < 0) throw systemError(`close of descriptor ${fd}`, -result)
   }
 
-  /** Closes so that the other side gets a reset, not an end. */
+  /** Closes the socket so that the peer receives a reset instead of an orderly close. */
   reset(fd: number): void {
     this.#syscalls.add(this.#callees.setsockopt, fd, SOL_SOCKET, SO_LINGER, this.#linger, 8)
     this.close(fd)
   }
 
-  /** Makes the call after those that were added. */
+  /** Runs the calls that are queued in the batch, and then this call. */
   #call(callee: number, a: number, b = 0, c = 0, d = 0, e = 0): Result {
     return resultOf(this.#syscalls.call(callee, a, b, c, d, e))
   }
@@ -265,7 +287,10 @@ function resultOf(result: number): Result {
   return result >= 0 ? result : -errno()
 }
 
-/** An address that the kernel or the engine has written: it is not checked once more. */
+/**
+ * Writes an IPv4 address without validating it, because it comes from the kernel or the container
+ * engine.
+ */
 function writeDotted(bytes: Uint8Array, start: number, host: string): void {
   let at = start
   let byte = 0

@@ -1,6 +1,6 @@
-// Sockets that Node cannot make: born in another network namespace, or with options it does not
-// know. What is made here is a descriptor; Node takes it over (dgram's bind({ fd }), net's
-// listen({ fd })), and closes it then.
+// Creates sockets that Node cannot create, because they belong to another network namespace or need
+// options that Node lacks. The functions return descriptors. Node can take ownership of them with
+// dgram's bind({ fd }) or net's listen({ fd }).
 //
 //   const fd = inNamespace(there, () => openUdpSocket({ host: '127.0.0.53', port: 53 }))
 //   dgram.createSocket('udp4').bind({ fd })
@@ -32,7 +32,7 @@ const F_DUPFD_CLOEXEC = 1030
 const TCP_INFO = 11
 const TCP_THIN_LINEAR_TIMEOUTS = 16
 
-/** Level and name of an option that is a number. */
+/** The level and name of each integer socket option. */
 const options = {
   reuseAddress: { level: 1, name: 2 },
   reusePort: { level: 1, name: 15 },
@@ -45,54 +45,60 @@ const options = {
 } as const
 
 export interface SocketOptions {
-  /** May be bound to and receive for addresses that are not this host's. Needs CAP_NET_ADMIN. */
+  /** Allows the socket to use addresses that do not belong to this host. Requires CAP_NET_ADMIN. */
   readonly isTransparent?: boolean
-  /** May be bound to an address of this host that is not there yet. */
+  /** Allows binding to an address that has not been configured yet. */
   readonly isFreeBind?: boolean
-  /** Several sockets may have the port; each gets its share of the flows. */
+  /** Allows several sockets to bind the same port. The kernel distributes the flows among them. */
   readonly hasReusePort?: boolean
-  /** An IPv6 socket takes IPv4 too. */
+  /** Makes an IPv6 socket accept IPv4 as well. */
   readonly hasBothVersions?: boolean
-  /** Mark of all packets it sends. Needs CAP_NET_ADMIN. */
+  /** The mark for all packets that the socket sends. Requires CAP_NET_ADMIN. */
   readonly mark?: number
 }
 
-/** Of struct tcp_info: as much as we read, and where it stands. Times are in microseconds. */
+/**
+ * The number of bytes that are read from struct tcp_info, and the offsets of its fields. Times are
+ * in microseconds.
+ */
 const infoBytes = 220
 const infoAt = { rtt: 68, retransmitted: 100, sent: 136, rttMin: 148, duplicates: 216 } as const
 
-/** What the kernel has measured of a connection since it began (struct tcp_info). */
+/** The kernel's statistics for the lifetime of a connection (struct tcp_info). */
 export interface TcpInfo {
-  /** The shortest time that a segment and its acknowledgement were under way. */
+  /** The lowest round-trip time that has been measured. */
   readonly roundTripMsMin: number
-  /** Segments, those among them that were sent again. */
+  /** The number of segments sent, including retransmissions. */
   readonly sent: number
   readonly retransmitted: number
-  /** Those of them that had arrived after all (D-SACK); 0 before Linux 4.19, which does not tell. */
+  /**
+   * The number of retransmissions that proved unnecessary (D-SACK). It is always 0 before Linux
+   * 4.19.
+   */
   readonly duplicates: number
 }
 
 export interface TcpOptions {
-  /** The kernel gives the connection up when what was sent is not acknowledged for so long. */
+  /** The kernel aborts the connection if sent data stays unacknowledged for this long. */
   readonly userTimeoutMs: number
-  /** The kernel takes no more than so many bytes that it cannot send yet. */
+  /** The maximum amount of unsent data that the kernel buffers. */
   readonly unsentBytesMax: number
 }
 
 /**
- * Sets them, and that heartbeats are sent again soon, on a socket by its file descriptor. Throws
- * internal with the errno.
+ * Applies the options to a socket, and enables fast retransmission of heartbeats. Throws `internal`
+ * with the errno.
  */
 export function setTcpOptions(fd: number, options: TcpOptions): void {
-  // With few packets on their way, a second loss costs no more time than the first.
+  // With few packets in flight, this option stops the retransmission timeout from doubling after
+  // each loss.
   setOption(fd, { level: IPPROTO_TCP, name: TCP_THIN_LINEAR_TIMEOUTS, value: 1 })
   setOption(fd, { level: IPPROTO_TCP, name: TCP_USER_TIMEOUT, value: options.userTimeoutMs })
   setOption(fd, { level: IPPROTO_TCP, name: TCP_NOTSENT_LOWAT, value: options.unsentBytesMax })
 }
 
 /**
- * How long the kernel takes a segment and its acknowledgement to be under way, smoothed, in
- * milliseconds. Throws internal with the errno.
+ * Returns the kernel's smoothed round-trip time in milliseconds. Throws `internal` with the errno.
  */
 export function roundTripMsOf(fd: number): number {
   return readInfo(fd).readUInt32LE(infoAt.rtt) / 1_000
@@ -118,27 +124,31 @@ function readInfo(fd: number): Buffer {
 }
 
 /**
- * A UDP socket bound in the thread's present network namespace; give the descriptor away or close
- * it. Throws with the errno (EADDRINUSE, EADDRNOTAVAIL, EACCES); nothing is left open then.
+ * Opens and binds a UDP socket in the thread's current network namespace. The caller owns the
+ * descriptor. Throws with the errno (EADDRINUSE, EADDRNOTAVAIL, EACCES), and leaves nothing open in
+ * that case.
  */
 export function openUdpSocket(address: SocketAddress & SocketOptions): number {
   return openBound(SOCK_DGRAM, address)
 }
 
 /**
- * A TCP socket bound in the thread's present network namespace, not listening yet: net.Server's
- * listen({ fd }) does that. Throws as openUdpSocket.
+ * Opens and binds a TCP socket in the thread's current network namespace, but does not listen yet.
+ * Throws like `openUdpSocket`.
  */
 export function openTcpListener(address: SocketAddress & SocketOptions): number {
   return openBound(SOCK_STREAM, address)
 }
 
-/** Listens with a socket of openTcpListener's. Throws EADDRINUSE if another does already. */
+/**
+ * Starts listening on a socket from `openTcpListener`. Throws with EADDRINUSE if another socket
+ * already listens on the port.
+ */
 export function listen(fd: number, backlog: number): void {
   checked(`listen with descriptor ${fd}`, libc().listen(fd, backlog))
 }
 
-/** Closes the socket again if an option or the address is refused. */
+/** Opens and binds a socket. Closes it again if the kernel rejects an option or the address. */
 function openBound(type: number, address: SocketAddress & SocketOptions): number {
   const { family } = encodeIp(address.host)
   const what = `open of a socket for ${address.host}`
@@ -170,12 +180,17 @@ function bind(fd: number, address: SocketAddress): void {
   checked(`bind to ${address.host} port ${address.port}`, libc().bind(fd, bytes, bytes.length))
 }
 
-/** The address that a socket is bound to: the port that the kernel chose for port 0. */
+/**
+ * Returns the address to which a socket is bound, including the port that the kernel chose for port
+ * 0.
+ */
 export function localAddress(fd: number): SocketAddress {
   return addressBy(libc().getsockname, fd)
 }
 
-/** Who is at the other end of a connection. Throws with ENOTCONN when it has ended. */
+/**
+ * Returns the address of a connection's peer. Throws with ENOTCONN if the connection has closed.
+ */
 export function remoteAddress(fd: number): SocketAddress {
   return addressBy(libc().getpeername, fd)
 }
@@ -192,9 +207,10 @@ function addressBy(
 }
 
 /**
- * A descriptor of the socket's connection, the caller's to close; the socket itself is ended, the
- * connection goes on. Throws unavailable for a socket that is closed already, and where there is no
- * descriptor to be had: then the connection has ended too. What Node has read stays with the caller.
+ * Takes a connection away from Node. It destroys the socket and returns a duplicate descriptor,
+ * which the caller must close. The caller must also handle any data that Node has already read.
+ * Throws `unavailable` if the socket is closed or no descriptor is free, and the connection is lost
+ * in that case.
  */
 export function takeDescriptor(socket: Socket): number {
   const fd = descriptorOf(socket)
@@ -204,19 +220,23 @@ export function takeDescriptor(socket: Socket): number {
   try {
     return copyDescriptor(fd)
   } finally {
-    // Node closes its own descriptor; the connection ends with the last one.
+    // Node closes only its own descriptor. The connection stays open until the duplicate is closed
+    // too.
     socket.destroy()
   }
 }
 
-/** Undefined for a socket that is closed. Node has no public field for it. */
+/**
+ * Returns the socket's descriptor from a private field of Node, or undefined if the socket is
+ * closed.
+ */
 export function descriptorOf(socket: Socket): number | undefined {
   const { _handle: handle } = socket as { _handle?: { readonly fd?: unknown } | null }
   const fd = handle?.fd
   return typeof fd === 'number' && fd >= 0 ? fd : undefined
 }
 
-/** Another descriptor of the same socket, the caller's to close. Throws unavailable. */
+/** Duplicates a descriptor. The caller must close the duplicate. Throws `unavailable`. */
 export function copyDescriptor(fd: number): number {
   return checked('dup of a socket', libc().fcntl(fd, F_DUPFD_CLOEXEC, 0n))
 }

@@ -1,5 +1,5 @@
-// TCP connections without Node, for threads that have no event loop: dialled without waiting, set
-// for bulk that must not wait in the kernel.
+// Non-blocking TCP connections for threads that do not use Node's event loop. The sockets are tuned
+// for bulk transfers with little queueing in the kernel.
 
 import { checked, closeFd, errno, libc, systemError } from '../../native/ffi.ts'
 import {
@@ -23,12 +23,15 @@ const SO_ERROR = 4
 const TCP_CONGESTION = 13
 const F_SETFL = 4
 
-/** What is not acknowledged for so long ends the connection. */
+/** The kernel aborts the connection if sent data stays unacknowledged for this long. */
 const userTimeoutMs = 12_000
-/** The kernel takes no more than so much that it cannot send yet. */
+/** The maximum amount of unsent data that the kernel buffers. */
 const unsentBytesMax = 256 * 1024
 
-/** Dials; the descriptor can be written when it is through, or has failed (`connectError`). */
+/**
+ * Starts connecting. The descriptor becomes writable when the attempt has finished, and
+ * `connectError` then gives the result.
+ */
 export function dialStream(to: { readonly host: string; readonly port: number }): number {
   const family = to.host.includes(':') ? 6 : 4
   const name = encodeDualStackAddress(family, to)
@@ -45,7 +48,7 @@ export function dialStream(to: { readonly host: string; readonly port: number })
   throw systemError(`connect to ${to.host} port ${to.port}`, number)
 }
 
-/** 0, or the errno that dialling has ended with. */
+/** Returns 0 if the connection was established, and otherwise the errno of the failure. */
 export function connectError(fd: number): number {
   const value = Buffer.alloc(4)
   const length = Buffer.alloc(4)
@@ -56,7 +59,8 @@ export function connectError(fd: number): number {
 }
 
 /**
- * No delay, cubic, an end when the other side is gone. What the kernel does not know stays as it was.
+ * Enables TCP_NODELAY, cubic congestion control and the detection of dead peers. Options that the
+ * kernel lacks are skipped.
  */
 export function tuneStream(fd: number): void {
   libc().fcntl(fd, F_SETFL, BigInt(O_NONBLOCK))
@@ -67,7 +71,7 @@ export function tuneStream(fd: number): void {
   setCongestion(fd, 'cubic')
 }
 
-/** Chooses the congestion control; one that the kernel does not have changes nothing. */
+/** Selects the congestion control algorithm. Does nothing if the kernel lacks that algorithm. */
 export function setCongestion(fd: number, name: 'cubic' | 'bbr'): void {
   const bytes = Buffer.from(name)
   libc().setsockopt(fd, IPPROTO_TCP, TCP_CONGESTION, bytes, bytes.length)

@@ -1,8 +1,8 @@
-// TCP in Node's event loop, and pipes, which are sockets to it: the one door to node:net.
+// TCP sockets and pipes in Node's event loop. This is the only file that imports node:net.
 //
-// An error that nobody listens for ends the process. So each of them is born with a listener here:
-// an error of a connection is the end of that connection, whose user gets its 'close', and the
-// reason too if he listens for it; an error of a server is reported, and the server goes on.
+// An 'error' event without a listener terminates the process, so every socket and server gets a
+// listener when it is created. An error closes only the affected connection, whose owner sees
+// 'close' and may also listen for 'error'. A server reports its errors and keeps running.
 
 import {
   createServer,
@@ -15,12 +15,15 @@ import type { Duplex } from 'node:stream'
 import { CodedError } from '../../../core/base/error.ts'
 import type { SocketAddress } from './socket-address.ts'
 
-/** One that is not connected yet, or for a descriptor of a socket or pipe. Throws for any other. */
+/**
+ * Creates an unconnected socket, or wraps the descriptor of a socket or pipe. Throws for any other
+ * kind of descriptor.
+ */
 export function openSocket(options: SocketConstructorOpts): Socket {
   return ignoreErrors(new Socket(options))
 }
 
-/** Begins to connect; the host may be a name. Throws invalid-argument for a port that is none. */
+/** Starts connecting. The host may be a DNS name. Throws `invalid-argument` for an invalid port. */
 export function dialTcp({ host, port }: SocketAddress): Socket {
   if (Number.isInteger(port) && port > 0 && port < 65_536)
     return openSocket({}).connect({ host, port })
@@ -29,16 +32,19 @@ export function dialTcp({ host, port }: SocketAddress): Socket {
 
 export interface TcpServerOptions extends ServerOpts {
   readonly onConnection: (socket: Socket) => void
-  /** It cannot listen, or could not take a connection: there are no descriptors, or no memory. */
+  /**
+   * Reports that the server cannot listen, or could not accept a connection for lack of descriptors
+   * or memory.
+   */
   readonly onError: (error: NodeJS.ErrnoException) => void
 }
 
-/** A server that does not listen yet. */
+/** Creates a server that is not listening yet. */
 export function makeTcpServer({ onConnection, onError, ...options }: TcpServerOptions): Server {
   return createServer(options, (socket) => onConnection(ignoreErrors(socket))).on('error', onError)
 }
 
-/** True for a socket of the system's, false for any other stream. */
+/** Reports whether the stream is a net.Socket. */
 export function isTcp(duplex: Duplex): duplex is Socket {
   return duplex instanceof Socket
 }

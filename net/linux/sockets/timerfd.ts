@@ -1,5 +1,5 @@
-// Timer descriptors (timerfd_create(2)): readable after a time that may be far shorter than the millisecond of
-// Node's timers.
+// Wraps timerfd_create(2). Unlike Node's timers, a timerfd can expire after much less than a
+// millisecond.
 //
 //   struct itimerspec   0 interval: seconds, nanoseconds   16 first time: seconds, nanoseconds   (i64 each)
 
@@ -10,13 +10,16 @@ import { syscallBatch } from '../../native/syscall-batch.ts'
 const CLOCK_MONOTONIC = 1
 const flags = 0o2004000 // TFD_CLOEXEC | TFD_NONBLOCK
 
-/** Lives as long as the thread. Throws unavailable. */
+/** A timer that lives as long as its thread. The constructor throws `unavailable`. */
 export class TimerFd {
   readonly #syscalls = syscallBatch()
   readonly #time = new Memory(32)
   readonly fd: number = checked('timerfd_create', libc().timerfd_create(CLOCK_MONOTONIC, flags))
 
-  /** Unreadable from now on, until so much later: less than a second. With 0 it stays so. */
+  /**
+   * Resets the timer so that it becomes readable after the delay, which must be under a second. A
+   * delay of 0 disarms the timer.
+   */
   set(afterUs: number): void {
     const syscalls = this.#syscalls
     this.#time.view.setUint32(24, afterUs * 1_000, true)

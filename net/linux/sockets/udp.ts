@@ -1,10 +1,12 @@
-// UDP in bulk: many datagrams in one system call, and batches of equal ones in one buffer.
+// A UDP socket for bulk traffic, which sends and receives many datagrams with one system call.
 //
-// GSO: a buffer and the size of a piece go down, the kernel (or the card) cuts it into datagrams.
-// GRO: datagrams of one flow that follow each other come up as one buffer and the size of a piece.
-// A batch of 44 pieces so costs little more than one datagram. (Linux 4.18 and 5.0; udp(7).)
+// With GSO, the caller passes one buffer and a segment size, and the kernel or network card splits
+// the buffer into datagrams. With GRO, the kernel merges consecutive datagrams of a flow into one
+// buffer. A batch of 44 datagrams then costs little more than a single one. These features need
+// Linux 4.18 and 5.0; see udp(7).
 //
-// One socket serves both families where IPv6 exists: IPv4 addresses are mapped (::ffff:1.2.3.4).
+// If IPv6 is available, one socket serves both IP versions by using mapped IPv4 addresses
+// (::ffff:1.2.3.4).
 
 import { parseIp } from '../../../core/base/address.ts'
 import { CodedError } from '../../../core/base/error.ts'
@@ -30,31 +32,34 @@ const IP_MTU_DISCOVER = 10
 const IPPROTO_IPV6 = 41
 const IPV6_MTU_DISCOVER = 23
 const IPV6_V6ONLY = 26
-/** DF on every packet, and never mind what ICMP says of the path: who sends probes it himself. */
+/**
+ * Sets DF on every packet and ignores ICMP reports of the path MTU, because the caller probes the
+ * path itself.
+ */
 const PMTUDISC_PROBE = 3
 const UDP_SEGMENT = 103
 
-/** Room for bursts while the thread is at other work. */
+/** The receive buffer absorbs bursts while the thread is busy with other work. */
 const receiveBytesMax = 4 * 1024 * 1024
 
 export interface UdpSocketOptions {
-  /** Where its buffers are taken from. */
+  /** The memory from which the socket allocates its buffers. */
   readonly memory: Memory
-  /** One address to listen on; all of both families without. */
+  /** The address to listen on. By default, the socket listens on all IPv4 and IPv6 addresses. */
   readonly host?: string | undefined
   readonly port: number
-  /** What may wait in the kernel to be sent. */
+  /** The size of the kernel's send buffer. */
   readonly sendBytesMax: number
 }
 
-/** A socket without waiting. close() it. */
+/** A non-blocking UDP socket. The owner must call `close`. */
 export class UdpSocket {
   readonly fd: number
   readonly family: 4 | 6
   readonly port: number
-  /** Whether the kernel cuts batches; after a refusal the caller sends pieces one by one. */
+  /** True if the kernel supports GSO. Otherwise the caller must send the datagrams one by one. */
   readonly hasSegments: boolean
-  /** What `receive` has taken. */
+  /** The datagrams from the last call of `receive`. */
   readonly received: ReceiveBatch
   readonly #syscalls = syscallBatch()
   readonly #memory: Memory
@@ -63,7 +68,7 @@ export class UdpSocket {
   readonly #sendHeader: number
   readonly #sendControlAt: number
 
-  /** Throws unavailable if the address is taken or is not ours. */
+  /** Throws `unavailable` if the address is in use or does not belong to this host. */
   constructor(options: UdpSocketOptions) {
     const { memory } = options
     const bound = openSocket(options)
@@ -83,16 +88,20 @@ export class UdpSocket {
     memory.view.setInt32(this.#sendControlAt + 12, UDP_SEGMENT, true)
   }
 
-  /** Takes what has come; returns how many buffers. They stand until the next call. */
+  /**
+   * Receives the pending datagrams and returns the number of buffers. They are valid until the next
+   * call.
+   */
   receive(): number {
-    // An error here is one that an earlier datagram has met on its way (ICMP): nothing is lost.
+    // An error here is an ICMP report about an earlier outgoing datagram, so it can be ignored.
     return Math.max(0, this.received.receive(this.fd))
   }
 
   /**
-   * Sends what the iovecs name to the socket address at `addressAt`: one datagram, or a batch of
-   * pieces of `pieceBytes`. Returns 0, or the errno: EAGAIN (the queue is full: wait until it can be
-   * written), EMSGSIZE and EINVAL (a piece is too long for the device), anything else.
+   * Sends the iovecs to the socket address at `addressAt`, as one datagram or as a GSO batch of
+   * datagrams of `pieceBytes` each. Returns 0 or the errno. EAGAIN means that the caller must wait
+   * until the socket is writable. EMSGSIZE and EINVAL mean that a datagram is too long for the
+   * device.
    */
   send(options: {
     readonly addressAt: number
@@ -117,7 +126,7 @@ export class UdpSocket {
     return sent >= 0 ? 0 : errno()
   }
 
-  /** The same for one datagram that lies in one place, with less to tell the kernel. */
+  /** Like `send`, but cheaper for a single contiguous datagram. */
   sendOne(datagram: {
     readonly addressAt: number
     readonly at: number
@@ -150,7 +159,7 @@ function openSocket(options: UdpSocketOptions): Bound {
   try {
     return openFamily(6, options)
   } catch (error) {
-    // A kernel without IPv6.
+    // These errors mean that the kernel has no IPv6.
     if (asked !== undefined || !hasErrno(error, 'EAFNOSUPPORT', 'EADDRNOTAVAIL')) throw error
     return openFamily(4, options)
   }

@@ -1,4 +1,5 @@
-// Bodies of HTTP/1.1 (RFC 9112, 6 and 7): where one ends in the bytes that come, and its frame in those that leave.
+// Reads and writes the framing of HTTP/1.1 message bodies (RFC 9112, 6 and 7). A chunked body has
+// these states:
 //
 //   size [;extensions] CRLF --> data --> CRLF --> size ...          size 0 --> trailers --> ended
 
@@ -7,7 +8,10 @@ import type { Fields } from '../message.ts'
 import { formatFields, readTrailers } from './head.ts'
 import { HeadCollector } from './head-collector.ts'
 
-/** So many bytes, or chunks, or all until the connection ends. */
+/**
+ * How a body is delimited: by a length in bytes, by chunked encoding, or by the end of the
+ * connection.
+ */
 export type Framing = number | 'chunked' | 'until-end'
 
 const sizeLineBytesMax = 1_024
@@ -28,7 +32,7 @@ export class BodyReader {
     return this.state === 'ended' || this.state === 'bad'
   }
 
-  /** True for a body that the end of its connection completes. */
+  /** True for a body that ends when the connection closes. */
   get isOpenEnded(): boolean {
     return this.#left === Infinity
   }
@@ -39,14 +43,16 @@ export class BodyReader {
     this.state = this.#isChunked ? 'size' : this.#left === 0 ? 'ended' : 'data'
   }
 
-  /** Once when it has ended; undefined if it had none. */
+  /**
+   * Returns the trailers, or undefined if there were none. Call this once after the body has ended.
+   */
   takeTrailers(): Fields | undefined {
     const trailers = this.#trailers
     this.#trailers = undefined
     return trailers
   }
 
-  /** Reads until the body is over or the bytes are, and returns where that is. */
+  /** Reads until the body ends or the bytes run out, and returns the offset that it has reached. */
   read(bytes: Buffer, from: number, onData: (piece: Buffer) => void): number {
     let at = from
     while (at < bytes.length && !this.isOver) {
@@ -96,9 +102,9 @@ export class BodyReader {
   }
 }
 
-/** Returns what the stream's `write` does. */
+/** Writes one chunk. Returns false if the stream is full. */
 export function writeChunk(stream: ByteStream, bytes: Uint8Array): boolean {
-  // One without bytes would be the last.
+  // An empty chunk would mark the end of the body.
   if (bytes.length === 0) return true
   stream.writeText(`${bytes.length.toString(16)}\r\n`)
   stream.write(bytes)

@@ -1,11 +1,11 @@
-// HTTP/1.1 with a client: one request at a time.
+// Serves an HTTP/1.1 client connection, one request at a time.
 //
-//   head --> body --> waiting --the answer has ended--> head
-//              ^         |  what comes meanwhile is held, and nothing more is read
-//              '---101---'  all is body from then on
+//   head --> body --> waiting --the response has ended--> head
+//              ^         |  pipelined data is held, and reading pauses
+//              '---101---'  after an upgrade, all data is treated as body
 //
-// After a fault in a request, and after an answer that did not wait for its body, nobody knows where the next request
-// would begin: the connection is closed.
+// The connection is closed after a malformed request, and after a response that began before the
+// request body ended. In both cases the start of the next request is uncertain.
 
 import { type OwnAnswer, spellAnswer } from '../answers.ts'
 import type { ByteStream, ByteStreamUser, ClientConnection } from '../connection.ts'
@@ -24,14 +24,17 @@ import { BodyReader, writeChunk, writeLastChunk } from './body.ts'
 import { formatResponseHead, type ReadRequest, readRequestHead } from './head.ts'
 import { HeadCollector } from './head-collector.ts'
 
-/** A client that has ended its side is mostly gone: so long may the task be silent then. */
+/**
+ * How long a task may stay silent after the client has half-closed. Such a client has usually
+ * disconnected.
+ */
 const abandonedMsMax = 10_000
 
 export function serveHttp1(stream: ByteStream, send: Send): ClientConnection {
   return new Http1Client(stream, send)
 }
 
-/** The last word on a connection. */
+/** Sends a final response and closes the connection. */
 export function answerAndClose(stream: ByteStream, answer: OwnAnswer): void {
   const { head, body } = spellAnswer(answer, '')
   stream.writeText(formatResponseHead(head, 'Connection: close\r\n'))
@@ -39,7 +42,10 @@ export function answerAndClose(stream: ByteStream, answer: OwnAnswer): void {
   stream.close()
 }
 
-/** One request and its answer. It outlives its use in the hands of the exchange, and then does nothing. */
+/**
+ * One request and its response. The exchange may keep this object after the request has finished,
+ * and its methods then do nothing.
+ */
 class Turn implements ResponseSink {
   request: RequestSink | undefined
   hasAnswer = false
@@ -82,14 +88,14 @@ class Http1Client implements ClientConnection, ByteStreamUser {
   readonly #collector = new HeadCollector({ isStrict: true })
   readonly #body = new BodyReader()
   #state: 'head' | 'body' | 'waiting' | 'closed' = 'head'
-  /** Since when a head is awaited; undefined between requests. */
+  /** The time since which a request head has been expected. It is undefined between requests. */
   #headAtMs: number | undefined
-  /** When the client ended its side, or the task last spoke after that. */
+  /** The time of the client's half-close, or of the task's most recent output after it. */
   #endedAtMs: number | undefined
   #held: Buffer | undefined
   #isLast = false
   #isUpgraded = false
-  /** The client has not taken the last answer yet. */
+  /** True while the client has not read the data that was last written. */
   #isFull = false
 
   constructor(stream: ByteStream, send: Send) {
@@ -121,7 +127,7 @@ class Http1Client implements ClientConnection, ByteStreamUser {
     if (this.isIdle) this.#close()
   }
 
-  // What the stream tells
+  // Events from the byte stream
 
   onData(bytes: Buffer): void {
     const rest = this.#held === undefined ? this.#read(bytes) : Buffer.concat([this.#held, bytes])
@@ -147,7 +153,7 @@ class Http1Client implements ClientConnection, ByteStreamUser {
     else this.#goOn()
   }
 
-  // What the exchange tells
+  // Calls from the exchange
 
   answer(turn: Turn, head: ResponseHead): void {
     const { isOld } = turn
@@ -181,7 +187,7 @@ class Http1Client implements ClientConnection, ByteStreamUser {
     }
     this.turn = undefined
     this.#state = 'head'
-    // Who sends requests and reads no answers gets no more of them.
+    // Reading pauses for a client that sends requests but does not read the responses.
     if (this.#isFull) this.#stream.pause()
     else this.#goOn()
   }
@@ -198,7 +204,7 @@ class Http1Client implements ClientConnection, ByteStreamUser {
 
   // Requests
 
-  /** Returns what has to wait for an answer, if anything. */
+  /** Processes the bytes, and returns those that must wait until the current response has ended. */
   #read(bytes: Buffer): Buffer | undefined {
     for (let at = 0; at < bytes.length && this.#state !== 'closed'; ) {
       if (this.#state === 'waiting') return bytes.subarray(at)
@@ -215,7 +221,7 @@ class Http1Client implements ClientConnection, ByteStreamUser {
       return bytes.length
     }
     const text = this.#collector.takeText()
-    // An empty line before a request is none (RFC 9112, 2.2).
+    // An empty line before a request is ignored (RFC 9112, 2.2).
     if (text === '\r\n') return end
     const asked = readRequestHead(text)
     if ('status' in asked) this.#refuse(asked)
@@ -232,7 +238,7 @@ class Http1Client implements ClientConnection, ByteStreamUser {
     this.#state = head.length === 0 ? 'waiting' : 'body'
     turn.request = this.#send(head, turn)
     if (head.length !== 0) this.#body.begin(head.length === unknownLength ? 'chunked' : head.length)
-    // One that asks to switch has not said all: it ends when the client does, after the switch.
+    // An upgrade request stays open, because the client sends more data after the protocol switch.
     else if (head.upgrade === undefined) turn.request.end()
   }
 
@@ -246,7 +252,7 @@ class Http1Client implements ClientConnection, ByteStreamUser {
       return at
     }
     this.#state = 'waiting'
-    // To hear of its end.
+    // Reading resumes so that a disconnect of the client is noticed.
     this.#stream.resume()
     turn?.request?.end(this.#body.takeTrailers())
     return at
@@ -267,13 +273,19 @@ class Http1Client implements ClientConnection, ByteStreamUser {
     else turn.request?.end()
   }
 
-  /** The bytes are ours: thousands of small requests are not copied again for each of them. */
+  /**
+   * Keeps the buffer without copying it, so that thousands of pipelined requests are not copied
+   * once per request.
+   */
   #hold(bytes: Buffer): void {
     this.#held = bytes
     this.#stream.pause()
   }
 
-  /** Reads on, first what was held; not inside the call of the exchange that has let it. */
+  /**
+   * Resumes reading. Held data is processed first, but only after the exchange's current call has
+   * returned.
+   */
   #goOn(): void {
     if (this.#held === undefined) return this.#stream.resume()
     this.#stream.soon(() => {
@@ -286,7 +298,7 @@ class Http1Client implements ClientConnection, ByteStreamUser {
     })
   }
 
-  // Ends
+  // Closing
 
   #refuse(refusal: OwnAnswer): void {
     const request = this.turn?.request
@@ -309,7 +321,10 @@ class Http1Client implements ClientConnection, ByteStreamUser {
   }
 }
 
-/** HTTP/2 ends an empty answer with its head; here the client would wait for the end of the connection. */
+/**
+ * Adds Content-Length: 0 to an empty response that lacks it, as one from an HTTP/2 task may. The
+ * client would otherwise wait for the connection to close.
+ */
 function missingLength({ method }: Turn, { status, length, fields }: ResponseHead): string {
   if (length !== 0 || method === 'HEAD' || status === 204 || status === 304) return ''
   return fieldOf(fields, 'content-length') === undefined ? 'Content-Length: 0\r\n' : ''

@@ -1,5 +1,5 @@
-// Collects the lines of a head, or of trailers, up to the empty one, however they are cut into pieces. Each byte is
-// looked at once, and a head that comes whole is not copied.
+// Collects the lines of a message head or of trailers up to the empty line, regardless of how the
+// input is split. Each byte is examined once, and a head that arrives in one piece is not copied.
 
 import { headBytesMax } from '../message.ts'
 
@@ -11,11 +11,11 @@ export class HeadCollector {
   #text = ''
   #kept: Buffer | undefined
   #count = 0
-  /** Of the present line. */
+  /** The number of bytes of the current line that have been collected. */
   #lineBytes = 0
   #isAfterCr = false
 
-  /** `isStrict`: a line that ends without CR is a fault. */
+  /** If `isStrict` is true, a line that ends with LF alone is an error. */
   constructor({ isStrict }: { readonly isStrict: boolean }) {
     this.#isStrict = isStrict
   }
@@ -24,7 +24,10 @@ export class HeadCollector {
     return this.#count === 0
   }
 
-  /** Where in `bytes` the head has ended, or why it has not. After a fault it is of no more use. */
+  /**
+   * Returns the offset after the head, 'more' if the head is incomplete, or an error. After an
+   * error the collector is unusable.
+   */
   take(bytes: Buffer, from: number): number | 'more' | 'too-long' | 'bare-lf' {
     const limit = Math.min(bytes.length, from + headBytesMax - this.#count)
     let lineAt = from - this.#lineBytes
@@ -42,7 +45,10 @@ export class HeadCollector {
     return 'more'
   }
 
-  /** Once after `take` has returned a position: all the lines, the empty one too. */
+  /**
+   * Returns the collected text, including the empty line. Call this once after `take` has returned
+   * an offset.
+   */
   takeText(): string {
     const text = this.#text
     this.#text = ''

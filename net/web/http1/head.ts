@@ -1,7 +1,8 @@
-// Heads of HTTP/1.1 (RFC 9112), read from and written as texts with a character for each byte. Pure.
+// Parses and formats HTTP/1.1 message heads (RFC 9112) as latin1 text.
 //
-// Of a request nothing is guessed: whatever two readers might understand differently is refused. No head is passed on
-// as it came; each is written anew, with one way to tell where its body ends.
+// To prevent request smuggling, a request is rejected if two parsers could interpret it
+// differently. A head is never forwarded verbatim. It is rewritten with a single, unambiguous
+// indication of the body's length.
 
 import type { OwnAnswer } from '../answers.ts'
 import {
@@ -13,12 +14,12 @@ import {
   withoutFields,
 } from '../message.ts'
 
-/** Why a request is not taken. */
+/** The error response for a rejected request. */
 export type Refusal = OwnAnswer
 
 export interface ReadRequest {
   readonly head: RequestHead
-  /** HTTP/1.0: it knows neither chunks nor interim answers. */
+  /** True for HTTP/1.0, which supports neither chunked encoding nor interim responses. */
   readonly isOld: boolean
   readonly isLast: boolean
 }
@@ -29,7 +30,10 @@ export interface ReadResponse {
   readonly isLast: boolean
 }
 
-/** Those that llhttp, Node's parser, knows for HTTP; without CONNECT, for we are no proxy to anywhere. */
+/**
+ * The HTTP methods of Node's parser llhttp. CONNECT is excluded, because this is not a forward
+ * proxy.
+ */
 export const methods: ReadonlySet<string> = new Set(
   [
     'GET HEAD POST PUT DELETE OPTIONS PATCH QUERY TRACE PURGE LINK UNLINK SOURCE',
@@ -41,34 +45,45 @@ export const methods: ReadonlySet<string> = new Set(
 const requestLine = /^([A-Za-z_-]+) ([!"$-~]+) HTTP\/(\d\.\d)\r\n/
 const statusLine = /^HTTP\/1\.([01]) ([1-9]\d\d)(?: ([\t -~\x80-\xff]*))?\r?\n/
 const strictLines = /(?:[!#$%&'*+.^_`|~\w-]+:[\t -~\x80-\xff]*\r\n)*\r\n$/y
-/** Small servers and their scripts end lines with LF alone (RFC 9112, 2.2). */
+/** Responses may end lines with LF alone, as small servers and scripts do (RFC 9112, 2.2). */
 const looseLines = /(?:[!#$%&'*+.^_`|~\w-]+:[\t -~\x80-\xff]*\r?\n)*\r?\n$/y
 const absoluteTarget = /^https?:\/\/([^/?]+)(.*)$/i
-/** No longer than a name of DNS with its final dot: connections remember theirs. */
+/**
+ * The host is limited to the length of a DNS name with a trailing dot, because each connection
+ * keeps it in memory.
+ */
 export const hostAndPort = /^(?:[\w.-]{1,254}|\[[\da-fA-F:.]{2,45}\])(?::\d{0,5})?$/
-/** Node reads this as another coding. */
+/** Node's parser treats "chunked" followed by a tab as a different transfer coding. */
 const chunkedAndTab = /\ntransfer-encoding:[ \t]*chunked *\t/i
 const decimal = /^\d{1,15}$/
 const upgradeToken = /^[\w.-]{1,64}(?:\/[\w.-]{1,64})?$/
-/** Some servers keep the length of a name in one byte (CVE-2021-40346). */
+/** Some servers store the length of a header name in one byte (CVE-2021-40346). */
 const nameBytesMax = 255
-/** A part of a text keeps all of it in memory, unseen by who counts the parts. Those of a longer one are copied. */
+/**
+ * A substring keeps its whole parent string in memory, which the head budget cannot see. The parts
+ * of a longer head are therefore copied.
+ */
 const sharedTextMax = 8_192
 
-/** The fields of a head, with those taken out that say how it travels. */
+/**
+ * The header fields of a message, with the hop-by-hop and framing fields separated from the rest.
+ */
 class SortedFields {
   fields: string[] = []
   count = 0
   longestName = 0
   readonly hosts: string[] = []
   readonly lengths: string[] = []
-  /** Lower case; of several fields, joined. */
+  /**
+   * The Transfer-Encoding values in lower case. The values of repeated fields are joined with
+   * commas.
+   */
   codings: string | undefined
   connection = ''
   upgrade = ''
   te = ''
 
-  /** Of lines that have been checked. */
+  /** The lines must already have been validated. */
   constructor(text: string, from: number) {
     for (let at = from, end = text.indexOf('\n', at); end - at > 1; end = text.indexOf('\n', at)) {
       const colon = text.indexOf(':', at)
@@ -117,7 +132,7 @@ class SortedFields {
   }
 }
 
-/** `text` is a whole head, with its empty line. */
+/** Parses a request head. `text` must be the complete head, including the empty line. */
 export function readRequestHead(text: string): ReadRequest | Refusal {
   const [line, method = '', rawTarget = '', version] = requestLine.exec(text) ?? []
   if (line === undefined) return bad('the first line is not METHOD TARGET HTTP/1.1')
@@ -173,7 +188,10 @@ function requestLength({ lengths, codings }: SortedFields, isOld: boolean): numb
   return codings === 'chunked' ? unknownLength : bad('its Transfer-Encoding is not "chunked"')
 }
 
-/** Never h2c, nor a draft of it (h2c-14): behind it the client could ask the task for anything, whatever the routes say. */
+/**
+ * Returns the protocol of a permitted upgrade. h2c and its drafts (h2c-14) are excluded, because
+ * the client could then send requests to the task that bypass the routes.
+ */
 function upgradeOf(sorted: SortedFields): string | undefined {
   const { upgrade } = sorted
   if (upgrade === '' || !sorted.asks('upgrade') || !upgradeToken.test(upgrade)) return undefined
@@ -194,7 +212,7 @@ function withOneCookie(fields: string[]): Fields {
   return fields
 }
 
-/** Undefined for what is no answer to that request. */
+/** Parses a response head. Returns undefined if it is not a valid response to the request. */
 export function readResponseHead(
   text: string,
   request: Pick<RequestHead, 'method' | 'upgrade'>,
@@ -228,7 +246,10 @@ export function readResponseHead(
   return { head: { status, reason, fields, length }, isChunked: isChunked && !isEmpty, isLast }
 }
 
-/** `text`: the lines after the last chunk, with the empty one. Undefined if they are no fields, or say a length. */
+/**
+ * Parses the lines after the last chunk, including the empty line. Returns undefined if they are
+ * malformed or contain framing fields.
+ */
 export function readTrailers(text: string): Fields | undefined {
   strictLines.lastIndex = 0
   if (!strictLines.test(text)) return undefined
@@ -248,7 +269,10 @@ export function formatRequestHead(head: RequestHead): string {
   return `${start}${formatFields(head.fields)}${end}\r\n`
 }
 
-/** `framing`: whole lines about the connection and the body's end. */
+/**
+ * Formats a response head. `framing` contains the complete header lines about the connection and
+ * the body's length.
+ */
 export function formatResponseHead(
   { status, reason, fields }: ResponseHead,
   framing: string,
@@ -266,7 +290,7 @@ function bad(why: string): Refusal {
   return { status: 400, text: `bad request: ${why}` }
 }
 
-/** Without blanks and tabs around it, and the CR before `to`. */
+/** Returns a substring without the surrounding spaces, tabs and carriage return. */
 function trimmed(text: string, from: number, to: number): string {
   let [start, end] = [from, to]
   while (start < end && text.charCodeAt(start) <= 0x20) start++

@@ -1,5 +1,6 @@
-// HTTP/1.1 with a task: one request at a time, and the connection is kept only where both messages have ended as their
-// heads said. Bytes that nobody has asked for end it.
+// An HTTP/1.1 connection to a task, which carries one request at a time. The connection is reused
+// only if both the request and the response ended as their heads announced. Unsolicited data from
+// the task closes it.
 
 import type { ByteStream, ByteStreamUser, TaskConnection, TaskResponseSink } from '../connection.ts'
 import { type Fields, type RequestHead, type RequestSink, unknownLength } from '../message.ts'
@@ -7,19 +8,22 @@ import { BodyReader, writeChunk, writeLastChunk } from './body.ts'
 import { formatRequestHead, readResponseHead } from './head.ts'
 import { HeadCollector } from './head-collector.ts'
 
-/** Interim answers (1xx) to one request. */
+/** The maximum number of interim (1xx) responses to one request. */
 const interimsMax = 16
 
 export function openHttp1Task(stream: ByteStream): TaskConnection {
   return new Http1Task(stream)
 }
 
-/** One request and its answer. It outlives its use in the hands of the exchange, and then does nothing. */
+/**
+ * One request and its response. The exchange may keep this object after the request has finished,
+ * and its methods then do nothing.
+ */
 class Turn implements RequestSink {
   isSent: boolean
   hasAnswer = false
   interims = 0
-  /** No more of it than that: its answer may take hours. */
+  /** Only these fields of the request are kept, because the response may last for hours. */
   readonly request: Pick<RequestHead, 'method' | 'length' | 'upgrade'>
   readonly response: TaskResponseSink
   readonly #task: Http1Task
@@ -127,7 +131,7 @@ class Http1Task implements TaskConnection, ByteStreamUser {
     this.turn?.response.resume()
   }
 
-  /** Where it has ended; -1 if it has not. */
+  /** Returns the offset after the response head, or -1 if the head is incomplete or invalid. */
   #readHead(turn: Turn, bytes: Buffer, from: number): number {
     const end = from < bytes.length ? this.#collector.take(bytes, from) : 'more'
     if (end === 'more') return -1
@@ -157,7 +161,7 @@ class Http1Task implements TaskConnection, ByteStreamUser {
 
   #finish(turn: Turn): void {
     this.turn = undefined
-    // To hear of its end.
+    // Reading resumes so that the task's closing of the connection is noticed.
     this.stream.resume()
     if (this.#isLast || !turn.isSent) this.retire()
     turn.response.end(this.#body.takeTrailers())

@@ -1,4 +1,4 @@
-// HTTP/2 towards a client: each stream whose head is right begins an exchange.
+// Serves an HTTP/2 client connection. Each stream with a valid request head starts an exchange.
 
 import { type OwnAnswer, spellAnswer } from '../answers.ts'
 import type { ByteStream, ClientConnection } from '../connection.ts'
@@ -7,7 +7,7 @@ import { parseRequestHead } from './field-block.ts'
 import { Http2Session } from './session.ts'
 import type { Http2Stream } from './stream.ts'
 
-/** Serves a connection from its first byte on, which is that of the client's preface. */
+/** Serves a connection. The stream must begin with the client's connection preface. */
 export function serveHttp2(stream: ByteStream, send: Send): ClientConnection {
   return new Http2Session(stream, (request, block) => {
     const head = parseRequestHead(block)

@@ -1,8 +1,10 @@
-// The fields of one HEADERS frame and its CONTINUATIONs, and the head or the trailers that they make.
+// Collects the header fields of a HEADERS frame and its CONTINUATION frames, and converts them to a
+// head or to trailers.
 //
-// nghttp2 has refused what RFC 9113, 8.2 and 8.3 call malformed: names that are no lower-case tokens, values with
-// control characters or outer spaces, pseudo-headers that are unknown, missing, late or twice there, fields of one
-// connection, two lengths. Here is refused what it lets through and we refuse in HTTP/1.1, which a task may speak.
+// nghttp2 already rejects the messages that RFC 9113, 8.2 and 8.3 call malformed: names that are
+// not lower-case tokens, values with control characters or surrounding spaces, invalid
+// pseudo-headers, connection-specific fields and duplicate lengths. This file adds the checks of
+// the HTTP/1.1 parser, because the request may be forwarded to a task over HTTP/1.1.
 
 import { hostAndPort, methods, type Refusal } from '../http1/head.ts'
 import {
@@ -13,10 +15,16 @@ import {
   unknownLength,
 } from '../message.ts'
 
-/** What a field adds to a head of HTTP/1.1 besides its name and value, and to a field list (RFC 9113, 6.5.2). */
+/**
+ * The overhead of one field in an HTTP/1.1 head, and in the size of an HTTP/2 field list (RFC 9113,
+ * 6.5.2).
+ */
 const lineBytes = 4
 const entryBytes = 32
-/** A head that is too large is read to its end, to be answered; beyond this it is a compression bomb. */
+/**
+ * An oversized head is still decoded up to this size, so that it can get a 431 response. A larger
+ * one is treated as a compression bomb.
+ */
 const listBytesMax = 4 * headBytesMax
 const plainPath = /^[!"$-~]+$/
 
@@ -29,9 +37,9 @@ export class FieldBlock {
   host: string | undefined
   contentLength: string | undefined
   takesTrailers = false
-  /** All others: so trailers, too, have none that says where a message goes or ends. */
+  /** All remaining fields. Host and framing fields never appear here, even in trailers. */
   readonly fields: string[] = []
-  /** Its frame has ended the stream. */
+  /** True if the HEADERS frame had the END_STREAM flag. */
   isEnd = false
   #count = 0
   #bytes = 0
@@ -42,12 +50,12 @@ export class FieldBlock {
     return this.#bytes > headBytesMax || this.#count > fieldsMax
   }
 
-  /** False: it is so large that the rest is not worth decoding. */
+  /** Adds a field. Returns false if the block is so large that decoding should stop. */
   add(name: string, value: string): boolean {
     this.#listBytes += name.length + value.length + entryBytes
     if (this.isTooLarge) return this.#listBytes <= listBytesMax
     if (this.#cookieAt > 0 && name === 'cookie') {
-      // RFC 9113, 8.2.3.
+      // Multiple cookie fields are joined into one (RFC 9113, 8.2.3).
       this.fields[this.#cookieAt] += `; ${value}`
       this.#bytes += value.length + 2
     } else {
@@ -87,7 +95,8 @@ export function parseRequestHead(block: FieldBlock): RequestHead | Refusal {
     return { status: 431, text }
   }
   if (!methods.has(method)) return { status: 501, text: 'this method is not passed on' }
-  // With other schemes nghttp2 takes any path, also one that HTTP/1.1 reads as another host's.
+  // For other schemes nghttp2 accepts any path, including one that HTTP/1.1 would read as a URL of
+  // another host.
   if (block.scheme !== 'https' && block.scheme !== 'http') {
     return { status: 400, text: ':scheme must be http or https' }
   }
@@ -102,14 +111,18 @@ export function parseRequestHead(block: FieldBlock): RequestHead | Refusal {
   return { method, target: path, authority, fields, length, takesTrailers, upgrade: undefined }
 }
 
-/** Of the answer to a request with that method. Undefined for one that cannot be passed on. */
+/**
+ * Builds the response head for a request with this method. Returns undefined if the response cannot
+ * be forwarded.
+ */
 export function parseResponseHead(block: FieldBlock, method: string): ResponseHead | undefined {
   const { status, fields } = block
   const stated = Number(block.contentLength ?? unknownLength)
   if (block.isTooLarge || status < 100 || !Number.isSafeInteger(stated)) return undefined
   const hasNoBody =
     block.isEnd || method === 'HEAD' || status < 200 || status === 204 || status === 304
-  // Trailers may follow "content-length: 0", but not a head whose length is 0.
+  // Trailers may follow "content-length: 0", but a ResponseHead with length 0 cannot have any, so
+  // the length is left unknown.
   if (!hasNoBody && stated === 0) return { status, reason: '', fields, length: unknownLength }
   if (stated !== unknownLength) fields.push('content-length', `${stated}`)
   return { status, reason: '', fields, length: hasNoBody ? 0 : stated }

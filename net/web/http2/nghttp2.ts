@@ -1,8 +1,10 @@
-// nghttp2, which Node exports: frames, HPACK, the states of streams, the counting of windows, HTTP's rules for
-// messages (RFC 9113, 8) and its own limits on floods. No other file here knows an address.
+// Binds nghttp2, which Node exports. The library handles frames, HPACK, stream states, window
+// accounting, HTTP message rules (RFC 9113, 8) and some flood limits. No other file in this
+// directory handles native addresses.
 //
-// Its functions are called by the syscall batch, which needs no bigints; but not those that call back, for callbacks
-// use the batch too. Structures are the same on x86-64 and arm64 (LP64, little-endian).
+// Most functions are called through the syscall batch, which avoids bigints. Functions that invoke
+// callbacks are called directly, because the callbacks use the batch too. The structures are the
+// same on x86-64 and arm64 (LP64, little-endian).
 
 import { assert, present } from '../../../core/base/assert.ts'
 import { addressOf, bindFunctions, nativeMemory, registerCallback } from '../../native/ffi.ts'
@@ -24,31 +26,40 @@ export const errorCodes = {
 /** RFC 9113, 6.5.2. */
 export const settingIds = { enablePush: 2, maxConcurrentStreams: 3, maxHeaderListSize: 6 } as const
 
-/** What nghttp2 tells and asks during `receive` and `send`. Meanwhile nobody calls those or `close`, of any session. */
+/**
+ * The callbacks that nghttp2 invokes during `receive` and `send`. They must not call `receive`,
+ * `send` or `close` on any session.
+ */
 export interface SessionUser {
-  /** False, of these two, makes `receive` fail. */
+  /** If either of these two callbacks returns false, `receive` fails. */
   readonly onFieldsBegin: (id: number) => boolean
   readonly onField: (name: string, value: string) => boolean
-  /** A frame has come whole and is right. */
+  /** Reports a complete and valid frame. */
   readonly onFrame: (type: number, id: number, isEnd: boolean) => void
-  /** A part of what `receive` was given. */
+  /** Delivers body data, as a view of the bytes that were passed to `receive`. */
   readonly onChunk: (id: number, bytes: Uint8Array) => void
   readonly onClose: (id: number, code: number) => void
   readonly bodyOf: (id: number) => BodySource | undefined
-  /** Frames to send, valid only during the call. False: `send` makes no more DATA frames. */
+  /**
+   * Delivers frames to send, which are valid only during the call. Returning false stops `send`
+   * from producing more DATA frames.
+   */
   readonly onOutput: (bytes: Uint8Array) => boolean
 }
 
-/** What a stream has to send in DATA frames. */
+/** The source of a stream's outgoing DATA frames. */
 export interface BodySource {
-  /** Bytes that are ready. */
+  /** The number of bytes that are ready to be sent. */
   readonly size: number
-  /** No more than those will come. */
+  /** True if no more bytes will be added. */
   readonly isEnded: boolean
   readonly trailers: Fields | undefined
-  /** Moves its next bytes there. */
+  /** Moves the next `size` bytes into `target`. */
   readonly read: (target: Uint8Array, at: number, size: number) => void
-  /** It has nothing now, and is not asked again before `resumeBody`. */
+  /**
+   * Called when nghttp2 finds the source empty. The source is not read again until `resumeBody` is
+   * called.
+   */
   readonly onDeferred: () => void
 }
 
@@ -70,14 +81,19 @@ const frameTypeAt = 12
 const pairBytes = 40
 const frameHeaderBytes = 9
 
-/** Of a head that is sent: one that was read, and what the exchange has added. */
+/** The limits for an outgoing head, which leave space for the fields that the proxy adds. */
 const sentBytesMax = 2 * headBytesMax
 const sentFieldsMax = 2 * fieldsMax
-/** Frames are gathered up to about this size. nghttp2 makes none of more than 16 kB. */
+/**
+ * Output is flushed at about this size. The slack holds one more frame, and nghttp2's frames have
+ * at most 16 kB.
+ */
 const outputBytes = 64 * 1024
 const outputSlackBytes = 17 * 1024
 
-/** Those that call back, and one that has more arguments than a batch can give. */
+/**
+ * The functions that invoke callbacks, and one function that has too many arguments for a batch.
+ */
 const unbatched = {
   nghttp2_session_mem_recv2: { arguments: ['pointer', 'pointer', 'uint64'], return: 'int32' },
   nghttp2_session_send: { arguments: ['pointer'], return: 'int32' },
@@ -87,7 +103,7 @@ const unbatched = {
   },
 } as const
 
-/** These never call back. All their arguments are integers or pointers. */
+/** These functions never invoke callbacks, and all of their arguments are integers or pointers. */
 const batched = [
   'nghttp2_option_new',
   'nghttp2_option_set_no_auto_window_update',
@@ -123,7 +139,7 @@ const batched = [
   'nghttp2_submit_goaway',
 ] as const
 
-// What follows is made once for a thread, when that loads this file.
+// The following state is created once per thread, when the thread loads this module.
 const batch = syscallBatch()
 const native = nativeMemory()
 const direct = bindFunctions(unbatched)
@@ -137,7 +153,7 @@ const memory = new Memory(
   1024 + sentFieldsMax * pairBytes + sentBytesMax + outputBytes + outputSlackBytes,
 )
 const texts = Buffer.from(memory.bytes.buffer)
-/** Where a function leaves a pointer, or finds settings. */
+/** Scratch space for output pointers and for settings arguments. */
 const argumentAt = memory.take(64)
 /** nghttp2_data_provider2: source, read_callback. */
 const providerAt = memory.take(16)
@@ -145,16 +161,19 @@ const pairsAt = memory.take(sentFieldsMax * pairBytes)
 const textsAt = memory.take(sentBytesMax)
 const outputAt = memory.take(outputBytes + outputSlackBytes)
 
-/** The call that is under way. */
+/** The state of the current call of `receive` or `send`. */
 const call: {
   user: SessionUser | undefined
   session: number
   input: Uint8Array | undefined
-  /** The low half of the input's address. */
+  /** The lower 32 bits of the input's address. */
   inputLow: number
   outputEnd: number
   isOutputFull: boolean
-  /** What a callback has thrown: it must not run through nghttp2's frames. */
+  /**
+   * An exception from a callback. It is stored here because it must not unwind through nghttp2's
+   * stack frames.
+   */
   failure: { readonly error: unknown } | undefined
 } = {
   user: undefined,
@@ -168,7 +187,7 @@ const call: {
 const options = makeOptions()
 const callbacks = makeCallbacks()
 
-/** One nghttp2_session. After `close` nothing may be called. */
+/** Wraps one nghttp2_session. No method may be called after `close`. */
 export class Nghttp2Session {
   readonly #user: SessionUser
   readonly #pointer: bigint
@@ -182,7 +201,10 @@ export class Nghttp2Session {
     this.#pointer = BigInt(this.#address)
   }
 
-  /** Reads frames. Where only `close` may follow, returns the error code to end the connection with. */
+  /**
+   * Processes received frames. After a fatal error, returns the error code for GOAWAY, and the
+   * caller must then call `close`.
+   */
   receive(bytes: Uint8Array): number | undefined {
     const address = addressOf(bytes)
     this.#enter()
@@ -196,7 +218,10 @@ export class Nghttp2Session {
     return isFlood ? errorCodes.enhanceYourCalm : errorCodes.protocol
   }
 
-  /** Gives `onOutput` what can be sent; where that is full, all but DATA. False: only `close` may follow. */
+  /**
+   * Passes pending frames to `onOutput`, but no DATA frames if the output is full. If this returns
+   * false, the caller must call `close`.
+   */
   send(isOutputFull: boolean): boolean {
     this.#enter()
     call.isOutputFull = isOutputFull
@@ -206,12 +231,12 @@ export class Nghttp2Session {
     return result === 0
   }
 
-  /** False once GOAWAY has passed and no stream is left, or after a connection error. */
+  /** Returns false after a connection error, or after a GOAWAY once no stream is left. */
   wantsRead(): boolean {
     return this.#call(callees.nghttp2_session_want_read) !== 0
   }
 
-  /** No GOAWAY has passed, and stream ids are left. */
+  /** Reports whether a new request is possible, which requires unused stream IDs and no GOAWAY. */
   allowsRequest(): boolean {
     return this.#call(callees.nghttp2_session_check_request_allowed) !== 0
   }
@@ -220,12 +245,14 @@ export class Nghttp2Session {
     return this.#call(callees.nghttp2_session_get_remote_settings, id) >>> 0
   }
 
-  /** Bytes that the connection's window lets us send. */
+  /**
+   * Returns the number of bytes that the connection's flow-control window allows this side to send.
+   */
   remoteWindow(): number {
     return this.#call(callees.nghttp2_session_get_remote_window_size)
   }
 
-  /** Others than DATA wait to be sent. */
+  /** Reports whether frames other than DATA are waiting to be sent. */
   hasQueuedFrames(): boolean {
     return this.#call(callees.nghttp2_session_get_outbound_queue_size) > 0
   }
@@ -234,12 +261,12 @@ export class Nghttp2Session {
     return this.#call(callees.nghttp2_session_get_stream_local_close, id) === 1
   }
 
-  /** Of a stream, or with id 0 of the connection. */
+  /** Sets the receive window of a stream, or of the connection if `id` is 0. */
   setWindow(id: number, size: number): void {
     this.#call(callees.nghttp2_session_set_local_window_size, 0, id, size)
   }
 
-  /** So many bytes have left us: the other side may send as many again. */
+  /** Marks received bytes as processed, which allows the peer to send that many more. */
   consume(id: number, size: number): void {
     this.#call(callees.nghttp2_session_consume, id, size)
   }
@@ -256,7 +283,7 @@ export class Nghttp2Session {
     this.#call(callees.nghttp2_submit_settings, 0, memory.locate(argumentAt), settings.length)
   }
 
-  /** The id of the new stream; undefined for a head that is too large. */
+  /** Queues a request and returns the ID of its stream, or undefined if the head is too large. */
   submitRequest(first: Fields, fields: Fields, hasBody: boolean): number | undefined {
     const count = writePairs(first, fields)
     if (count === undefined) return undefined
@@ -265,7 +292,10 @@ export class Nghttp2Session {
     return id > 0 ? id : undefined
   }
 
-  /** A status below 200 leaves the stream waiting for another. False for a head that is too large. */
+  /**
+   * Queues a response head. After a status below 200, another head must follow. Returns false if
+   * the head is too large.
+   */
   submitResponse(id: number, head: { status: number; fields: Fields; length: number }): boolean {
     const count = writePairs([':status', `${head.status}`], head.fields)
     if (count === undefined) return false
@@ -281,7 +311,7 @@ export class Nghttp2Session {
     this.#call(callees.nghttp2_submit_rst_stream, 0, id, code)
   }
 
-  /** Streams up to that one go on. */
+  /** Queues a GOAWAY frame. Streams with IDs up to `lastId` continue. */
   submitGoaway(lastId: number): void {
     this.#call(callees.nghttp2_submit_goaway, 0, lastId, errorCodes.none)
   }
@@ -308,7 +338,7 @@ export class Nghttp2Session {
   }
 }
 
-/** The last frame of a connection. It is made here, for a session that has failed can make none. */
+/** Builds a GOAWAY frame without nghttp2, because a failed session cannot produce frames. */
 export function goawayFrame(lastId: number, code: number): Uint8Array {
   const frame = Buffer.alloc(frameHeaderBytes + 8)
   frame.writeUInt32BE((8 << 8) | frameTypes.goaway, 0)
@@ -324,7 +354,10 @@ function leave(): void {
   if (failure !== undefined) throw failure.error
 }
 
-/** The pointer that a function has left in `argumentAt`. */
+/**
+ * Checks the result of a constructor function, and returns the pointer that it stored at
+ * `argumentAt`.
+ */
 function made(result: number): number {
   assert(result === 0, 'nghttp2 has memory')
   return Number(memory.view.getBigUint64(argumentAt, true))
@@ -334,7 +367,10 @@ function pairs(): number {
   return memory.locate(pairsAt)
 }
 
-/** Lays out both lists as nghttp2_nv, which nghttp2 copies, with names in lower case. Their count, if they fit. */
+/**
+ * Writes both lists as an array of nghttp2_nv, which nghttp2 copies while lower-casing the names.
+ * Returns the number of fields, or undefined if they do not fit.
+ */
 function writePairs(first: Fields, fields: Fields): number | undefined {
   const total = first.length + fields.length
   if (total > 2 * sentFieldsMax) return undefined
@@ -357,14 +393,19 @@ function makeOptions(): number {
   const at = made(batch.call(callees.nghttp2_option_new, memory.locate(argumentAt)))
   batch.call(callees.nghttp2_option_set_no_auto_window_update, at, 1)
   batch.call(callees.nghttp2_option_set_max_reserved_remote_streams, at, 0)
-  // Until the other side has said how many it takes: a request with a body that is refused cannot be sent again.
+  // Only one stream is opened until the peer announces its limit, because a refused request with a
+  // body cannot be retried.
   batch.call(callees.nghttp2_option_set_peer_max_concurrent_streams, at, 1)
-  // Above all that writePairs lets through: nghttp2 would drop such a head, and its stream would wait.
+  // This limit exceeds anything that `writePairs` accepts. nghttp2 would silently drop a larger
+  // head, and its stream would hang.
   batch.call(callees.nghttp2_option_set_max_send_header_block_length, at, 2 * sentBytesMax)
   return at
 }
 
-/** Each argument costs time: those that are not needed are called int32, or left off at the end. */
+/**
+ * Registers the callbacks. Each argument costs time, so unused ones are declared as int32 or
+ * omitted from the end.
+ */
 function makeCallbacks(): number {
   const at = made(batch.call(callees.nghttp2_session_callbacks_new, memory.locate(argumentAt)))
   const set = (setter: number, callback: bigint): void => {
@@ -402,7 +443,8 @@ function makeCallbacks(): number {
     callees.nghttp2_session_callbacks_set_send_data_callback,
     registerCallback({ arguments: [], return: int }, () => 0),
   )
-  // Without this nghttp2 would drop a field with wrong characters, and take the rest.
+  // Without this callback, nghttp2 would drop a field with invalid characters and accept the rest
+  // of the message.
   set(
     callees.nghttp2_session_callbacks_set_on_invalid_header_callback,
     registerCallback({ arguments: [], return: int }, () => ERR_TEMPORAL_CALLBACK_FAILURE),
@@ -448,7 +490,10 @@ function onHeader(
   }
 }
 
-/** nghttp2 ends texts with a zero and has refused those with another. The quick way, UTF-8, is right for ASCII, as in names. */
+/**
+ * Reads a header value, which nghttp2 has zero-terminated. The fast UTF-8 decoder is correct for
+ * ASCII, and other values are decoded as latin1.
+ */
 function readValue(address: bigint, size: number): string {
   const text = native.toString(address) ?? ''
   if (text.length === size && !text.includes('\ufffd')) return text
@@ -497,8 +542,9 @@ function onSend(_session: number, bytes: bigint, size: number): bigint {
 }
 
 /**
- * Makes the next DATA frame of a stream, straight in the output: with NO_COPY nghttp2 only counts it, before it does
- * anything else, and the callback that should send it has nothing left to do. No frame is ever padded.
+ * Writes a stream's next DATA frame directly into the output buffer. With NO_COPY, nghttp2 only
+ * accounts for the frame, and its send-data callback has nothing left to do. Frames are never
+ * padded.
  */
 function onRead(
   _session: number,
@@ -534,7 +580,10 @@ function onRead(
   }
 }
 
-/** nghttp2 allows both inside the callback that reads a body. */
+/**
+ * Queues the trailers, or a reset if they are too large. nghttp2 allows both calls inside the read
+ * callback.
+ */
 function submitTrailers(id: number, trailers: Fields): void {
   const count = writePairs([], trailers)
   if (count === undefined) {

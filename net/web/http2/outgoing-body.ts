@@ -1,4 +1,5 @@
-// The body that a stream sends: what windows or the socket have not let out yet, and how it ends.
+// Buffers the part of a stream's outgoing body that flow control or a full socket has held back,
+// together with its trailers.
 
 import { ByteQueue } from '../byte-queue.ts'
 import type { Fields } from '../message.ts'
@@ -7,10 +8,10 @@ import type { BodySource } from './nghttp2.ts'
 export class OutgoingBody implements BodySource {
   isEnded = false
   trailers: Fields | undefined
-  /** nghttp2 has found it empty, and must be told of more. */
+  /** True if nghttp2 has found the body empty, and must be notified when more data arrives. */
   isDeferred = false
   readonly #queue = new ByteQueue()
-  /** Bytes of a caller, behind those of the queue. */
+  /** A caller's bytes that have not been copied. They follow the bytes in the queue. */
   #borrowed: Uint8Array | undefined
 
   get size(): number {
@@ -21,7 +22,7 @@ export class OutgoingBody implements BodySource {
     this.#queue.push(bytes)
   }
 
-  /** The same, but the bytes are read where they are until `keepBorrowed`. */
+  /** Like `push`, but reads the bytes in place until `keepBorrowed` copies the remainder. */
   borrow(bytes: Uint8Array): void {
     this.#borrowed = bytes
   }

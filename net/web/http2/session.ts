@@ -1,11 +1,12 @@
-// One connection of HTTP/2, the same towards a client and towards a task: it joins a byte stream, nghttp2 and the
-// streams, and keeps the limits that nghttp2 leaves to its user.
+// One HTTP/2 connection with a client or a task. It connects a byte stream, nghttp2 and the HTTP/2
+// streams, and enforces the limits that nghttp2 leaves to the application.
 //
-//   onData:            nghttp2 reads, streams take notes -> the streams deliver
-//   end of the turn:   nghttp2 writes all that the turn has brought, in one piece
+//   onData:            nghttp2 parses and the streams record events -> the streams deliver the events
+//   end of the turn:   nghttp2 writes all output of the turn in one piece
 //
-// Memory is bounded by the windows of the streams (64 kB each, and what they have grown by), by one piece of a body
-// for each stream, and by overflowBytesMax. The connection's own window never binds, so no stream can stall another.
+// Memory is bounded by the stream windows (64 kB each, plus their growth), one body chunk per
+// stream, and overflowBytesMax. The connection's window is too large to ever be the limit, so one
+// stream cannot stall another.
 
 import { present } from '../../../core/base/assert.ts'
 import type { ByteStream, ByteStreamUser } from '../connection.ts'
@@ -22,51 +23,62 @@ import {
 } from './nghttp2.ts'
 import { type HeadReader, Http2Stream, type StreamOwner } from './stream.ts'
 
-/** Of one connection at a time. */
+/** The maximum number of concurrent streams per connection. */
 export const streamsMax = 100
 const connectionWindowBytes = 2 ** 30
-/** A client may be far away: 4 MB in 100 ms are 320 Mbit/s. A task is near, and often faster than its client. */
+/**
+ * Clients may be distant, and a 4 MB window allows 320 Mbit/s at a round trip of 100 ms. Tasks are
+ * close, and often faster than their clients.
+ */
 const clientWindowBytesMax = 4 * 2 ** 20
 const taskWindowBytesMax = 2 ** 20
-/** By which the windows of one connection may have grown together. */
+/** The maximum total growth of the stream windows of one connection. */
 const grownBytesMax = 8 * 2 ** 20
-/** Heads and answers to frames that may be written for a side that sends and does not read; a write counts 1 kB or more. */
+/**
+ * Limits the heads and acknowledgements that are buffered for a peer that sends but does not read.
+ * Each write counts as at least 1 kB.
+ */
 const overflowBytesMax = 2 * 2 ** 20
 const writeBytesMin = 1024
 /**
- * A token bucket for streams that a client resets, or makes us reset or refuse (CVE-2023-44487, CVE-2025-8671): they
- * cost work and do not count among its 100. Each second fills it, and each stream that ends well. When it is empty
- * the connection retires, for honest clients cancel too; as much again in the same read ends it at once.
+ * A token bucket for streams that a client resets or causes to be reset or refused (CVE-2023-44487,
+ * CVE-2025-8671). Such streams cost work but do not count toward the limit of 100. The bucket
+ * refills every second and with each successful stream. An empty bucket only closes the connection
+ * gracefully, because legitimate clients cancel requests too. If the same read overdraws it by a
+ * full bucket, the connection is closed immediately.
  */
 const failuresMax = 500
 const failuresPerSecond = 50
-/** Decoding a head that is too large costs as much as many others. */
+/** An oversized head counts as this many failures, because decoding it is expensive. */
 const largeHeadFailures = 10
 
 export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
   readonly isServer: boolean
   native: Nghttp2Session | undefined
-  /** How many streams the other side takes at a time. */
+  /** The number of concurrent streams that the peer allows. */
   remoteStreamsMax = streamsMax
   readonly #bytes: ByteStream
   readonly #readRequest: HeadReader | undefined
-  /** Those that are open, and closed ones whose peer has not taken all. */
+  /** The open streams, and closed streams that still have data to deliver. */
   readonly #streams = new Map<number, Http2Stream>()
   readonly #awake: Http2Stream[] = []
   #awaitingRoom: Set<Http2Stream> | undefined
-  /** Those whose request is no longer wanted; true once the answer was seen to have left. */
+  /**
+   * Streams that were answered before their request ended. The value is true once the whole
+   * response has been sent.
+   */
   #answered: Map<Http2Stream, boolean> | undefined
-  /** The last stream of the other side that was taken. */
+  /** The ID of the last stream that was accepted from the peer. */
   #lastId = 0
   /** The field block that is being read, and its stream. */
   #block: FieldBlock | undefined
   #blockId = 0
-  /** Since when the preface or a field block is awaited. */
+  /** The time since which the preface or the rest of a field block has been expected. */
   #headSinceMs: number | undefined
   #grownBytes = 0
   #failuresLeft = failuresMax
   #isSocketFull = false
-  /** Written since it is. */
+  /** The bytes that have been written since the socket became full. */
   #overflowBytes = 0
   #isWindowShut = false
   #isRetired = false
@@ -75,7 +87,7 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
   #isScheduled = false
   #isBusy = false
 
-  /** With `readRequest` it is the server of the connection, else its client. */
+  /** The session is the server if `readRequest` is given, and the client otherwise. */
   constructor(bytes: ByteStream, readRequest?: HeadReader) {
     this.isServer = readRequest !== undefined
     this.#bytes = bytes
@@ -107,7 +119,7 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
     return this.#isRetired
   }
 
-  /** Makes the stream for an id that nghttp2 has given. */
+  /** Creates the stream object for an ID that nghttp2 has assigned. */
   open(id: number, readHead: HeadReader): Http2Stream {
     const stream = new Http2Stream(this, id, readHead)
     this.#streams.set(id, stream)
@@ -117,12 +129,13 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
   retire(): void {
     if (this.#isRetired) return
     this.#isRetired = true
-    // Towards a task GOAWAY would overtake the requests that still wait to be sent: there it follows the last stream.
+    // A task gets its GOAWAY only after the last stream, because the frame would overtake requests
+    // that are still queued.
     if (this.isServer) this.native?.submitGoaway(this.#lastId)
     this.schedule()
   }
 
-  /** Once a second. */
+  /** Refills the token bucket and enforces the timeouts. It is called once a second. */
   expire(nowMs: number): void {
     this.#failuresLeft = Math.min(failuresMax, this.#failuresLeft + failuresPerSecond)
     this.#resetAnswered()
@@ -144,7 +157,10 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
     this.schedule()
   }
 
-  /** Without WINDOW_UPDATEs nothing can go on; and this is how most clients say that they have left. */
+  /**
+   * A half-close ends the session, because streams cannot continue without WINDOW_UPDATE frames.
+   * Most clients disconnect this way.
+   */
   onEnd(): void {
     this.flush()
     this.#terminate(errorCodes.none)
@@ -195,7 +211,7 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
     const stream = this.#streams.get(id)
     stream?.onClose(code)
     if (id === this.#blockId) {
-      // nghttp2 has refused the block, and tells of it no more.
+      // nghttp2 has rejected the field block, and will not report its end.
       this.#block = undefined
       this.#headSinceMs = undefined
     }
@@ -280,8 +296,8 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
     if (code !== undefined) this.#terminate(code)
     if (this.#failuresLeft < 0) this.retire()
     if (this.native?.hasQueuedFrames() === true) {
-      // What nghttp2 refuses, by RST_STREAM or GOAWAY, is closed only when that is sent: so at once, also into a full
-      // socket, before it becomes a request.
+      // nghttp2 closes a rejected stream only when its RST_STREAM or GOAWAY is sent. The frame is
+      // therefore sent now, even if the socket is full, before the stream can become a request.
       this.#send()
       this.#closeIfDone()
     }
@@ -300,7 +316,7 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
     if (block.isTooLarge && this.isServer) this.#failuresLeft -= largeHeadFailures
     let stream = this.#streams.get(id)
     if (stream === undefined) {
-      // Our GOAWAY may not have left yet.
+      // The peer may open new streams because the GOAWAY has not been sent yet.
       if (this.#isRetired) {
         this.native?.submitReset(id, errorCodes.refusedStream)
         return
@@ -328,7 +344,7 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
     }
   }
 
-  /** Resets the streams whose answers had left a second ago. */
+  /** Resets the streams whose early response was completely sent at least a second ago. */
   #resetAnswered(): void {
     for (const [stream, hadLeft] of this.#answered ?? []) {
       if (hadLeft) {
@@ -348,7 +364,10 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
     }
   }
 
-  /** Says GOAWAY and closes. Who has not read what was sent before is not waited for. */
+  /**
+   * Sends GOAWAY and closes the connection. After an error, a peer that is not reading gets a reset
+   * instead.
+   */
   #terminate(code: number): void {
     if (this.native === undefined) return
     const isHeard = !this.#isSocketFull || code === errorCodes.none
@@ -359,20 +378,26 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
     } else this.#bytes.reset()
   }
 
-  /** After a bug the thread goes on: so nothing may stay behind, least of all bytes that are the socket's. */
+  /**
+   * Cleans up after a bug and rethrows. The thread keeps running, so no stream may keep a reference
+   * to the shared read buffer.
+   */
   #endByFault(error: unknown): never {
     this.#terminate(errorCodes.internal)
     while (this.#awake.length > 0) {
       try {
         this.#deliver()
       } catch {
-        // The first fault is the one that is told.
+        // Only the first error is reported.
       }
     }
     throw error
   }
 
-  /** Frees nghttp2's memory. Whole answers of a task are still delivered; all else is broken off. */
+  /**
+   * Frees nghttp2's memory. Complete responses from a task are still delivered, and all other
+   * streams are aborted.
+   */
   #release(): void {
     this.native?.close()
     this.native = undefined

@@ -1,11 +1,12 @@
-// One stream of HTTP/2, towards a client or towards a task, as a party of an exchange.
+// One HTTP/2 stream with a client or a task. In this file, the "peer" is the other party of the
+// stream's exchange.
 //
-//   nghttp2 --arrive--> arrivals --deliver--> peer      what a full peer cannot take is held; the window opens
-//                          '--> held ---'               only by what the peer has taken
+//   nghttp2 --arrive--> arrivals --deliver--> peer      data is held while the peer is full; the window
+//                          '--> held ---'               reopens only for data that the peer has accepted
 //   nghttp2 <--------- outgoing body <--data-- peer
 //
-// nghttp2's callbacks only take notes here. The peer is called from `deliver` alone, when nghttp2 has returned: so it
-// may do what it likes.
+// The callbacks of nghttp2 only record events. The peer is called only from `deliver`, after
+// nghttp2 has returned, so the peer may safely call back.
 
 import { ByteQueue } from '../byte-queue.ts'
 import type { Fields, MessageSink, ResponseHead, ResponseSink } from '../message.ts'
@@ -13,76 +14,98 @@ import { FieldBlock } from './field-block.ts'
 import { errorCodes, type Nghttp2Session } from './nghttp2.ts'
 import { OutgoingBody } from './outgoing-body.ts'
 
-/** HTTP/2's own (RFC 9113, 6.9.2). */
+/** The initial window size of HTTP/2 (RFC 9113, 6.9.2). */
 const firstWindowBytes = 65_535
-/** Less waits for the end of the turn, to leave with other frames; so much leaves at once, without a copy of ours. */
+/**
+ * Smaller writes are combined with other frames at the end of the turn. Larger writes are sent
+ * immediately, without an extra copy.
+ */
 const batchBytesMax = 16 * 1024
-/** Heads below 200, which no window bounds, the last head, and trailers. */
+/**
+ * Allows 16 interim heads, the final head and trailers. Flow control does not limit interim heads.
+ */
 const fieldBlocksMax = 16 + 2
 
-/** Is told of a head that has come. Returns the length of the body; undefined where another head follows. */
+/**
+ * Handles a received head. Returns the length of the body, or undefined if another head will
+ * follow.
+ */
 export type HeadReader = (stream: Http2Stream, block: FieldBlock) => number | undefined
 
-/** Who knows `refuse` is told that where the other side has not begun the request. */
+/**
+ * If the peer has a `refuse` method, it is called instead of `abort` when the remote side has not
+ * processed the request.
+ */
 type Peer = MessageSink & { readonly refuse?: () => void }
 
-/** What a stream asks of its connection. */
+/** The operations that a stream needs from its session. */
 export interface StreamOwner {
   readonly isServer: boolean
   /** Undefined when the connection has ended. */
   readonly native: Nghttp2Session | undefined
-  /** No stream can send now. */
+  /**
+   * True while no stream can send, because the socket is full or the connection's window is used
+   * up.
+   */
   readonly isCongested: boolean
-  /** The stream has something to deliver. */
+  /** Marks the stream as having events to deliver. */
   readonly wake: (stream: Http2Stream) => void
   /**
-   * Calls the stream's `onRoom` when its body has left and no other could send more. So streams take turns on a slow line, where
-   * nghttp2 would serve the oldest for as long as that has anything.
+   * Calls the stream's `onRoom` when its body has been sent and the connection is no longer
+   * congested. This makes streams take turns on a slow network, where nghttp2 would otherwise serve
+   * only the oldest stream.
    */
   readonly awaitRoom: (stream: Http2Stream) => void
   /**
-   * Resets the stream without an error, a second or two after all of its answer has left. Most clients have ended it by
-   * then, and curl 7.88 drops an answer that comes together with the reset.
+   * Resets the stream without an error, one or two seconds after its response has been sent. Most
+   * clients close the stream before that. The delay is needed because curl 7.88 drops a response
+   * that arrives together with the reset.
    */
   readonly resetAfterEnd: (stream: Http2Stream) => void
-  /** Widens the window of a stream as far as the limits let it; its new size. */
+  /** Enlarges a stream's window as far as the limits allow, and returns the new size. */
   readonly growWindow: (id: number, size: number) => number
-  /** The stream is closed, and holds nothing. */
+  /** Removes a stream that is closed and has no data left to deliver. */
   readonly forget: (stream: Http2Stream) => void
-  /** Delivers and sends at the end of this turn; outside of one at once, and then peers may be called. */
+  /**
+   * Delivers events and sends frames at the end of this turn. Outside a turn it may do so
+   * immediately, and peers may then be called.
+   */
   readonly schedule: () => void
-  /** Sends what can be sent. It calls no peer: `schedule` must follow. */
+  /** Sends the pending frames. It calls no peer, so `schedule` must be called afterwards. */
   readonly flush: () => void
 }
 
 export class Http2Stream implements ResponseSink {
   readonly id: number
   readonly body = new OutgoingBody()
-  /** It is on the session's list of those that have something to deliver. */
+  /** True while the stream is in the session's list of streams with events to deliver. */
   isAwake = false
   readonly #session: StreamOwner
   readonly #readHead: HeadReader
-  /** Undefined before the exchange, and when all is over. */
+  /** Undefined before the exchange starts, and after it has been aborted. */
   #peer: Peer | undefined
-  /** Bytes among them are the socket's, and good until its call returns. */
+  /**
+   * The events to deliver. Their bytes point into the socket's read buffer, and are valid only
+   * until `onData` returns.
+   */
   #arrivals: (FieldBlock | Uint8Array)[] = []
   #held: ByteQueue | undefined
   #trailers: Fields | undefined
   #hadHead = false
-  /** Of the body that comes, once its head is known. */
+  /** The length of the incoming body, once the final head has arrived. */
   #length: number | undefined
   #isReceived = false
   #isDelivered = false
   #isPeerFull = false
   #windowBytes = firstWindowBytes
-  /** Taken by the peer since it was last full, or the window has last grown. */
+  /** The bytes that the peer has accepted since it was last full, or since the window last grew. */
   #flowedBytes = 0
   #fieldBlockCount = 0
   /** `data` has returned false. */
   #isFull = false
   #hasRoomAgain = false
   #isAborted = false
-  /** Its error code, once nghttp2 has forgotten it. */
+  /** The stream's error code, which is set when nghttp2 closes the stream. */
   #closeCode: number | undefined
 
   constructor(session: StreamOwner, id: number, readHead: HeadReader) {
@@ -91,7 +114,7 @@ export class Http2Stream implements ResponseSink {
     this.#readHead = readHead
   }
 
-  /** By which its window has grown. */
+  /** The number of bytes by which the stream's window has grown. */
   get grownBytes(): number {
     return this.#windowBytes - firstWindowBytes
   }
@@ -100,19 +123,19 @@ export class Http2Stream implements ResponseSink {
     return this.#closeCode !== undefined
   }
 
-  /** Nothing was wrong with it, or we have ended it ourselves. */
+  /** True if the stream completed normally or was aborted by this side. */
   get isBlameless(): boolean {
     return this.#isAborted || this.#isComplete()
   }
 
-  /** Who gets what comes. */
+  /** Sets the receiver of the stream's incoming data. */
   join(peer: Peer): void {
     this.#peer = peer
   }
 
   head(head: ResponseHead): void {
     if (!this.#canSend()) return
-    // Such a head ends the stream by itself.
+    // A final head without a body also ends the stream.
     if (head.status >= 200 && head.length === 0) this.#endBody()
     if (this.#session.native?.submitResponse(this.id, head) === false)
       this.fail(errorCodes.internal)
@@ -160,7 +183,8 @@ export class Http2Stream implements ResponseSink {
     this.#isAborted = true
     if (!this.isClosed) {
       const { isServer, native } = this.#session
-      // A whole answer is still delivered: only the rest of the request is not wanted (RFC 9113, 8.1).
+      // A complete response is still delivered, and only the rest of the request is discarded (RFC
+      // 9113, 8.1).
       if (isServer && this.body.isEnded) this.#session.resetAfterEnd(this)
       else native?.submitReset(this.id, isServer ? errorCodes.internal : errorCodes.cancel)
     }
@@ -168,7 +192,7 @@ export class Http2Stream implements ResponseSink {
     this.#session.schedule()
   }
 
-  /** Ends it for both: the other side of the connection, and the peer. */
+  /** Resets the stream and aborts the exchange. */
   fail(code: number): void {
     const peer = this.#peer
     this.#session.native?.submitReset(this.id, code)
@@ -176,7 +200,7 @@ export class Http2Stream implements ResponseSink {
     peer?.abort()
   }
 
-  /** From a callback of nghttp2. */
+  /** Records a received head or body chunk. It is called from a callback of nghttp2. */
   onArrival(arrival: FieldBlock | Uint8Array): void {
     if (arrival instanceof FieldBlock) this.#fieldBlockCount++
     if (this.#fieldBlockCount <= fieldBlocksMax || !(arrival instanceof FieldBlock)) {
@@ -185,30 +209,30 @@ export class Http2Stream implements ResponseSink {
     this.#session.wake(this)
   }
 
-  /** From a callback of nghttp2: END_STREAM has come. */
+  /** Records that END_STREAM has arrived. It is called from a callback of nghttp2. */
   onReceived(): void {
     this.#isReceived = true
     this.#session.wake(this)
   }
 
-  /** Its body has left. */
+  /** Records that the buffered body has been sent. */
   onRoom(): void {
     this.#hasRoomAgain = true
     this.#session.wake(this)
   }
 
-  /** From a callback of nghttp2, or at the end of the connection. */
+  /** Records that nghttp2 has closed the stream, or that the connection has closed. */
   onClose(code: number): void {
     this.#closeCode = code
     this.body.clear()
-    // A request that was taken back in the same breath is never begun.
+    // A request that is reset within the same read is never started.
     if (this.#session.isServer && !this.#hadHead) {
       this.#arrivals = this.#arrivals.filter((arrival) => !(arrival instanceof FieldBlock))
     }
     this.#session.wake(this)
   }
 
-  /** Tells the peer all that has happened. */
+  /** Passes all recorded events to the peer. */
   deliver(): void {
     if (this.#fieldBlockCount > fieldBlocksMax && !this.#isAborted)
       this.fail(errorCodes.enhanceYourCalm)
@@ -223,7 +247,8 @@ export class Http2Stream implements ResponseSink {
     if (this.isClosed && !this.#isComplete()) this.#breakOff()
     if (this.#held !== undefined) this.#passHeld(this.#held)
     if (this.#held === undefined) {
-      // Before `end`, in which the peer may ask whether the connection is idle.
+      // The stream is removed before `end` is called, because the peer may then check whether the
+      // connection is idle.
       if (this.isClosed) this.#session.forget(this)
       if (this.#isReceived && !this.#isDelivered) {
         this.#isDelivered = true
@@ -241,7 +266,10 @@ export class Http2Stream implements ResponseSink {
     return !this.isClosed && !this.#isAborted && !this.body.isEnded
   }
 
-  /** Of one that is closed. A task's whole answer counts also if it has not waited for the end of the request. */
+  /**
+   * Reports whether a closed stream has completed. A task's full response counts even if the
+   * request had not ended.
+   */
   #isComplete(): boolean {
     if (!this.#session.isServer) return this.#isReceived
     return this.#isReceived && this.body.isEnded && this.#closeCode === errorCodes.none
@@ -256,7 +284,10 @@ export class Http2Stream implements ResponseSink {
     return this.#session.isServer && this.body.isEnded && !this.#isDelivered
   }
 
-  /** Who has answered may never read on, and the client would wait for a window for ever. */
+  /**
+   * Aborts the request after an early response. The task may never read the rest, and the client
+   * would then wait forever for a window update.
+   */
   #giveUpRequest(): void {
     const peer = this.#peer
     this.abort()
@@ -299,7 +330,7 @@ export class Http2Stream implements ResponseSink {
     this.#session.native?.consume(this.id, bytes.length)
     this.#flowedBytes = this.#isPeerFull ? 0 : this.#flowedBytes + bytes.length
     if (this.#flowedBytes < this.#windowBytes / 2) return
-    // The peer keeps up, so it may be the window that holds the sender back.
+    // The peer is keeping up, so the window may be what limits the sender.
     this.#flowedBytes = 0
     if (this.#peer === undefined || this.#isReceived || this.isClosed) return
     this.#windowBytes = this.#session.growWindow(this.id, this.#windowBytes)

@@ -1,4 +1,5 @@
-// HTTP/2 towards a task, in clear and with prior knowledge (h2c; RFC 9113, 3.3), as gRPC servers speak it.
+// An HTTP/2 connection to a task, in cleartext with prior knowledge (h2c; RFC 9113, 3.3), as gRPC
+// servers expect.
 
 import { present } from '../../../core/base/assert.ts'
 import type { ByteStream, TaskConnection, TaskResponseSink } from '../connection.ts'
@@ -7,10 +8,16 @@ import { parseResponseHead } from './field-block.ts'
 import { errorCodes } from './nghttp2.ts'
 import { Http2Session } from './session.ts'
 
-/** Servers may ask for the length of their bodies, also of an empty one (RFC 9110, 8.6). */
+/**
+ * Servers may require a Content-Length for these methods, even if the body is empty (RFC 9110,
+ * 8.6).
+ */
 const methodsWithBody: readonly string[] = ['POST', 'PUT', 'PATCH']
 
-/** Until the task has said how many streams it takes, there is room for 100; those that are too many wait their turn. */
+/**
+ * Opens the connection. It accepts 100 requests until the task announces its own limit, and nghttp2
+ * queues any excess.
+ */
 export function openHttp2Task(stream: ByteStream): TaskConnection {
   return new Http2Task(new Http2Session(stream))
 }
@@ -36,7 +43,7 @@ class Http2Task implements TaskConnection {
     const native = present(session.native, 'the connection to a task that has room')
     const id = native.submitRequest(firstFieldsOf(head), head.fields, head.length !== 0)
     if (id === undefined) return unsendable(response)
-    // No more of the head than that: its answer may take hours.
+    // Only the method is kept from the head, because the response may last for hours.
     const { method } = head
     const stream = session.open(id, (answer, block) => {
       const parsed = parseResponseHead(block, method)
@@ -54,7 +61,10 @@ class Http2Task implements TaskConnection {
   }
 }
 
-/** For a head far beyond the limits of all that are read. The response may be called only later, by the sink. */
+/**
+ * Returns a sink for a request whose head is too large to send. It aborts later, because the
+ * response must not be called during `send`.
+ */
 function unsendable(response: TaskResponseSink): RequestSink {
   const data = (): boolean => {
     response.abort()
@@ -63,7 +73,7 @@ function unsendable(response: TaskResponseSink): RequestSink {
   return { data, end: data, resume: () => undefined, abort: () => undefined }
 }
 
-/** The pseudo-headers, and the fields that a head keeps apart. */
+/** Returns the pseudo-headers, and the fields that RequestHead stores separately. */
 function firstFieldsOf({ method, authority, target, length, takesTrailers }: RequestHead): Fields {
   const fields = [':method', method, ':scheme', 'http', ':authority', authority, ':path', target]
   if (length !== unknownLength && (length > 0 || methodsWithBody.includes(method))) {

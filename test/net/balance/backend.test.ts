@@ -1,4 +1,5 @@
-// Choosing a backend: least connections, ties by rotation, those that failed last.
+// Tests the choice of a backend: fewest connections first, ties in rotation, and recently failed
+// backends last.
 
 import t from 'tap'
 import { asId, type NodeId, type TaskId } from '../../../core/base/id.ts'

@@ -1,4 +1,4 @@
-// Which clients a published port takes, and who makes room when it is full.
+// Tests which clients a published port accepts, and which connections it closes when it is full.
 
 import t from 'tap'
 import { defaultIngressPolicy } from '../../../core/object/ingress-policy.ts'
@@ -39,7 +39,7 @@ t.test('one address has its share, but for balancers, who speak for many', async
 })
 
 t.test('no more than the process has descriptors for', async (t) => {
-  // Two for each, and a quarter is kept for everything else.
+  // Each connection needs two descriptors, and a quarter of all descriptors is reserved.
   const admission = open({ openFilesMax: 8 })
   t.same(
     [1, 2, 3, 4].map((part) => admission.admit(`192.0.2.${part}`)),

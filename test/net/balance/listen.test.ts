@@ -1,4 +1,4 @@
-// Why a published port cannot be listened on, in words that help.
+// Tests the error messages for a published port on which the agent cannot listen.
 
 import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'

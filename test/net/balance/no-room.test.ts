@@ -1,5 +1,5 @@
-// Relays and dials of a kernel that can watch no more descriptors (ENOSPC, ENOMEM of epoll_ctl): the
-// client is reset, and nobody else hears of it.
+// Tests relays and sockets when the kernel cannot watch more descriptors (ENOSPC or ENOMEM from
+// epoll_ctl). Only the affected client is reset.
 
 import t from 'tap'
 import { asId, type TaskId } from '../../../core/base/id.ts'
@@ -12,7 +12,7 @@ import { SocketCalls } from '../../../net/linux/sockets/socket-calls.ts'
 import { openSocketPair } from '../../../net/linux/spawn.ts'
 import { libc } from '../../../net/native/ffi.ts'
 
-/** Has room for one more. */
+/** A poller that accepts only one descriptor. */
 class FullPoller extends Poller {
   #isFull = false
 

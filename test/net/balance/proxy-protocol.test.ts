@@ -1,4 +1,4 @@
-// Headers of the PROXY protocol, against the examples of its specification and of haproxy.
+// Tests PROXY protocol headers against examples from the specification and from HAProxy.
 
 import t from 'tap'
 import { encodeProxyHeader, parseProxyHeader } from '../../../net/balance/proxy-protocol.ts'

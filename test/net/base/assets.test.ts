@@ -1,4 +1,4 @@
-// Files inside the executable; here, from source, they are files of the repository.
+// Tests the reading of embedded files. When running from source, they are read from the repository.
 
 import t from 'tap'
 import { readAsset } from '../../../net/base/assets.ts'

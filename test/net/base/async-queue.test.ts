@@ -1,4 +1,4 @@
-// What callbacks put in comes out by a loop.
+// Tests the queue that connects callbacks to a `for await` loop.
 
 import t from 'tap'
 import { createAsyncQueue } from '../../../net/base/async-queue.ts'

@@ -1,4 +1,4 @@
-// The gate for a bounded number at a time.
+// Tests the semaphore that limits concurrent operations.
 
 import t from 'tap'
 import { createSemaphore } from '../../../net/base/semaphore.ts'

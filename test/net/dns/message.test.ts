@@ -1,4 +1,4 @@
-// DNS messages against bytes as dig and a resolver of the net exchange them, and against liars.
+// Tests DNS messages against real traffic between dig and a resolver, and against malformed input.
 //
 //   SEEDS=100000 node test/net/dns/message.test.ts     tries more random bytes
 
@@ -122,7 +122,8 @@ t.test('what is no message is refused, whatever is wrong with it', async (t) => 
 })
 
 t.test('a short message cannot ask for much work', async (t) => {
-  // Each pointer leads to the one before it, and each record's name begins at the last.
+  // Each pointer points to the previous pointer, and the last record's name starts at the end of
+  // that chain.
   const chain = Buffer.alloc(2 * 2_000)
   for (let at = 2; at < chain.length; at += 2) chain.writeUInt16BE(0xc000 | (12 + 11 + at - 2), at)
   const record = Buffer.from([0, 0, 16, 0, 1, 0, 0, 0, 0, chain.length >> 8, chain.length & 0xff])
@@ -236,7 +237,7 @@ t.test('any bytes are parsed or refused, and never anything else', async (t) => 
   const check = (input: Uint8Array): void => {
     try {
       const message = parseMessage(input)
-      // What was read can be written, and then means the same.
+      // A parsed message must survive being built and parsed again.
       const again = parseMessage(buildMessage(message, 65_535))
       if (!again.isTruncated || message.isTruncated) deepStrictEqual(again, message)
     } catch (error) {

@@ -1,4 +1,4 @@
-// resolv.conf, as hosts have it.
+// Tests the parsing of typical resolv.conf files.
 
 import t from 'tap'
 import { normalDomains, parseResolvConf } from '../../../net/dns/resolv-conf.ts'

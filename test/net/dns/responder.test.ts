@@ -1,5 +1,4 @@
-// From the bytes of a question to the bytes of its answer: what is answered, forwarded, held or
-// refused.
+// Tests which DNS queries the responder answers, forwards, delays or rejects.
 
 import fc from 'fast-check'
 import t from 'tap'
@@ -67,7 +66,7 @@ interface Setup {
   readonly transport?: 'udp' | 'tcp'
 }
 
-/** What outside says to anything: the code, in a message of its own id. */
+/** Returns a fake upstream resolver that responds to every query with this response code. */
 function outside(rcode: number): Asker['forward'] {
   return async (asked) => {
     const message = parseMessage(asked)
@@ -75,7 +74,7 @@ function outside(rcode: number): Asker['forward'] {
   }
 }
 
-/** Timers that fire when the test says so. */
+/** The pending timers, which the test fires explicitly. */
 const timers: { readonly ms: number; readonly fire: () => void }[] = []
 
 async function ask(bytes: Uint8Array, setup: Setup = {}): Promise<DnsMessage | undefined> {

@@ -1,4 +1,4 @@
-// What containers are told by name, as tables: state of networks and question -> answer.
+// Tests the answers that containers get for given network states and questions.
 
 import t from 'tap'
 import { formatIp, parseIp } from '../../../core/base/address.ts'
@@ -89,7 +89,7 @@ const back = network('back', 2, {
 
 const onFront: ZoneView = { networks: [front], hasVips: true }
 
-/** The answer in short: addresses and names in order, or "unknown", "foreign". */
+/** Returns the answer as a string of sorted addresses or names, or as "unknown" or "foreign". */
 function ask(view: ZoneView, name: string, type: keyof typeof recordTypes = 'a'): string {
   const question = { name, type: recordTypes[type], class: 1 }
   const answer = answerQuestion(view, question, { random: numberedRandom(1), recordsMax: 100 })

@@ -1,4 +1,5 @@
-// Structures that the data plane hands to the kernel, and sealing against published vectors.
+// Tests the structures that the data plane passes to the kernel, and checks encryption against
+// published test vectors.
 
 import t from 'tap'
 import { epollLayout } from '../../../net/linux/sockets/epoll.ts'
@@ -61,7 +62,8 @@ t.test('AES-256-GCM comes out as in the paper', async (t) => {
   t.same([...memory.bytes.subarray(at, at + 16)], Array(16).fill(0))
   t.notOk(open(), 'what was opened already is no sealed message')
   for (const each of [sealer, opener, sealer, opener]) each.free()
-  // OpenSSL ends the process if it is asked: a message may come when its session is gone.
+  // A message may arrive after its key was freed, and passing it to OpenSSL would crash the
+  // process.
   t.notOk(open(), 'a key that was given up opens nothing')
   t.throws(() => sealer.begin(memory.locate(nonceAt)), /given up/)
 })

@@ -1,4 +1,4 @@
-// Which ids are ours, by maps as the kernel writes them.
+// Tests the interpretation of the kernel's user and group ID maps.
 
 import t from 'tap'
 import { highestGroup, isInUserNamespace } from '../../../net/linux/user-namespace.ts'

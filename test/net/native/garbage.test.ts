@@ -1,4 +1,5 @@
-// Garbage is collected on request in a process that has no flag for it, and code caches go on being accepted.
+// Tests that garbage can be collected in a process without --expose-gc, and that V8's code caches
+// stay valid.
 
 import { spawnSync } from 'node:child_process'
 import { setImmediate as nextTurn } from 'node:timers/promises'

@@ -1,4 +1,4 @@
-// C calls in a row, with arguments of all kinds.
+// Tests batches of C calls with all kinds of arguments.
 
 import t from 'tap'
 import { bindFunctions, errno } from '../../../net/native/ffi.ts'
@@ -18,7 +18,7 @@ t.test('calls are made in their order, and the last one answers', async (t) => {
   t.ok(fd > 2)
   t.same([...memory.bytes.subarray(128, 131)], [1, 2, 0])
   t.equal(batch.call(close, fd), 0)
-  // At once: what else runs in between may leave another errno.
+  // errno is read immediately, because any other code could overwrite it.
   const again = [batch.call(close, fd), errno()]
   const EBADF = 9
   t.same(again, [-1, EBADF])

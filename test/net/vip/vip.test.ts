@@ -1,6 +1,6 @@
-// VIPs as plans: which task has which place, what nftables gets between two plans, and which
-// flows must not outlive the step. A model of nftables' sets, as strict as the kernel, takes the
-// batches.
+// Tests VIP plans: the index of each task, the nftables operations between two plans, and the flows
+// that must be deleted. The operations run against a model of nftables that is as strict as the
+// kernel.
 
 import fc from 'fast-check'
 import t from 'tap'
@@ -24,10 +24,13 @@ import { removeVips, vipBatch } from '../../../net/vip/vip-rules.ts'
 import { vipStep } from '../../../net/vip/vip-step.ts'
 import { Visits } from '../../support/visits.ts'
 
-/** Service -> its VIPs, and its tasks: "11" serves at 10.0.0.11 and fd00::11, "-12" does not. */
+/**
+ * Maps each service to its VIPs and tasks. The task "11" serves at 10.0.0.11 and fd00::11, and
+ * "-12" is not serving.
+ */
 type Plan = Readonly<Record<string, { readonly vips: readonly string[]; readonly tasks: string }>>
 
-/** `gone` are services that are no more, whose tasks may still be there. */
+/** `gone` lists removed services, whose tasks may still exist. */
 function stateOf(plan: Plan, gone: readonly string[] = []): NetworkState {
   const names = Object.keys(plan)
   const endpoints = names.flatMap((name) =>
@@ -69,7 +72,7 @@ function web(tasks: string): Plan {
   return { web: { vips: [vip], tasks } }
 }
 
-/** Plans one after the other, as a container lives through them. */
+/** Applies the states in order and returns the final plan. */
 function live(...states: readonly NetworkState[]): VipPlan {
   let vips: NetworkVips | undefined
   for (const state of states) vips = planVips(state, vips)
@@ -173,7 +176,7 @@ t.test('what an earlier agent has left is checked against the plan', async (t) =
 
 // nftables
 
-/** Sets and chains by their names, as the kernel keeps them. */
+/** A model of the kernel's sets and chains, indexed by name. */
 class Model {
   readonly tables = new Map<
     string,
@@ -182,7 +185,7 @@ class Model {
 
   run(operations: readonly NftOperation[]): void {
     for (const operation of operations) this.#one(operation)
-    // At the end of a batch every chain that is gone to must be there.
+    // At the end of a batch, every chain that a verdict refers to must exist.
     for (const { sets, chains } of this.tables.values()) {
       for (const data of [...sets.values()].flatMap((set) => [...set.values()])) {
         const chain = /"chain":"([^"]+)"/.exec(data)?.[1]
@@ -233,7 +236,7 @@ function changeSet(set: Map<string, string>, element: NftElement, isAdd: boolean
   else set.delete(key)
 }
 
-/** What the model holds, in an order of its own. */
+/** Returns the model's contents in a canonical order. */
 function contents(model: Model): object {
   return [...model.tables].map(([name, { sets, chains }]) => ({
     name,
@@ -258,7 +261,7 @@ t.test(
       steps: readonly (typeof step extends fc.Arbitrary<infer T> ? T : never)[],
     ): void => {
       const model = new Model()
-      // On a second network, whose VIP needs one of the same chains.
+      // The VIP of a second network shares one of the chains.
       const other = live(stateOf({ cache: { vips: ['10.0.1.200'], tasks: '31 32' } }))
       let vips = planVips(stateOf({}))
       model.run(vipBatch(undefined, [vips.plan, other]))

@@ -1,4 +1,4 @@
-// Real hellos, of Node and of curl, and what TLS allows to be made of them.
+// Tests real TLS ClientHellos from Node and curl, and valid variations of them.
 
 import { execFile } from 'node:child_process'
 import { once } from 'node:events'
@@ -36,7 +36,10 @@ async function helloOfCurl(): Promise<Buffer> {
   return bytes
 }
 
-/** As Chromium shuffles its extensions: GREASE and a large key share come before the name. */
+/**
+ * Imitates Chromium's shuffled extensions by inserting GREASE and a large key share before the
+ * server name.
+ */
 function withNameLast(record: Buffer): Buffer {
   const session = 5 + 38
   const ciphers = session + 1 + record.readUInt8(session)

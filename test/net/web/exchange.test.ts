@@ -1,4 +1,5 @@
-// An exchange between real connections of HTTP/1.1, on streams in memory; the test hands out the links.
+// Tests an exchange between real HTTP/1.1 connections on in-memory streams. The test provides the
+// links.
 
 import t from 'tap'
 import { collectGarbage } from '../../../net/native/garbage.ts'
@@ -16,7 +17,7 @@ const large = 'a'.repeat(60_000)
 function open({ isLinked = true, budget = new HeadBudget() } = {}) {
   const [client, task] = [new MemoryStream(), new MemoryStream()]
   const marks = { isTimedOut: false, hasAnswered: false, hasFailed: false }
-  // As after a report of its use.
+  // The counter is zero, as it is after each usage report.
   const stream = { receivedBytes: 0 }
   const link = { ...marks, stream, connection: openHttp1Task(task) } as TaskLink
   const pool: Pick<LinkPool, 'find' | 'wait' | 'leave'> & { readonly options: object } = {
@@ -36,7 +37,7 @@ function open({ isLinked = true, budget = new HeadBudget() } = {}) {
   return { client, task, link, exchanges }
 }
 
-/** Bytes of the heap that each holds. */
+/** Returns the average heap size of the objects that `make` creates. */
 function heapOf(make: () => unknown): number {
   const used = (): number => {
     collectGarbage()

@@ -1,4 +1,4 @@
-// What the first bytes of a client in clear are taken for; those of TLS are in client-hello.test.ts.
+// Tests the classification of a plaintext client's first bytes. client-hello.test.ts covers TLS.
 
 import { runInNewContext } from 'node:vm'
 import t from 'tap'
@@ -58,7 +58,7 @@ t.test('a PROXY header is read from listed balancers only, which need not send o
 
 t.test('a Host of blanks that drips in takes no quadratic time', async (t) => {
   const text = `GET / HTTP/1.1\r\nHost:${' '.repeat(32_000)}`
-  // With backtracking these are 10^11 steps; without, 10^7.
+  // A backtracking match would take 10^11 steps here, and a linear one takes 10^7.
   const drip = (): string[] => Array.from({ length: 200 }, (_, at) => read(text + ' '.repeat(at)))
   t.strictSame([...new Set(runInNewContext('drip()', { drip }, { timeout: 30_000 }))], ['more'])
 })

@@ -1,4 +1,4 @@
-// What a task is told of its client, by whom that is.
+// Tests the X-Forwarded headers that a task receives for trusted and untrusted clients.
 
 import t from 'tap'
 import { forwardedFields } from '../../../net/web/forwarded.ts'

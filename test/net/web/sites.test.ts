@@ -1,4 +1,5 @@
-// Names and paths, and the spellings by which others were led round their routes and passwords.
+// Tests routing by host name and path, including path tricks that have bypassed routes and
+// passwords in other proxies.
 
 import t from 'tap'
 import { present } from '../../../core/base/assert.ts'
@@ -14,7 +15,10 @@ const prefixed = (text: string, isCaseless = false): Partial<SiteRoute> => ({
   prefix: { text, isCaseless },
 })
 
-/** The route's path and what its task is asked for. */
+/**
+ * Returns a function that maps a request target to the matching route's path and the target for the
+ * task.
+ */
 function router(...routes: readonly Partial<SiteRoute>[]): (target: string) => string | undefined {
   const sites = new Sites({ sites: [site('a.test', ...routes)], upstreams })
   return (target) => {
@@ -131,7 +135,7 @@ t.test('no spelling leads round a password', async (t) => {
     ...['/a\\b/..%2fadmin', '/a%2fb\\..\\admin'],
     // Servlet containers drop parameters before they decode.
     '/;a%2fb/admin',
-    // What new URL(target, base) takes for a host.
+    // new URL(target, base) treats the first segment of these paths as a host.
     ...['//x/admin', '/\\x/admin'],
   ]
   for (const target of refused) t.equal(route(target), 'ambiguous', target)

@@ -1,4 +1,5 @@
-// Socket streams and their loop on socket pairs, where the test says who is served first.
+// Tests socket streams and the web loop on socket pairs. The test controls the order in which
+// sockets are served.
 
 import t from 'tap'
 import { SOCK_NONBLOCK } from '../../../net/linux/constants.ts'

@@ -1,4 +1,4 @@
-// News of the kernel's network, in a network namespace of a process of its own.
+// Tests notifications of network changes, in a child process with its own network namespace.
 
 import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'

@@ -1,4 +1,5 @@
-// Netlink messages: what is sent, byte by byte, and what a real kernel answered.
+// Tests the exact bytes of outgoing netlink messages, and the decoding of replies recorded from a
+// real kernel.
 
 import t from 'tap'
 import { hasCode } from '../../../../core/base/error.ts'

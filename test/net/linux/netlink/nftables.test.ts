@@ -1,4 +1,4 @@
-// nftables: what is sent, and what a real kernel answered.
+// Tests the encoding of nftables messages, and the decoding of replies recorded from a real kernel.
 
 import t from 'tap'
 import { present } from '../../../../core/base/assert.ts'
@@ -141,7 +141,7 @@ t.test('a rule as the kernel keeps it is the rule that was sent', async (t) => {
       ...dnatToOneOf({ map: 'b', count: 1, version: 4 }),
     ]),
   )
-  // All that was sent comes back; the kernel adds a counter's numbers and a map's flags.
+  // The kernel returns everything that was sent, and adds the counter's values and the map's flags.
   for (const name of ['payload', 'cmp', 'numgen', 'lookup', 'nat']) {
     t.ok(sent.includes(name) && body.includes(name), name)
   }

@@ -1,4 +1,5 @@
-// Messages of a real kernel (Linux 6.18, x86-64), recorded from sockets in a namespace of their own.
+// Messages that were recorded from a real kernel (Linux 6.18, x86-64) in a separate network
+// namespace.
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -9,22 +10,22 @@ import { splitBody } from '../../../../net/linux/netlink/netlink-message.ts'
 const path = join(import.meta.dirname, 'fixtures', 'replies.json')
 const replies = new Map(Object.entries(JSON.parse(readFileSync(path, 'utf8'))))
 
-/** The bytes by their name in the file: the body of a message, or a whole datagram. */
+/** Returns a recording by name. It is either the body of a message or a whole datagram. */
 export function recorded(name: string): Buffer {
   return Buffer.from(String(present(replies.get(name), `recorded bytes ${name}`)), 'base64')
 }
 
-/** All of them: what must be read without going wrong, also when it is cut or changed. */
+/** Returns all recordings with their names. */
 export function allRecorded(): readonly (readonly [string, Buffer])[] {
   return [...replies.keys()].map((name) => [name, recorded(name)])
 }
 
-/** Changes bytes in a way that is the same in each run. */
+/** Corrupts and truncates the bytes deterministically for a given seed. */
 export function damage(bytes: Buffer, seed: number): Buffer {
   const result = Buffer.from(bytes)
   let state = seed >>> 0 || 1
   const next = (below: number): number => {
-    // xorshift32: enough to choose places.
+    // xorshift32 is random enough for choosing offsets.
     state ^= state << 13
     state ^= state >>> 17
     state ^= state << 5

@@ -1,20 +1,23 @@
-// The moderation of wake-ups, with clients played in virtual time.
+// Tests the moderation of wake-ups with simulated clients in virtual time.
 
 import t from 'tap'
 import { Moderation, pauseUsMax } from '../../../../net/linux/sockets/moderation.ts'
 
 interface Traffic {
-  /** Descriptors that have events, in turn. */
+  /** The number of descriptors, which produce events in rotation. */
   readonly sources: number
-  /** Between two events, where nobody pauses. */
+  /** The time between two events when there are no pauses. */
   readonly gapUs: number
-  /** So many events at most come in one pause: their clients wait for answers. */
+  /** The maximum number of events during one pause, for clients that wait for their responses. */
   readonly atOnce?: number
 }
 
 const events = 200_000
 
-/** Wake-ups for each event, how much longer all took than without pauses, and the longest pause. */
+/**
+ * Simulates traffic. Returns the wake-ups per event, the slowdown caused by pauses, and the longest
+ * pause.
+ */
 function play(
   { sources, gapUs, atOnce = Infinity }: Traffic,
   moderation = new Moderation(() => true),

@@ -1,4 +1,4 @@
-// Whether processors are short, from the lines of /proc/stat as proc_stat(5) has them.
+// Tests the detection of a CPU shortage from the lines of /proc/stat (proc_stat(5)).
 
 import t from 'tap'
 import { ProcessorLoad } from '../../../../net/linux/sockets/processor-load.ts'

@@ -1,4 +1,4 @@
-// struct sockaddr: both families, there and back.
+// Tests the encoding and decoding of struct sockaddr for IPv4 and IPv6.
 
 import t from 'tap'
 import {

@@ -41,7 +41,7 @@ t.test(
     const large = Buffer.alloc(1024 * 1024)
     while (writeAtOnce(one, large) === large.length);
     one.write(Buffer.alloc(32 * large.length))
-    // The kernel has room again, and Node does not know it yet.
+    // The kernel's buffer now has space again, but Node has not noticed that yet.
     while (fastLibc().read(descriptorOf(two) ?? -1, large, large.length) > 0);
     t.equal(writeAtOnce(one, byte), 0, 'behind a queue')
     one.destroy()

@@ -1,4 +1,5 @@
-// Bodies by length, in chunks (RFC 9112, 7.1) and until the end.
+// Tests bodies that are delimited by a length, by chunks (RFC 9112, 7.1) or by the end of the
+// connection.
 
 import t from 'tap'
 import {
@@ -9,7 +10,9 @@ import {
 } from '../../../../net/web/http1/body.ts'
 import { MemoryStream } from '../../../support/web/memory-stream.ts'
 
-/** Its state, its data and trailers, and what is left behind it. */
+/**
+ * Returns the reader's final state, the data, the trailers and the remaining input as one string.
+ */
 function read(framing: Framing, text: string, size: number): string {
   const reader = new BodyReader()
   let [data, at] = ['', 0]

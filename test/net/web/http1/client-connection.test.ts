@@ -1,4 +1,5 @@
-// A connection of HTTP/1.1 on a stream in memory, whose clock and exchanges the test plays.
+// Tests an HTTP/1.1 connection on an in-memory stream, with a simulated clock and simulated
+// exchanges.
 
 import t from 'tap'
 import { serveHttp1 } from '../../../../net/web/http1/client-connection.ts'
@@ -8,7 +9,7 @@ import { MemoryStream } from '../../../support/web/memory-stream.ts'
 const get = 'GET / HTTP/1.1\r\nHost: a\r\n\r\n'
 const post = 'POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 4\r\n\r\n'
 
-/** `events`: what its exchanges are told. */
+/** Opens a connection. `events` records the calls that its exchanges receive. */
 function open() {
   const stream = new MemoryStream()
   const events: string[] = []

@@ -1,4 +1,4 @@
-// The first seeds of test/soak/web-heads.soak.ts.
+// Runs the first seeds of the fuzzer in test/soak/web-heads.soak.ts.
 
 import t from 'tap'
 import { fuzzHeads } from '../../../support/web/web-fuzz.ts'

@@ -1,4 +1,5 @@
-// What is refused stands in test/support/web/web-smuggling.ts and is judged by fuzz.test.ts; here is what heads mean.
+// Tests the meaning of HTTP/1.1 heads. Smuggling attempts are listed in
+// test/support/web/web-smuggling.ts and checked by fuzz.test.ts.
 
 import t from 'tap'
 import {
@@ -19,7 +20,7 @@ const plain: RequestHead = {
   takesTrailers: false,
   upgrade: undefined,
 }
-/** Lines are parted by "|". */
+/** Builds a head from lines that are separated by "|". */
 const headOf = (lines: string): string => `${lines.replaceAll('|', '\r\n')}\r\n\r\n`
 const get = 'GET / HTTP/1.1|Host: a.test'
 

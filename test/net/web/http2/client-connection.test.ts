@@ -1,4 +1,5 @@
-// Our server, frame by frame: what becomes a request (RFC 9113, 8), windows, deadlines, and how it ends.
+// Tests the HTTP/2 server frame by frame: request validation (RFC 9113, 8), flow control, timeouts
+// and shutdown.
 
 import t from 'tap'
 import { serveHttp2 } from '../../../../net/web/http2/client-connection.ts'
@@ -28,7 +29,10 @@ const post = request({ method: 'POST' })
 const piece = Buffer.alloc(16_384, 'x')
 const INITIAL_WINDOW_SIZE = 4
 
-/** Sends as much as the stream's window allows, up to `sizeMax`; how much that was in all. */
+/**
+ * Uploads as much as the stream's window allows, up to `sizeMax`, and returns the number of bytes
+ * sent.
+ */
 function upload({ bytes }: Served, id: number, sizeMax: number): number {
   const allowed = (): number =>
     bytes.frames(types.windowUpdate, id).reduce((sum, f) => sum + f.payload.readUInt32BE(), 65_535)
@@ -92,7 +96,10 @@ t.test('lengths, "*", and host in place of :authority', async (t) => {
 const many = (count: number): string[] =>
   Array.from({ length: count }, (_, index) => [`f${index}`, '']).flat()
 
-/** Refused by RST_STREAM, or with `words` in an answer. After "HTTP/2: The Sequel is Always Worse" and CVE-2021-39240 to 39242. */
+/**
+ * Requests that must get RST_STREAM, or a response that contains `words`. They come from "HTTP/2:
+ * The Sequel is Always Worse" and CVE-2021-39240 to 39242.
+ */
 const refused: readonly { name: string; fields: readonly string[]; words?: string }[] = [
   { name: 'transfer-encoding', fields: [...post, 'transfer-encoding', 'chunked'] },
   ...['connection', 'keep-alive', 'proxy-connection', 'upgrade', 'te'].map((name) => ({

@@ -1,4 +1,5 @@
-// The floods of the public lists, against our server in memory. Each ends the connection or leaves little behind.
+// Runs publicly known HTTP/2 floods against an in-memory server. Each flood must close the
+// connection or use few resources.
 
 import t from 'tap'
 import { unknownLength } from '../../../../net/web/message.ts'
@@ -25,7 +26,10 @@ const INITIAL_WINDOW_SIZE = 4
 const ENHANCE_YOUR_CALM = 11
 const roundsMax = 20_000
 
-/** Sends the reads of round after round, each with a new stream id, until the connection has ended; how many. */
+/**
+ * Sends rounds of frames, each with a new stream ID, until the connection closes. Returns the
+ * number of rounds.
+ */
 function flood({ bytes }: Served, round: (id: number) => readonly Buffer[]): number {
   let count = 0
   for (; count < roundsMax && bytes.state === 'open'; count++) {
@@ -64,7 +68,10 @@ t.test('thousands of resets in one read end the connection at once', async (t) =
   )
 })
 
-/** What ends a stream that has been passed on; but for the first these are MadeYouReset (CVE-2025-8671). */
+/**
+ * Frames that end a stream after it has been forwarded. All except the first are MadeYouReset
+ * attacks (CVE-2025-8671).
+ */
 const resets: Readonly<Record<string, (id: number) => Buffer>> = {
   RST_STREAM: (id) => reset(id),
   'a window update of 0': (id) => windowUpdate(id, 0),
@@ -117,7 +124,7 @@ t.test('CONTINUATION frames without end (CVE-2024-28182)', async (t) => {
   }
 })
 
-/** What asks for an answer, from a client that does not read. */
+/** Frames that require a reply, for a client that does not read. */
 const unread: Readonly<Record<string, (id: number) => Buffer>> = {
   'PING (CVE-2019-9512)': () => ping,
   'SETTINGS (CVE-2019-9515)': () => settings(),
@@ -185,7 +192,7 @@ t.test('small bombs are answered, but not for long', async (t) => {
   t.match(`${server.bytes.body(3)}`, 'at most 65536 bytes')
 })
 
-/** Answers each request without end, as far as it is let; the bytes that were taken. */
+/** Responds to every request with an endless body, and counts the bytes that the server accepts. */
 function answerEndlessly({ exchanges }: Served): { size: number } {
   const taken = { size: 0 }
   for (const { request: source, response } of exchanges) {

@@ -1,4 +1,5 @@
-// Frames of HTTP/2 made and read by hand (RFC 9113, 4.1 and 6), for what no client would send.
+// Builds and parses raw HTTP/2 frames (RFC 9113, 4.1 and 6), so that tests can send frames that no
+// real client would.
 
 export const types = {
   data: 0,
@@ -63,12 +64,17 @@ export function settings(...entries: (readonly [id: number, value: number])[]): 
   return frame(types.settings, { payload: Buffer.concat(parts) })
 }
 
-/** What a client says first, with its answer to the server's settings. */
+/**
+ * Returns a client's connection preface, followed by the acknowledgement of the server's settings.
+ */
 export function preface(...entries: (readonly [id: number, value: number])[]): Buffer {
   return Buffer.concat([magic, settings(...entries), frame(types.settings, { flags: ACK })])
 }
 
-/** Literal fields (RFC 7541, 6.2); `isIndexed` puts each into the table, where the last is number 62. */
+/**
+ * Encodes literal fields (RFC 7541, 6.2). `isIndexed` adds them to the dynamic table, where the
+ * last one has index 62.
+ */
 export function fieldBlock(fields: readonly string[], isIndexed = false): Buffer {
   return Buffer.concat(
     fields.flatMap((text, index) => [
@@ -87,7 +93,7 @@ function encodeLength(length: number): Buffer {
   return Buffer.from([...bytes, rest])
 }
 
-/** HEADERS, with as many CONTINUATIONs as it takes. */
+/** Returns a HEADERS frame and as many CONTINUATION frames as the fields need. */
 export function headers(id: number, fields: readonly string[] | Buffer, flags = 0): Buffer {
   const block = Buffer.isBuffer(fields) ? fields : fieldBlock(fields)
   const frames: Buffer[] = []
@@ -112,7 +118,7 @@ export function windowUpdate(id: number, size: number): Buffer {
   return frame(types.windowUpdate, { id, payload: words(size) })
 }
 
-/** The pseudo-headers of a request; one that is undefined is left out. */
+/** Returns the pseudo-headers of a request, and omits those whose value is undefined. */
 export function request(changes: Readonly<Record<string, string | undefined>> = {}): string[] {
   const all = { method: 'GET', scheme: 'https', authority: 'shop.example', path: '/', ...changes }
   return Object.entries(all).flatMap(([name, value]) =>

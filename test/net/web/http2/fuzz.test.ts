@@ -1,4 +1,4 @@
-// A short run of the fuzzers; test/soak/http2.soak.ts makes a long one.
+// Runs the HTTP/2 fuzzers briefly. test/soak/http2.soak.ts runs them for longer.
 
 import t from 'tap'
 import { fuzzers } from './fuzz.ts'

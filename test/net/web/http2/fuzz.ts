@@ -1,7 +1,7 @@
-// Seeded fuzzers for HTTP/2. Each throws at what it finds.
+// Seeded fuzzers for HTTP/2. Each fuzzer throws when it finds a problem.
 //
-//   judged    odd requests and spoilt frames: what Node's own server refuses or drops, we do not pass on
-//   proxied   both halves between a client and a task that say anything, with full sockets and peers that break off
+//   judged    sends odd requests and corrupted frames; our server must not forward anything that Node's server rejects
+//   proxied   runs the whole proxy between a random client and a random task, with full sockets and aborts
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -29,7 +29,7 @@ import {
 } from './frames.ts'
 import { MemoryBytes, served } from './parties.ts'
 
-/** Each returns how many requests were passed on and came to a good end. */
+/** Each fuzzer returns the number of requests that were forwarded and completed. */
 export const fuzzers: Readonly<Record<string, (seed: number) => Promise<number>>> = {
   judged: (seed) => judged(numberedRandom(seed)),
   proxied: async (seed) => proxied(numberedRandom(seed)),
@@ -80,7 +80,10 @@ function oddFrame(random: Random, id: number): Buffer {
   ])()
 }
 
-/** The frames of one message: mostly right, and wrong in one of `oneIn` choices. */
+/**
+ * Returns the frames of one message. Each random choice is invalid with a probability of about 1 in
+ * `oneIn`.
+ */
 function oddMessage(
   random: Random,
   { id, first, oneIn }: { id: number; first: readonly string[]; oneIn: number },
@@ -103,7 +106,10 @@ function oddMessage(
   ])
 }
 
-/** Written as HTTP/1.1 it is one request, with these fields and no others (RFC 9110, 5; RFC 9112, 3). */
+/**
+ * Asserts that the head would be exactly one request with exactly these fields in HTTP/1.1 (RFC
+ * 9110, 5; RFC 9112, 3).
+ */
 function checkHead(head: RequestHead): void {
   assert.match(head.method, /^[\w!#$%&'*+.^`|~-]+$/)
   assert.match(head.target, /^(\*|\/[!"$-~]*)$/)
@@ -123,7 +129,7 @@ interface Verdict {
   isWhole: boolean
 }
 
-/** The first request as Node's server has taken it. */
+/** Sends the frames to Node's server, and returns the first request that it accepts. */
 async function judge(frames: readonly Buffer[]): Promise<Verdict | undefined> {
   let verdict: Verdict | undefined
   const socket = new Duplex({ read: () => undefined, write: (_bytes, _encoding, done) => done() })
@@ -140,7 +146,8 @@ async function judge(frames: readonly Buffer[]): Promise<Verdict | undefined> {
       own.isWhole = !stream.closed
     })
   })
-  // Frame by frame, as they are after spoiling: Node drops what is right if the same read has something wrong.
+  // The frames are sent one by one, because Node drops valid frames if the same read contains an
+  // invalid one.
   const whole = parseFrames(Buffer.concat(frames)).map((one) => frame(one.type, one))
   const rest = Buffer.concat(frames).subarray(Buffer.concat(whole).length)
   for (const bytes of [preface(), ...whole, rest]) {
@@ -181,7 +188,7 @@ async function judged(random: Random): Promise<number> {
   return 1
 }
 
-/** One direction of an exchange, which must keep the rules of message.ts. */
+/** The state of one direction of an exchange, for checking the rules of message.ts. */
 interface Flow {
   length: number
   size: number
@@ -252,7 +259,7 @@ function proxied(random: Random): number {
       open.push(oddMessage(random, { id: side.nextId, first, oneIn }))
       side.nextId += 2
     }
-    // The newest first, so that ids rise.
+    // The newest stream sends first, so that new stream IDs appear in increasing order.
     const reads = [open.at(-1), open[below(random, open.length + 1)]].map((one) => one?.shift())
     const read = Buffer.concat(reads.filter((one) => one !== undefined))
     wasSpoilt ||= read.includes(0xee)

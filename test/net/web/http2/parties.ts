@@ -1,4 +1,5 @@
-// What stands around a connection of HTTP/2 in tests: byte streams below it, and the parties of exchanges above.
+// Test doubles for an HTTP/2 connection: the byte streams beneath it, and the exchange parties
+// above it.
 
 import type { AddressInfo, Server, Socket } from 'node:net'
 import type {
@@ -18,11 +19,11 @@ import type {
 import { waitFor } from '../../../support/wait.ts'
 import { type Frame, parseFrames, preface, types } from './frames.ts'
 
-/** A byte stream whose other side is the test. */
+/** An in-memory byte stream whose remote side is controlled by the test. */
 export class MemoryBytes implements ByteStream {
   state: 'open' | 'closed' | 'reset' = 'open'
   timeMs = 0
-  /** Bytes that it takes before it is full. */
+  /** The number of bytes that the stream accepts before it is full. */
   room = Number.POSITIVE_INFINITY
   written: Buffer[] = []
   user: ByteStreamUser | undefined
@@ -72,7 +73,10 @@ export class MemoryBytes implements ByteStream {
     for (const later of acts) later()
   }
 
-  /** One read. Its bytes are spoilt afterwards, as a socket's are by the next. */
+  /**
+   * Simulates one read. The bytes are overwritten afterwards, as the next read of a real socket
+   * would do.
+   */
   receive(...parts: Buffer[]): void {
     const bytes = Buffer.concat(parts)
     this.turn(() => {
@@ -109,7 +113,10 @@ function notExpected(): never {
   throw new Error('HTTP/2 has windows, and never ends half of a connection')
 }
 
-/** A byte stream over one of Node's sockets, for real clients and servers. It knows no turns. */
+/**
+ * Wraps a Node socket as a byte stream for real clients and servers. Its `soon` runs actions
+ * immediately.
+ */
 export function socketBytes(socket: Socket): ByteStream {
   let user: ByteStreamUser | undefined
   const last = (): ByteStreamUser | undefined => {
@@ -144,13 +151,13 @@ export function socketBytes(socket: Socket): ByteStream {
   }
 }
 
-/** Keeps all that it is told. */
+/** A message sink that records all calls. */
 export class Recorder implements TaskResponseSink {
   readonly heads: ResponseHead[] = []
   readonly chunks: Buffer[] = []
   size = 0
   trailers: Fields | undefined
-  /** Each of end, abort and refuse that was called. */
+  /** The names of the calls to `end`, `abort` and `refuse`, in order. */
   readonly endings: string[] = []
   resumes = 0
   isFull = false
@@ -193,7 +200,7 @@ export interface Exchange {
   readonly response: ResponseSink
 }
 
-/** Begins exchanges that the test answers. */
+/** Returns a `send` function that records exchanges, so that the test can respond to them. */
 export function recordingSend(): { send: Send; exchanges: Exchange[] } {
   const exchanges: Exchange[] = []
   const send: Send = (head, response) => {
@@ -211,7 +218,7 @@ export interface Served {
   readonly exchange: (index: number) => Exchange
 }
 
-/** Our server in memory, after these first bytes of its client. */
+/** Starts an in-memory server and feeds it the client's first bytes. */
 export function served(first = preface()): Served {
   const bytes = new MemoryBytes()
   const { send, exchanges } = recordingSend()

@@ -1,4 +1,5 @@
-// Both halves joined, between real peers: Node's client, curl and h2load in front, Node's server behind.
+// Tests the whole HTTP/2 proxy with real peers. The clients are Node, curl and h2load, and the task
+// is Node's server.
 
 import { createHash, randomBytes } from 'node:crypto'
 import { once } from 'node:events'

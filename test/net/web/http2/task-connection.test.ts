@@ -1,4 +1,4 @@
-// Our client towards a task, frame by frame; and against Node's server where that can show it.
+// Tests the HTTP/2 client that connects to tasks, both frame by frame and against Node's server.
 
 import { createServer, type IncomingHttpHeaders } from 'node:http2'
 import { createConnection } from 'node:net'
