@@ -40,10 +40,10 @@ import { hasErrno } from '../native/ffi.ts'
 export const hiddenReasons = {
   loopback: 'the client is on loopback',
   'same-network':
-    'the client is in a container network of the node, and would be answered directly',
-  'other-family': 'the client came by IPv6 and the task has an IPv4 address only, or the reverse',
-  'no-way-back': "the task's network has no way to clients outside",
-  unsupported: 'this node cannot do it: see its log, or `info`',
+    'the client is in a container network on this node, so responses would bypass the proxy',
+  'other-family': 'the client and the task use different IP versions',
+  'no-way-back': "the task's network has no return route to external clients",
+  unsupported: 'this node cannot preserve client addresses; see its log or `agent info`',
 } as const
 
 export type HiddenReason = keyof typeof hiddenReasons

@@ -321,7 +321,7 @@ export class PolledDatagrams implements PolledDescriptor {
     const { calls, poller } = plan.tools
     if (poller.add(plan.fd, EPOLLIN, this)) return
     calls.close(plan.fd)
-    throw new CodedError('unavailable', 'the kernel can watch no more sockets')
+    throw new CodedError('unavailable', 'the kernel cannot watch any more sockets')
   }
 
   /** Sends to the connected peer. The datagram is dropped if the kernel has no room for it. */

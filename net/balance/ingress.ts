@@ -206,7 +206,7 @@ class NodeIngress {
       carryDatagrams: (to, events) => this.#carryDatagrams(to, events, false),
       carryFlow: (tunnel, id, to) =>
         acceptFlow(tunnel, id, (events) => this.#carryDatagrams(to, events, true)),
-      repair: () => (this.#options.clients.repair() ? ['rules for answers to clients'] : []),
+      repair: () => (this.#options.clients.repair() ? ['rules for responses to clients'] : []),
       close: () => this.#close(),
     }
   }
@@ -476,7 +476,7 @@ function backendOf<Owner extends PoolOwner>(
 ): FoundBackend<Owner> {
   const found = findBackend(to, owners)
   if (found !== undefined) return found
-  const text = `task ${to.taskId} takes no connections on port ${to.port} here`
+  const text = `task ${to.taskId} does not accept connections on port ${to.port} on this node`
   throw new CodedError('unavailable', text)
 }
 
@@ -523,7 +523,7 @@ function addressesOf(place: BackendAddress): readonly string[] {
  * support.
  */
 function refusedPort({ port, protocol }: IngressRow): ProtocolPort {
-  const reason = `port ${port}/${protocol}: ingress carries tcp and udp; publish it with mode=host`
+  const reason = `port ${port}/${protocol}: the ingress supports only tcp and udp; publish the port with mode=host`
   return {
     pool: new BackendPool(),
     state: () => failedBy(reason),

@@ -73,10 +73,10 @@ export function explainListen(port: number, protocol: 'tcp' | 'udp', error: unkn
   const code = errnoNameOf(error)
   if (code === 'EADDRINUSE') {
     const option = protocol === 'tcp' ? '-ltnp' : '-lunp'
-    return `${name} is taken by another program on this node (ss ${option} 'sport = :${port}' names it): stop it${orAnotherPort}; tried again every second`
+    return `${name} is in use by another program on this node (find it with ss ${option} 'sport = :${port}'): stop that program${orAnotherPort}; the agent retries every second`
   }
   if (code === 'EACCES') return `${name} needs root or CAP_NET_BIND_SERVICE: run the agent as root`
-  return `${name} cannot be listened on: ${reasonOf(error)}`
+  return `cannot listen on ${name}: ${reasonOf(error)}`
 }
 
 function errnoNameOf(error: unknown): string {

@@ -42,7 +42,7 @@ export class TcpListener {
       options.tools.calls.tuneListener(fd)
       listen(fd, backlog)
       if (!this.#watch(fd))
-        throw new CodedError('unavailable', 'the kernel can watch no more sockets')
+        throw new CodedError('unavailable', 'the kernel cannot watch any more sockets')
     } catch (error) {
       closeFd(fd)
       throw error

@@ -36,7 +36,7 @@ export function readProxyHeader(
       if (result !== undefined) finish(result)
     }
     if (!poller.add(fd, EPOLLIN | EPOLLRDHUP | EPOLLET, { onReady })) {
-      return settle(invalid('the kernel can watch no more sockets'))
+      return settle(invalid('the kernel cannot watch any more sockets'))
     }
     const timer = setTimeout(
       () => finish(invalid(`no PROXY header within ${timeoutMs} ms`)),

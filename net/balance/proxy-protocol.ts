@@ -71,13 +71,15 @@ export function parseProxyHeader(bytes: Buffer): ProxyHeader | undefined {
   const start = bytes.subarray(0, signature.length)
   if (signature.subarray(0, start.length).equals(start)) return parseBinary(bytes)
   const word = Buffer.from('PROXY ').subarray(0, bytes.length)
-  if (!bytes.subarray(0, word.length).equals(word)) throw bad('it begins with other bytes')
+  if (!bytes.subarray(0, word.length).equals(word))
+    throw bad('the connection does not start with a PROXY signature')
   return parseText(bytes)
 }
 
 function parseText(bytes: Buffer): ProxyHeader | undefined {
   const end = bytes.subarray(0, textBytesMax).indexOf('\r\n')
-  if (end < 0 && bytes.length >= textBytesMax) throw bad(`no end within ${textBytesMax} bytes`)
+  if (end < 0 && bytes.length >= textBytesMax)
+    throw bad(`the line does not end within ${textBytesMax} bytes`)
   if (end < 0) return undefined
   const length = end + 2
   const line = bytes.toString('latin1', 0, end)
@@ -89,7 +91,7 @@ function parseText(bytes: Buffer): ProxyHeader | undefined {
     const ip = parseIp(text)
     const isOfFamily = text.includes(':') === (family === 'TCP6')
     if (ip === undefined || !isOfFamily)
-      throw bad(`${JSON.stringify(text)} is no ${family} address`)
+      throw bad(`${JSON.stringify(text)} is not a ${family} address`)
     return formatIp(ip)
   }
   const port = (text: string): number => {
@@ -112,7 +114,8 @@ function parseBinary(bytes: Buffer): ProxyHeader | undefined {
   const bodyBytes = bytes.readUInt16BE(14)
   const length = binaryHeadBytes + bodyBytes
   if (command !== 0x20 && command !== 0x21) throw bad(`command 0x${command.toString(16)}`)
-  if (length > proxyHeaderBytesMax) throw bad(`${length} bytes, over ${proxyHeaderBytesMax}`)
+  if (length > proxyHeaderBytesMax)
+    throw bad(`${length} bytes exceed the limit of ${proxyHeaderBytesMax}`)
   if (bytes.length < length) return undefined
   if (command === 0x20 || (family !== tcp4 && family !== tcp6)) return { length }
   const size = family === tcp4 ? 4 : 16
@@ -135,5 +138,5 @@ function plainIp(bytes: Buffer): string {
 }
 
 function bad(what: string): CodedError {
-  return new CodedError('invalid-argument', `no PROXY header: ${what}`)
+  return new CodedError('invalid-argument', `invalid PROXY header: ${what}`)
 }

@@ -33,7 +33,7 @@ import { type ConnectRequest, TaskConnector, type Upstream } from './task-connec
 const headerMs = 5_000
 
 const exhausted =
-  'no free descriptors: clients wait until others are gone; raise the limit of open files (LimitNOFILE of the service)'
+  'no file descriptors are free, so new clients must wait until others disconnect; raise the limit on open files (LimitNOFILE in the systemd unit)'
 
 /** Receives a duplicate of the listening descriptor, accepts on it, and eventually closes it. */
 type Borrower = (fd: number) => void

@@ -152,7 +152,7 @@ export class TaskConnector {
     const { clock } = this.#options
     const join = (upstream: Upstream | undefined): void => {
       if (upstream === undefined) {
-        const text = `task ${backend.place.taskId} does not answer on port ${backend.place.port}`
+        const text = `task ${backend.place.taskId} does not respond on port ${backend.place.port}`
         throw new CodedError('unavailable', text)
       }
       assert(upstream.type === 'socket', 'a carried client goes to a task on this node')

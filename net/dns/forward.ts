@@ -132,12 +132,17 @@ export class Forwarder {
    */
   async ask(query: Uint8Array, how: ForwardPlan): Promise<Uint8Array> {
     if (how.resolvers.length === 0) {
-      throw new CodedError('unavailable', 'no resolver: /etc/resolv.conf of this host names none')
+      throw new CodedError(
+        'unavailable',
+        'no resolver is configured in /etc/resolv.conf on this host',
+      )
     }
     const { asker } = how
     const { askedMax, askedByOneMax } = this.#limits
     if (this.#queries.countOf(asker) >= askedByOneMax) {
-      throw exhausted(`this container has ${askedByOneMax} DNS questions under way, the limit`)
+      throw exhausted(
+        `this container has reached its limit of ${askedByOneMax} pending DNS queries`,
+      )
     }
     const forwarded = new ForwardedQuery({
       ...how,
@@ -148,7 +153,7 @@ export class Forwarder {
       onOutcome: (resolver, isSilent) => this.#note(keyOf(resolver, asker), isSilent),
     })
     const removed = this.#queries.add(asker, forwarded)
-    removed?.fail(exhausted(`${askedMax} DNS questions are under way, the limit of this node`))
+    removed?.fail(exhausted(`this node has reached its limit of ${askedMax} pending DNS queries`))
     try {
       return await forwarded.run()
     } finally {
@@ -234,7 +239,7 @@ class ForwardedQuery {
     this.#waiting = rounds.flat()
     const [question] = parseQuestions(options.query)
     if (question === undefined) {
-      throw new CodedError('bad-request', 'a DNS message without a question')
+      throw new CodedError('bad-request', 'the DNS message contains no question')
     }
     this.#question = question
     this.#id = parseHeader(options.query).id
@@ -258,8 +263,8 @@ class ForwardedQuery {
     const error = this.#open > 0 ? undefined : this.#lastError
     this.fail(
       error === undefined
-        ? new CodedError('timeout', `no answer from ${names} within ${limits.totalMs} ms`)
-        : new CodedError('unavailable', `no answer from ${names}: ${error.message}`),
+        ? new CodedError('timeout', `no response from ${names} within ${limits.totalMs} ms`)
+        : new CodedError('unavailable', `no response from ${names}: ${error.message}`),
     )
   }
 
@@ -327,12 +332,12 @@ class ForwardedQuery {
     }
     const frames = new FrameReader()
     socket.on('error', (error) => failed(reasonOf(error)))
-    socket.on('close', () => failed('it ended without an answer'))
+    socket.on('close', () => failed('the connection closed without a response'))
     socket.on('data', (data: Buffer) => {
       frames.push(data)
       const answer = frames.next()
       if (answer === undefined) return
-      if (!this.#isAnswer(answer, id)) return failed('no answer to the question')
+      if (!this.#isAnswer(answer, id)) return failed('the response does not match the query')
       if (end()) this.#receive(resolver, answer)
     })
     socket.write(withLength(message))

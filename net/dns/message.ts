@@ -106,7 +106,8 @@ interface Reader {
 export function parseMessage(bytes: Uint8Array, itemsMax = Number.POSITIVE_INFINITY): DnsMessage {
   const reader = readerOf(bytes)
   const items = [4, 6, 8, 10].reduce((sum, at) => sum + reader.view.getUint16(at), 0)
-  if (items > itemsMax) throw malformed(`${items} questions and records, at most ${itemsMax}`)
+  if (items > itemsMax)
+    throw malformed(`${items} questions and records exceed the limit of ${itemsMax}`)
   const header = parseHeader(bytes)
   const questions = times(reader.view.getUint16(4), () => readQuestion(reader))
   const answers = times(reader.view.getUint16(6), () => readRecord(reader))
@@ -152,7 +153,7 @@ export function foldName(name: string): string {
 
 function readerOf(bytes: Uint8Array): Reader {
   if (bytes.length < headerBytes) {
-    throw malformed(`${bytes.length} bytes are no message, a header has ${headerBytes}`)
+    throw malformed(`${bytes.length} bytes are fewer than the ${headerBytes} bytes of a header`)
   }
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
   return { bytes, view, at: headerBytes }
@@ -228,10 +229,10 @@ function readName(reader: Reader): string {
       const target = ((length & 0x3f) << 8) | byteAt(bytes, at + 1)
       end ??= at + 2
       if (target < headerBytes || target >= floor) {
-        throw malformed(`the pointer at ${at} leads to ${target}, not back`)
+        throw malformed(`the pointer at ${at} points to ${target} instead of an earlier name`)
       }
       if (++pointers > pointersPerName)
-        throw malformed(`a name of over ${pointersPerName} pointers`)
+        throw malformed(`a name has more than ${pointersPerName} pointers`)
       floor = target
       at = target
       continue
@@ -404,7 +405,7 @@ function encodeLabel(label: string): Buffer {
   if (isPlain && bytes.length >= 1 && bytes.length <= dnsLimits.labelBytesMax) return bytes
   throw new CodedError(
     'invalid-argument',
-    `${label}: a part of a DNS name has 1 to ${dnsLimits.labelBytesMax} plain characters`,
+    `${label}: a DNS label must have 1 to ${dnsLimits.labelBytesMax} printable characters`,
   )
 }
 

@@ -30,7 +30,7 @@ export interface LinuxFeatures {
 }
 
 const noRight =
-  'no right to change networks: run the agent as root, or with CAP_NET_ADMIN and CAP_SYS_ADMIN'
+  'no permission to configure networks: run the agent as root, or with CAP_NET_ADMIN and CAP_SYS_ADMIN'
 
 let known: LinuxFeatures | undefined
 
@@ -65,25 +65,25 @@ const trials: readonly Trial[] = [
   {
     name: 'bridge',
     isNeeded: true,
-    why: 'no bridge that answers for its neighbours (load the kernel module bridge)',
+    why: 'cannot create a bridge with neighbor suppression (load the kernel module bridge)',
     act: tryBridge,
   },
   {
     name: 'nftables',
     isNeeded: false,
-    why: 'no service VIPs, names lead to tasks (kernel modules nft_nat, nft_numgen, nf_conntrack)',
+    why: 'no service VIPs, so service names resolve to task addresses (load the kernel modules nft_nat, nft_numgen and nf_conntrack)',
     act: () => runNft(natOperations()),
   },
   {
     name: 'conntrack',
     isNeeded: false,
-    why: 'flows stay with a task that is gone until they end (kernel module nf_conntrack_netlink)',
+    why: 'connections to a stopped task are not reset (load the kernel module nf_conntrack_netlink)',
     act: () => listFlows(),
   },
   {
     name: 'socket',
     isNeeded: false,
-    why: "clients' addresses are not kept on published ports (kernel module nft_socket)",
+    why: 'published ports cannot preserve client addresses (load the kernel module nft_socket)',
     act: () => runNft(socketOperations()),
   },
 ]
@@ -109,7 +109,10 @@ function probe(): LinuxFeatures {
   } catch (error) {
     if (!hasCode(error, 'internal', 'unavailable')) throw error
     const isForbidden = error.detail['name'] === 'EPERM'
-    return { ...nothing, missing: [isForbidden ? noRight : `no namespaces: ${error.message}`] }
+    return {
+      ...nothing,
+      missing: [isForbidden ? noRight : `cannot create a network namespace: ${error.message}`],
+    }
   }
 }
 

@@ -55,7 +55,7 @@ function away<T>(leave: () => void, act: () => T): T {
     try {
       const result = act()
       if (result instanceof Promise) {
-        throw new CodedError('invalid-argument', 'a namespace is no place for an async function')
+        throw new CodedError('invalid-argument', 'an async function cannot run in a namespace')
       }
       return result
     } finally {

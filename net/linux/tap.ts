@@ -63,7 +63,7 @@ export function openTap(options: {
     request.writeUInt16LE(IFF_TAP | IFF_NO_PI | IFF_VNET_HDR, ifreqFlagsAt)
     checked(`open of TAP ${name}`, libc().ioctl(fd, TUNSETIFF, request))
     if (options.isPersistent === true) {
-      checked(`keep of TAP ${name}`, libc().ioctl(fd, TUNSETPERSIST, 1n))
+      checked(`make TAP ${name} persistent`, libc().ioctl(fd, TUNSETPERSIST, 1n))
     }
     setOffloads(fd, name)
     return { fd, name, index: setUp(name, options) }
@@ -83,7 +83,7 @@ function openTun(): number {
   } catch (error) {
     if (!hasErrno(error, 'ENOENT', 'ENODEV', 'ENXIO', 'EACCES', 'EPERM')) throw error
     const remedy = isInUserNamespace()
-      ? `have the host give ${path} to this container`
+      ? `configure the host to pass ${path} into this container`
       : 'load the kernel module tun'
     throw new CodedError('unavailable', `${error.message}: ${remedy}`, {
       detail: error.detail,
@@ -102,7 +102,8 @@ function setUp(name: string, options: { readonly mtu: number; readonly mac?: str
   const netlink = new Netlink()
   try {
     const link = netlink.link(name)
-    if (link === undefined) throw new CodedError('internal', `TAP ${name} went away at once`)
+    if (link === undefined)
+      throw new CodedError('internal', `TAP ${name} disappeared immediately after it was created`)
     const { mtu, mac } = options
     netlink.setLink({ index: link.index, mtu, ...defined({ mac }) })
     return link.index

@@ -39,7 +39,7 @@ export class Sealer {
 
   /** Starts a message with this nonce. The encryption is queued, and runs in `finish`. */
   begin(nonce: number): void {
-    assert(!this.#isFreed, 'nothing is sealed with a key that was given up')
+    assert(!this.#isFreed, 'the key has not been freed')
     this.#syscalls.add(this.#callees.EVP_CipherInit_ex, this.#at, 0, 0, 0, nonce, 1)
   }
 
@@ -173,12 +173,15 @@ function openContext(
 ): bigint {
   const { cipher, key, isSealing } = options
   if (key.length !== cipherKeyBytes) {
-    throw new CodedError('internal', `a key has ${cipherKeyBytes} bytes, not ${key.length}`)
+    throw new CodedError('internal', `a key must have ${cipherKeyBytes} bytes, not ${key.length}`)
   }
   const context = calls.EVP_CIPHER_CTX_new()
   const kind = cipher === 'aes-256-gcm' ? calls.EVP_aes_256_gcm() : calls.EVP_chacha20_poly1305()
   const result = calls.EVP_CipherInit_ex(context, kind, null, key, null, isSealing ? 1 : 0)
   if (result === 1) return context
   calls.EVP_CIPHER_CTX_free(context)
-  throw new CodedError('unavailable', `OpenSSL refuses ${cipher}: it may run in FIPS mode`)
+  throw new CodedError(
+    'unavailable',
+    `OpenSSL does not support ${cipher}; it may be running in FIPS mode`,
+  )
 }

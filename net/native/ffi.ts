@@ -359,7 +359,8 @@ export function hasErrno(error: unknown, ...names: readonly string[]): error is 
  * zero byte.
  */
 export function cString(text: string): Buffer {
-  if (text.includes('\0')) throw new CodedError('invalid-argument', 'a path has no zero byte')
+  if (text.includes('\0'))
+    throw new CodedError('invalid-argument', 'a path must not contain a zero byte')
   return Buffer.from(`${text}\0`)
 }
 

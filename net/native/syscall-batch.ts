@@ -61,7 +61,7 @@ export class SyscallBatch {
     if (code === undefined) {
       throw new CodedError(
         'unavailable',
-        `no syscall batches on ${process.arch}: x64 or arm64 is needed`,
+        `syscall batches are not supported on ${process.arch}: x64 or arm64 is required`,
       )
     }
     this.#table = this.#memory.address(0)

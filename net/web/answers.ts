@@ -12,7 +12,7 @@ export interface OwnAnswer {
 
 export const busy: OwnAnswer = {
   status: 503,
-  text: 'too many requests wait on this node',
+  text: 'too many requests are waiting on this node; try again later',
   fields: ['Retry-After', '1'],
 }
 

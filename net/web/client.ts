@@ -182,7 +182,7 @@ export class WebClient {
     }
     const found = findRoute(site, target)
     if (found === undefined)
-      return { status: 404, text: `no service answers for this path of ${name}` }
+      return { status: 404, text: `no service is configured for this path of ${name}` }
     if (found === 'ambiguous') return ambiguous
     return { route: found.route, target: found.target, site }
   }
@@ -191,7 +191,7 @@ export class WebClient {
     const { scheme } = this.#arrival
     const site = sites.find(name)
     if (site === undefined && !this.#host.isShared(scheme)) {
-      return { status: 404, text: `no service of this cluster has the name ${name}` }
+      return { status: 404, text: `no service in this cluster has the host name ${name}` }
     }
     if (site === undefined || scheme === 'http') return site ?? misdirected
     if (site.certificate === undefined) return misdirected
@@ -349,16 +349,19 @@ function redirect(name: string, target: string): OwnAnswer {
 function ask(realm: string): OwnAnswer {
   const quoted = realm.replaceAll(/[^ -~]/g, '?').replaceAll(/["\\]/g, '\\$&')
   const fields = ['WWW-Authenticate', `Basic realm="${quoted}", charset="UTF-8"`]
-  return { status: 401, text: 'this needs a name and a password', fields }
+  return { status: 401, text: 'a user name and password are required', fields }
 }
 
 function greedy({ serviceName, policy }: Upstream): OwnAnswer {
-  const text = `service ${serviceName} takes ${policy.clientConnectionsMax} connections of one address`
+  const text = `service ${serviceName} allows at most ${policy.clientConnectionsMax} connections per client address`
   return { status: 429, text }
 }
 
-const misdirected: OwnAnswer = { status: 421, text: 'this name needs a connection of its own' }
+const misdirected: OwnAnswer = {
+  status: 421,
+  text: 'this host name cannot be served on this connection; open a new connection',
+}
 const ambiguous: OwnAnswer = {
   status: 400,
-  text: 'bad request: this path can be read as one that leads elsewhere; write it plainly',
+  text: 'bad request: the path is ambiguous; remove dot segments, encoded slashes and repeated slashes',
 }

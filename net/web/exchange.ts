@@ -123,7 +123,7 @@ export class Exchange implements RequestSink, LinkUser {
 
   onLink(link: TaskLink | undefined): void {
     if (link === undefined) {
-      const text = `no task of service ${this.serviceName} takes requests now`
+      const text = `no task of service ${this.serviceName} is accepting requests`
       return this.answer({ status: 503, text, fields: ['Retry-After', '5'] })
     }
     const request = link.connection.send(present(this.#head, 'its head'), new TaskSide(this))
@@ -213,10 +213,10 @@ export class Exchange implements RequestSink, LinkUser {
     const service = `a task of service ${this.serviceName}`
     link.hasFailed ||= !link.hasAnswered && !isUntouched
     if (link.isTimedOut)
-      return this.answer({ status: 504, text: `${service} was silent for too long` })
+      return this.answer({ status: 504, text: `${service} did not respond in time` })
     const isHarmless = isUntouched ? copy !== 'lost' : !this.isFragile && !this.#hasInterim
     if (!isHarmless || this.avoided !== undefined) {
-      return this.answer({ status: 502, text: `${service} gave no answer in HTTP` })
+      return this.answer({ status: 502, text: `${service} did not send a valid HTTP response` })
     }
     this.avoided = link.taskId
     this.#state = 'held'

@@ -265,6 +265,6 @@ export class Listener {
  * ports.
  */
 function refuse({ stream }: WebClient, scheme: Scheme): void {
-  const text = `bad request: this port speaks ${scheme.toUpperCase()}, ask for ${scheme}://...`
+  const text = `bad request: this port serves ${scheme.toUpperCase()}; use ${scheme}://...`
   answerAndClose(stream, { status: 400, text })
 }

@@ -111,14 +111,15 @@ export class TlsContexts {
     if (isGood) return context
     const reason = takeOpenSslError()
     calls.SSL_CTX_free(context)
-    throw new CodedError('invalid-argument', `OpenSSL does not take its certificate: ${reason}`)
+    throw new CodedError('invalid-argument', `OpenSSL rejected the certificate: ${reason}`)
   }
 }
 
 function makeContext(method: bigint): bigint {
   const calls = openSsl()
   const context = calls.SSL_CTX_new(method)
-  if (context === 0n) throw new CodedError('unavailable', `no TLS context: ${takeOpenSslError()}`)
+  if (context === 0n)
+    throw new CodedError('unavailable', `cannot create a TLS context: ${takeOpenSslError()}`)
   calls.SSL_CTX_ctrl(context, SSL_CTRL_SET_MIN_PROTO_VERSION, TLS1_2_VERSION, null)
   // Releasing the buffers saves 34 kB for each idle connection.
   calls.SSL_CTX_ctrl(

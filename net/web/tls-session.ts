@@ -69,7 +69,8 @@ export class TlsSession {
   constructor(engine: TlsEngine, context: bigint, serverName?: string) {
     const { calls, inbox, outbox } = engine
     const ssl = calls.SSL_new(context)
-    if (ssl === 0n) throw new CodedError('unavailable', `no TLS session: ${takeOpenSslError()}`)
+    if (ssl === 0n)
+      throw new CodedError('unavailable', `cannot create a TLS session: ${takeOpenSslError()}`)
     this.#engine = engine
     this.#ssl = ssl
     this.#sslAt = Number(ssl)

@@ -131,9 +131,9 @@ export class TunnelRelay
         if (isClient) this.noteTaskGone(false)
         return this.#close(true)
       case frame.credit:
-        if (length !== 4) return tunnel.breakOff('gives credit that is no number')
+        if (length !== 4) return tunnel.breakOff('sent a malformed credit frame')
         this.#credit += tunnel.input.view.getUint32(at)
-        if (this.#credit > 2 ** 31) return tunnel.breakOff('gives too much credit')
+        if (this.#credit > 2 ** 31) return tunnel.breakOff('granted too much credit')
         return this.#resume()
       case frame.drain:
         if (isClient && this.#plan.resetPair === undefined) this.#endSilent(false)
@@ -203,9 +203,10 @@ export class TunnelRelay
 
   #receive(at: number, length: number): void {
     const { tunnel, fd, tools, isClient } = this.#plan
-    if (this.#hasTunnelEnded) return tunnel.breakOff('sends data after its end')
+    if (this.#hasTunnelEnded)
+      return tunnel.breakOff('sent data after closing its side of the stream')
     if (this.#backlog.length + this.#ungrantedBytes + length > this.#windowBytes) {
-      return tunnel.breakOff(`sends more than the ${this.#windowBytes} bytes of its window`)
+      return tunnel.breakOff(`sent more than its window of ${this.#windowBytes} bytes`)
     }
     this.noteBytes(length, !isClient)
     let sent = 0

@@ -181,7 +181,8 @@ export class IngressTunnel implements PolledDescriptor {
   start(): void {
     const { fd, rest, tools, hasAes } = this.#options
     const isWatched = tools.poller.add(fd, socketEvents, this)
-    if (!isWatched) return this.#end(new CodedError('unavailable', 'the kernel can watch no more'))
+    if (!isWatched)
+      return this.#end(new CodedError('unavailable', 'the kernel cannot watch any more sockets'))
     this.write(frame.hello, 0, Uint8Array.of(helloFlags.flows | (hasAes ? helloFlags.aes : 0)))
     assert(rest.length <= inBytes, 'what was read before is less than a record')
     this.input.bytes.set(rest)
@@ -389,7 +390,12 @@ export class IngressTunnel implements PolledDescriptor {
     if (this.#at - this.#recordAt + frameBytes > recordBytesMax) this.#seal()
     this.#compact()
     if (this.#isOpen && this.#at + frameBytes + inPlaceOverheadBytes > outBytes) {
-      this.#end(new CodedError('resource-exhausted', 'the peer asks and does not read'))
+      this.#end(
+        new CodedError(
+          'resource-exhausted',
+          'the peer sends requests but does not read the responses',
+        ),
+      )
     }
     // The tunnel is closed, but the caller still needs a valid offset to write to.
     if (!this.#isOpen) return 0
@@ -493,11 +499,12 @@ export class IngressTunnel implements PolledDescriptor {
     let at = 0
     while (this.#isOpen && this.#filled - at >= inPlaceHeaderBytes) {
       const length = inPlaceLength(this.input, at)
-      if (length > recordBytesMax) return this.#end(broken(`announces a record of ${length} bytes`))
+      if (length > recordBytesMax)
+        return this.#end(broken(`announced an oversized record of ${length} bytes`))
       const end = at + inPlaceOverheadBytes + length
       if (end > this.#filled) break
       if (!this.#opener.open(this.input, at))
-        return this.#end(broken('sends what does not decrypt'))
+        return this.#end(broken('sent a record that cannot be decrypted'))
       this.#takeFrames(at + inPlaceHeaderBytes, length)
       at = end
     }
@@ -510,12 +517,12 @@ export class IngressTunnel implements PolledDescriptor {
     const end = from + bytes
     for (let at = from; at < end && this.#isOpen; ) {
       const payloadAt = at + frameHeaderBytes
-      if (payloadAt > end) return this.#end(broken('sends half a frame'))
+      if (payloadAt > end) return this.#end(broken('sent an incomplete frame'))
       const id = view.getUint32(at)
       const type = view.getUint8(at + 4)
       const length = view.getUint32(at + 4) & 0xff_ffff
       if (payloadAt + length > end) {
-        return this.#end(broken(`announces a frame of ${length} bytes in a shorter record`))
+        return this.#end(broken(`announced a frame of ${length} bytes in a shorter record`))
       }
       if (type === frame.open || type === frame.openFlow)
         this.#takeOpen(type, id, payloadAt, length)
@@ -537,10 +544,11 @@ export class IngressTunnel implements PolledDescriptor {
   }
 
   #takeOpen(type: number, id: number, at: number, length: number): void {
-    if (id === 0 || this.#isOwn(id)) return this.#end(broken(`opens stream ${id}, not its own`))
-    if (this.#isUsed(id)) return this.#end(broken(`opens stream ${id} twice`))
+    if (id === 0 || this.#isOwn(id))
+      return this.#end(broken(`opened stream ${id}, an ID that it may not use`))
+    if (this.#isUsed(id)) return this.#end(broken(`opened stream ${id} twice`))
     const to = readTarget(this.input.bytes.subarray(at, at + length))
-    if (to === undefined) return this.#end(broken('asks for a task in an unknown form'))
+    if (to === undefined) return this.#end(broken('requested a task in an unknown format'))
     const isFlow = type === frame.openFlow
     const hasRoom = isFlow
       ? this.#flows.size - this.#ownFlows < flowsMax

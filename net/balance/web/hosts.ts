@@ -185,7 +185,7 @@ export class Hosts {
     const { onFatal = rethrow, log } = this.#options
     try {
       const tools = tryRelayTools()
-      if (tools === undefined) throw new Error('it allows no system calls')
+      if (tools === undefined) throw new Error('the socket poller cannot be created')
       const thread = new WebThread({
         ...this.#options,
         onFatal,
@@ -201,7 +201,7 @@ export class Hosts {
       this.#thread = thread
       this.fault = undefined
     } catch (error) {
-      const reason = `${noThread}: ${reasonOf(error)}; tried again every few seconds`
+      const reason = `${noThread}: ${reasonOf(error)}; the agent retries every few seconds`
       if (reason !== this.fault) log('error', 'hosts.not-served', { reason })
       this.fault = reason
     }

@@ -215,6 +215,6 @@ export class WebThread {
       this.#book({ type: 'used', id, bytesIn: 0, bytesOut: 0, end: 'aborted' })
     }
     if (this.#isEnding) return
-    this.#options.onFatal(new CodedError('internal', 'the web thread has ended'))
+    this.#options.onFatal(new CodedError('internal', 'the web thread exited unexpectedly'))
   }
 }

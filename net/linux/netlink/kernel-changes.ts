@@ -37,7 +37,7 @@ export function watchKernelChanges(onChange: () => void): void {
 }
 
 function listen(family: number, groups: readonly number[], onChange: () => void): void {
-  const what = `news of netlink family ${family}`
+  const what = `subscribe to notifications of netlink family ${family}`
   const fd = checked(what, libc().socket(AF_NETLINK, SOCK_RAW | SOCK_CLOEXEC, family))
   const address = Buffer.alloc(addressBytes)
   address.writeUInt16LE(AF_NETLINK, 0)

@@ -172,7 +172,7 @@ export function checkedLinkName(name: string): string {
   if (linkName.test(name) && Buffer.byteLength(name) <= 15) return name
   throw new CodedError(
     'invalid-argument',
-    `link name ${JSON.stringify(name)}: 1 to 15 bytes without "/", ":" or blanks`,
+    `link name ${JSON.stringify(name)} must have 1 to 15 bytes and must not contain "/", ":" or white space`,
   )
 }
 
@@ -283,7 +283,7 @@ export function macBytes(mac: string): Uint8Array {
   if (bytes === undefined) {
     throw new CodedError(
       'invalid-argument',
-      `MAC ${JSON.stringify(mac)}: six bytes like 02:42:0a:..`,
+      `MAC address ${JSON.stringify(mac)} must have six bytes, such as 02:42:0a:00:01:05`,
     )
   }
   return bytes

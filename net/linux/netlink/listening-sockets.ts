@@ -72,7 +72,7 @@ function askFamily(socket: NetlinkSocket, family: number): readonly ListeningSoc
   header.writeUInt32LE(1 << TCP_LISTEN, 4)
   const request = { type: SOCK_DIAG_BY_FAMILY, flags: 0, header, attributes: [] }
   // struct inet_diag_msg: the port at 4, the address at 8, the inode at 68.
-  return socket.dump('list sockets that listen', request).flatMap((body) => {
+  return socket.dump('list listening sockets', request).flatMap((body) => {
     const ip = parseIp(decodeIp(body.subarray(8, family === AF_INET ? 12 : 24)) ?? '')
     return ip === undefined
       ? []

@@ -164,7 +164,7 @@ function writeAttributes(bytes: Buffer, start: number, attributes: readonly Attr
     if (length > attributeBytesMax) {
       throw new CodedError(
         'too-large',
-        `netlink attribute ${type}: ${length} bytes, at most ${attributeBytesMax}; send it in parts`,
+        `netlink attribute ${type} has ${length} bytes, but the limit is ${attributeBytesMax}; send it in parts`,
       )
     }
     bytes.writeUInt16LE(length, at)
@@ -228,7 +228,7 @@ function damaged(what: string, place: { at: number; length: number; left: number
   const { at, length, left } = place
   return new CodedError(
     'damaged-data',
-    `netlink: the ${what} at ${at} says ${length} bytes, and ${left} are left`,
+    `netlink: the ${what} at ${at} claims ${length} bytes, but ${left} are left`,
   )
 }
 

@@ -119,7 +119,7 @@ export class NetlinkSocket {
     }
     throw new CodedError(
       'unavailable',
-      `${what}: changed during each of ${dumpAttemptsMax} readings; try again later`,
+      `${what}: the table changed during each of ${dumpAttemptsMax} attempts to read it; try again later`,
     )
   }
 
@@ -130,7 +130,10 @@ export class NetlinkSocket {
     while (dump.end === undefined) {
       collectDump(dump, this.#receive(what))
       if (dump.bytes > dumpBytesMax) {
-        throw new CodedError('too-large', `${what}: a table of more than ${dumpBytesMax} bytes`)
+        throw new CodedError(
+          'too-large',
+          `${what}: the table exceeds the limit of ${dumpBytesMax} bytes`,
+        )
       }
     }
     throwUnlessDone(what, dump.end)
@@ -172,7 +175,7 @@ export class NetlinkSocket {
     if (bytes.length > batchBytesMax) {
       throw new CodedError(
         'too-large',
-        `${what}: ${bytes.length} bytes in one piece, at most ${batchBytesMax}; send it in parts`,
+        `${what}: the batch has ${bytes.length} bytes, but the limit is ${batchBytesMax}; send it in parts`,
       )
     }
     // The kernel rejects a datagram that is larger than the send buffer, which is 200 kB by
@@ -195,7 +198,7 @@ export class NetlinkSocket {
     if (length > replyBuffer.length) {
       throw new CodedError(
         'too-large',
-        `${what}: an answer of ${length} bytes, at most ${replyBuffer.length}`,
+        `${what}: the reply has ${length} bytes, but the limit is ${replyBuffer.length}`,
       )
     }
     return parseReplies(Buffer.from(replyBuffer.subarray(0, length)))

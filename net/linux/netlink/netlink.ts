@@ -113,7 +113,7 @@ export class Netlink {
     const header = linkHeader(typeof which === 'number' ? { index: which } : {})
     const attributes = typeof which === 'number' ? [] : encodeLinkName(which)
     const request = requestOf(RTM_GETLINK, 0, { header, attributes })
-    const bodies = unless('ENODEV', () => this.#socket.request(`look at link ${which}`, request))
+    const bodies = unless('ENODEV', () => this.#socket.request(`get link ${which}`, request))
     const [body] = bodies ?? []
     return body === undefined ? undefined : decodeLink(body)
   }

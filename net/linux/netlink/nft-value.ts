@@ -119,7 +119,7 @@ function ipBytes(value: NftValue, length: number): Buffer {
   const { bytes } = encodeIp(String(value))
   if (bytes.length === length) return bytes
   const version = length === 4 ? 4 : 6
-  throw new CodedError('invalid-argument', `nftables: ${value} is no IPv${version} address`)
+  throw new CodedError('invalid-argument', `nftables: ${value} is not an IPv${version} address`)
 }
 
 function ipText(bytes: Buffer): string {
@@ -153,5 +153,5 @@ function bounded(value: NftValue, max: number): number {
   if (typeof value === 'number' && Number.isInteger(value) && value >= 0 && value <= max) {
     return value
   }
-  throw new CodedError('invalid-argument', `nftables: ${value} is no number from 0 to ${max}`)
+  throw new CodedError('invalid-argument', `nftables: ${value} is not a number from 0 to ${max}`)
 }

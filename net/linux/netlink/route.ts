@@ -243,7 +243,7 @@ function scopeFor(type: RouteType, route: RouteChange): RouteScope {
 function typeNumber(type: RouteType): number {
   const number = routeTypes.indexOf(type)
   if (number > 0) return number
-  throw new CodedError('invalid-argument', `no route can be made of type ${type}`)
+  throw new CodedError('invalid-argument', `cannot create a route of type ${type}`)
 }
 
 /**

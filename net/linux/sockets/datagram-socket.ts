@@ -97,7 +97,7 @@ function adopt(fd: number): Socket {
 
 function connect(socket: Socket, { host, port }: SocketAddress): void {
   if (isIP(host) === 0 || !Number.isInteger(port) || port < 1 || port > 65_535) {
-    throw new CodedError('invalid-argument', `${host} port ${port}: no address for UDP`)
+    throw new CodedError('invalid-argument', `${host} port ${port} is not a valid UDP address`)
   }
   try {
     socket.connectSync(port, host)

@@ -15,7 +15,7 @@ export interface IpBytes {
 export function encodeIp(text: string): IpBytes {
   const ip = parseIp(text)
   if (ip === undefined) {
-    throw new CodedError('invalid-argument', `${JSON.stringify(text)} is no IP address`)
+    throw new CodedError('invalid-argument', `${JSON.stringify(text)} is not an IP address`)
   }
   const digits = ip.version === 4 ? 8 : 32
   const bytes = Buffer.from(ip.value.toString(16).padStart(digits, '0'), 'hex')
@@ -29,7 +29,10 @@ export function encodeIp(text: string): IpBytes {
 export function encodeCidr(text: string): IpBytes & { readonly prefix: number } {
   const cidr = parseCidr(text)
   if (cidr === undefined) {
-    throw new CodedError('invalid-argument', `${JSON.stringify(text)} is no address with prefix`)
+    throw new CodedError(
+      'invalid-argument',
+      `${JSON.stringify(text)} is not an IP address with a prefix length`,
+    )
   }
   return { ...encodeIp(formatIp(cidr.ip)), prefix: cidr.prefix }
 }

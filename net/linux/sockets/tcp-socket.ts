@@ -27,7 +27,7 @@ export function openSocket(options: SocketConstructorOpts): Socket {
 export function dialTcp({ host, port }: SocketAddress): Socket {
   if (Number.isInteger(port) && port > 0 && port < 65_536)
     return openSocket({}).connect({ host, port })
-  throw new CodedError('invalid-argument', `${host}: ${port} is no port, these are 1 to 65535`)
+  throw new CodedError('invalid-argument', `${host}: ${port} is not a valid port; use 1 to 65535`)
 }
 
 export interface TcpServerOptions extends ServerOpts {

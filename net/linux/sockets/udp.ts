@@ -169,7 +169,8 @@ function openFamily(family: 4 | 6, options: UdpSocketOptions): Bound {
   const host = options.host ?? (family === 4 ? '0.0.0.0' : '::')
   const where = `UDP port ${options.port} of ${host}`
   const address = encodeDualStackAddress(family, { host, port: options.port })
-  if (address === undefined) throw new CodedError('invalid-argument', `${host} is no IP address`)
+  if (address === undefined)
+    throw new CodedError('invalid-argument', `${host} is not an IP address`)
   const calls = libc()
   const domain = family === 4 ? AF_INET : AF_INET6
   const fd = checked(

@@ -119,7 +119,11 @@ class Http1Client implements ClientConnection, ByteStreamUser {
     }
     if (this.#state !== 'head' || nowMs - (this.#headAtMs ?? nowMs) < headMsMax) return
     if (this.#collector.isEmpty) this.#close()
-    else this.#refuse({ status: 408, text: `no whole request within ${headMsMax / 1_000} s` })
+    else
+      this.#refuse({
+        status: 408,
+        text: `the request headers did not arrive within ${headMsMax / 1_000} seconds`,
+      })
   }
 
   retire(): void {
@@ -248,7 +252,7 @@ class Http1Client implements ClientConnection, ByteStreamUser {
     if (this.#state !== 'body' || !this.#body.isOver) return at
     if (this.#body.state === 'bad') {
       if (turn?.hasAnswer === true) this.#breakOff()
-      else this.#refuse({ status: 400, text: 'bad request: its body is no sequence of chunks' })
+      else this.#refuse({ status: 400, text: 'bad request: the chunked body is malformed' })
       return at
     }
     this.#state = 'waiting'
@@ -331,6 +335,9 @@ function missingLength({ method }: Turn, { status, length, fields }: ResponseHea
 }
 
 const faults: Readonly<Record<'too-long' | 'bare-lf', OwnAnswer>> = {
-  'too-long': { status: 431, text: `a head has at most ${headBytesMax} bytes` },
+  'too-long': {
+    status: 431,
+    text: `the request headers exceed the limit of ${headBytesMax} bytes`,
+  },
   'bare-lf': { status: 400, text: 'bad request: a line ends without CR' },
 }

@@ -137,23 +137,26 @@ export function readRequestHead(text: string): ReadRequest | Refusal {
   const [line, method = '', rawTarget = '', version] = requestLine.exec(text) ?? []
   if (line === undefined) return bad('the first line is not METHOD TARGET HTTP/1.1')
   if (version !== '1.1' && version !== '1.0') {
-    return { status: 505, text: `HTTP/${version} is not spoken in this way: use HTTP/1.1` }
+    return {
+      status: 505,
+      text: `HTTP/${version} is not supported on this connection: use HTTP/1.1`,
+    }
   }
-  if (!methods.has(method)) return { status: 501, text: 'this method is not passed on' }
+  if (!methods.has(method)) return { status: 501, text: 'this method is not supported' }
   strictLines.lastIndex = line.length
   if (!strictLines.test(text))
-    return bad('a field is not NAME: VALUE on one line that ends with CRLF')
+    return bad('each header must be NAME: VALUE on one line that ends with CRLF')
   const sorted = new SortedFields(text, line.length)
   if (sorted.count > fieldsMax) {
-    return { status: 431, text: `${sorted.count} fields are more than ${fieldsMax}` }
+    return { status: 431, text: `${sorted.count} headers exceed the limit of ${fieldsMax}` }
   }
   if (sorted.longestName > nameBytesMax)
-    return bad(`a field's name has more than ${nameBytesMax} bytes`)
+    return bad(`a header name has more than ${nameBytesMax} bytes`)
   const [host = ''] = sorted.hosts
   if (sorted.hosts.length !== 1 || !hostAndPort.test(host))
-    return bad('it needs one Host with a name')
+    return bad('exactly one valid Host header is required')
   const target = originForm({ method, target: rawTarget, host })
-  if (target === undefined) return bad('its target is no path of that Host')
+  if (target === undefined) return bad('the target is not a path on the host in the Host header')
   const isOld = version === '1.0'
   const length = requestLength(sorted, isOld)
   if (typeof length !== 'number') return length
@@ -181,11 +184,11 @@ function originForm(line: { method: string; target: string; host: string }): str
 function requestLength({ lengths, codings }: SortedFields, isOld: boolean): number | Refusal {
   const [length = '0'] = lengths
   if (lengths.length + (codings === undefined ? 0 : 1) > 1)
-    return bad('it has more than one length')
+    return bad('the body length is specified more than once')
   if (codings === undefined)
-    return decimal.test(length) ? Number(length) : bad('its length is no number')
-  if (isOld) return bad('HTTP/1.0 has no Transfer-Encoding')
-  return codings === 'chunked' ? unknownLength : bad('its Transfer-Encoding is not "chunked"')
+    return decimal.test(length) ? Number(length) : bad('Content-Length is not a number')
+  if (isOld) return bad('HTTP/1.0 does not support Transfer-Encoding')
+  return codings === 'chunked' ? unknownLength : bad('Transfer-Encoding must be "chunked"')
 }
 
 /**

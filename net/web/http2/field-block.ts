@@ -91,10 +91,10 @@ export function parseRequestHead(block: FieldBlock): RequestHead | Refusal {
   const authority = block.authority ?? host ?? ''
   const length = block.isEnd ? 0 : Number(block.contentLength ?? unknownLength)
   if (block.isTooLarge) {
-    const text = `a request's head has at most ${headBytesMax} bytes and ${fieldsMax} fields`
+    const text = `the request headers exceed the limit of ${headBytesMax} bytes or ${fieldsMax} fields`
     return { status: 431, text }
   }
-  if (!methods.has(method)) return { status: 501, text: 'this method is not passed on' }
+  if (!methods.has(method)) return { status: 501, text: 'this method is not supported' }
   // For other schemes nghttp2 accepts any path, including one that HTTP/1.1 would read as a URL of
   // another host.
   if (block.scheme !== 'https' && block.scheme !== 'http') {

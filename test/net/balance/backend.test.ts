@@ -36,7 +36,7 @@ function pick(pool: BackendPool, nowMs = 0, tried = none): string | undefined {
   return pool.pick(nowMs, tried)?.place.taskId
 }
 
-t.test('equals take turns', async (t) => {
+t.test('equally loaded backends are chosen in rotation', async (t) => {
   const pool = poolOf('a', 'b', 'c')
   t.strictSame(
     [1, 2, 3, 4].map(() => pick(pool)),
@@ -44,7 +44,7 @@ t.test('equals take turns', async (t) => {
   )
 })
 
-t.test('the one with the fewest connections is chosen', async (t) => {
+t.test('the backend with the fewest connections is chosen', async (t) => {
   const pool = poolOf('a', 'b')
   const [a, b] = pool.all()
   a?.flows.add({ ...flow })
@@ -53,14 +53,14 @@ t.test('the one with the fewest connections is chosen', async (t) => {
   t.strictSame([pick(pool), pick(pool)], ['b', 'b'])
 })
 
-t.test('a connection that is being made counts as one', async (t) => {
+t.test('a connection attempt in progress counts as a connection', async (t) => {
   const pool = poolOf('a', 'b')
   for (const backend of pool.all()) backend.connecting = backend.place.taskId === 'a' ? 1 : 0
   t.strictSame([pick(pool), pick(pool)], ['b', 'b'])
 })
 
 t.test(
-  'one that failed is left aside for a second, then longer, then is back at once',
+  'a failed backend is skipped for a growing time, and a success restores it immediately',
   async (t) => {
     const pool = poolOf('a', 'b')
     const a = pool.all().find((backend) => backend.place.taskId === 'a') as TaskBackend
@@ -74,18 +74,18 @@ t.test(
   },
 )
 
-t.test('if all failed, one of them is tried all the same', async (t) => {
+t.test('a backend is still chosen if all backends have failed', async (t) => {
   const pool = poolOf('a')
   for (const backend of pool.all()) noteFailure(backend, 0)
   t.equal(pick(pool, 1), 'a')
 })
 
-t.test('one that was tried is not picked again', async (t) => {
+t.test('a backend that was already tried is not chosen again', async (t) => {
   const pool = poolOf('a', 'b')
   t.equal(pick(pool, 0, new Set(pool.all())), undefined)
 })
 
-t.test('one that left the table stays known as long as it is in use', async (t) => {
+t.test('a removed backend stays in the pool while it is in use', async (t) => {
   const pool = poolOf('a', 'b')
   const a = pool.all().find((backend) => backend.place.taskId === 'a') as TaskBackend
   const open = { ...flow }
@@ -102,19 +102,22 @@ function remote(name: string): BackendAddress {
   return { taskId: asId<TaskId>(name), nodeId: asId<NodeId>('other'), port: 80 }
 }
 
-t.test('with prefer=local the others are chosen only when none here takes any', async (t) => {
-  const pool = new BackendPool()
-  const policy = { prefer: 'local', affinity: 'none' } as const
-  pool.set([remote('far'), address('a'), address('b')], policy)
-  const here = pool.all().filter(({ place }) => 'address' in place)
-  for (const backend of here) backend.flows.add({ ...flow })
-  t.strictSame([pick(pool), pick(pool), pick(pool)].sort(), ['a', 'a', 'b'])
-  t.equal(pool.pick(0, new Set(here))?.place.taskId, 'far')
-  for (const backend of here) noteFailure(backend, 0)
-  t.equal(pick(pool), 'far')
-  pool.set([remote('far'), address('a')])
-  t.equal(pick(pool), 'far', 'the next table may say otherwise')
-})
+t.test(
+  'with prefer=local, a remote backend is chosen only if no local one is available',
+  async (t) => {
+    const pool = new BackendPool()
+    const policy = { prefer: 'local', affinity: 'none' } as const
+    pool.set([remote('far'), address('a'), address('b')], policy)
+    const here = pool.all().filter(({ place }) => 'address' in place)
+    for (const backend of here) backend.flows.add({ ...flow })
+    t.strictSame([pick(pool), pick(pool), pick(pool)].sort(), ['a', 'a', 'b'])
+    t.equal(pool.pick(0, new Set(here))?.place.taskId, 'far')
+    for (const backend of here) noteFailure(backend, 0)
+    t.equal(pick(pool), 'far')
+    pool.set([remote('far'), address('a')])
+    t.equal(pick(pool), 'far', 'a new table can change the policy')
+  },
+)
 
 const clients = Array.from({ length: 300 }, (_, at) => `10.0.${at >> 8}.${at & 255}`)
 const sticky = { prefer: 'even', affinity: 'client' } as const
@@ -123,7 +126,7 @@ function choices(pool: BackendPool): readonly (string | undefined)[] {
   return clients.map((client) => pool.pick(0, none, client)?.place.taskId)
 }
 
-t.test('with affinity=client a client stays with its task, whichever node it asks', async (t) => {
+t.test('with affinity=client, every node sends a client to the same task', async (t) => {
   const [one, other] = [new BackendPool(), new BackendPool()]
   one.set(['a', 'b', 'c', 'd'].map(address), sticky)
   other.set([remote('d'), remote('b'), address('a'), remote('c')], sticky)
@@ -135,23 +138,20 @@ t.test('with affinity=client a client stays with its task, whichever node it ask
   t.equal(one.pick(0, none, '::ffff:10.0.0.7'), one.pick(0, none, '10.0.0.7'))
 })
 
-t.test(
-  'a task that comes takes clients from the others, one that goes moves only its',
-  async (t) => {
-    const pool = new BackendPool()
-    pool.set(['a', 'b', 'c'].map(address), sticky)
-    const before = choices(pool)
-    pool.set(['a', 'b', 'c', 'new'].map(address), sticky)
-    const moved = choices(pool).filter((choice, at) => choice !== before[at])
-    t.ok(moved.length > 45 && moved.length < 105, `${moved.length} of 300 moved`)
-    t.ok(moved.every((choice) => choice === 'new'))
-    pool.set(['a', 'c'].map(address), sticky)
-    const after = choices(pool)
-    t.ok(after.every((choice, at) => before[at] === 'b' || before[at] === choice))
-  },
-)
+t.test('adding or removing a task moves only the clients of that task', async (t) => {
+  const pool = new BackendPool()
+  pool.set(['a', 'b', 'c'].map(address), sticky)
+  const before = choices(pool)
+  pool.set(['a', 'b', 'c', 'new'].map(address), sticky)
+  const moved = choices(pool).filter((choice, at) => choice !== before[at])
+  t.ok(moved.length > 45 && moved.length < 105, `${moved.length} of 300 moved`)
+  t.ok(moved.every((choice) => choice === 'new'))
+  pool.set(['a', 'c'].map(address), sticky)
+  const after = choices(pool)
+  t.ok(after.every((choice, at) => before[at] === 'b' || before[at] === choice))
+})
 
-t.test('one that takes connections and breaks them rests after the third', async (t) => {
+t.test('a backend is avoided after it breaks three connections in a row', async (t) => {
   const pool = poolOf('a', 'b')
   const a = pool.all().find((backend) => backend.place.taskId === 'a') as TaskBackend
   const breakOne = (nowMs: number): void => {
@@ -170,7 +170,7 @@ t.test('one that takes connections and breaks them rests after the third', async
   t.strictSame([pick(pool, 2_999), pick(pool, 2_999)].sort(), ['a', 'b'])
 })
 
-t.test('a client whose requests break connections cannot make most tasks rest', async (t) => {
+t.test('a client that provokes broken connections cannot exclude most backends', async (t) => {
   const pool = poolOf('a', 'b', 'c')
   for (const backend of pool.all().slice(0, 2)) {
     for (let at = 0; at < 3; at++) noteBreak(backend, 0)

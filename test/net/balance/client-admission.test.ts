@@ -17,7 +17,7 @@ function open(
   return new ClientAdmission({ clock, limits, descriptors }, () => silentFlows)
 }
 
-t.test('a full port refuses, until somebody is gone', async (t) => {
+t.test('a full port rejects clients until one disconnects', async (t) => {
   const admission = open({ portMax: 2 })
   t.same(
     ['192.0.2.1', '192.0.2.2', '192.0.2.3'].map((address) => admission.admit(address)),
@@ -28,7 +28,7 @@ t.test('a full port refuses, until somebody is gone', async (t) => {
   t.match(admission, { count: 2, refused: 1 })
 })
 
-t.test('one address has its share, but for balancers, who speak for many', async (t) => {
+t.test('the limit per address applies to all clients except trusted load balancers', async (t) => {
   const admission = open()
   const trustedProxies = ['192.0.2.9/32']
   admission.setPolicy({ ...defaultIngressPolicy, clientConnectionsMax: 1, trustedProxies })
@@ -38,7 +38,7 @@ t.test('one address has its share, but for balancers, who speak for many', async
   t.ok(admission.admit('192.0.2.9') && admission.admit('192.0.2.9'))
 })
 
-t.test('no more than the process has descriptors for', async (t) => {
+t.test('the number of clients is limited by the available descriptors', async (t) => {
   // Each connection needs two descriptors, and a quarter of all descriptors is reserved.
   const admission = open({ openFilesMax: 8 })
   t.same(
@@ -47,7 +47,7 @@ t.test('no more than the process has descriptors for', async (t) => {
   )
 })
 
-t.test('clients that have sent nothing for long make room', async (t) => {
+t.test('a full port closes connections that have been unused for a long time', async (t) => {
   const ended: string[] = []
   const flow = (name: string, activeAtMs: number): ClientFlow => ({
     activeAtMs: () => activeAtMs,

@@ -27,7 +27,7 @@ const isOpen = (fd: number): boolean => libc().fcntl(fd, 1, 0n) !== -1
 const pool = new BackendPool()
 pool.set([{ taskId: asId<TaskId>('a'), address: '10.0.0.1', port: 80 }])
 
-t.test('a relay that cannot be watched ends, and leaves no descriptor', async (t) => {
+t.test('a relay that cannot be watched closes both descriptors', async (t) => {
   const [client, task] = [openSocketPair(), openSocketPair()]
   const backend = pool.pick(0, new Set())
   if (backend === undefined) throw new Error('there is one')
@@ -46,7 +46,7 @@ t.test('a relay that cannot be watched ends, and leaves no descriptor', async (t
   t.same([client.own, task.own].map(isOpen), [false, false])
 })
 
-t.test('so does a socket for datagrams', async (t) => {
+t.test('a datagram socket that cannot be watched closes its descriptor and throws', async (t) => {
   const poller = new FullPoller()
   poller.add()
   const tools = new RelayTools(poller, new SocketCalls())

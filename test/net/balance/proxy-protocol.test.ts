@@ -49,12 +49,16 @@ for (const { name, version, pair, bytes } of headers) {
     const asked = Buffer.concat([bytes, Buffer.from('GET / HTTP/1.1')])
     t.same(parseProxyHeader(asked), { length: bytes.length, pair })
     for (let length = 0; length < bytes.length; length++) {
-      t.equal(parseProxyHeader(bytes.subarray(0, length)), undefined, `${length} bytes: more`)
+      t.equal(
+        parseProxyHeader(bytes.subarray(0, length)),
+        undefined,
+        `${length} bytes are incomplete`,
+      )
     }
   })
 }
 
-t.test('a client of the other family is written as IPv6', async (t) => {
+t.test('an address pair with mixed IP versions is written as IPv6', async (t) => {
   const pair = { source: pair4.source, destination: pair6.destination }
   for (const version of ['v1', 'v2'] as const) {
     t.same(parseProxyHeader(encodeProxyHeader(version, pair))?.pair, pair, version)
@@ -64,27 +68,27 @@ t.test('a client of the other family is written as IPv6', async (t) => {
 const silent = [
   { name: 'UNKNOWN', bytes: Buffer.from('PROXY UNKNOWN ffff::1 ::1 1 2\r\n') },
   { name: 'a health check', bytes: Buffer.from(`${signature}20000000`, 'hex') },
-  { name: 'a socket of Unix', bytes: Buffer.from(`${signature}21310001aa`, 'hex') },
+  { name: 'a Unix socket', bytes: Buffer.from(`${signature}21310001aa`, 'hex') },
 ]
 for (const { name, bytes } of silent) {
-  t.test(`a header may say nothing: ${name}`, async (t) => {
+  t.test(`a header without a client address is accepted: ${name}`, async (t) => {
     t.same(parseProxyHeader(bytes), { length: bytes.length })
   })
 }
 
-t.test('what follows the addresses is passed over', async (t) => {
+t.test('extra fields after the addresses are ignored', async (t) => {
   const bytes = Buffer.from(`${signature}21110010c0a80001c0a8000bdc0401bb03000100`, 'hex')
   t.same(parseProxyHeader(bytes), { length: 32, pair: pair4 })
 })
 
 const wrong = [
   { name: 'a request', bytes: Buffer.from('GET / HTTP/1.1\r\n') },
-  { name: 'another word', bytes: Buffer.from('PROXYING\r\n') },
-  { name: 'no address', bytes: Buffer.from('PROXY TCP4 300.1.1.1 1.1.1.1 1 2\r\n') },
+  { name: 'an unknown keyword', bytes: Buffer.from('PROXYING\r\n') },
+  { name: 'an invalid address', bytes: Buffer.from('PROXY TCP4 300.1.1.1 1.1.1.1 1 2\r\n') },
   { name: 'an address of the other family', bytes: Buffer.from('PROXY TCP4 ::1 ::2 1 2\r\n') },
-  { name: 'no port', bytes: Buffer.from('PROXY TCP4 1.1.1.1 1.1.1.1 1 70000\r\n') },
-  { name: 'a word too many', bytes: Buffer.from('PROXY TCP4 1.1.1.1 1.1.1.1 1 2 3\r\n') },
-  { name: 'no end', bytes: Buffer.from(`PROXY ${'x'.repeat(200)}`) },
+  { name: 'an invalid port', bytes: Buffer.from('PROXY TCP4 1.1.1.1 1.1.1.1 1 70000\r\n') },
+  { name: 'an extra word', bytes: Buffer.from('PROXY TCP4 1.1.1.1 1.1.1.1 1 2 3\r\n') },
+  { name: 'an unterminated line', bytes: Buffer.from(`PROXY ${'x'.repeat(200)}`) },
   { name: 'an unknown command', bytes: Buffer.from(`${signature}22110000`, 'hex') },
   {
     name: 'too short for its addresses',
@@ -93,7 +97,7 @@ const wrong = [
   { name: 'far too long', bytes: Buffer.from(`${signature}2111ffff`, 'hex') },
 ]
 for (const { name, bytes } of wrong) {
-  t.test(`refused: ${name}`, async (t) => {
+  t.test(`an invalid header is rejected: ${name}`, async (t) => {
     t.throws(() => parseProxyHeader(bytes), { code: 'invalid-argument' })
   })
 }

@@ -3,7 +3,7 @@
 import t from 'tap'
 import { createAsyncQueue } from '../../../net/base/async-queue.ts'
 
-t.test('items come out in order, also those that come while somebody waits', async (t) => {
+t.test('items are yielded in order, including those pushed while the reader waits', async (t) => {
   const ending = new AbortController()
   const queue = createAsyncQueue({
     signal: ending.signal,
@@ -25,7 +25,7 @@ t.test('items come out in order, also those that come while somebody waits', asy
   t.same(seen, ['a', 'b', 'c'])
 })
 
-t.test('a reader that is slow is told that there was more', async (t) => {
+t.test('a slow reader gets the summary item in place of the dropped items', async (t) => {
   const ending = new AbortController()
   const queue = createAsyncQueue({ signal: ending.signal, itemsMax: 2, summary: 'all' })
   for (const item of ['a', 'b', 'c', 'd', 'e']) queue.push(item)

@@ -25,7 +25,7 @@ async function settle(): Promise<void> {
   for (let turn = 0; turn < 10; turn++) await Promise.resolve()
 }
 
-t.test('two at a time, in order', async (t) => {
+t.test('a semaphore of two runs two operations at a time, in order', async (t) => {
   const slots = createSemaphore(2)
   const all = ['a', 'b', 'c', 'd'].map(work)
   const results = all.map((one) => slots.run(one.run, never))
@@ -39,7 +39,7 @@ t.test('two at a time, in order', async (t) => {
   t.strictSame(await Promise.all(results), ['a', 'b', 'c', 'd'])
 })
 
-t.test('work that throws gives its place back', async (t) => {
+t.test('an operation that throws releases its slot', async (t) => {
   const slots = createSemaphore(1)
   await t.rejects(
     slots.run(async () => Promise.reject(new Error('x')), never),
@@ -48,7 +48,7 @@ t.test('work that throws gives its place back', async (t) => {
   t.equal(await slots.run(async () => 'y', never), 'y')
 })
 
-t.test('one that gives up waiting loses its place, and nobody else does', async (t) => {
+t.test('an aborted waiter leaves the queue without affecting other waiters', async (t) => {
   const slots = createSemaphore(1)
   const [first, second, third] = [work('1'), work('2'), work('3')]
   const controller = new AbortController()

@@ -36,7 +36,7 @@ function bytes(hex: string): Uint8Array {
 
 function ip(text: string): Uint8Array {
   const parsed = parseIp(text)
-  if (parsed === undefined) throw new Error(`${text} is no address`)
+  if (parsed === undefined) throw new Error(`${text} is not an address`)
   return encodeAddress(parsed)
 }
 
@@ -61,7 +61,7 @@ function address(name: string, text: string): ResourceRecord {
   return { name, type, class: classInternet, ttlS: 1, data }
 }
 
-t.test('a question of dig is read: recursion desired, EDNS with a cookie', async (t) => {
+t.test('a query from dig is parsed, with recursion desired and an EDNS cookie', async (t) => {
   const query = bytes(`1a2b 0120 0001 0000 0000 0001
     03 576542 03 636f6d 00 0001 0001
     00 0029 04d0 00000000 000c 000a 0008 0102030405060708`)
@@ -77,7 +77,7 @@ t.test('a question of dig is read: recursion desired, EDNS with a cookie', async
   t.notOk(message.questions.every((question) => isSameQuestion(question, { ...lower, type: 28 })))
 })
 
-t.test('compressed names are read back to where they point', async (t) => {
+t.test('compressed names are expanded by following their pointers', async (t) => {
   const answer = bytes(`1a2b 8180 0001 0003 0000 0000
     03 777777 07 6578616d706c65 03 6f7267 00 0001 0001
     c00c 0005 0001 0000003c 0006 03 637564 c010
@@ -95,7 +95,7 @@ t.test('compressed names are read back to where they point', async (t) => {
   t.equal(decodeName(answers[0]?.data ?? ip('0.0.0.0')), 'cud.example.org')
 })
 
-t.test('what is no message is refused, whatever is wrong with it', async (t) => {
+t.test('every kind of malformed message is rejected', async (t) => {
   const head = '1a2b 0100 0001 0000 0000 0000'
   const table: readonly (readonly [name: string, hex: string])[] = [
     ['nothing', ''],
@@ -121,7 +121,7 @@ t.test('what is no message is refused, whatever is wrong with it', async (t) => 
   }
 })
 
-t.test('a short message cannot ask for much work', async (t) => {
+t.test('a short message cannot cause excessive parsing work', async (t) => {
   // Each pointer points to the previous pointer, and the last record's name starts at the end of
   // that chain.
   const chain = Buffer.alloc(2 * 2_000)
@@ -131,14 +131,17 @@ t.test('a short message cannot ask for much work', async (t) => {
   last.writeUInt16BE(0xc000 | (12 + 11 + chain.length - 2), 0)
   const head = bytes('1234 0100 0000 0002 0000 0000')
   const deep = Buffer.concat([head, record, chain, last])
-  t.throws(() => parseMessage(deep), { code: 'bad-request', message: /over 127 pointers/ })
+  t.throws(() => parseMessage(deep), { code: 'bad-request', message: /more than 127 pointers/ })
   const many = { ...blank, answers: Array.from({ length: 20 }, () => address('web', '10.0.0.1')) }
   const whole = buildMessage(many, 512)
   t.equal(parseMessage(whole).answers.length, 20)
-  t.throws(() => parseMessage(whole, 16), { code: 'bad-request', message: /20 .* at most 16/ })
+  t.throws(() => parseMessage(whole, 16), {
+    code: 'bad-request',
+    message: /20 .* exceed the limit of 16/,
+  })
 })
 
-t.test('an answer is built with names compressed, byte for byte', async (t) => {
+t.test('a response with compressed names has exactly the expected bytes', async (t) => {
   const built = buildMessage(
     {
       ...blank,
@@ -156,7 +159,7 @@ t.test('an answer is built with names compressed, byte for byte', async (t) => {
   t.equal(built.toString('hex'), want.replaceAll(/\s/g, ''))
 })
 
-t.test('what does not fit is left out and said, and EDNS keeps its place', async (t) => {
+t.test('a truncated response drops records, sets the TC flag and keeps EDNS', async (t) => {
   const answers = Array.from({ length: 100 }, (_, index) => address('tasks.web', `10.0.1.${index}`))
   const message: DnsMessage = {
     ...blank,
@@ -176,7 +179,7 @@ t.test('what does not fit is left out and said, and EDNS keeps its place', async
   t.equal(whole.authorities.length, 1)
   const many = Array.from({ length: 5_000 }, () => address('tasks.web', '10.0.1.9'))
   const most = buildMessage({ ...message, answers: many }, 65_535)
-  t.ok(most.length <= 65_535, 'the largest message has a length of two bytes')
+  t.ok(most.length <= 65_535, 'the length of the largest message fits into two bytes')
   t.equal(parseMessage(most).isTruncated, true)
 })
 
@@ -201,10 +204,10 @@ t.test('names are checked before they are written', async (t) => {
   for (const [name, isName] of table) t.equal(isDnsName(name), isName, name)
   t.equal(Buffer.from(encodeName('a\\046b.c')).toString('latin1'), '\x03a.b\x01c\0')
   t.equal(decodeName(encodeName('a\\046b.c')), 'a\\046b.c')
-  t.equal(foldName('WeB.Ä'), 'web.Ä', 'only the letters of ASCII have a case')
+  t.equal(foldName('WeB.Ä'), 'web.Ä', 'only ASCII letters are converted to lower case')
 })
 
-t.test('addresses have reverse names', async (t) => {
+t.test('addresses convert to reverse names and back', async (t) => {
   const table: readonly (readonly [address: string, name: string])[] = [
     ['10.0.1.7', '7.1.0.10.in-addr.arpa'],
     ['fd00::1:2', `2.0.0.0.1.0.0.0.${'0.'.repeat(20)}0.0.d.f.ip6.arpa`],
@@ -220,7 +223,7 @@ t.test('addresses have reverse names', async (t) => {
   t.equal(decodeAddress(new Uint8Array(5)), undefined)
 })
 
-t.test('any bytes are parsed or refused, and never anything else', async (t) => {
+t.test('arbitrary bytes are either parsed or rejected with a coded error', async (t) => {
   const good = buildMessage(
     {
       ...blank,

@@ -23,13 +23,13 @@ t.test('a resolv.conf is read as the C library reads it', async (t) => {
       text: 'nameserver FD00::0:1\nnameserver fe80::1%eth0\n',
       resolvers: ['fd00::1', 'fe80::1%eth0'],
     },
-    { name: 'what is no address', text: 'nameserver dns.example\nnameserver\nnameserver 1.2.3\n' },
+    { name: 'invalid addresses', text: 'nameserver dns.example\nnameserver\nnameserver 1.2.3\n' },
     {
       name: 'the last search line',
       text: 'domain old.example\nsearch Corp.Example lab.example.\noptions ndots:5\n',
       search: ['corp.example', 'lab.example'],
     },
-    { name: 'no search', text: 'search .\n' },
+    { name: 'an empty search list', text: 'search .\n' },
   ]
   for (const { name, text, resolvers = [], search = [] } of rows) {
     t.same(parseResolvConf(text), { resolvers, search }, name)

@@ -104,17 +104,17 @@ function addresses(message: DnsMessage | undefined): string {
   return ips.map((ip) => (ip === undefined ? '?' : formatIp(ip))).join(' ')
 }
 
-t.test('a known name is answered with its question, its id, and authority', async (t) => {
+t.test('a known name gets an authoritative response with the same question and ID', async (t) => {
   const answer = await ask(query('Web'))
   t.equal(addresses(answer), '10.0.0.2')
   t.match(answer, { id: 77, isResponse: true, isAuthoritative: true, isRecursionAvailable: true })
   t.same(answer?.questions, [{ name: 'Web', type: 1, class: 1 }])
-  t.same(answer?.additionals, [], 'no EDNS to who has none')
+  t.same(answer?.additionals, [], 'a client without EDNS gets no EDNS')
   const none = await ask(query('web', { questions: [{ name: 'web', type: 28, class: 1 }] }))
-  t.match(none, { rcode: rcodes.ok, answers: [] }, 'known, and no such record')
+  t.match(none, { rcode: rcodes.ok, answers: [] }, 'the name exists but has no record of this type')
 })
 
-t.test('what does not fit is cut by how the client can take it', async (t) => {
+t.test('a response is truncated to the size that the client accepts', async (t) => {
   const name = 'tasks.web'
   const small = await ask(query(name))
   t.match(small, { isTruncated: true })
@@ -124,13 +124,13 @@ t.test('what does not fit is cut by how the client can take it', async (t) => {
   t.equal(larger?.answers.length, 74)
   t.equal(larger?.additionals.length, 1)
   const greedy = await ask(query(name, { additionals: [{ ...edns, class: 65_535 }] }))
-  t.equal(greedy?.answers.length, 253, 'no more than 4096 bytes, whatever it says')
+  t.equal(greedy?.answers.length, 253, 'a UDP response never exceeds 4096 bytes')
   const whole = await ask(query(name), { transport: 'tcp' })
   t.match(whole, { isTruncated: false })
   t.equal(whole?.answers.length, count)
 })
 
-t.test('what is no question is refused, and an answer is not answered', async (t) => {
+t.test('an invalid query is rejected, and a response is ignored', async (t) => {
   const rows: readonly (readonly [what: string, bytes: Uint8Array, rcode: number | undefined])[] = [
     ['nothing', Buffer.alloc(0), undefined],
     ['noise', Buffer.from('noise, and no message at all'), rcodes.malformed],
@@ -143,10 +143,10 @@ t.test('what is no question is refused, and an answer is not answered', async (t
   ]
   for (const [what, bytes, rcode] of rows) t.equal((await ask(bytes))?.rcode, rcode, what)
   const newer = await ask(query('web', { additionals: [{ ...ednsRecord(), ttlS: 1 << 16 }] }))
-  t.equal((newer?.additionals[0]?.ttlS ?? 0) >>> 24, 1, 'a later EDNS: BADVERS')
+  t.equal((newer?.additionals[0]?.ttlS ?? 0) >>> 24, 1, 'a newer EDNS version gets BADVERS')
 })
 
-t.test('whatever bytes come, there is an answer to them or none', async (t) => {
+t.test('arbitrary bytes never make the responder throw', async (t) => {
   const names = ['web', 'tasks.web.front', 'x.org', 'web.corp.example', '1.1.0.10.in-addr.arpa']
   const edits = fc.array(fc.tuple(fc.nat(60), fc.nat(255)), { maxLength: 4 })
   const transport = fc.constantFrom('udp' as const, 'tcp' as const)
@@ -161,8 +161,8 @@ t.test('whatever bytes come, there is an answer to them or none', async (t) => {
   await t.resolves(fc.assert(property, { numRuns: 2_000 }))
 })
 
-t.test('a name that is not ours is asked for outside', async (t) => {
-  const inside = { forward: () => t.fail('asked outside') as never }
+t.test('an external name is forwarded', async (t) => {
+  const inside = { forward: () => t.fail('the query should not have been forwarded') as never }
   t.equal((await ask(query('www.example.org')))?.rcode, rcodes.noSuchName)
   t.match(await ask(query('x.org'), { asker: { forward: outside(0) } }), { rcode: 0, id: 77 })
   const failing = async (): Promise<never> => {
@@ -174,33 +174,47 @@ t.test('a name that is not ours is asked for outside', async (t) => {
   t.equal((await ask(query('x.org'), { asker: isolated }))?.rcode, rcodes.noSuchName)
   t.equal(addresses(await ask(query('web.corp.example'), { asker: isolated })), '10.0.0.2')
   const reverse = query('', { questions: [{ name: '9.9.0.10.in-addr.arpa', type: 12, class: 1 }] })
-  t.equal((await ask(reverse, { asker: inside }))?.rcode, rcodes.noSuchName, 'an address of ours')
-})
-
-t.test('with a search domain it is ours where nobody outside knows it', async (t) => {
-  const found = await ask(query('Web.Corp.Example'))
-  t.equal(addresses(found), '10.0.0.2')
-  t.equal(found?.answers[0]?.name, 'Web.Corp.Example')
-  const known = await ask(query('web.corp.example'), { asker: { forward: outside(rcodes.ok) } })
-  t.equal(addresses(known), '', 'known outside: that is the answer')
-  t.equal((await ask(query('nosuch.corp.example')))?.rcode, rcodes.noSuchName)
-  t.equal((await ask(query('web.other.example')))?.rcode, rcodes.noSuchName)
-})
-
-t.test('a VIP waits for its map, and after half a second the tasks are the answer', async (t) => {
-  const standing = Promise.withResolvers<void>()
-  const held = { whenVipsStand: () => standing.promise }
-  timers.length = 0
-  const early = ask(query('web'), { asker: held })
-  const late = ask(query('web'), { asker: { whenVipsStand: () => new Promise(() => undefined) } })
-  t.equal(addresses(await ask(query('web.7'), { asker: held })), '10.0.1.7', 'a task need not wait')
-  t.same(
-    timers.map(({ ms }) => ms),
-    [vipWaitMs, vipWaitMs],
+  t.equal(
+    (await ask(reverse, { asker: inside }))?.rcode,
+    rcodes.noSuchName,
+    'a reverse lookup of an internal address is not forwarded',
   )
-  standing.resolve()
-  t.equal(addresses(await early), '10.0.0.2')
-  timers[1]?.fire()
-  const tasks = await late
-  t.match(addresses(tasks), /^10\.0\.[12]\.\d+ /)
 })
+
+t.test(
+  'a name with a search domain resolves internally if no external resolver knows it',
+  async (t) => {
+    const found = await ask(query('Web.Corp.Example'))
+    t.equal(addresses(found), '10.0.0.2')
+    t.equal(found?.answers[0]?.name, 'Web.Corp.Example')
+    const known = await ask(query('web.corp.example'), { asker: { forward: outside(rcodes.ok) } })
+    t.equal(addresses(known), '', 'an external answer takes precedence')
+    t.equal((await ask(query('nosuch.corp.example')))?.rcode, rcodes.noSuchName)
+    t.equal((await ask(query('web.other.example')))?.rcode, rcodes.noSuchName)
+  },
+)
+
+t.test(
+  'a VIP response waits for the map, and falls back to task addresses after half a second',
+  async (t) => {
+    const standing = Promise.withResolvers<void>()
+    const held = { whenVipsStand: () => standing.promise }
+    timers.length = 0
+    const early = ask(query('web'), { asker: held })
+    const late = ask(query('web'), { asker: { whenVipsStand: () => new Promise(() => undefined) } })
+    t.equal(
+      addresses(await ask(query('web.7'), { asker: held })),
+      '10.0.1.7',
+      'a query for a task does not wait',
+    )
+    t.same(
+      timers.map(({ ms }) => ms),
+      [vipWaitMs, vipWaitMs],
+    )
+    standing.resolve()
+    t.equal(addresses(await early), '10.0.0.2')
+    timers[1]?.fire()
+    const tasks = await late
+    t.match(addresses(tasks), /^10\.0\.[12]\.\d+ /)
+  },
+)

@@ -95,7 +95,7 @@ function ask(view: ZoneView, name: string, type: keyof typeof recordTypes = 'a')
   const answer = answerQuestion(view, question, { random: numberedRandom(1), recordsMax: 100 })
   if (answer.type !== 'known') return answer.type
   const texts = answer.records.map((record) => {
-    t.equal(record.name, name, 'the record has the name as it was asked')
+    t.equal(record.name, name, 'the record has the name as it was queried')
     t.equal(record.ttlS, 1)
     if (record.type === recordTypes.ptr) return decodeName(record.data)
     const ip = decodeAddress(record.data)
@@ -106,11 +106,11 @@ function ask(view: ZoneView, name: string, type: keyof typeof recordTypes = 'a')
 
 function reverse(address: string): string {
   const ip = parseIp(address)
-  if (ip === undefined) throw new Error(`${address} is no address`)
+  if (ip === undefined) throw new Error(`${address} is not an address`)
   return reverseName(ip)
 }
 
-t.test('names mean what stands in the networks of who asks, and nothing else', async (t) => {
+t.test('names resolve only within the networks of the querying container', async (t) => {
   const onBoth: ZoneView = { networks: [front, back], hasVips: true }
   const withoutVips: ZoneView = { networks: [front], hasVips: false }
   const onNone: ZoneView = { networks: [], hasVips: true }
@@ -121,12 +121,16 @@ t.test('names mean what stands in the networks of who asks, and nothing else', a
     ['in any case', ask(onFront, 'WEB'), 'vip 10.0.1.2'],
     ['an alias', ask(onFront, 'fe'), 'vip 10.0.1.2'],
     ['an alias with a dot', ask(onFront, 'shop.EXAMPLE'), 'vip 10.0.1.2'],
-    ['a type that services have not', ask(onFront, 'web', 'cname'), 'vip '],
-    ['IPv6 of one that has only IPv4', ask(onFront, 'empty', 'aaaa'), 'vip '],
-    ['its tasks, those that serve', ask(onFront, 'tasks.web'), '10.0.1.11 10.0.1.12'],
+    ['an unsupported record type', ask(onFront, 'web', 'cname'), 'vip '],
+    ['AAAA of an IPv4-only service', ask(onFront, 'empty', 'aaaa'), 'vip '],
+    ['the serving tasks', ask(onFront, 'tasks.web'), '10.0.1.11 10.0.1.12'],
     ['in IPv6', ask(onFront, 'tasks.web', 'aaaa'), 'fd00:1::11'],
-    ['starting ones too', ask(onFront, 'all.web'), '10.0.1.11 10.0.1.12 10.0.1.13'],
-    ['a service that names all has no VIP', ask(onFront, 'galera'), '10.0.1.41 10.0.1.42'],
+    [
+      'all tasks, including starting ones',
+      ask(onFront, 'all.web'),
+      '10.0.1.11 10.0.1.12 10.0.1.13',
+    ],
+    ['skep.dns=all hides the VIP', ask(onFront, 'galera'), '10.0.1.41 10.0.1.42'],
     ['its alias too', ask(onFront, 'sql'), '10.0.1.41 10.0.1.42'],
     ['its tasks too', ask(onFront, 'tasks.galera'), '10.0.1.41 10.0.1.42'],
     ['its tasks by an alias', ask(onFront, 'Tasks.fe'), '10.0.1.11 10.0.1.12'],
@@ -137,64 +141,61 @@ t.test('names mean what stands in the networks of who asks, and nothing else', a
     ['a service without VIP', ask(onFront, 'db'), '10.0.1.21'],
     ['its alias', ask(onFront, 'fe-db'), '10.0.1.21'],
     ['a service without tasks keeps its VIP', ask(onFront, 'empty'), 'vip 10.0.1.3'],
-    ['and has no tasks, but a name', ask(onFront, 'tasks.empty'), ''],
-    ['the same without VIP', ask(onFront, 'none'), ''],
+    ['an empty task list', ask(onFront, 'tasks.empty'), ''],
+    ['no tasks and no VIP', ask(onFront, 'none'), ''],
     ['a VIP for each subnet', ask(onFront, 'two'), 'vip 10.0.1.4 10.0.1.5'],
-    ['with the network behind it', ask(onFront, 'web.front'), 'vip 10.0.1.2'],
+    ['with a network suffix', ask(onFront, 'web.front'), 'vip 10.0.1.2'],
     ['a task too', ask(onFront, 'web.2.bb.FRONT'), '10.0.1.12'],
     ['tasks too', ask(onFront, 'tasks.web.front'), '10.0.1.11 10.0.1.12'],
-    ['a network alone is no name', ask(onFront, 'front'), 'foreign'],
+    ['a bare network name', ask(onFront, 'front'), 'foreign'],
     ['the wrong network', ask(onFront, 'hidden'), 'foreign'],
     ['the wrong network by its name', ask(onFront, 'web.back'), 'foreign'],
     ['on no network', ask(onNone, 'web'), 'foreign'],
-    ['tasks of nobody', ask(onFront, 'tasks.example.org'), 'foreign'],
-    ['the world', ask(onFront, 'www.example.org'), 'foreign'],
+    ['tasks of an unknown service', ask(onFront, 'tasks.example.org'), 'foreign'],
+    ['an external name', ask(onFront, 'www.example.org'), 'foreign'],
     ['the root', ask(onFront, ''), 'foreign'],
     ['on two networks', ask(onBoth, 'web'), 'vip 10.0.1.2 10.0.2.2'],
     ['on one of two', ask(onBoth, 'web.front'), 'vip 10.0.1.2'],
-    ['a name of its own comes before', ask(onBoth, 'web.back'), '10.0.2.99'],
+    ['an exact name takes precedence', ask(onBoth, 'web.back'), '10.0.2.99'],
     ['the other', ask(onBoth, 'hidden.back'), 'vip 10.0.2.3'],
     ['without maps', ask(withoutVips, 'web'), '10.0.1.11 10.0.1.12'],
     ['without maps, empty', ask(withoutVips, 'empty'), ''],
-    ['back from an address', ask(onFront, reverse('10.0.1.12'), 'ptr'), 'web.2.bb.Front'],
+    ['a reverse lookup', ask(onFront, reverse('10.0.1.12'), 'ptr'), 'web.2.bb.Front'],
     ['of IPv6', ask(onFront, reverse('fd00:1::11'), 'ptr'), 'web.1.aa.Front'],
     ['of a VIP', ask(onFront, reverse('10.0.1.2'), 'ptr'), 'web.Front'],
     ['in upper case', ask(onFront, reverse('10.0.1.2').toUpperCase(), 'ptr'), 'web.Front'],
-    ['an address has no address', ask(onFront, reverse('10.0.1.2')), ''],
-    ['nobody has it', ask(onFront, reverse('10.0.1.200'), 'ptr'), 'unknown'],
+    ['A of a reverse name', ask(onFront, reverse('10.0.1.2')), ''],
+    ['an unused address', ask(onFront, reverse('10.0.1.200'), 'ptr'), 'unknown'],
     ['the gateway', ask(onFront, reverse('10.0.1.1'), 'ptr'), 'unknown'],
     ['of another network', ask(onFront, reverse('10.0.2.11'), 'ptr'), 'foreign'],
-    ['of the world', ask(onFront, reverse('9.9.9.9'), 'ptr'), 'foreign'],
+    ['an external address', ask(onFront, reverse('9.9.9.9'), 'ptr'), 'foreign'],
   ]
   for (const [what, got, want] of rows) t.equal(got, want, what)
 })
 
-t.test(
-  'a standalone container takes no name from a service or a task, wherever it stands',
-  async (t) => {
-    const names = ['web', 'fe', 'tasks.web', 'web.1.aa', 'web.front', 'web.1.aa.front', 'mine']
-    const { serviceId: _, ...plain } = endpoint('x', ['10.0.3.66'], { names })
-    const open = network('open', 3, { services: [], endpoints: [plain] })
-    for (const networks of [
-      [front, open],
-      [open, front],
-      [{ ...front, endpoints: new Map([...front.endpoints, [plain.id, plain]]) }],
-    ]) {
-      const view = { networks, hasVips: true }
-      for (const name of names.slice(0, -1)) t.equal(ask(view, name), ask(onFront, name), name)
-      t.equal(ask(view, 'mine'), '10.0.3.66')
-    }
-  },
-)
+t.test('a standalone container never takes over the name of a service or task', async (t) => {
+  const names = ['web', 'fe', 'tasks.web', 'web.1.aa', 'web.front', 'web.1.aa.front', 'mine']
+  const { serviceId: _, ...plain } = endpoint('x', ['10.0.3.66'], { names })
+  const open = network('open', 3, { services: [], endpoints: [plain] })
+  for (const networks of [
+    [front, open],
+    [open, front],
+    [{ ...front, endpoints: new Map([...front.endpoints, [plain.id, plain]]) }],
+  ]) {
+    const view = { networks, hasVips: true }
+    for (const name of names.slice(0, -1)) t.equal(ask(view, name), ask(onFront, name), name)
+    t.equal(ask(view, 'mine'), '10.0.3.66')
+  }
+})
 
-t.test('another class than the Internet is not ours', async (t) => {
+t.test('a question with a class other than IN is treated as external', async (t) => {
   const question = { name: 'web', type: recordTypes.a, class: 3 }
   const how = { random: numberedRandom(1), recordsMax: 9 }
   t.same(answerQuestion(onFront, question, how), { type: 'foreign' })
 })
 
 t.test(
-  'each task is first about as often as the others, and no more records than asked',
+  'each task comes first about equally often, and the record limit is respected',
   async (t) => {
     const random = numberedRandom(7)
     const question = { name: 'tasks.web', type: recordTypes.a, class: 1 }
@@ -214,7 +215,7 @@ t.test(
   },
 )
 
-t.test('a change of tasks makes no index of services anew', async (t) => {
+t.test('a change of tasks does not rebuild the index of services', async (t) => {
   const visits = new Visits()
   const services = new Map([...front.services].map(([id, each]) => [id, visits.watch(each, id)]))
   const [first, second] = [0, 1].map(() => ({

@@ -10,7 +10,7 @@ import {
 import { Opener, Sealer } from '../../../net/native/aead.ts'
 import { Memory } from '../../../net/native/memory.ts'
 
-t.test('an epoll event is packed on x86-64 alone', async (t) => {
+t.test('struct epoll_event is packed only on x86-64', async (t) => {
   t.same(epollLayout('x64'), { size: 12, data: 4 })
   t.same(epollLayout('arm64'), { size: 16, data: 8 })
 })
@@ -18,7 +18,7 @@ t.test('an epoll event is packed on x86-64 alone', async (t) => {
 const addresses = [
   { name: 'IPv4', family: 4, host: '10.1.2.3', hex: '020012b50a010203' },
   {
-    name: 'IPv4 on a socket of both',
+    name: 'IPv4 on a dual-stack socket',
     family: 6,
     host: '10.1.2.3',
     hex: '0a0012b50000000000000000000000000000ffff0a010203',
@@ -32,20 +32,20 @@ const addresses = [
 ] as const
 
 for (const { name, family, host, hex } of addresses) {
-  t.test(`a socket address, ${name}`, async (t) => {
+  t.test(`a socket address is encoded and decoded: ${name}`, async (t) => {
     const raw = encodeDualStackAddress(family, { host, port: 4_789 })
     t.equal(Buffer.from(raw ?? []).toString('hex'), hex.padEnd(56, '0'))
     t.same(decodeDualStackAddress(raw ?? new Uint8Array(28)), { host, port: 4_789 })
   })
 }
 
-t.test('what is no address, or of the wrong family, has no socket address', async (t) => {
+t.test('an invalid or unreachable address cannot be encoded', async (t) => {
   t.equal(encodeDualStackAddress(4, { host: 'fd00::1', port: 1 }), undefined)
   t.equal(encodeDualStackAddress(6, { host: 'example', port: 1 }), undefined)
 })
 
 /** McGrew and Viega, The Galois/Counter Mode of Operation, case 14; RFC 8439 §2.8.2 without AAD. */
-t.test('AES-256-GCM comes out as in the paper', async (t) => {
+t.test('AES-256-GCM matches the published test vector', async (t) => {
   const memory = new Memory(256)
   const [nonceAt, at] = [memory.take(64), memory.take(64)]
   const key = new Uint8Array(32)
@@ -60,15 +60,15 @@ t.test('AES-256-GCM comes out as in the paper', async (t) => {
     opener.open(memory.locate(nonceAt), memory.locate(at), 16, memory.locate(at + 16))
   t.ok(open())
   t.same([...memory.bytes.subarray(at, at + 16)], Array(16).fill(0))
-  t.notOk(open(), 'what was opened already is no sealed message')
+  t.notOk(open(), 'a message cannot be decrypted twice in place')
   for (const each of [sealer, opener, sealer, opener]) each.free()
   // A message may arrive after its key was freed, and passing it to OpenSSL would crash the
   // process.
-  t.notOk(open(), 'a key that was given up opens nothing')
-  t.throws(() => sealer.begin(memory.locate(nonceAt)), /given up/)
+  t.notOk(open(), 'a freed key decrypts nothing')
+  t.throws(() => sealer.begin(memory.locate(nonceAt)), /key has not been freed/)
 })
 
-t.test('a sealed message of ChaCha20-Poly1305 opens with its key and nonce only', async (t) => {
+t.test('a ChaCha20-Poly1305 message decrypts only with its own key and nonce', async (t) => {
   const memory = new Memory(256)
   const [nonceAt, at] = [memory.take(64), memory.take(64)]
   memory.bytes.set([1, 2, 3], at)

@@ -5,14 +5,19 @@ import { highestGroup, isInUserNamespace } from '../../../net/linux/user-namespa
 
 const cases = [
   {
-    name: 'the host',
+    name: 'the ID map of the host is not a user namespace',
     map: '         0          0 4294967295\n',
     isIn: false,
     highest: 2 ** 31 - 1,
   },
   { name: 'LXC', map: '         0     100000      65536\n', isIn: true, highest: 65_535 },
-  { name: 'two ranges', map: '1 100000 999\n0 1000 1\n5000 7 9\n', isIn: true, highest: 999 },
-  { name: 'a kernel without them', map: '', isIn: false, highest: 2 ** 31 - 1 },
+  {
+    name: 'adjacent ID ranges are joined',
+    map: '1 100000 999\n0 1000 1\n5000 7 9\n',
+    isIn: true,
+    highest: 999,
+  },
+  { name: 'an empty ID map is not a user namespace', map: '', isIn: false, highest: 2 ** 31 - 1 },
 ]
 
 for (const { name, map, isIn, highest } of cases) {

@@ -8,7 +8,7 @@ import t from 'tap'
 import { collectGarbage } from '../../../net/native/garbage.ts'
 import { nodeFlags } from '../../../scripts/build/node-binary.ts'
 
-t.test('what nobody holds is gone, and the flags are as before', async (t) => {
+t.test('an unreferenced object is collected, and the V8 flags are restored', async (t) => {
   const tag = cachedDataVersionTag()
   const held = new WeakRef({})
   await nextTurn()
@@ -17,9 +17,9 @@ t.test('what nobody holds is gone, and the flags are as before', async (t) => {
   t.equal(cachedDataVersionTag(), tag)
 })
 
-t.test("under the executable's flags V8 takes the caches that Node was built with", async (t) => {
+t.test("V8 accepts Node's built-in code caches under the executable's flags", async (t) => {
   const tagUnder = (flags: readonly string[]): string =>
     spawnSync(process.execPath, [...flags, '-p', 'v8.cachedDataVersionTag()']).stdout.toString()
   t.equal(tagUnder(nodeFlags), tagUnder([]))
-  t.not(tagUnder(['--expose-gc']), tagUnder([]), 'which one of its own would prevent')
+  t.not(tagUnder(['--expose-gc']), tagUnder([]), '--expose-gc would invalidate the caches')
 })

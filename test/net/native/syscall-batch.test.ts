@@ -5,7 +5,7 @@ import { bindFunctions, errno } from '../../../net/native/ffi.ts'
 import { Memory } from '../../../net/native/memory.ts'
 import { syscallBatch } from '../../../net/native/syscall-batch.ts'
 
-t.test('calls are made in their order, and the last one answers', async (t) => {
+t.test('calls run in order, and the batch returns the result of the last call', async (t) => {
   const batch = syscallBatch()
   const { memcpy, close, socket } = batch.callees
   const memory = new Memory(256)

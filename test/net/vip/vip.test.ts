@@ -83,7 +83,7 @@ function backends(plan: VipPlan): string {
   return (plan.get(vip)?.backends ?? []).map((address) => address.split('.')[3]).join(' ')
 }
 
-t.test('tasks keep their places, and who leaves is replaced', async (t) => {
+t.test('tasks keep their indexes, and a freed index is reused', async (t) => {
   const rows: readonly (readonly [what: string, steps: readonly string[], want: string])[] = [
     ['the first', ['11 12 13'], '11 12 13'],
     ['one more', ['11 12', '11 12 13'], '11 12 13'],
@@ -101,20 +101,23 @@ t.test('tasks keep their places, and who leaves is replaced', async (t) => {
   }
 })
 
-t.test('a VIP has the tasks of its own family, and services without VIP have no row', async (t) => {
-  const plan = live(
-    stateOf({
-      web: { vips: [vip, 'FD00::0:200'], tasks: '11 -12' },
-      db: { vips: [], tasks: '13' },
-    }),
-  )
-  t.same([...plan.keys()], [vip, 'fd00::200'])
-  const row = plan.get('fd00::200')
-  t.same(row?.backends, ['fd00::11'])
-  t.same(row?.others, ['fd00::12'])
-})
+t.test(
+  'a VIP has only tasks of its IP version, and a service without a VIP has no row',
+  async (t) => {
+    const plan = live(
+      stateOf({
+        web: { vips: [vip, 'FD00::0:200'], tasks: '11 -12' },
+        db: { vips: [], tasks: '13' },
+      }),
+    )
+    t.same([...plan.keys()], [vip, 'fd00::200'])
+    const row = plan.get('fd00::200')
+    t.same(row?.backends, ['fd00::11'])
+    t.same(row?.others, ['fd00::12'])
+  },
+)
 
-t.test('a VIP outlives its service while a task is there, and refuses', async (t) => {
+t.test('the VIP of a removed service rejects traffic until its last task is gone', async (t) => {
   const before = stateOf(web('11 12'))
   const removed = stateOf(web('-11 12'), ['web'])
   const plan = live(before, removed)
@@ -123,34 +126,37 @@ t.test('a VIP outlives its service while a task is there, and refuses', async (t
   t.same([...live(before, removed, stateOf({})).keys()], [])
 })
 
-t.test('flows are forgotten with their task, and endless ones when it stops serving', async (t) => {
-  const flow = (address: string): object => ({ originalDestination: vip, replySource: address })
-  const endless = (address: string): object[] =>
-    ['udp', 'icmp', 'icmpv6'].map((protocol) => ({ ...flow(address), protocol }))
-  const rows: readonly (readonly [what: string, a: Plan, b: Plan, want: readonly object[]])[] = [
-    ['nothing changes', web('11 12'), web('11 12'), []],
-    ['one more', web('11'), web('11 12'), []],
-    ['one gone', web('11 12'), web('12'), [flow('10.0.0.11')]],
-    ['one stops', web('11 12'), web('-11 12'), endless('10.0.0.11')],
-    ['one that stopped is gone', web('-11 12'), web('12'), [flow('10.0.0.11')]],
-    ['one still stops', web('-11 12'), web('-11 12'), []],
-    ['one serves again', web('-11'), web('11'), []],
-    ['a new VIP: what was sent before the map', {}, web('11'), [flow(vip)]],
-    [
-      'the VIP is another service now',
-      web('11'),
-      { other: { vips: [vip], tasks: '13' } },
-      [flow('10.0.0.11')],
-    ],
-  ]
-  for (const [what, a, b, want] of rows) {
-    const before = planVips(stateOf(a))
-    const { from, to } = vipDifference([before.plan], [planVips(stateOf(b), before).plan])
-    t.same(flowsToForget(from, to), want, what)
-  }
-})
+t.test(
+  'flows are deleted when their task is gone, and UDP and ICMP flows when it stops serving',
+  async (t) => {
+    const flow = (address: string): object => ({ originalDestination: vip, replySource: address })
+    const endless = (address: string): object[] =>
+      ['udp', 'icmp', 'icmpv6'].map((protocol) => ({ ...flow(address), protocol }))
+    const rows: readonly (readonly [what: string, a: Plan, b: Plan, want: readonly object[]])[] = [
+      ['nothing changes', web('11 12'), web('11 12'), []],
+      ['one more', web('11'), web('11 12'), []],
+      ['one gone', web('11 12'), web('12'), [flow('10.0.0.11')]],
+      ['one stops', web('11 12'), web('-11 12'), endless('10.0.0.11')],
+      ['one that stopped is gone', web('-11 12'), web('12'), [flow('10.0.0.11')]],
+      ['a task is still stopping', web('-11 12'), web('-11 12'), []],
+      ['one serves again', web('-11'), web('11'), []],
+      ['a new VIP with flows from before its map', {}, web('11'), [flow(vip)]],
+      [
+        'the VIP is another service now',
+        web('11'),
+        { other: { vips: [vip], tasks: '13' } },
+        [flow('10.0.0.11')],
+      ],
+    ]
+    for (const [what, a, b, want] of rows) {
+      const before = planVips(stateOf(a))
+      const { from, to } = vipDifference([before.plan], [planVips(stateOf(b), before).plan])
+      t.same(flowsToForget(from, to), want, what)
+    }
+  },
+)
 
-t.test('what an earlier agent has left is checked against the plan', async (t) => {
+t.test('flows left by an earlier agent are checked against the plan', async (t) => {
   const state = stateOf({ ...web('11 -12'), old: { vips: [], tasks: '' } })
   const flow = (destination: string, source: string, protocol = 17): ConntrackFlow => ({
     version: 4,
@@ -160,11 +166,11 @@ t.test('what an earlier agent has left is checked against the plan', async (t) =
   })
   const rows: readonly (readonly [what: string, flow: ConntrackFlow, isStray: boolean])[] = [
     ['to a serving task', flow(vip, '10.0.0.11'), false],
-    ['UDP to one that stops', flow(vip, '10.0.0.12'), true],
-    ['TCP to one that stops', flow(vip, '10.0.0.12', 6), false],
-    ['to one that is gone', flow(vip, '10.0.0.13', 6), true],
+    ['UDP to a stopping task', flow(vip, '10.0.0.12'), true],
+    ['TCP to a stopping task', flow(vip, '10.0.0.12', 6), false],
+    ['to a removed task', flow(vip, '10.0.0.13', 6), true],
     ['from before there was a map', flow(vip, vip), true],
-    ['to a VIP that is no more', flow('10.0.0.201', '10.0.0.11'), true],
+    ['to a removed VIP', flow('10.0.0.201', '10.0.0.11'), true],
     ['to a task itself', flow('10.0.0.11', '10.0.0.11'), false],
     ["the engine's own", flow('127.0.0.11', '127.0.0.11'), false],
     ['redirected elsewhere', flow('192.0.2.1', '10.0.0.11'), false],
@@ -245,53 +251,50 @@ function contents(model: Model): object {
   }))
 }
 
-t.test(
-  'a namespace is brought from plan to plan, and always holds what a new one would',
-  async (t) => {
-    const tasks = fc
-      .subarray(['11', '12', '-13', '14', '-15', '16', '17'])
-      .map((list) => list.join(' '))
-    const step = fc.record({
-      web: tasks,
-      db: tasks,
-      hasDb: fc.boolean(),
-      isWebGone: fc.boolean(),
-    })
-    const check = (
-      steps: readonly (typeof step extends fc.Arbitrary<infer T> ? T : never)[],
-    ): void => {
-      const model = new Model()
-      // The VIP of a second network shares one of the chains.
-      const other = live(stateOf({ cache: { vips: ['10.0.1.200'], tasks: '31 32' } }))
-      let vips = planVips(stateOf({}))
-      model.run(vipBatch(undefined, [vips.plan, other]))
-      for (const { web, db, hasDb, isWebGone } of steps) {
-        const state = stateOf(
-          {
-            web: { vips: [vip, 'fd00::200'], tasks: web },
-            ...(hasDb ? { db: { vips: ['10.0.0.201'], tasks: db } } : {}),
-          },
-          isWebGone ? ['web'] : [],
-        )
-        const next = planVips(state, vips)
-        model.run(vipBatch([vips.plan, other], [next.plan, other]))
-        const fresh = new Model()
-        fresh.run(vipBatch(undefined, [next.plan, other]))
-        t.strictSame(contents(model), contents(fresh))
-        vips = next
-        if (vipBatch([vips.plan], [planVips(structuredClone(state), vips).plan]).length > 0)
-          t.fail('the same state is no change')
-      }
-      model.run(removeVips)
-      if (model.tables.size > 0) t.fail('all is removed')
+t.test('incremental updates always produce the same tables as a fresh installation', async (t) => {
+  const tasks = fc
+    .subarray(['11', '12', '-13', '14', '-15', '16', '17'])
+    .map((list) => list.join(' '))
+  const step = fc.record({
+    web: tasks,
+    db: tasks,
+    hasDb: fc.boolean(),
+    isWebGone: fc.boolean(),
+  })
+  const check = (
+    steps: readonly (typeof step extends fc.Arbitrary<infer T> ? T : never)[],
+  ): void => {
+    const model = new Model()
+    // The VIP of a second network shares one of the chains.
+    const other = live(stateOf({ cache: { vips: ['10.0.1.200'], tasks: '31 32' } }))
+    let vips = planVips(stateOf({}))
+    model.run(vipBatch(undefined, [vips.plan, other]))
+    for (const { web, db, hasDb, isWebGone } of steps) {
+      const state = stateOf(
+        {
+          web: { vips: [vip, 'fd00::200'], tasks: web },
+          ...(hasDb ? { db: { vips: ['10.0.0.201'], tasks: db } } : {}),
+        },
+        isWebGone ? ['web'] : [],
+      )
+      const next = planVips(state, vips)
+      model.run(vipBatch([vips.plan, other], [next.plan, other]))
+      const fresh = new Model()
+      fresh.run(vipBatch(undefined, [next.plan, other]))
+      t.strictSame(contents(model), contents(fresh))
+      vips = next
+      if (vipBatch([vips.plan], [planVips(structuredClone(state), vips).plan]).length > 0)
+        t.fail('an unchanged state should produce no operations')
     }
-    t.doesNotThrow(() =>
-      fc.assert(fc.property(fc.array(step, { maxLength: 8 }), check), { numRuns: 100 }),
-    )
-  },
-)
+    model.run(removeVips)
+    if (model.tables.size > 0) t.fail('all tables should have been removed')
+  }
+  t.doesNotThrow(() =>
+    fc.assert(fc.property(fc.array(step, { maxLength: 8 }), check), { numRuns: 100 }),
+  )
+})
 
-t.test('a swap of one task of many is a few elements, not all of them', async (t) => {
+t.test('replacing one of many tasks changes only one map element', async (t) => {
   const all = Array.from({ length: 200 }, (_, index) => String(index + 1))
   const before = planVips(stateOf(web(all.join(' '))))
   const next = planVips(stateOf(web([...all.slice(1), '250'].join(' '))), before)
@@ -310,10 +313,14 @@ t.test('containers on the same networks share one step, and its messages', async
   t.same(step.flows, flowsToForget(from, to))
   t.equal(vipStep([from, other], [to, other]), step)
   t.equal(encodeNftBatch(step.operations), encodeNftBatch(step.operations))
-  t.same(vipStep([from], [to]).operations, vipBatch([from], [to]), 'other networks, another step')
+  t.same(
+    vipStep([from], [to]).operations,
+    vipBatch([from], [to]),
+    'containers on other networks get another step',
+  )
 })
 
-t.test('of many services only that is looked at whose task has changed', async (t) => {
+t.test('only the service whose task has changed is examined', async (t) => {
   const numbers = Array.from({ length: 100 }, (_, index) => index + 1)
   const whole = stateOf(
     Object.fromEntries(

@@ -51,7 +51,7 @@ function open(t: Test, users: readonly string[] = [`ali:${cheap}`]) {
   return { checker, ask }
 }
 
-t.test('each kind of hash takes its password and no other', async (t) => {
+t.test('each kind of hash accepts only its own password', async (t) => {
   for (const [password, list] of Object.entries(hashes)) {
     const { ask } = open(
       t,
@@ -76,7 +76,7 @@ t.test('MD5 crypt agrees with openssl around the length of a digest', async (t) 
   }
 })
 
-t.test('a hash of another kind lets nobody in, nor does an empty list', async (t) => {
+t.test('an unsupported hash or an empty user list rejects every password', async (t) => {
   const others = ['secret', '', 'D5c0YQEfGPH2o', cheap.replace('$05$', '$31$'), cheap.slice(0, -1)]
   others.push('$5$XicleQBRCh4nZq.q$vrgWGnIoZ4xmftJW.xB3gXsphW.oOCTabc.f1BFZ7t6')
   for (const hash of others) {
@@ -85,7 +85,7 @@ t.test('a hash of another kind lets nobody in, nor does an empty list', async (t
   t.equal(open(t, []).ask(basic(':')).atOnce, 'wrong')
 })
 
-t.test('a field that is not as RFC 7617 has it is wrong at once', async (t) => {
+t.test('a header that violates RFC 7617 is rejected immediately', async (t) => {
   const { ask } = open(t)
   const good = basic(`ali:${sesame}`)
   const bad = [undefined, '', 'Basic', basic('ali'), `${good} x`, good.replace('Basic', 'Bearer')]
@@ -94,15 +94,18 @@ t.test('a field that is not as RFC 7617 has it is wrong at once', async (t) => {
   t.equal(await ask(good.replace('Basic', 'bASIC ')).verdict, 'right')
 })
 
-t.test("a stranger waits for a hash as users do, and a user's password is not his", async (t) => {
-  const { ask } = open(t)
-  for (const name of ['eve', 'al', 'Ali', '']) {
-    const asked = ask(basic(`${name}:${sesame}`))
-    t.same([asked.atOnce, await asked.verdict], [undefined, 'wrong'], name)
-  }
-})
+t.test(
+  "an unknown user also waits for a hash, and is rejected even with another user's password",
+  async (t) => {
+    const { ask } = open(t)
+    for (const name of ['eve', 'al', 'Ali', '']) {
+      const asked = ask(basic(`${name}:${sesame}`))
+      t.same([asked.atOnce, await asked.verdict], [undefined, 'wrong'], name)
+    }
+  },
+)
 
-t.test('a verdict is remembered for that client and that hash only', async (t) => {
+t.test('a verdict is cached only for the same client and hash', async (t) => {
   const { ask } = open(t)
   const [good, bad] = [basic(`ali:${sesame}`), basic('ali:no')]
   await Promise.all([ask(good, '2001:db8::1').verdict, ask(bad, '2001:db8::1').verdict])
@@ -113,7 +116,7 @@ t.test('a verdict is remembered for that client and that hash only', async (t) =
   t.equal(await ask(good, '2001:db8::1', changed).verdict, 'wrong')
 })
 
-t.test('the parts of a page wait for one hash, which another thread makes', async (t) => {
+t.test('concurrent requests share one hash, which another thread computes', async (t) => {
   const { ask } = open(t, [`ali:${costly}`])
   const { requestsPerCheckMax } = passwordLimits
   const all = Array.from({ length: requestsPerCheckMax }, () => ask(basic(`ali:${sesame}`)).verdict)
@@ -124,13 +127,13 @@ t.test('the parts of a page wait for one hash, which another thread makes', asyn
   t.ok(process.threadCpuUsage(before).user < process.cpuUsage(whole).user / 2)
 })
 
-t.test('one client has a few places in the queue', async (t) => {
+t.test('one client can queue only a few passwords', async (t) => {
   const { ask } = open(t)
   const asked = Array.from({ length: 6 }, (_, at) => ask(basic(`ali:${at}`)).verdict)
   t.same(await Promise.all(asked), ['wrong', 'wrong', 'wrong', 'wrong', 'busy', 'busy'])
 })
 
-t.test('guessers who fill the queue make room for another client, who goes first', async (t) => {
+t.test('a new client goes ahead of attackers that have filled the queue', async (t) => {
   const { ask } = open(t)
   const guessers = Array.from({ length: 10 }, (_, at) => `198.51.100.${at}`)
   await Promise.all(guessers.map((client) => ask(basic('ali:first'), client).verdict))
@@ -143,10 +146,13 @@ t.test('guessers who fill the queue make room for another client, who goes first
   t.same(order, [...Array(9).fill('busy'), 'right', ...Array(31).fill('wrong')])
 })
 
-t.test('who waits when the checker is closed is told busy, and it works again', async (t) => {
-  const { ask, checker } = open(t)
-  const asked = ask(basic(`ali:${sesame}`))
-  checker.close()
-  t.equal(await asked.verdict, 'busy')
-  t.equal(await ask(basic(`ali:${sesame}`)).verdict, 'right')
-})
+t.test(
+  'closing the checker gives waiting requests "busy", and later checks still work',
+  async (t) => {
+    const { ask, checker } = open(t)
+    const asked = ask(basic(`ali:${sesame}`))
+    checker.close()
+    t.equal(await asked.verdict, 'busy')
+    t.equal(await ask(basic(`ali:${sesame}`)).verdict, 'right')
+  },
+)

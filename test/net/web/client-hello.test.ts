@@ -71,24 +71,27 @@ const hellos = {
   'as large as that of Chromium': withNameLast(old),
 }
 
-t.test('the name is found when the hello is whole, in any records', async (t) => {
-  for (const [client, hello] of Object.entries(hellos)) {
-    const forms = [
-      hello,
-      inRecords(hello, () => 100),
-      inRecords(hello, (at) => (at < 50 ? 1 : 999)),
-    ]
-    for (const bytes of forms) {
-      const early = Array.from(bytes, (_, size) => readClientHello(bytes.subarray(0, size)).type)
-      t.strictSame([...new Set(early)], ['more'], client)
-      const followed = Buffer.concat([bytes, Buffer.of(20, 3, 3, 0, 1, 1)])
-      for (const all of [bytes, followed])
-        t.strictSame(readClientHello(all), { type: 'hello', name })
+t.test(
+  'the name is found once the hello is complete, however it is split into records',
+  async (t) => {
+    for (const [client, hello] of Object.entries(hellos)) {
+      const forms = [
+        hello,
+        inRecords(hello, () => 100),
+        inRecords(hello, (at) => (at < 50 ? 1 : 999)),
+      ]
+      for (const bytes of forms) {
+        const early = Array.from(bytes, (_, size) => readClientHello(bytes.subarray(0, size)).type)
+        t.strictSame([...new Set(early)], ['more'], client)
+        const followed = Buffer.concat([bytes, Buffer.of(20, 3, 3, 0, 1, 1)])
+        for (const all of [bytes, followed])
+          t.strictSame(readClientHello(all), { type: 'hello', name })
+      }
     }
-  }
-})
+  },
+)
 
-t.test('no name is found, and nothing waited for, where there is none to come', async (t) => {
+t.test('a hello without a readable name is reported without waiting for more bytes', async (t) => {
   const table = {
     'to an address': await helloOfNode({}),
     'in more than 64 records': inRecords(old, () => 1),
@@ -105,7 +108,7 @@ t.test('no name is found, and nothing waited for, where there is none to come', 
   t.strictSame(readClientHello(Buffer.from('G')), { type: 'not-tls' })
 })
 
-t.test('no spoilt hello makes it throw', async (t) => {
+t.test('a corrupted hello never causes an exception', async (t) => {
   const random = numberedRandom(1)
   const types = Array.from({ length: 5_000 }, () => readClientHello(spoilBytes(random, old)).type)
   t.strictSame([...new Set(types)].sort(), ['hello', 'more', 'not-tls'])

@@ -49,7 +49,7 @@ function heapOf(make: () => unknown): number {
   return (used() - before) / kept.length
 }
 
-t.test('a request holds no more of the heap than the budget knows of', async (t) => {
+t.test('a request keeps no more heap memory than the budget accounts for', async (t) => {
   const answer = 'HTTP/1.1 200 OK\r\nContent-Length: 1\r\n'
   const table = {
     'blanks in a head that waits': () => [`${post}X:${' '.repeat(60_000)}\r\n\r\n`],
@@ -87,27 +87,30 @@ t.test('a body that has waited for its link arrives whole, with its trailers', a
   t.equal(task.text, `${post}\r\n2\r\nab\r\n1\r\nc\r\n0\r\nSum: 1\r\n\r\n`)
 })
 
-t.test('heads and trailers count until their answer, and beyond the budget get 503', async (t) => {
-  const shared = new HeadBudget()
-  const ask = (text: string): ReturnType<typeof open> => {
-    const made = open({ budget: new HeadBudget(shared) })
-    made.client.receive(text)
-    return made
-  }
-  const [head, trailers] = [`${post}X: ${large}\r\n\r\n`, `${post}\r\n0\r\nX: ${large}\r\n\r\n`]
-  shared.take(64 * 1024 * 1024 - 100_000)
-  const first = ask(trailers)
-  t.strictSame(
-    [first, ask(head), ask(trailers)].map(({ client }) => client.statuses),
-    [[], [503], [503]],
-  )
-  first.task.receive('HTTP/1.1 204 None\r\n\r\n')
-  t.strictSame(ask(head).client.statuses, [])
-  shared.take(100_000)
-  t.strictSame(ask(`${post}\r\n`).client.statuses, [], 'an ordinary one is taken all the same')
-})
+t.test(
+  'heads and trailers count against the budget until the response, and an excess gets 503',
+  async (t) => {
+    const shared = new HeadBudget()
+    const ask = (text: string): ReturnType<typeof open> => {
+      const made = open({ budget: new HeadBudget(shared) })
+      made.client.receive(text)
+      return made
+    }
+    const [head, trailers] = [`${post}X: ${large}\r\n\r\n`, `${post}\r\n0\r\nX: ${large}\r\n\r\n`]
+    shared.take(64 * 1024 * 1024 - 100_000)
+    const first = ask(trailers)
+    t.strictSame(
+      [first, ask(head), ask(trailers)].map(({ client }) => client.statuses),
+      [[], [503], [503]],
+    )
+    first.task.receive('HTTP/1.1 204 None\r\n\r\n')
+    t.strictSame(ask(head).client.statuses, [])
+    shared.take(100_000)
+    t.strictSame(ask(`${post}\r\n`).client.statuses, [], 'a small request is still accepted')
+  },
+)
 
-t.test('a task has failed if it ends a link before its first answer, not after', async (t) => {
+t.test('a task counts as failed only if it closes a link before its first response', async (t) => {
   const [fresh, kept] = [open(), open()]
   kept.client.receive(`${post}\r\n0\r\n\r\n`)
   kept.task.receive('HTTP/1.1 204 None\r\n\r\n')

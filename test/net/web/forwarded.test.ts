@@ -33,22 +33,25 @@ const disguised = [
   'Transfer_Encoding',
 ]
 
-t.test('what a client says of itself is dropped in each spelling, and nothing else', async (t) => {
-  const claims = [
-    'X-Forwarded-For',
-    'x-forwarded-PROTO',
-    'X-Forwarded-Prefix',
-    'X-Forwarded',
-    'X-Real-Ip',
-    'Forwarded',
-  ]
-  for (const name of [...claims, ...disguised])
-    t.strictSame(told([`${name}: evil`], false), own, name)
-  const others = ['X-Forwardedness: 1', 'X-Real-IPs: 1', 'My_Own_Field: 1', 'Proxy-Status: 1']
-  t.strictSame(told(others, false, '/api'), [...others, ...own, 'X-Forwarded-Prefix: /api'])
-})
+t.test(
+  "a client's own forwarding headers are dropped in every spelling, and other headers are kept",
+  async (t) => {
+    const claims = [
+      'X-Forwarded-For',
+      'x-forwarded-PROTO',
+      'X-Forwarded-Prefix',
+      'X-Forwarded',
+      'X-Real-Ip',
+      'Forwarded',
+    ]
+    for (const name of [...claims, ...disguised])
+      t.strictSame(told([`${name}: evil`], false), own, name)
+    const others = ['X-Forwardedness: 1', 'X-Real-IPs: 1', 'My_Own_Field: 1', 'Proxy-Status: 1']
+    t.strictSame(told(others, false, '/api'), [...others, ...own, 'X-Forwarded-Prefix: /api'])
+  },
+)
 
-t.test('a listed balancer is believed, and added to the list of addresses', async (t) => {
+t.test("a trusted load balancer's headers are kept, and its address is appended", async (t) => {
   const said = ['x-forwarded-proto: http', 'Forwarded: for=a', 'X-Real-IP: a']
   t.strictSame(told(['X-Forwarded-For: a, b', ...said, 'x-forwarded-for: c'], true), [
     ...[...said, 'X-Forwarded-For: a, b, c, 192.0.2.1'],
@@ -60,6 +63,6 @@ t.test('a listed balancer is believed, and added to the list of addresses', asyn
       true,
     ),
     own,
-    'but not what it has overlooked',
+    'disguised headers are still dropped',
   )
 })

@@ -27,7 +27,7 @@ function router(...routes: readonly Partial<SiteRoute>[]): (target: string) => s
   }
 }
 
-t.test('a name is spelt one way', async (t) => {
+t.test('host names are normalized', async (t) => {
   const table = {
     'Shop.Test': 'shop.test',
     'shop.test.:443': 'shop.test',
@@ -47,7 +47,7 @@ t.test('a name is spelt one way', async (t) => {
     t.equal(nameOf(given), want, JSON.stringify(given))
 })
 
-t.test('a wildcard stands for one label, and behind a name of its own', async (t) => {
+t.test('a wildcard matches one label, and an exact name takes precedence', async (t) => {
   const sites = new Sites({ sites: [site('*.a.test'), site('www.a.test')], upstreams })
   const names = ['www.a.test', 'x.a.test', 'a.test', '.a.test', 'y.x.a.test', 'xa.test', '']
   t.strictSame(
@@ -56,7 +56,7 @@ t.test('a wildcard stands for one label, and behind a name of its own', async (t
   )
 })
 
-t.test('the thread is told what has changed, and keeps all other sites', async (t) => {
+t.test('the web thread receives only the changes, and keeps all other sites', async (t) => {
   const [shop, blog] = [upstream('shop', []), upstream('blog', [])]
   const [a, b] = [site('a.test', { upstream: 'shop' }), site('b.test', { upstream: 'blog' })]
   const first = { sites: [a, b, site('c.test')], upstreams: [shop, blog] }
@@ -75,7 +75,7 @@ t.test('the thread is told what has changed, and keeps all other sites', async (
   t.same([after.find('c.test'), after.find('d.test')?.name], [undefined, 'd.test'])
 })
 
-t.test('the longest path takes a request, and its task comes to the same place', async (t) => {
+t.test('the longest matching path wins, and the task receives an equivalent path', async (t) => {
   const route = router(
     {},
     { path: '/api' },
@@ -106,10 +106,14 @@ t.test('the longest path takes a request, and its task comes to the same place',
     '*': '/ *',
   }
   for (const [target, want] of Object.entries(table)) t.equal(route(target), want, target)
-  t.equal(router({})('/a/../%62'), '/ /a/../%62', 'where all leads to one place nothing is changed')
+  t.equal(
+    router({})('/a/../%62'),
+    '/ /a/../%62',
+    'a site with only a root route leaves the path unchanged',
+  )
 })
 
-t.test('no spelling leads out of a path that alone is served', async (t) => {
+t.test('no encoding of a path escapes the only route', async (t) => {
   const route = router({ path: '/only' })
   const table = {
     '/only/../secret': undefined,
@@ -126,7 +130,7 @@ t.test('no spelling leads out of a path that alone is served', async (t) => {
   for (const [target, want] of Object.entries(table)) t.equal(route(target), want, target)
 })
 
-t.test('no spelling leads round a password', async (t) => {
+t.test('no encoding of a path bypasses a password', async (t) => {
   const route = router({}, { ...prefixed('/admin'), basicAuth }, { path: '/admin/open' })
   const refused = [
     ...['//admin', '/ADMIN', '/%2fadmin', '/\\admin', '/;a/admin', '/.;/admin', '/.%2fadmin'],

@@ -16,67 +16,67 @@ import { makeSite } from '../../support/web/site-certificate.ts'
 const loop = new WebLoop((error) => t.fail(String(error)))
 t.teardown(() => loop.close())
 
+t.test('data written as a handshake completes stays behind earlier buffered data', async (t) => {
+  const tools = new StreamTools(loop)
+  const contexts = new TlsContexts({ hasAes: true })
+  const site = makeSite({ root: makeRoot('Test root'), names: ['a.test'], nowMs: Date.now() })
+  const { own, other } = openSocketPair(SOCK_NONBLOCK)
+  const ours = new SocketStream({ tools, fd: own, peer: 'task', onClosed: () => undefined })
+  const task = new SocketStream({ tools, fd: other, peer: 'client', onClosed: () => undefined })
+  t.teardown(() => {
+    for (const stream of [ours, task]) stream.fail()
+    contexts.close()
+    tools.close()
+  })
+  let text = ''
+  task.use({
+    onData: (bytes) => {
+      text += bytes
+    },
+    onEnd: () => undefined,
+    onBreak: () => undefined,
+    onDrain: () => undefined,
+  })
+  task.secure(new TlsSession(tools.tls, contexts.serverOf({ ...site, isStandIn: false }) ?? 0n))
+  ours.secure(new TlsSession(tools.tls, contexts.client(), ''))
+  ours.writeText('head ')
+  loop.turn(0)
+  task.onReady(other, EPOLLIN)
+  ours.writeText('body')
+  ours.onReady(own, EPOLLIN)
+  loop.turn(0)
+  task.onReady(other, EPOLLIN)
+  t.equal(text, 'head body')
+})
+
 t.test(
-  'what is written in the turn in which a handshake ends stays behind what waits',
+  'a new socket does not get the events of an earlier socket with the same descriptor',
   async (t) => {
-    const tools = new StreamTools(loop)
-    const contexts = new TlsContexts({ hasAes: true })
-    const site = makeSite({ root: makeRoot('Test root'), names: ['a.test'], nowMs: Date.now() })
-    const { own, other } = openSocketPair(SOCK_NONBLOCK)
-    const ours = new SocketStream({ tools, fd: own, peer: 'task', onClosed: () => undefined })
-    const task = new SocketStream({ tools, fd: other, peer: 'client', onClosed: () => undefined })
+    const [first, old] = [openSocketPair(SOCK_NONBLOCK), openSocketPair(SOCK_NONBLOCK)]
+    const open = [first.own, first.other]
     t.teardown(() => {
-      for (const stream of [ours, task]) stream.fail()
-      contexts.close()
-      tools.close()
+      for (const fd of open) loop.calls.close(fd)
     })
-    let text = ''
-    task.use({
-      onData: (bytes) => {
-        text += bytes
-      },
-      onEnd: () => undefined,
-      onBreak: () => undefined,
-      onDrain: () => undefined,
-    })
-    task.secure(new TlsSession(tools.tls, contexts.serverOf({ ...site, isStandIn: false }) ?? 0n))
-    ours.secure(new TlsSession(tools.tls, contexts.client(), ''))
-    ours.writeText('head ')
+    const told: number[] = []
+    const replace = (): void => {
+      loop.remove(first.own)
+      loop.pass(old.own, undefined)
+      loop.calls.close(old.own)
+      const fresh = openSocketPair(SOCK_NONBLOCK)
+      open.push(fresh.own, fresh.other)
+      t.equal(fresh.own, old.own)
+      loop.add(fresh.own, streamEvents, { onReady: (_, events) => told.push(events) })
+    }
+    loop.add(first.own, streamEvents, { onReady: replace })
+    loop.add(old.own, streamEvents, { onReady: () => t.fail('it was closed') })
+    loop.calls.close(old.other)
     loop.turn(0)
-    task.onReady(other, EPOLLIN)
-    ours.writeText('body')
-    ours.onReady(own, EPOLLIN)
     loop.turn(0)
-    task.onReady(other, EPOLLIN)
-    t.equal(text, 'head body')
+    t.strictSame(told, [4], 'the new socket is only reported as writable')
   },
 )
 
-t.test('a new socket does not get the events of the one that had its number', async (t) => {
-  const [first, old] = [openSocketPair(SOCK_NONBLOCK), openSocketPair(SOCK_NONBLOCK)]
-  const open = [first.own, first.other]
-  t.teardown(() => {
-    for (const fd of open) loop.calls.close(fd)
-  })
-  const told: number[] = []
-  const replace = (): void => {
-    loop.remove(first.own)
-    loop.pass(old.own, undefined)
-    loop.calls.close(old.own)
-    const fresh = openSocketPair(SOCK_NONBLOCK)
-    open.push(fresh.own, fresh.other)
-    t.equal(fresh.own, old.own)
-    loop.add(fresh.own, streamEvents, { onReady: (_, events) => told.push(events) })
-  }
-  loop.add(first.own, streamEvents, { onReady: replace })
-  loop.add(old.own, streamEvents, { onReady: () => t.fail('it was closed') })
-  loop.calls.close(old.other)
-  loop.turn(0)
-  loop.turn(0)
-  t.strictSame(told, [4], 'it can be written to, and has not ended')
-})
-
-t.test('who asks for another turn twice gets one', async (t) => {
+t.test('calling again() twice results in one extra call', async (t) => {
   const { own, other } = openSocketPair(SOCK_NONBLOCK)
   let count = 0
   const served = { onReady: () => count++ }
@@ -86,5 +86,5 @@ t.test('who asks for another turn twice gets one', async (t) => {
   loop.turn(0)
   loop.turn(0)
   for (const fd of [own, other]) loop.calls.close(fd)
-  t.equal(count, 1, 'else a client that never stops sending gets one more with each turn')
+  t.equal(count, 1, 'otherwise a client that keeps sending would gain a call with each turn')
 })

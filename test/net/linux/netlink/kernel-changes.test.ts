@@ -7,13 +7,22 @@ import t from 'tap'
 const isRoot = process.getuid?.() === 0
 const source = join(import.meta.dirname, '../../../../net/linux/netlink/kernel-changes.ts')
 
-t.test('a change while the process ends is no crash', { skip: !isRoot }, async (t) => {
-  const program = `
+t.test(
+  'a network change during process exit does not cause a crash',
+  { skip: !isRoot },
+  async (t) => {
+    const program = `
     import { execFileSync } from 'node:child_process'
     import { watchKernelChanges } from ${JSON.stringify(source)}
     watchKernelChanges(() => undefined)
     process.on('exit', () => execFileSync('ip', ['link', 'set', 'lo', 'up']))`
-  const flags = ['--disable-warning=ExperimentalWarning', '--input-type=module', '--eval', program]
-  const ended = spawnSync('unshare', ['--net', process.execPath, ...flags], { encoding: 'utf8' })
-  t.match(ended, { status: 0, stderr: '' })
-})
+    const flags = [
+      '--disable-warning=ExperimentalWarning',
+      '--input-type=module',
+      '--eval',
+      program,
+    ]
+    const ended = spawnSync('unshare', ['--net', process.execPath, ...flags], { encoding: 'utf8' })
+    t.match(ended, { status: 0, stderr: '' })
+  },
+)

@@ -58,7 +58,7 @@ t.test('a message is a header, a fixed part and padded attributes', async (t) =>
 
 const encoded = [
   {
-    name: 'a bridge of its own options',
+    name: 'a bridge with options',
     bytes: encodeAttributes(
       encodeNewLink({
         name: 'sk-1',
@@ -74,7 +74,7 @@ const encoded = [
     ],
   },
   {
-    name: 'a veth whose peer is born elsewhere',
+    name: 'a veth whose peer is in another namespace',
     bytes: encodeAttributes(
       encodeNewLink({ name: 'v0', kind: 'veth', peerLink: { name: 'eth0', namespaceFd: 9 } }),
     ),
@@ -90,7 +90,7 @@ const encoded = [
     want: ['1400 0c80', '0500 0900 00 000000', '0500 2000 01 000000'],
   },
   {
-    name: 'an IPv6 address that is used at once',
+    name: 'an IPv6 address without duplicate address detection',
     bytes: flat(encodeAddress({ index: 2, cidr: 'fd00:1::1/64', hasNoDad: true })),
     want: [
       '0a400200 02000000',
@@ -104,7 +104,7 @@ const encoded = [
     want: ['02000000 0004fe02 00000000', '0800 0f00 4b530000', '0800 0400 01000000'],
   },
   {
-    name: 'a route by a gateway',
+    name: 'a route via a gateway',
     bytes: flat(encodeRoute({ destination: '10.9.0.0/16', gateway: '10.0.1.1', priority: 5 })),
     want: [
       ...['02100000 fe040001 00000000', '0800 0f00 fe000000', '0800 0100 0a090000'],
@@ -112,7 +112,7 @@ const encoded = [
     ],
   },
   {
-    name: 'a rule of an interface and a mark',
+    name: 'a rule that matches an interface and a mark',
     bytes: flat(encodeNewRule({ version: 6, table: 21323, inputInterface: 'sk-1', mark: 0x534b })),
     want: [
       ...['0a000000 00000001 00000000', '0800 0f00 4b530000'],
@@ -120,7 +120,7 @@ const encoded = [
     ],
   },
   {
-    name: 'a neighbour for ever',
+    name: 'a permanent neighbor',
     bytes: flat(encodeNeighbor({ index: 2, ip: '10.0.1.9', mac: '02:42:0a:00:01:09' })),
     want: [
       ...['02000000 02000000 80000000', '0800 0100 0a000109'],
@@ -139,7 +139,7 @@ function flat(message: { header: Buffer; attributes: Parameters<typeof encodeAtt
 }
 
 for (const { name, bytes, want } of encoded) {
-  t.test(`encodes ${name}`, async (t) => {
+  t.test(`${name} is encoded correctly`, async (t) => {
     t.equal(bytes.toString('hex'), want.join('').replaceAll(' ', ''))
   })
 }
@@ -372,7 +372,7 @@ const decoded = [
 ]
 
 for (const { name, read, want } of decoded) {
-  t.test(`reads what a kernel said: ${name}`, async (t) => {
+  t.test(`a recorded kernel reply is decoded: ${name}`, async (t) => {
     t.same(read(recorded(name)), want)
   })
 }
@@ -389,14 +389,14 @@ const acknowledgements = [
 ]
 
 for (const { name, want } of acknowledgements) {
-  t.test(`reads an acknowledgement: ${name}`, async (t) => {
+  t.test(`a recorded acknowledgement is decoded: ${name}`, async (t) => {
     const [reply, ...more] = parseReplies(recorded(name))
     t.same(more, [])
     t.same(reply === undefined ? undefined : parseAcknowledgement(reply), want)
   })
 }
 
-t.test('the messages of one datagram are read one by one, to its end', async (t) => {
+t.test('all messages of a datagram are parsed', async (t) => {
   const replies = parseReplies(recorded('dump rules'))
   t.same(
     replies.map((reply) => reply.type),
@@ -405,19 +405,19 @@ t.test('the messages of one datagram are read one by one, to its end', async (t)
 })
 
 const dumps = [
-  { name: 'a whole one', change: (bytes: Buffer) => bytes, want: { bodies: 5, errno: 0 } },
+  { name: 'a complete dump', change: (bytes: Buffer) => bytes, want: { bodies: 5, errno: 0 } },
   {
-    name: 'one of another question',
+    name: 'a dump with a reply to another request',
     change: (bytes: Buffer) => withU32(bytes, { at: 8, value: 11 }),
     want: { bodies: 4, errno: 0 },
   },
   {
-    name: 'one that was interrupted at its first message',
+    name: 'a dump that was interrupted at its first message',
     change: (bytes: Buffer) => withU32(bytes, { at: 4, value: 0x0012_0020 }),
     want: { bodies: 5, errno: 0, isInterrupted: true },
   },
   {
-    name: 'one that is not ended yet',
+    name: 'a dump that has not ended yet',
     change: (bytes: Buffer) => bytes.subarray(0, bytes.length - 20),
     want: { bodies: 5, errno: undefined },
   },
@@ -430,7 +430,7 @@ function withU32(bytes: Buffer, { at, value }: { at: number; value: number }): B
 }
 
 for (const { name, change, want } of dumps) {
-  t.test(`collects a table: ${name}`, async (t) => {
+  t.test(`dump messages are collected correctly: ${name}`, async (t) => {
     const dump = emptyDump(10)
     collectDump(dump, parseReplies(change(recorded('dump rules'))))
     t.equal(dump.bodies.length, want.bodies)
@@ -439,7 +439,7 @@ for (const { name, change, want } of dumps) {
   })
 }
 
-t.test('a message that is cut or changed is refused, or read; nothing else happens', async (t) => {
+t.test('a truncated or corrupted message is either parsed or rejected as damaged', async (t) => {
   const readers = new Map<string, (bytes: Buffer) => unknown>(
     decoded.map(({ name, read }) => [name, read]),
   )
@@ -470,13 +470,13 @@ const wrong = [
   { name: 'a MAC of five bytes', make: () => encodeFdb({ index: 1, mac: '02:42:0a:00:01' }) },
   { name: 'an address without prefix', make: () => encodeAddress({ index: 1, cidr: '10.0.0.1' }) },
   {
-    name: 'a type of route that nobody can make',
+    name: 'an unsupported route type',
     make: () => encodeRoute({ destination: '10.0.0.0/8', type: 'other' }),
   },
 ]
 
 for (const { name, make } of wrong) {
-  t.test(`refuses ${name}`, async (t) => {
+  t.test(`${name} is rejected`, async (t) => {
     t.throws(make, { code: 'invalid-argument' })
   })
 }

@@ -46,16 +46,22 @@ const values: readonly {
 }[] = [
   { name: 'an address', types: ['ipv4'], values: ['10.0.1.5'], want: '0a000105', number: 7 },
   { name: 'a port', types: ['port'], values: [53], want: '0035', number: 13 },
-  { name: 'a number of this machine', types: ['number'], values: [1], want: '01000000', number: 4 },
   {
-    name: 'an address and a port, each in registers of its own',
+    name: 'a number in host byte order',
+    types: ['number'],
+    values: [1],
+    want: '01000000',
+    number: 4,
+  },
+  {
+    name: 'an address and a port in separate registers',
     types: ['ipv4', 'port'],
     values: ['10.0.1.5', 80],
     want: '0a00010500500000',
     number: (7 << 6) | 13,
   },
   {
-    name: 'a protocol beside an IPv6 address',
+    name: 'a protocol and an IPv6 address',
     types: ['protocol', 'ipv6'],
     values: [17, 'fd00::1'],
     want: `11000000fd00${'0'.repeat(26)}01`,
@@ -69,7 +75,7 @@ const values: readonly {
     number: 9,
   },
   {
-    name: 'a name of an interface',
+    name: 'an interface name',
     types: ['interface'],
     values: ['sk-1'],
     want: `736b2d31${'0'.repeat(24)}`,
@@ -78,7 +84,7 @@ const values: readonly {
 ]
 
 for (const { name, types, values: list, want, number } of values) {
-  t.test(`encodes and reads ${name}`, async (t) => {
+  t.test(`encoding and decoding preserve ${name}`, async (t) => {
     const bytes = encodeNftValues(types, list)
     t.equal(bytes.toString('hex'), want)
     t.equal(nftBytes(types), bytes.length)
@@ -95,12 +101,12 @@ const wrong: readonly { name: string; types: readonly NftType[]; values: readonl
 ]
 
 for (const { name, types, values: list } of wrong) {
-  t.test(`refuses ${name}`, async (t) => {
+  t.test(`encoding rejects ${name}`, async (t) => {
     t.throws(() => encodeNftValues(types, list), { code: 'invalid-argument' })
   })
 }
 
-t.test('phrases become programs of expressions', async (t) => {
+t.test('match helpers produce the expected expressions', async (t) => {
   const phrase = [
     ...[...destinationIp('10.7.0.0/20'), ...l4Protocol('udp'), ...destinationPort(53)],
     ...[...dnatTo('127.0.0.53', 8053)],
@@ -119,13 +125,13 @@ t.test('phrases become programs of expressions', async (t) => {
   ])
 })
 
-t.test('a name with a star is compared as far as it goes', async (t) => {
+t.test('an interface name with an asterisk is compared as a prefix', async (t) => {
   t.same(inputInterface('sk-*')[1], { type: 'compare', operator: '==', data: Buffer.from('sk-') })
   const whole = inputInterface('sk-1')[1]
   t.equal(whole?.type === 'compare' ? whole.data.length : 0, 16)
 })
 
-t.test('a mark under a mask leaves the other bits', async (t) => {
+t.test('setting a mark with a mask preserves the other bits', async (t) => {
   t.same(setPacketMark(0x8001, 0x8000)[1], {
     type: 'bitwise',
     mask: Buffer.of(0xff, 0x7f, 0xff, 0xff),
@@ -151,11 +157,11 @@ t.test('a rule as the kernel keeps it is the rule that was sent', async (t) => {
   t.same(rule.expressions, ['payload', 'cmp', 'counter', 'numgen', 'lookup', 'nat'])
 })
 
-t.test('elements of a map come back as they were given', async (t) => {
+t.test('the elements of a map are decoded to their original values', async (t) => {
   t.same(decodeElements(recorded('nft elements'), backends), [{ key: [0], data: ['10.9.0.1'] }])
 })
 
-t.test('a batch begins and ends with a mark, and asks for one acknowledgement', async (t) => {
+t.test('a batch has begin and end markers, and requests one acknowledgement', async (t) => {
   const { requests: batch } = encodeNftBatch([
     { type: 'add-table', ...table },
     { type: 'add-set', ...backends },
@@ -181,7 +187,7 @@ t.test('a batch begins and ends with a mark, and asks for one acknowledgement', 
   )
 })
 
-t.test('a thousand elements are cut into messages that fit', async (t) => {
+t.test('a thousand elements are split into messages that fit', async (t) => {
   const elements = Array.from({ length: 1_001 }, (_, index) => ({
     key: [index],
     data: [`10.0.${index >> 8}.${index & 255}`],
@@ -196,8 +202,12 @@ const filters = [
   { name: 'all', filter: {}, want: true },
   { name: 'its protocol by name', filter: { protocol: 'udp' }, want: true },
   { name: 'another protocol', filter: { protocol: 'tcp' }, want: false },
-  { name: 'who answers', filter: { replySource: '10.9.0.1', replySourcePort: 53 }, want: true },
-  { name: 'another who answers', filter: { replySource: '10.9.0.2' }, want: false },
+  {
+    name: 'its reply source',
+    filter: { replySource: '10.9.0.1', replySourcePort: 53 },
+    want: true,
+  },
+  { name: 'another reply source', filter: { replySource: '10.9.0.2' }, want: false },
   {
     name: 'a service and one of its tasks',
     filter: { version: 4, originalDestination: '10.0.1.2', replySource: '10.9.0.1' },
@@ -214,7 +224,11 @@ for (const { name, filter, want } of filters) {
 t.test('the kernel compares addresses and protocol of flows, where they are given', async (t) => {
   const attributesOf = (filter: FlowFilter): string =>
     encodeAttributes(encodeFlowDump(filter).attributes).toString('hex')
-  t.equal(attributesOf({ protocol: 'udp', replySourcePort: 53 }), '', 'nothing it could compare')
+  t.equal(
+    attributesOf({ protocol: 'udp', replySourcePort: 53 }),
+    '',
+    'a filter without addresses is not sent to the kernel',
+  )
   const want = [
     ...['1c00 0280', '0c00 0180', '0800 0100 0a000109'], // reply: address of the source,
     ...['0c00 0280', '0500 0100 11 000000'], // and protocol

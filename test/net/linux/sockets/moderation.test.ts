@@ -43,18 +43,18 @@ t.test('many busy clients are served a dozen at a time', async (t) => {
   t.ok(slower < 1.01)
 })
 
-t.test('with processors to spare nobody waits', async (t) => {
+t.test('there are no pauses while CPU time is plentiful', async (t) => {
   t.equal(play(many, new Moderation(() => false)).longestUs, 0)
 })
 
-t.test('a pause has a limit', async (t) => {
+t.test('a pause never exceeds its limit', async (t) => {
   t.equal(play({ sources: 100, gapUs: 90 }).longestUs, pauseUsMax)
 })
 
 for (const { name, traffic } of [
   { name: 'one client, however fast,', traffic: { sources: 2, gapUs: 5 } },
-  { name: 'a handful of clients', traffic: { sources: 10, gapUs: 5 } },
-  { name: 'a crowd that seldom speaks', traffic: { sources: 1_000, gapUs: 150 } },
+  { name: 'a small group of clients', traffic: { sources: 10, gapUs: 5 } },
+  { name: 'a large group of mostly idle clients', traffic: { sources: 1_000, gapUs: 150 } },
 ]) {
   t.test(`${name} never waits`, async (t) => {
     t.equal(play(traffic).longestUs, 0)
@@ -62,20 +62,23 @@ for (const { name, traffic } of [
 }
 
 for (const atOnce of [1, 4]) {
-  t.test(`${atOnce} at a time on a pool of connections are found out`, async (t) => {
-    const { slower } = play({ ...many, atOnce })
-    t.ok(slower < 1.08, `${slower} times as long`)
-  })
+  t.test(
+    `a connection pool with ${atOnce} concurrent requests is barely slowed down`,
+    async (t) => {
+      const { slower } = play({ ...many, atOnce })
+      t.ok(slower < 1.08, `${slower} times as long`)
+    },
+  )
 }
 
-t.test('after a crowd has gone the next client does not wait', async (t) => {
+t.test('a single client is not delayed after a busy period has ended', async (t) => {
   const moderation = new Moderation(() => true)
   play(many, moderation)
   clock.us += 1e6
   t.equal(play({ sources: 2, gapUs: 50 }, moderation).longestUs, 0)
 })
 
-t.test('silence between bursts is not taken for the harm of a pause', async (t) => {
+t.test('idle time between bursts is not mistaken for a slowdown from pausing', async (t) => {
   const moderation = new Moderation(() => true)
   const isPaused = Array.from({ length: 20 }, () => {
     let pauseUs = 0

@@ -17,26 +17,29 @@ const table = [
 ]
 
 for (const { host, port, want } of table) {
-  t.test(`${host} port ${port}`, async (t) => {
+  t.test(`${host} port ${port} is encoded and decoded`, async (t) => {
     const bytes = encodeSocketAddress({ host, port })
     t.equal(bytes.toString('hex'), want.replaceAll(' ', ''))
     t.same(decodeSocketAddress(bytes), { host, port })
   })
 }
 
-t.test('senders that differ have different keys; IPv4 ones numbers, mapped or not', async (t) => {
-  const keyOf = (host: string, port: number): number | string => {
-    const bytes = Uint8Array.from([0, 0, 0, ...encodeSocketAddress({ host, port })])
-    return socketAddressKey(new DataView(bytes.buffer), 3)
-  }
-  const hosts = ['0.0.0.0', '0.0.0.1', '255.255.255.255', '::1', '::1:0:1', '1::ffff:0:1', '1::1']
-  const keys = hosts.flatMap((host) => [0, 1, 65_535].map((port) => keyOf(host, port)))
-  t.equal(new Set(keys).size, keys.length)
-  t.equal(keyOf('10.0.0.1', 53), 0x0a00_0001_0035)
-  t.equal(keyOf('::ffff:10.0.0.1', 53), 0x0a00_0001_0035)
-})
+t.test(
+  'different senders have different keys, and IPv4 keys are numbers even if mapped',
+  async (t) => {
+    const keyOf = (host: string, port: number): number | string => {
+      const bytes = Uint8Array.from([0, 0, 0, ...encodeSocketAddress({ host, port })])
+      return socketAddressKey(new DataView(bytes.buffer), 3)
+    }
+    const hosts = ['0.0.0.0', '0.0.0.1', '255.255.255.255', '::1', '::1:0:1', '1::ffff:0:1', '1::1']
+    const keys = hosts.flatMap((host) => [0, 1, 65_535].map((port) => keyOf(host, port)))
+    t.equal(new Set(keys).size, keys.length)
+    t.equal(keyOf('10.0.0.1', 53), 0x0a00_0001_0035)
+    t.equal(keyOf('::ffff:10.0.0.1', 53), 0x0a00_0001_0035)
+  },
+)
 
-t.test('a name is no address, and another family has none', async (t) => {
+t.test('a host name cannot be encoded, and an unknown family cannot be decoded', async (t) => {
   t.throws(() => encodeSocketAddress({ host: 'localhost', port: 1 }), { code: 'invalid-argument' })
   t.throws(() => decodeSocketAddress(Buffer.alloc(28)), { code: 'damaged-data' })
 })

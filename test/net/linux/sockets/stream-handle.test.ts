@@ -30,24 +30,21 @@ t.test('a direct write arrives after earlier bytes and before the end of the str
   t.equal(Buffer.concat(await two.toArray()).toString(), 'held, next')
 })
 
-t.test(
-  'nothing overtakes what waits in the stream, or goes to a socket that has ended',
-  async (t) => {
-    const [one, two] = await openPair(t)
-    const byte = Buffer.of(1)
-    one.cork()
-    t.equal(writeAtOnce(one, byte), 0, 'corked')
-    one.uncork()
-    const large = Buffer.alloc(1024 * 1024)
-    while (writeAtOnce(one, large) === large.length);
-    one.write(Buffer.alloc(32 * large.length))
-    // The kernel's buffer now has space again, but Node has not noticed that yet.
-    while (fastLibc().read(descriptorOf(two) ?? -1, large, large.length) > 0);
-    t.equal(writeAtOnce(one, byte), 0, 'behind a queue')
-    one.destroy()
-    t.equal(writeAtOnce(one, byte), 0, 'closed')
-  },
-)
+t.test('a direct write never overtakes queued data or goes to a closed socket', async (t) => {
+  const [one, two] = await openPair(t)
+  const byte = Buffer.of(1)
+  one.cork()
+  t.equal(writeAtOnce(one, byte), 0, 'corked')
+  one.uncork()
+  const large = Buffer.alloc(1024 * 1024)
+  while (writeAtOnce(one, large) === large.length);
+  one.write(Buffer.alloc(32 * large.length))
+  // The kernel's buffer now has space again, but Node has not noticed that yet.
+  while (fastLibc().read(descriptorOf(two) ?? -1, large, large.length) > 0);
+  t.equal(writeAtOnce(one, byte), 0, 'behind a queue')
+  one.destroy()
+  t.equal(writeAtOnce(one, byte), 0, 'closed')
+})
 
 t.test('a write after a reset is left to the stream, which reports the error', async (t) => {
   const [one, two] = await openPair(t)

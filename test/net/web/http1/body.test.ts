@@ -26,7 +26,7 @@ function read(framing: Framing, text: string, size: number): string {
   return [reader.state, data, reader.takeTrailers(), text.slice(at)].join('|')
 }
 
-t.test('a body ends where its frame says, however it is cut', async (t) => {
+t.test('a body ends according to its framing, however the input is split', async (t) => {
   const table: readonly [Framing, string, string][] = [
     [0, 'next', 'ended|||next'],
     [3, 'abcnext', 'ended|abc||next'],

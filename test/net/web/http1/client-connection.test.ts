@@ -37,48 +37,57 @@ function open() {
   return { stream, connection, events, responses, answer, pass }
 }
 
-t.test('the first head has 10 s from the start, however it drips', async (t) => {
-  for (const [first, want] of [
-    ['\r\n', 'closed'],
-    ['GET /', 'closed 408'],
-  ] as const) {
-    const { stream, pass } = open()
-    pass(5_000)
-    stream.receive(first)
-    t.equal(pass(4_999), 'open')
-    stream.receive(first)
-    t.equal(pass(1), want)
-  }
-})
+t.test(
+  'the first head must arrive within 10 s of connecting, even if bytes keep arriving',
+  async (t) => {
+    for (const [first, want] of [
+      ['\r\n', 'closed'],
+      ['GET /', 'closed 408'],
+    ] as const) {
+      const { stream, pass } = open()
+      pass(5_000)
+      stream.receive(first)
+      t.equal(pass(4_999), 'open')
+      stream.receive(first)
+      t.equal(pass(1), want)
+    }
+  },
+)
 
-t.test('a later head has 10 s from its first byte; bodies and answers have no bound', async (t) => {
-  const { stream, answer, pass } = open()
-  stream.receive(`${post}bo`)
-  t.equal(pass(3_600_000), 'open')
-  stream.receive('dy')
-  t.equal(pass(3_600_000), 'open')
-  answer()
-  t.equal(pass(3_600_000), 'open 204')
-  stream.receive('G')
-  t.equal(pass(9_999), 'open 204')
-  t.equal(pass(1), 'closed 204 408')
-})
+t.test(
+  'a later head must arrive within 10 s of its first byte, but bodies and responses have no limit',
+  async (t) => {
+    const { stream, answer, pass } = open()
+    stream.receive(`${post}bo`)
+    t.equal(pass(3_600_000), 'open')
+    stream.receive('dy')
+    t.equal(pass(3_600_000), 'open')
+    answer()
+    t.equal(pass(3_600_000), 'open 204')
+    stream.receive('G')
+    t.equal(pass(9_999), 'open 204')
+    t.equal(pass(1), 'closed 204 408')
+  },
+)
 
-t.test('requests are begun one at a time, and none while an answer is not taken', async (t) => {
-  const { stream, events, answer } = open()
-  stream.receive(`${get}${post}bo`, `dy${get}`)
-  t.strictSame([events.join(), stream.isPaused], ['GET,end', true])
-  stream.room = 0
-  answer()
-  t.equal(events.join(), 'GET,end')
-  stream.drain()
-  t.equal(events.join(), 'GET,end,POST,bo,dy,end')
-  answer()
-  answer()
-  t.strictSame([stream.statuses, stream.isPaused], [[204, 204, 204], false])
-})
+t.test(
+  'pipelined requests start one at a time, and only while the client reads the responses',
+  async (t) => {
+    const { stream, events, answer } = open()
+    stream.receive(`${get}${post}bo`, `dy${get}`)
+    t.strictSame([events.join(), stream.isPaused], ['GET,end', true])
+    stream.room = 0
+    answer()
+    t.equal(events.join(), 'GET,end')
+    stream.drain()
+    t.equal(events.join(), 'GET,end,POST,bo,dy,end')
+    answer()
+    answer()
+    t.strictSame([stream.statuses, stream.isPaused], [[204, 204, 204], false])
+  },
+)
 
-t.test('requests that wait are not copied again for each answer', async (t) => {
+t.test('pipelined requests are not copied again for each response', async (t) => {
   const { stream, events, answer } = open()
   stream.receive(get.repeat(2_000))
   let grown = 0
@@ -91,7 +100,7 @@ t.test('requests that wait are not copied again for each answer', async (t) => {
   t.ok(grown < 1_000_000, `${grown} bytes`)
 })
 
-t.test('after an answer that did not wait for its body nothing is read as a request', async (t) => {
+t.test('after an early response, the rest of the body is not parsed as a request', async (t) => {
   const { stream, events, answer } = open()
   stream.receive(post.replace('4\r\n', `${get.length}\r\nExpect: 100-continue\r\n`))
   answer(401)
@@ -101,7 +110,7 @@ t.test('after an answer that did not wait for its body nothing is read as a requ
 })
 
 t.test(
-  'a client that ends in a body breaks it off; after one it has 10 s of silence',
+  'a half-close aborts an incomplete body, and otherwise gives the task 10 s to respond',
   async (t) => {
     const [cut, served, left] = [open(), open(), open()]
     cut.stream.receive(`${post}bo`).receiveEnd()
@@ -115,7 +124,7 @@ t.test(
   },
 )
 
-t.test('an exchange that is over cannot write into the next answer', async (t) => {
+t.test('a finished exchange cannot write into the next response', async (t) => {
   const { stream, responses, answer } = open()
   stream.receive(get + get)
   answer()
@@ -126,7 +135,7 @@ t.test('an exchange that is over cannot write into the next answer', async (t) =
   t.strictSame([stream.text, stream.state], [text, 'open'])
 })
 
-t.test('a connection that retires ends its request first', async (t) => {
+t.test('a retiring connection finishes its current request first', async (t) => {
   const { stream, connection, answer, events } = open()
   stream.receive(get + get)
   connection.retire()

@@ -5,14 +5,17 @@ import { fuzzHeads } from '../../../support/web/web-fuzz.ts'
 
 t.setTimeout(300_000)
 
-t.test('Node reads what we take as we do, and what we write as we mean it', async (t) => {
-  let [taken, refused] = [0, 0]
-  for (let seed = 1; seed <= 3_000; seed++) {
-    const found = await fuzzHeads(seed).catch((cause) => {
-      throw new Error(`repeat: node test/soak/web-heads.soak.ts ${seed}`, { cause })
-    })
-    taken += found.taken
-    refused += Number(found.isRefused)
-  }
-  t.ok(taken > 1_000 && refused > 1_000, `${taken} were taken, ${refused} refused`)
-})
+t.test(
+  "Node's parser agrees with ours on accepted requests and on the requests that we write",
+  async (t) => {
+    let [taken, refused] = [0, 0]
+    for (let seed = 1; seed <= 3_000; seed++) {
+      const found = await fuzzHeads(seed).catch((cause) => {
+        throw new Error(`repeat: node test/soak/web-heads.soak.ts ${seed}`, { cause })
+      })
+      taken += found.taken
+      refused += Number(found.isRefused)
+    }
+    t.ok(taken > 1_000 && refused > 1_000, `${taken} were taken, ${refused} refused`)
+  },
+)

@@ -24,7 +24,7 @@ const plain: RequestHead = {
 const headOf = (lines: string): string => `${lines.replaceAll('|', '\r\n')}\r\n\r\n`
 const get = 'GET / HTTP/1.1|Host: a.test'
 
-t.test('a request means what RFC 9112 says', async (t) => {
+t.test('a request is parsed as RFC 9112 specifies', async (t) => {
   const upgrade = `${get}|Connection: keep-alive, Upgrade|Upgrade: `
   const table: readonly [string, Partial<RequestHead>, { isOld?: true; isLast?: true }?][] = [
     [get, {}],
@@ -62,16 +62,20 @@ t.test('a request means what RFC 9112 says', async (t) => {
   }
 })
 
-t.test('a refusal says what is wrong', async (t) => {
+t.test('a rejected request gets an explanation', async (t) => {
   const table = [
-    [`${get}|Content-Length: 1|Content-Length: 1`, 400, /more than one length/],
-    [`${get}|Content-Length: 1|Transfer-Encoding: chunked`, 400, /more than one length/],
-    [`${get}|Content-Length: 1e3`, 400, /length is no number/],
-    [`${get}|X : y`, 400, /not NAME: VALUE/],
+    [`${get}|Content-Length: 1|Content-Length: 1`, 400, /length is specified more than once/],
+    [
+      `${get}|Content-Length: 1|Transfer-Encoding: chunked`,
+      400,
+      /length is specified more than once/,
+    ],
+    [`${get}|Content-Length: 1e3`, 400, /Content-Length is not a number/],
+    [`${get}|X : y`, 400, /must be NAME: VALUE/],
     [`${get}\nX: y`, 400, /ends with CRLF/],
-    ['GET / HTTP/1.1', 400, /one Host/],
-    [`${get}|Host: a.test`, 400, /one Host/],
-    [get + '|X: y'.repeat(100), 431, /101 fields are more than 100/],
+    ['GET / HTTP/1.1', 400, /one valid Host/],
+    [`${get}|Host: a.test`, 400, /one valid Host/],
+    [get + '|X: y'.repeat(100), 431, /101 headers exceed the limit of 100/],
     [get.replace('GET', 'get'), 501, /method/],
     [get.replace('1.1', '2.0'), 505, /use HTTP\/1.1/],
   ] as const
@@ -80,7 +84,7 @@ t.test('a refusal says what is wrong', async (t) => {
   }
 })
 
-t.test('a request is written with one way to tell its end', async (t) => {
+t.test('a formatted request has exactly one indication of its length', async (t) => {
   const table: readonly [Partial<RequestHead>, string][] = [
     [{ fields: ['A', 'b'] }, `${get}|A: b`],
     [{ length: 3 }, `${get}|Content-Length: 3`],
@@ -93,7 +97,7 @@ t.test('a request is written with one way to tell its end', async (t) => {
     t.equal(formatRequestHead({ ...plain, ...head }), headOf(lines))
 })
 
-t.test('an answer ends where RFC 9112, 6.3 says', async (t) => {
+t.test('the length of a response follows RFC 9112, 6.3', async (t) => {
   const table: readonly [string, string | undefined, Partial<RequestHead>?][] = [
     ['1.1 200 OK|Content-Length: 2', '2 Content-Length,2'],
     ['1.1 200|Content-Length: 2|content-length: 2', '2 Content-Length,2'],
@@ -132,7 +136,7 @@ t.test('an answer ends where RFC 9112, 6.3 says', async (t) => {
   }
 })
 
-t.test('trailers say nothing of where a message goes or ends', async (t) => {
+t.test('trailers with routing or framing fields are rejected', async (t) => {
   t.strictSame([readTrailers('\r\n'), readTrailers(headOf('Sum: 1'))], [[], ['Sum', '1']])
   for (const lines of [
     'Host: a',
@@ -145,7 +149,7 @@ t.test('trailers say nothing of where a message goes or ends', async (t) => {
   }
 })
 
-t.test('a head is collected up to 64 kB, however it is cut', async (t) => {
+t.test('a head of up to 64 kB is collected, however the input is split', async (t) => {
   const collect = (text: string, size: number, isStrict = true): string => {
     const collector = new HeadCollector({ isStrict })
     for (let at = 0; at < text.length; at += size) {

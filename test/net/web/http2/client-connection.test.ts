@@ -45,7 +45,7 @@ function upload({ bytes }: Served, id: number, sizeMax: number): number {
   return sent
 }
 
-t.test('a request is told as message.ts says, however its bytes are cut', async (t) => {
+t.test('a request is delivered as message.ts specifies, however its bytes are split', async (t) => {
   const fields = [
     ...request({ method: 'POST', path: '/a?b=c', authority: 'shop.example:8443' }),
     ...['cookie', 'a=1', 'host', 'Shop.Example:8443', 'accept', '*/*', 'cookie', 'b=2'],
@@ -74,24 +74,27 @@ t.test('a request is told as message.ts says, however its bytes are cut', async 
   }
 })
 
-t.test('lengths, "*", and host in place of :authority', async (t) => {
-  const { bytes, exchanges, exchange } = served()
-  bytes.receive(
-    headers(1, request({ method: 'OPTIONS', path: '*' }), END_STREAM),
-    headers(3, [...request({ authority: undefined }), 'host', 'blog.example']),
-    headers(5, [...post, 'content-length', '0']),
-    headers(5, ['sum', '0'], END_STREAM),
-  )
-  t.strictSame(
-    exchanges.map(({ head }) => [head.target, head.authority, head.length]),
-    [
-      ['*', 'shop.example', 0],
-      ['/', 'blog.example', unknownLength],
-      ['/', 'shop.example', 0],
-    ],
-  )
-  t.strictSame([exchange(2).request.endings, exchange(2).request.trailers], [['end'], undefined])
-})
+t.test(
+  'body lengths, the target "*" and a host field without :authority are handled',
+  async (t) => {
+    const { bytes, exchanges, exchange } = served()
+    bytes.receive(
+      headers(1, request({ method: 'OPTIONS', path: '*' }), END_STREAM),
+      headers(3, [...request({ authority: undefined }), 'host', 'blog.example']),
+      headers(5, [...post, 'content-length', '0']),
+      headers(5, ['sum', '0'], END_STREAM),
+    )
+    t.strictSame(
+      exchanges.map(({ head }) => [head.target, head.authority, head.length]),
+      [
+        ['*', 'shop.example', 0],
+        ['/', 'blog.example', unknownLength],
+        ['/', 'shop.example', 0],
+      ],
+    )
+    t.strictSame([exchange(2).request.endings, exchange(2).request.trailers], [['end'], undefined])
+  },
+)
 
 const many = (count: number): string[] =>
   Array.from({ length: count }, (_, index) => [`f${index}`, '']).flat()
@@ -131,7 +134,7 @@ const refused: readonly { name: string; fields: readonly string[]; words?: strin
     name: `the authority ${JSON.stringify(authority)}`,
     fields: request({ authority }),
   })),
-  { name: 'a scheme with more in it', fields: request({ scheme: 'https://other/?' }) },
+  { name: 'a scheme that contains a URL', fields: request({ scheme: 'https://other/?' }) },
   { name: 'two paths', fields: [...post, ':path', '/admin'] },
   { name: 'two hosts', fields: [...post, 'host', 'shop.example', 'host', 'shop.example'] },
   {
@@ -146,26 +149,26 @@ const refused: readonly { name: string; fields: readonly string[]; words?: strin
   {
     name: 'CONNECT',
     fields: request({ method: 'CONNECT', scheme: undefined, path: undefined }),
-    words: 'method is not passed on',
+    words: 'method is not supported',
   },
   { name: 'a method in lower case', fields: request({ method: 'head' }), words: 'method' },
   { name: 'a space of Latin-1', fields: request({ path: '/a\xa0b' }), words: 'ASCII' },
-  { name: 'a name as port', fields: request({ authority: 'a:b' }), words: 'NAME[:PORT]' },
-  { name: '101 fields', fields: [...post, ...many(101)], words: 'and 100 fields' },
+  { name: 'a non-numeric port', fields: request({ authority: 'a:b' }), words: 'NAME[:PORT]' },
+  { name: '101 fields', fields: [...post, ...many(101)], words: 'or 100 fields' },
   {
     name: 'a head above 64 kB',
     fields: [...post, 'a', 'x'.repeat(40_000), 'b', 'x'.repeat(30_000)],
-    words: `at most ${headBytesMax} bytes`,
+    words: `limit of ${headBytesMax} bytes`,
   },
   {
     name: 'cookies above 64 kB',
     fields: [...post, ...Array.from({ length: 70 }, () => ['cookie', 'x'.repeat(1000)]).flat()],
-    words: `at most ${headBytesMax} bytes`,
+    words: `limit of ${headBytesMax} bytes`,
   },
 ]
 
 for (const { name, fields, words } of refused) {
-  t.test(`refused, and the connection goes on: ${name}`, async (t) => {
+  t.test(`the request is rejected but the connection continues: ${name}`, async (t) => {
     const { bytes, exchanges } = served()
     bytes.receive(headers(1, fields, END_STREAM))
     bytes.receive(headers(3, request({ path: '/next' }), END_STREAM))
@@ -177,14 +180,14 @@ for (const { name, fields, words } of refused) {
   })
 }
 
-t.test('a head at the limits is taken; crumbs of cookies are one field', async (t) => {
+t.test('a head at the limits is accepted, and cookie fields are joined', async (t) => {
   const { bytes, exchange } = served()
   const crumbs = Array.from({ length: 300 }, () => ['cookie', 'a=1']).flat()
   bytes.receive(headers(1, [...post, ...many(98), ...crumbs, 'large', 'x'.repeat(62_000)]))
   t.equal(exchange(0).head.fields.length, 200)
 })
 
-t.test('a length that no number holds is refused', async (t) => {
+t.test('a length above the largest safe integer is rejected', async (t) => {
   const { bytes, exchanges } = served()
   bytes.receive(headers(1, [...post, 'content-length', '9007199254740993']))
   t.strictSame(exchanges, [])
@@ -203,7 +206,7 @@ const brokenBodies: Readonly<Record<string, Buffer>> = {
 }
 
 for (const [name, rest] of Object.entries(brokenBodies)) {
-  t.test(`a body with ${name} is broken off`, async (t) => {
+  t.test(`a body with ${name} is aborted`, async (t) => {
     const { bytes, exchange, connection } = served()
     bytes.receive(headers(1, [...post, 'content-length', '5']), data(1, 'hel'))
     bytes.receive(rest)
@@ -220,44 +223,50 @@ t.test('trailers cannot name another host or length', async (t) => {
   t.strictSame(exchange(0).request.trailers, ['sum', '1'])
 })
 
-t.test('the answers of one turn leave in one write, each DATA with its END_STREAM', async (t) => {
-  const { bytes, exchanges, connection } = served()
-  bytes.receive(...[1, 3, 5].map((id) => headers(id, request(), END_STREAM)))
-  t.notOk(connection.isIdle)
-  bytes.written = []
-  bytes.turn(() => {
-    for (const { response } of exchanges) {
-      response.head(ok(2))
-      response.data(Buffer.from('hi'))
-      response.end()
-    }
-  })
-  t.equal(bytes.written.length, 1)
-  t.strictSame(
-    bytes.frames(types.data).map(({ flags, payload }) => `${flags} ${payload}`),
-    ['1 hi', '1 hi', '1 hi'],
-  )
-  t.ok(connection.isIdle)
-})
+t.test(
+  'the responses of one turn are sent in one write, with END_STREAM on each DATA frame',
+  async (t) => {
+    const { bytes, exchanges, connection } = served()
+    bytes.receive(...[1, 3, 5].map((id) => headers(id, request(), END_STREAM)))
+    t.notOk(connection.isIdle)
+    bytes.written = []
+    bytes.turn(() => {
+      for (const { response } of exchanges) {
+        response.head(ok(2))
+        response.data(Buffer.from('hi'))
+        response.end()
+      }
+    })
+    t.equal(bytes.written.length, 1)
+    t.strictSame(
+      bytes.frames(types.data).map(({ flags, payload }) => `${flags} ${payload}`),
+      ['1 hi', '1 hi', '1 hi'],
+    )
+    t.ok(connection.isIdle)
+  },
+)
 
-t.test('a whole answer is delivered although the rest of its request is not wanted', async (t) => {
-  const { bytes, exchange, connection } = served(preface([INITIAL_WINDOW_SIZE, 4]))
-  bytes.receive(headers(1, post))
-  const { response, request: body } = exchange(0)
-  response.head(ok(9))
-  response.data(Buffer.from('too large'))
-  response.end()
-  for (const nowMs of [1_000, 2_000]) connection.expire(nowMs)
-  t.strictSame([`${bytes.body(1)}`, bytes.resetCode(1)], ['too ', undefined])
-  bytes.receive(data(1, 'more'), windowUpdate(1, 100))
-  connection.expire(3_000)
-  t.strictSame([`${bytes.body(1)}`, bytes.resetCode(1)], ['too large', undefined])
-  connection.expire(4_000)
-  t.strictSame([bytes.resetCode(1), connection.isIdle], [0, true])
-  t.strictSame([body.text, body.endings], ['', ['abort']])
-})
+t.test(
+  'an early response is delivered completely, and the rest of the request is discarded',
+  async (t) => {
+    const { bytes, exchange, connection } = served(preface([INITIAL_WINDOW_SIZE, 4]))
+    bytes.receive(headers(1, post))
+    const { response, request: body } = exchange(0)
+    response.head(ok(9))
+    response.data(Buffer.from('too large'))
+    response.end()
+    for (const nowMs of [1_000, 2_000]) connection.expire(nowMs)
+    t.strictSame([`${bytes.body(1)}`, bytes.resetCode(1)], ['too ', undefined])
+    bytes.receive(data(1, 'more'), windowUpdate(1, 100))
+    connection.expire(3_000)
+    t.strictSame([`${bytes.body(1)}`, bytes.resetCode(1)], ['too large', undefined])
+    connection.expire(4_000)
+    t.strictSame([bytes.resetCode(1), connection.isIdle], [0, true])
+    t.strictSame([body.text, body.endings], ['', ['abort']])
+  },
+)
 
-t.test('a full peer gets nothing more, and the window stays shut until it resumes', async (t) => {
+t.test('a full peer gets no more data, and the window stays closed until it resumes', async (t) => {
   const server = served()
   server.bytes.receive(headers(1, post))
   const { request: body, response } = server.exchange(0)
@@ -270,25 +279,28 @@ t.test('a full peer gets nothing more, and the window stays shut until it resume
   t.strictSame([body.size, body.trailers, body.endings], [65_535, ['sum', '1'], ['end']])
 })
 
-t.test('windows grow where the peer keeps up, by 8 MB in all, and are given back', async (t) => {
-  const server = served()
-  const windowOf = (id: number): number => {
-    server.bytes.receive(headers(id, post))
-    const { request: body } = server.exchange(server.exchanges.length - 1)
-    body.data = () => {
-      body.size += piece.length
-      return body.size < 1e6
+t.test(
+  'windows grow by at most 8 MB in total while the peer keeps up, and closed streams free their share',
+  async (t) => {
+    const server = served()
+    const windowOf = (id: number): number => {
+      server.bytes.receive(headers(id, post))
+      const { request: body } = server.exchange(server.exchanges.length - 1)
+      body.data = () => {
+        body.size += piece.length
+        return body.size < 1e6
+      }
+      const sent = upload(server, id, 1e8)
+      return Math.round((sent - body.size) / 2 ** 20)
     }
-    const sent = upload(server, id, 1e8)
-    return Math.round((sent - body.size) / 2 ** 20)
-  }
-  const windows = [1, 3, 5].map(windowOf)
-  t.ok(windows[0] === 4 && windows[1] === 4 && windows[2] === 0, `${windows} MB`)
-  server.bytes.receive(reset(1))
-  t.equal(windowOf(7), 4)
-})
+    const windows = [1, 3, 5].map(windowOf)
+    t.ok(windows[0] === 4 && windows[1] === 4 && windows[2] === 0, `${windows} MB`)
+    server.bytes.receive(reset(1))
+    t.equal(windowOf(7), 4)
+  },
+)
 
-t.test('who sends beyond a window is not heard', async (t) => {
+t.test('a stream that exceeds its window is aborted', async (t) => {
   const { bytes, exchange } = served()
   bytes.receive(headers(1, post))
   exchange(0).request.isFull = true
@@ -296,7 +308,7 @@ t.test('who sends beyond a window is not heard', async (t) => {
   t.strictSame(exchange(0).request.endings, ['abort'])
 })
 
-t.test('on a slow line streams take turns', async (t) => {
+t.test('streams take turns on a slow connection', async (t) => {
   const { bytes, exchanges } = served(preface([INITIAL_WINDOW_SIZE, 2 ** 30]))
   bytes.receive(windowUpdate(0, 2 ** 30), ...[1, 3, 5].map((id) => headers(id, request())))
   bytes.room = 0
@@ -329,7 +341,7 @@ t.test('a preface or a head that takes too long ends the connection', async (t) 
   }
 })
 
-t.test('silence, a slow body and a refused head are no slow head', async (t) => {
+t.test('idleness, a slow body and a rejected head do not trigger the head timeout', async (t) => {
   const wrong = headers(1, [...post, 'connection', 'close'])
   for (const more of [Buffer.alloc(0), headers(1, post), wrong]) {
     const { bytes, connection } = served(Buffer.concat([preface(), more]))
@@ -338,29 +350,35 @@ t.test('silence, a slow body and a refused head are no slow head', async (t) => 
   }
 })
 
-t.test('what is no preface ends the connection', async (t) => {
+t.test('an invalid preface closes the connection', async (t) => {
   const { bytes } = served(Buffer.from('GET / HTTP/1.1\r\nHost: shop.example\r\n\r\n'))
   t.strictSame([bytes.goaway(), bytes.state], [{ lastId: 0, code: 1 }, 'closed'])
 })
 
-t.test('an idle connection retires at once', async (t) => {
+t.test('an idle connection closes immediately when it is retired', async (t) => {
   const { bytes, connection } = served()
   connection.retire()
   t.strictSame([bytes.goaway(), bytes.state], [{ lastId: 0, code: 0 }, 'closed'])
 })
 
-t.test('no request is begun that GOAWAY calls unprocessed, though that is late', async (t) => {
-  const { bytes, connection, exchanges } = served()
-  bytes.room = 0
-  bytes.receive(headers(1, post), frame(types.ping, { payload: Buffer.alloc(8) }))
-  connection.retire()
-  bytes.receive(headers(3, post))
-  bytes.drain()
-  t.strictSame([exchanges.length, bytes.goaway(), bytes.state], [1, { lastId: 1, code: 0 }, 'open'])
-})
+t.test(
+  'a stream after the last ID of GOAWAY is not started, even if GOAWAY is sent late',
+  async (t) => {
+    const { bytes, connection, exchanges } = served()
+    bytes.room = 0
+    bytes.receive(headers(1, post), frame(types.ping, { payload: Buffer.alloc(8) }))
+    connection.retire()
+    bytes.receive(headers(3, post))
+    bytes.drain()
+    t.strictSame(
+      [exchanges.length, bytes.goaway(), bytes.state],
+      [1, { lastId: 1, code: 0 }, 'open'],
+    )
+  },
+)
 
 for (const event of ['onEnd', 'onBreak'] as const) {
-  t.test(`${event} breaks off all exchanges, and their later calls do nothing`, async (t) => {
+  t.test(`${event} aborts all exchanges, and their later calls do nothing`, async (t) => {
     const { bytes, exchanges } = served()
     bytes.receive(headers(1, post), headers(3, request(), END_STREAM))
     bytes.turn(() => bytes.user?.[event]())
@@ -380,7 +398,7 @@ for (const event of ['onEnd', 'onBreak'] as const) {
   })
 }
 
-t.test('what is thrown inside a callback comes out behind nghttp2', async (t) => {
+t.test('an exception in a callback is rethrown after nghttp2 returns', async (t) => {
   const { bytes, exchange } = served(preface([INITIAL_WINDOW_SIZE, 2 ** 20]))
   bytes.receive(windowUpdate(0, 2 ** 20), headers(1, post))
   exchange(0).response.head(ok(unknownLength))
@@ -391,18 +409,21 @@ t.test('what is thrown inside a callback comes out behind nghttp2', async (t) =>
   t.equal(served().bytes.state, 'open', 'other connections can be served')
 })
 
-t.test('a peer that throws ends its connection, and all its exchanges are told', async (t) => {
-  const { bytes, exchange, exchanges } = served()
-  bytes.receive(headers(1, post), headers(3, post))
-  exchange(0).request.data = () => {
-    throw new Error('a bug above')
-  }
-  t.throws(() => bytes.receive(data(1, 'a'), data(3, 'b')), /a bug above/)
-  t.strictSame(
-    [bytes.goaway()?.code, ...exchanges.map(({ request: body }) => [body.text, body.endings])],
-    [2, ['', ['abort']], ['b', ['abort']]],
-  )
-})
+t.test(
+  'an exception in a peer closes the connection and aborts all of its exchanges',
+  async (t) => {
+    const { bytes, exchange, exchanges } = served()
+    bytes.receive(headers(1, post), headers(3, post))
+    exchange(0).request.data = () => {
+      throw new Error('a bug above')
+    }
+    t.throws(() => bytes.receive(data(1, 'a'), data(3, 'b')), /a bug above/)
+    t.strictSame(
+      [bytes.goaway()?.code, ...exchanges.map(({ request: body }) => [body.text, body.endings])],
+      [2, ['', ['abort']], ['b', ['abort']]],
+    )
+  },
+)
 
 t.test('hot code survives garbage collections inside callbacks', async (t) => {
   // Hot calls become V8's fast calls, which older versions of V8 did not let call back.

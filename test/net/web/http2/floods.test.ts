@@ -48,15 +48,18 @@ t.test('rapid reset in one read begins no request (CVE-2023-44487)', async (t) =
   t.strictSame([rounds, server.exchanges.length], [501, 0])
 })
 
-t.test('who resets too often keeps what is under way, and begins no more', async (t) => {
-  const server = served(Buffer.concat([preface(), headers(1, post)]))
-  for (let id = 3; id < 1_400; id += 2) {
-    server.bytes.receive(headers(id, post))
-    server.bytes.receive(reset(id))
-  }
-  t.strictSame([server.exchanges.length, unended(server)], [502, 1])
-  t.strictSame([server.bytes.goaway(), server.bytes.state], [{ lastId: 1_003, code: 0 }, 'open'])
-})
+t.test(
+  'a client that resets too often keeps its current requests but can start no more',
+  async (t) => {
+    const server = served(Buffer.concat([preface(), headers(1, post)]))
+    for (let id = 3; id < 1_400; id += 2) {
+      server.bytes.receive(headers(id, post))
+      server.bytes.receive(reset(id))
+    }
+    t.strictSame([server.exchanges.length, unended(server)], [502, 1])
+    t.strictSame([server.bytes.goaway(), server.bytes.state], [{ lastId: 1_003, code: 0 }, 'open'])
+  },
+)
 
 t.test('thousands of resets in one read end the connection at once', async (t) => {
   const { bytes, exchanges } = served(Buffer.concat([preface(), headers(1, post)]))
@@ -90,13 +93,13 @@ for (const [name, ending] of Object.entries(resets)) {
   })
 }
 
-t.test('bodies that belie their length count as resets', async (t) => {
+t.test('bodies that contradict their length count as resets', async (t) => {
   const server = served()
   const head = [...post, 'content-length', '1']
   t.ok(flood(server, (id) => [headers(id, head), data(id, 'xx')]) <= 502)
 })
 
-t.test('a client that cancels now and then stays', async (t) => {
+t.test('a client that cancels occasionally stays connected', async (t) => {
   const server = served()
   for (let id = 1; id < 3600; id += 4) {
     server.bytes.receive(headers(id, post), headers(id + 2, request(), END_STREAM))
@@ -115,7 +118,7 @@ t.test('each second allows more resets', async (t) => {
   t.equal(rounds, 551)
 })
 
-t.test('CONTINUATION frames without end (CVE-2024-28182)', async (t) => {
+t.test('endless CONTINUATION frames close the connection (CVE-2024-28182)', async (t) => {
   for (const payload of [Buffer.alloc(0), fieldBlock(['a', 'x'.repeat(16_000)])]) {
     const server = served()
     server.bytes.receive(frame(types.headers, { id: 1, payload: fieldBlock(post) }))
@@ -128,12 +131,12 @@ t.test('CONTINUATION frames without end (CVE-2024-28182)', async (t) => {
 const unread: Readonly<Record<string, (id: number) => Buffer>> = {
   'PING (CVE-2019-9512)': () => ping,
   'SETTINGS (CVE-2019-9515)': () => settings(),
-  'wrong requests (CVE-2019-9514)': (id) => headers(id, request({ path: '' })),
+  'invalid requests (CVE-2019-9514)': (id) => headers(id, request({ path: '' })),
   'requests that we answer ourselves': (id) => headers(id, request({ path: '/#' }), END_STREAM),
 }
 
 for (const [name, make] of Object.entries(unread)) {
-  t.test(`answers do not pile up for ${name}`, async (t) => {
+  t.test(`replies do not pile up for ${name}`, async (t) => {
     const server = served()
     server.bytes.room = 0
     const rounds = flood(server, (id) => [make(id)])
@@ -183,13 +186,13 @@ t.test('an HPACK bomb is not unpacked (CVE-2016-6581)', async (t) => {
   }
 })
 
-t.test('small bombs are answered, but not for long', async (t) => {
+t.test('small HPACK bombs get only a limited number of responses', async (t) => {
   const server = served()
   server.bytes.receive(headers(1, fieldBlock([...post, 'bomb', 'x'.repeat(3_000)], true)))
   const bomb = Buffer.concat([fieldBlock(post), Buffer.alloc(30, 0x80 | 62)])
   for (let id = 3; id < 400; id += 2) server.bytes.receive(headers(id, bomb, END_STREAM))
   t.ok(server.bytes.frames(types.headers).length < 60)
-  t.match(`${server.bytes.body(3)}`, 'at most 65536 bytes')
+  t.match(`${server.bytes.body(3)}`, 'limit of 65536 bytes')
 })
 
 /** Responds to every request with an endless body, and counts the bytes that the server accepts. */
@@ -208,24 +211,30 @@ function answerEndlessly({ exchanges }: Served): { size: number } {
 
 const hundred = Array.from({ length: 100 }, (_, index) => 1 + 2 * index)
 
-t.test('windows of one byte take no more from tasks (CVE-2019-9511)', async (t) => {
-  const server = served(preface([INITIAL_WINDOW_SIZE, 1]))
-  server.bytes.receive(...hundred.map((id) => headers(id, request(), END_STREAM)))
-  const taken = answerEndlessly(server)
-  for (let count = 0; count < 50; count++) {
-    server.bytes.receive(...hundred.map((id) => windowUpdate(id, 1)))
-  }
-  t.strictSame([taken.size, server.bytes.body(199).length], [100 * 20_000, 51])
-})
+t.test(
+  'one-byte windows do not make the server buffer more from tasks (CVE-2019-9511)',
+  async (t) => {
+    const server = served(preface([INITIAL_WINDOW_SIZE, 1]))
+    server.bytes.receive(...hundred.map((id) => headers(id, request(), END_STREAM)))
+    const taken = answerEndlessly(server)
+    for (let count = 0; count < 50; count++) {
+      server.bytes.receive(...hundred.map((id) => windowUpdate(id, 1)))
+    }
+    t.strictSame([taken.size, server.bytes.body(199).length], [100 * 20_000, 51])
+  },
+)
 
-t.test('wide windows and a shut socket take no more from tasks (CVE-2019-9517)', async (t) => {
-  const server = served(preface([INITIAL_WINDOW_SIZE, 2 ** 31 - 1]))
-  server.bytes.receive(windowUpdate(0, 2 ** 30), ...hundred.map((id) => headers(id, request())))
-  server.bytes.room = 100_000
-  t.ok(answerEndlessly(server).size <= 100_000 + 101 * 10_000)
-})
+t.test(
+  'large windows with a full socket do not make the server buffer more (CVE-2019-9517)',
+  async (t) => {
+    const server = served(preface([INITIAL_WINDOW_SIZE, 2 ** 31 - 1]))
+    server.bytes.receive(windowUpdate(0, 2 ** 30), ...hundred.map((id) => headers(id, request())))
+    server.bytes.room = 100_000
+    t.ok(answerEndlessly(server).size <= 100_000 + 101 * 10_000)
+  },
+)
 
-t.test('uploads that are answered and not taken do not pile up', async (t) => {
+t.test('uploads that get a response without being read do not pile up', async (t) => {
   const server = served()
   for (let id = 1; id < 1_000; id += 2) {
     server.bytes.receive(headers(id, post))

@@ -85,32 +85,44 @@ function digest(bytes: Buffer): string {
   return createHash('sha256').update(bytes).digest('hex')
 }
 
-t.test('a call of gRPC streams both ways and ends with trailers both ways', async (t) => {
-  const seen: IncomingHttpHeaders[] = []
-  const { client } = await proxied(t, (stream, headers) => {
-    seen.push(headers)
-    stream.on('trailers', (trailers) => seen.push(trailers))
-    stream.respond({ 'content-type': 'application/grpc' }, { waitForTrailers: true })
-    stream.on('wantTrailers', () => stream.sendTrailers({ 'grpc-status': '0' }))
-    stream.pipe(stream)
-  })
-  const head = { ':method': 'POST', ':path': '/chat.Chat/Talk', ':scheme': 'https', te: 'trailers' }
-  const call = client().request(head, { waitForTrailers: true })
-  call.on('wantTrailers', () => call.sendTrailers({ checksum: '7' }))
-  const trailers = once(call, 'trailers')
-  for (const message of ['one', 'two', 'three']) {
-    call.write(message)
-    t.equal(`${(await once(call, 'data'))[0]}`, message, 'answered before the next is sent')
-  }
-  call.end()
-  t.equal((await trailers)[0]['grpc-status'], '0')
-  t.match(seen, [
-    { ':path': '/chat.Chat/Talk', ':scheme': /^http$/, te: 'trailers' },
-    { checksum: '7' },
-  ])
-})
+t.test(
+  'a gRPC call streams in both directions and ends with trailers in both directions',
+  async (t) => {
+    const seen: IncomingHttpHeaders[] = []
+    const { client } = await proxied(t, (stream, headers) => {
+      seen.push(headers)
+      stream.on('trailers', (trailers) => seen.push(trailers))
+      stream.respond({ 'content-type': 'application/grpc' }, { waitForTrailers: true })
+      stream.on('wantTrailers', () => stream.sendTrailers({ 'grpc-status': '0' }))
+      stream.pipe(stream)
+    })
+    const head = {
+      ':method': 'POST',
+      ':path': '/chat.Chat/Talk',
+      ':scheme': 'https',
+      te: 'trailers',
+    }
+    const call = client().request(head, { waitForTrailers: true })
+    call.on('wantTrailers', () => call.sendTrailers({ checksum: '7' }))
+    const trailers = once(call, 'trailers')
+    for (const message of ['one', 'two', 'three']) {
+      call.write(message)
+      t.equal(
+        `${(await once(call, 'data'))[0]}`,
+        message,
+        'each message is echoed before the next is sent',
+      )
+    }
+    call.end()
+    t.equal((await trailers)[0]['grpc-status'], '0')
+    t.match(seen, [
+      { ':path': '/chat.Chat/Talk', ':scheme': /^http$/, te: 'trailers' },
+      { checksum: '7' },
+    ])
+  },
+)
 
-t.test('an answer of trailers only stays one frame that ends the stream', async (t) => {
+t.test('a trailers-only response stays a single frame that ends the stream', async (t) => {
   const { client } = await proxied(t, (stream) => {
     stream.respond({ 'grpc-status': '12' }, { endStream: true })
   })
@@ -119,7 +131,7 @@ t.test('an answer of trailers only stays one frame that ends the stream', async 
   t.equal(flags & 1, 1)
 })
 
-t.test('heads below 200 come before the answer', async (t) => {
+t.test('interim responses arrive before the final response', async (t) => {
   const { client } = await proxied(t, (stream) => {
     stream.additionalHeaders({ ':status': 100 })
     stream.additionalHeaders({ ':status': 103, link: '</a.css>; rel=preload' })
@@ -141,7 +153,7 @@ t.test('bytes above 127 in fields arrive as they were sent', async (t) => {
   t.equal(headers['back'], 'caf\xe9 \xc3\xa9')
 })
 
-t.test('the answer to HEAD has its length and no body', async (t) => {
+t.test('the response to HEAD has a length but no body', async (t) => {
   const { client } = await proxied(t, (stream) => stream.respond({ 'content-length': 1234 }))
   const call = client().request({ ':method': 'HEAD' })
   t.equal((await once(call, 'response'))[0]['content-length'], '1234')
@@ -156,7 +168,7 @@ t.test('large bodies of many streams come back whole', async (t) => {
   t.same(back.map(digest), bodies.map(digest))
 })
 
-t.test('streams that the client or the task does not read hold up no other', async (t) => {
+t.test('a stream that the client or task does not read blocks no other stream', async (t) => {
   const large = Buffer.alloc(8_000_000)
   const { client } = await proxied(t, (stream, headers) => {
     if (headers[':path'] === '/echo') echo(stream)
@@ -169,11 +181,11 @@ t.test('streams that the client or the task does not read hold up no other', asy
   untaken.end(large)
   const body = randomBytes(3_000_000)
   t.equal(digest(await buffer(post(session, { ':path': '/echo' }).end(body))), digest(body))
-  t.notOk(untaken.writableFinished, 'the upload that nobody takes is held back')
+  t.notOk(untaken.writableFinished, 'the unread upload is held back')
   t.equal((await buffer(unread)).length, large.length)
 })
 
-t.test('who breaks off is not taken for having ended', async (t) => {
+t.test('an aborted stream is not mistaken for a completed one', async (t) => {
   const streams: ServerHttp2Stream[] = []
   const { client } = await proxied(t, (stream) => {
     streams.push(stream)
@@ -189,7 +201,7 @@ t.test('who breaks off is not taken for having ended', async (t) => {
   t.match((await once(second, 'error'))[0].message, /NGHTTP2_INTERNAL_ERROR/)
 })
 
-t.test('a retired connection ends what is under way, then closes', async (t) => {
+t.test('a retired connection finishes its requests and then closes', async (t) => {
   const { client, connections } = await proxied(t, echo)
   const session = client()
   const call = post(session)

@@ -47,7 +47,7 @@ function opened(first = settings()): Opened {
   return { bytes, task, ask }
 }
 
-t.test('a head of HTTP/1.1 reaches a real server as one of HTTP/2', async (t) => {
+t.test('an HTTP/1.1 request head reaches a real server as HTTP/2', async (t) => {
   const seen: IncomingHttpHeaders[] = []
   const server = createServer((incoming, response) => {
     seen.push(incoming.headers)
@@ -88,14 +88,14 @@ const answers = [
     trailers: ['a', 'b'],
   },
   {
-    name: '304, and its end apart',
+    name: 'status 304 and a separate end frame',
     frames: [headers(1, status(304, 'content-length', '9')), headers(1, ['a', 'b'], END_STREAM)],
     want: [0, ['content-length', '9']],
   },
 ]
 
 for (const { name, frames, want, trailers } of answers) {
-  t.test(`an answer with ${name} is told as message.ts says`, async (t) => {
+  t.test(`a response with ${name} is delivered as message.ts specifies`, async (t) => {
     const { bytes, ask } = opened()
     const { answer } = ask()
     bytes.receive(...frames)
@@ -121,7 +121,7 @@ const broken: Readonly<Record<string, readonly Buffer[]>> = {
 }
 
 for (const [name, frames] of Object.entries(broken)) {
-  t.test(`an answer with ${name} is broken off`, async (t) => {
+  t.test(`a response with ${name} is aborted`, async (t) => {
     const { bytes, ask, task } = opened()
     const { answer } = ask()
     bytes.receive(...frames)
@@ -129,22 +129,25 @@ for (const [name, frames] of Object.entries(broken)) {
   })
 }
 
-t.test('REFUSED_STREAM and GOAWAY refuse what the task has not begun', async (t) => {
-  const { bytes, ask, task } = opened()
-  const asked = [ask(), ask(), ask()]
-  bytes.receive(reset(1, REFUSED_STREAM))
-  t.ok(task.hasRoom)
-  bytes.receive(goaway(3))
-  t.strictSame([task.hasRoom, bytes.state], [false, 'open'])
-  bytes.receive(headers(3, status(200), END_STREAM))
-  t.strictSame(
-    asked.map(({ answer }) => answer.endings),
-    [['refuse'], ['end'], ['refuse']],
-  )
-  t.equal(bytes.state, 'closed')
-})
+t.test(
+  'REFUSED_STREAM and GOAWAY refuse the requests that the task has not processed',
+  async (t) => {
+    const { bytes, ask, task } = opened()
+    const asked = [ask(), ask(), ask()]
+    bytes.receive(reset(1, REFUSED_STREAM))
+    t.ok(task.hasRoom)
+    bytes.receive(goaway(3))
+    t.strictSame([task.hasRoom, bytes.state], [false, 'open'])
+    bytes.receive(headers(3, status(200), END_STREAM))
+    t.strictSame(
+      asked.map(({ answer }) => answer.endings),
+      [['refuse'], ['end'], ['refuse']],
+    )
+    t.equal(bytes.state, 'closed')
+  },
+)
 
-t.test('a request that has not left when GOAWAY comes is refused', async (t) => {
+t.test('a request that is still unsent when GOAWAY arrives is refused', async (t) => {
   const { bytes, ask } = opened()
   bytes.room = 0
   const asked = [ask(), ask()]
@@ -156,28 +159,34 @@ t.test('a request that has not left when GOAWAY comes is refused', async (t) => 
   )
 })
 
-t.test("there is room as far as the task's limit goes, already when `end` is told", async (t) => {
-  const { bytes, ask, task } = opened(settings([MAX_CONCURRENT_STREAMS, 2]))
-  const [{ answer }] = [ask(), ask()]
-  t.notOk(task.hasRoom)
-  const rooms: boolean[] = []
-  answer.end = () => void rooms.push(task.hasRoom)
-  bytes.receive(headers(1, status(200), END_STREAM))
-  t.strictSame(rooms, [true])
-})
+t.test(
+  "the task's stream limit is respected, and a slot is already free when `end` is called",
+  async (t) => {
+    const { bytes, ask, task } = opened(settings([MAX_CONCURRENT_STREAMS, 2]))
+    const [{ answer }] = [ask(), ask()]
+    t.notOk(task.hasRoom)
+    const rooms: boolean[] = []
+    answer.end = () => void rooms.push(task.hasRoom)
+    bytes.receive(headers(1, status(200), END_STREAM))
+    t.strictSame(rooms, [true])
+  },
+)
 
-t.test('a whole answer reaches a slow client although the task has left', async (t) => {
-  const { bytes, ask, task } = opened()
-  const { answer, body } = ask()
-  answer.isFull = true
-  bytes.receive(headers(1, status(200)), data(1, 'one '), data(1, 'two', END_STREAM))
-  bytes.turn(() => bytes.user?.onBreak())
-  t.strictSame([answer.text, answer.endings, task.hasRoom], ['one ', [], false])
-  body.resume()
-  t.strictSame([answer.text, answer.endings], ['one two', ['end']])
-})
+t.test(
+  'a complete response reaches a slow client even after the task has disconnected',
+  async (t) => {
+    const { bytes, ask, task } = opened()
+    const { answer, body } = ask()
+    answer.isFull = true
+    bytes.receive(headers(1, status(200)), data(1, 'one '), data(1, 'two', END_STREAM))
+    bytes.turn(() => bytes.user?.onBreak())
+    t.strictSame([answer.text, answer.endings, task.hasRoom], ['one ', [], false])
+    body.resume()
+    t.strictSame([answer.text, answer.endings], ['one two', ['end']])
+  },
+)
 
-t.test('an early answer counts, and the rest of the request is dropped', async (t) => {
+t.test('an early response is delivered, and the rest of the request is dropped', async (t) => {
   const { bytes, ask } = opened()
   const { answer, body } = ask(upload)
   t.notOk(body.data(Buffer.alloc(100_000)))
@@ -186,13 +195,13 @@ t.test('an early answer counts, and the rest of the request is dropped', async (
   t.ok(body.data(Buffer.alloc(100_000)))
 })
 
-t.test('a request that is broken off before it has left never leaves', async (t) => {
+t.test('a request that is aborted before it is sent is never sent', async (t) => {
   const { bytes, ask, task } = opened()
   bytes.turn(() => ask(upload).body.abort())
   t.strictSame([bytes.frames(types.headers), task.isIdle], [[], true])
 })
 
-t.test('a retired connection sends and ends what it was given, then closes', async (t) => {
+t.test('a retired connection completes its pending requests and then closes', async (t) => {
   const { bytes, ask, task } = opened()
   bytes.turn(() => {
     ask()
@@ -203,7 +212,7 @@ t.test('a retired connection sends and ends what it was given, then closes', asy
   t.strictSame([bytes.goaway()?.code, bytes.state], [0, 'closed'])
 })
 
-t.test('nothing is pushed, also before the task has seen our settings', async (t) => {
+t.test('server push is rejected, even before the task has seen our settings', async (t) => {
   const payload = Buffer.concat([words(2), fieldBlock(request())])
   const promise = frame(types.pushPromise, { id: 1, flags: END_HEADERS, payload })
   const { bytes, ask } = opened()
@@ -212,7 +221,7 @@ t.test('nothing is pushed, also before the task has seen our settings', async (t
   t.strictSame([answer.heads, bytes.resetCode(2)], [[], 8])
 })
 
-t.test('a head that cannot be sent is broken off, after `send` has returned', async (t) => {
+t.test('a head that cannot be sent is aborted only after `send` has returned', async (t) => {
   const { task } = opened()
   const answer = new Recorder()
   const body = task.send({ ...get, fields: ['a', 'x'.repeat(200_000)] }, answer)
