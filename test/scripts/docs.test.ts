@@ -1,0 +1,66 @@
+// Checks that the Markdown pages refer only to files and headings that exist.
+
+import { existsSync, globSync, readFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import t from 'tap'
+
+const root = join(import.meta.dirname, '../..')
+const pages = globSync(['*.md', '{docs,core,net,agent,test}/**/*.md'], { cwd: root })
+
+function withoutCodeBlocks(page: string): string {
+  return readFileSync(join(root, page), 'utf8').replace(/^ *```[\s\S]*?^ *```/gm, '')
+}
+
+/** Returns the anchors that GitHub derives from the page's headings. */
+function anchorsOf(page: string): readonly string[] {
+  return [...withoutCodeBlocks(page).matchAll(/^#+ (.*)$/gm)].map(([, title = '']) =>
+    title
+      .toLowerCase()
+      .replace(/[^\w -]/g, '')
+      .replaceAll(' ', '-'),
+  )
+}
+
+function linksOf(page: string): readonly string[] {
+  return [...withoutCodeBlocks(page).matchAll(/\]\(([^):\s]+)\)|src="([^":]+)"/g)].map(
+    ([, link, image]) => link ?? image ?? '',
+  )
+}
+
+function isBroken(page: string, link: string): boolean {
+  const [path = '', anchor] = link.split('#')
+  const target = path === '' ? page : join(dirname(page), path)
+  if (!existsSync(join(root, target))) return true
+  return anchor !== undefined && !anchorsOf(target).includes(anchor)
+}
+
+t.test('every link leads to an existing file and heading', async (t) => {
+  const broken = pages.flatMap((page) =>
+    linksOf(page)
+      .filter((link) => isBroken(page, link))
+      .map((link) => `${page}: ${link}`),
+  )
+  t.same(broken, [])
+})
+
+t.test('every source file that a page names by its full path exists', async (t) => {
+  const missing = pages.flatMap((page) =>
+    [
+      ...readFileSync(join(root, page), 'utf8').matchAll(
+        /(?<![\w/.-])(?:core|net|agent|scripts|test)\/[a-z\d/.-]+\.ts\b/g,
+      ),
+    ]
+      // A page may name a test by its path below test/.
+      .filter(([path]) => !existsSync(join(root, path)) && !existsSync(join(root, 'test', path)))
+      .map(([path]) => `${page}: ${path}`),
+  )
+  t.same(missing, [])
+})
+
+t.test('the README links to every page of the manual', async (t) => {
+  const linked = linksOf('README.md').map((link) => link.split('#')[0])
+  t.same(
+    pages.filter((page) => page.startsWith('docs/') && !linked.includes(page)),
+    [],
+  )
+})
