@@ -1,5 +1,5 @@
-// Docker's client against a node without Docker: the agent's own engine answers for its containers and
-// images, and says so where it has no answer.
+// Runs the Docker CLI against a node without Docker. The agent's built-in engine serves the
+// container and image API, and returns a clear error for unsupported features.
 
 import {
   existsSync,
@@ -26,7 +26,7 @@ t.setTimeout(240_000)
 
 const lab = await openLab({ hosts: 1 })
 t.teardown(() => lab.close())
-// As on hardened machines: no program may run from a memfd.
+// Forbids executing programs from a memfd, as hardened machines do.
 const memfdRule = '/proc/sys/vm/memfd_noexec'
 if (existsSync(memfdRule)) await lab.host(0).run(['sh', '-c', `echo 2 > ${memfdRule}`])
 const agent = await startAgent(lab.host(0))
@@ -74,7 +74,10 @@ await t.test('run gives the output, the exit code, and leaves nothing with --rm'
   t.equal(await must('ps', '--all', '--quiet'), '')
 })
 
-/** Typed with docker's client and with the agent's own. NAME and FOLDER are each one's own. */
+/**
+ * The commands to run with both the Docker CLI and the agent's CLI. Each client substitutes its own
+ * values for NAME and FOLDER.
+ */
 const lines: readonly (readonly string[])[] = [
   ['run', '--rm', 'shell:1', 'sh', '-c', 'echo out; echo err >&2; exit 7'],
   ['run', '--rm', 'shell:1', 'nothing-of-the-kind'],
@@ -121,7 +124,7 @@ const lines: readonly (readonly string[])[] = [
 
 await t.test("the agent's own commands say what docker's client says", async (t) => {
   const type = async (client: 'docker' | 'agent', line: readonly string[]) => {
-    // Of one length: columns are as wide as what is in them.
+    // Both names have the same length, because column widths depend on the content.
     const [name, own] = [client === 'docker' ? 'typed-a' : 'typed-b', join(directory, client)]
     mkdirSync(own, { recursive: true })
     const words = line.map((word) => word.replace('NAME', name).replace('FOLDER', own))
@@ -438,7 +441,7 @@ await t.test('events tell whether it is healthy', async (t) => {
       await act()
       return listener.log().includes(words)
     })
-  // The first event that is seen shows that the stream is open.
+  // Receiving the first event proves that the event stream is open.
   await awaitWords('die', () => must('run', '--rm', 'shell:1', 'true'))
   await must('run', '-d', '--name', 'well', ...health, '--health-retries', '1', 'shell:1', 'top')
   await awaitWords('health_status: healthy well\n')

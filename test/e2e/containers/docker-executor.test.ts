@@ -1,4 +1,5 @@
-// The Docker executor on a real engine: a task's life, what goes wrong in it, logs, pulls.
+// Tests the Docker executor against a real Docker Engine: the life cycle of a task, failures, logs
+// and image pulls.
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -46,7 +47,7 @@ function soon(seconds = 30): AbortSignal {
   return AbortSignal.timeout(seconds * 1000)
 }
 
-/** A shell script as a task. */
+/** Returns a task that runs the shell script. */
 function script(text: string, given: Parameters<typeof makeTask>[1] = {}): Task {
   return makeTask({ image: shell, args: ['sh', '-c', text] }, given)
 }
@@ -57,7 +58,7 @@ async function run(t: Test, executor: Executor, task: Task): ReturnType<Executor
   return await executor.start(task, soon())
 }
 
-/** Collects what `watch` tells, until the test ends. */
+/** Collects the events from `watch` until the test ends. */
 function watch(t: Test, executor: Executor): ExecutorEvent[] {
   const events: ExecutorEvent[] = []
   const controller = new AbortController()
@@ -415,7 +416,8 @@ t.test('giving up a prepare leaves no container', async (t) => {
 
 t.test('logs: both streams, times, tail, since', async (t) => {
   const executor = open(t)
-  // Each pair waits until the one before is in the log: a busy engine mixes what it finds together.
+  // The script prints a pair of lines only after the previous pair is in the log, because a busy
+  // engine reorders lines that it reads from both streams together.
   const wait = 'while [ ! -e /go$n ]; do sleep 0.05; done'
   const task = script(`for n in 1 2 3; do echo out $n; echo err $n >&2; ${wait}; done`)
   await run(t, executor, task)
@@ -518,7 +520,7 @@ t.test('slow stops run side by side and do not hold up a quick call', async (t) 
 t.test('a registry: pulled once for all, by digest not at all, with its password', async (t) => {
   const registry = await startGuardedRegistry(host)
   t.teardown(() => registry.daemon.stop())
-  // Without the padding that engines want, as older agents have stored it.
+  // Older agents stored the credentials without the base64 padding that Docker Engine requires.
   const registryAuth = registry.auth.replace(/=+$/, '')
   const image = '127.0.0.1:5000/skep/pulled:1'
   await mustDocker(cli, 'tag', shell, image)

@@ -1,4 +1,4 @@
-// The Docker executor when its engine goes away and comes back.
+// Tests how the Docker executor behaves when Docker Engine stops and starts again.
 
 import t, { type Test } from 'tap'
 import { systemClock } from '../../../agent/base/clock.ts'

@@ -1,8 +1,9 @@
-// The same on every engine that people have (scripts/lab/engines.ts), in what engines differ: the networks that
-// overlays stand on, the two image stores, firewall rules, and what an older API leaves out or ignores.
+// Runs the same checks on each Docker Engine release in scripts/lab/engines.ts. The checks cover
+// the areas in which releases differ: the bridge networks beneath overlays, the two image stores,
+// firewall rules, and fields that an older API omits or ignores.
 //
-//   n1   manager, images as the engine stores them since ever; users of containers are others outside
-//   n2   worker, images in containerd's store, where the engine has that
+//   n1   manager with the classic image store and user namespace remapping
+//   n2   worker with the containerd image store, if the engine supports it
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -16,13 +17,13 @@ import { openLab } from '../../support/lab.ts'
 import { checkVolumePrune } from '../../support/volume-prune.ts'
 import { waitFor } from '../../support/wait.ts'
 
-// A first run builds the root folders.
+// The first run takes longer because it builds the root file systems of the releases.
 t.setTimeout(840_000)
 
 const shell = 'skep/shell:1'
 const web = 'nigelpoulton/ddd-web:1.0'
 
-/** Each of them would break an overlay that took it. */
+/** Default bridge options, each of which would break an overlay network that inherited it. */
 const otherDefaults = {
   'com.docker.network.bridge.enable_icc': 'false',
   'com.docker.network.bridge.host_binding_ipv4': '127.0.0.1',
@@ -70,7 +71,7 @@ function must({ agent }: Node, ...args: readonly string[]): Promise<string> {
   return mustDocker({ host: agent.url }, ...args)
 }
 
-/** The container of a service on that node, once it runs. */
+/** Waits until a container of the service runs on the node, and returns the container's ID. */
 async function containerOf(stage: Stage, node: Node, service: string): Promise<string> {
   const describe = (): Promise<string> =>
     must(stage.manager, 'service', 'ps', '--no-trunc', service)
@@ -128,7 +129,7 @@ async function checkOverlay(t: Test, stage: Stage): Promise<void> {
   await must(manager, 'service', 'rm', 'web', 'asker')
 }
 
-/** How often the node has had an image from another one. */
+/** Returns how often the node has fetched the image from another node. */
 function transfers({ agent }: Node, name: string): number {
   const lines = agent
     .log()
@@ -137,7 +138,10 @@ function transfers({ agent }: Node, name: string): number {
   return lines.filter((line) => line.includes(name)).length
 }
 
-/** An image on one node runs on the other: the one that was meant, and sent once. */
+/**
+ * Checks that an image on one node runs on the other node in the correct version, and is
+ * transferred only once.
+ */
 async function checkImages(t: Test, stage: Stage): Promise<void> {
   const { manager } = stage
   const build = async (node: Node, name: string, version: string): Promise<string> => {
@@ -165,7 +169,7 @@ async function checkImages(t: Test, stage: Stage): Promise<void> {
   ] as const) {
     const name = `made-on-${from.agent.host.name}`
     const id = await build(from, `${name}:1`, 'old')
-    // What a manager has is known by its name, what a worker has by its id.
+    // An image on a manager can be referenced by name, but an image on a worker needs its ID.
     const image = from === manager ? `${name}:1` : `${name}:1@${id}`
     const place = `node.hostname==${to.agent.host.name}`
     await must(
@@ -184,7 +188,9 @@ async function checkImages(t: Test, stage: Stage): Promise<void> {
   }
 }
 
-/** A service is pinned to a registry's digest, and the node that runs it does not reach the registry. */
+/**
+ * Checks that a service pinned to a registry digest runs on a node that cannot reach the registry.
+ */
 async function checkPinnedImage(t: Test, { manager, worker }: Stage): Promise<void> {
   const { host } = manager.agent
   const layer = join(host.directory, 'layer.tar')
@@ -211,7 +217,7 @@ async function checkPinnedImage(t: Test, { manager, worker }: Stage): Promise<vo
   await must(manager, 'service', 'rm', 'pinned')
 }
 
-/** What clients of API 1.44 ask for, on an engine of any version. */
+/** Checks that requests of API 1.44 clients are handled on an engine of any version. */
 async function checkContainers(t: Test, { manager, api }: Stage): Promise<void> {
   const { agent } = manager
   const create = (name: string, body: object) =>

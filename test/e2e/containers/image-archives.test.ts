@@ -1,5 +1,5 @@
-// Images from archives: well-meant ones become folders for overlayfs, and hostile ones leave nothing
-// behind, neither in the store nor beside it.
+// Tests loading images from archives. A valid archive becomes a set of directories for overlayfs. A
+// malicious archive leaves no files behind, inside or outside the image store.
 
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -42,7 +42,7 @@ function importLayer(store: ImageStore, members: readonly TarMember[]): Promise<
   return store.import(inPieces(tarOf(members)), { signal })
 }
 
-/** The folder of an image's only layer. */
+/** Returns the directory of an image's only layer. */
 function layerOf(image: StoredImage): string {
   return image.layers[0] ?? ''
 }
@@ -188,7 +188,7 @@ await t.test('hostile archives are refused, and nothing stays', async (t) => {
   }
   t.notOk(existsSync(join(directory, '../outside')))
   t.strictSame(store.list(), [])
-  // Removal is a job like any other: when the next one is done, it is too.
+  // Removal runs in the same queue as imports, so it has finished when the next import finishes.
   await importLayer(store, [{ path: 'a', content: 'x' }])
   t.equal(readdirSync(`${directory}/layers`).length, 1)
   t.strictSame(readdirSync(`${directory}/incoming`), [])
@@ -214,7 +214,7 @@ await t.test('a file with holes comes as tar writes it, and is saved again', asy
   const size = 3_000_000
   const expected = Buffer.alloc(size)
   const fd = openSync(`${work}/holes`, 'w')
-  // Over four pieces need more than the header; the last one is a hole.
+  // More than four data regions do not fit in the tar header. The file ends with a hole.
   for (let at = 0; at < 40; at++) {
     expected.write(`piece ${at}`, at * 65_536)
     writeSync(fd, `piece ${at}`, at * 65_536)
@@ -250,7 +250,7 @@ await t.test('an archive whose files have holes themselves is read', async (t) =
     { path: 'a', content: 'a' },
   ])
   execFileSync('tar', ['-x'], { cwd: work, input: savedImage({ layers: [layer], names: ['a:1'] }) })
-  // As cp does it.
+  // Makes the layer file sparse, as cp can.
   execFileSync('fallocate', ['--dig-holes', 'layer0/layer.tar'], { cwd: work })
   const packed = execFileSync('tar', ['-cS', ...readdirSync(work)], { cwd: work, maxBuffer: 1e9 })
   t.ok(packed.length < 1_000_000)
@@ -275,7 +275,7 @@ await t.test(
     for (const [at, [what, packed]] of ways.entries()) {
       const name = `way:${at}`
       const config = { Labels: { way: what } }
-      // Layers too: a folder that an OCI layout was unpacked to has them so.
+      // The layers are compressed too, as they are in an OCI layout directory.
       const archive = packed(savedImage({ layers: [layer], names: [name], config, pack: packed }))
       await store.load(inPieces(archive, 3), { signal })
       t.equal(readFileSync(`${layerOf(store.find(name) as StoredImage)}/a`).length, 100_000, what)
@@ -286,7 +286,7 @@ await t.test(
   },
 )
 
-/** Compressed in two frames, with others between them. */
+/** Compresses the bytes into two zstd frames, and surrounds them with the given skippable frame. */
 function framed(frame: Uint8Array, bytes: Uint8Array): Uint8Array {
   const halves = [bytes.subarray(0, 5000), bytes.subarray(5000)]
   return Buffer.concat([...halves.flatMap((half) => [frame, zstdCompressSync(half)]), frame])
@@ -337,7 +337,7 @@ await t.test('what is older than 1970 is of 1970', async (t) => {
   }
 })
 
-/** Recorded by scripts/lab/archive-fixtures.ts, which says what is in them. */
+/** Archives recorded by scripts/lab/archive-fixtures.ts, which describes their contents. */
 const recorded = join(import.meta.dirname, '../fixtures/image-archives.tar.gz')
 
 await t.test('archives of all tools are read', async (t) => {
@@ -345,7 +345,8 @@ await t.test('archives of all tools are read', async (t) => {
   const work = mkdtempSync(`${tmpdir()}/skep-tools-`)
   t.teardown(() => rmSync(work, { recursive: true, force: true }))
   execFileSync('tar', ['-xzf', recorded, '-C', work])
-  // Kaniko, as go-containerregistry writes it: digests as names, layers compressed.
+  // Kaniko uses the format of go-containerregistry, with digests as file names and compressed
+  // layers.
   const [one, two] = ['one', 'two'].map((name) => tarOf([{ path: `etc/${name}`, content: name }]))
   if (one === undefined || two === undefined) throw new Error('two layers')
   const source = configOf([one, two])
@@ -374,9 +375,12 @@ await t.test('archives of all tools are read', async (t) => {
 })
 
 /**
- * `docker save` of an image and its nameless parent, as engines before 20.10 wrote it. Not recorded, but built by
- * moby's image/tarexport/save.go in its two forms: the first, of 1.10 (aaronlehmann/docker 1ec1e60), writes each layer
- * anew; the later one (docker/docker 1450335) links a layer that comes again, and names parents.
+ * Returns the output of `docker save` for an image and its untagged parent, as engines before 20.10
+ * wrote it.
+ *
+ * The archive is not a recording. It follows two versions of moby's image/tarexport/save.go. The
+ * first version, from 1.10 (aaronlehmann/docker 1ec1e60), writes every layer in full. The later
+ * version (docker/docker 1450335) writes a link for a repeated layer, and lists parent images.
  */
 function savedByOldEngine(layers: readonly Uint8Array[], form: 'first' | 'later'): Uint8Array {
   const hexOf = (text: string): string => digestOf(Buffer.from(text)).slice(7)
@@ -421,12 +425,12 @@ function savedByOldEngine(layers: readonly Uint8Array[], form: 'first' | 'later'
     { path: 'manifest.json', content: `${JSON.stringify(rows)}\n` },
     { path: 'repositories', content: `${JSON.stringify({ 'shop/web': { 2: ids.at(-1) } })}\n` },
   ]
-  // By name, so a link may come before its file.
+  // The members are sorted by name, so a link may precede its target.
   return tarOf(members.sort((one, other) => (one.path < other.path ? -1 : 1)))
 }
 
 await t.test('archives of engines from 1.10 to 19.03 are read', async (t) => {
-  // The Go of that time wrote a file's type into its mode.
+  // Old Go versions included the file type in the mode field.
   const base = tarOf([{ path: 'one', content: '1', mode: 0o100644 }])
   const [top, empty] = [tarOf([{ path: 'two', content: '2' }]), tarOf([])]
   for (const form of ['first', 'later'] as const) {
@@ -499,7 +503,7 @@ await t.test('what is saved is what was loaded, byte for byte of its layers', as
     { path: 'dev/sda', type: '4' },
     { path: '.wh.gone', content: '' },
   ])
-  // The same file twice: its folder cannot give the first one back.
+  // This layer contains the same path twice, so it cannot be rebuilt from its extracted directory.
   const twice = tarOf([
     { path: 'a', content: 'first' },
     { path: 'a', content: 'second' },
@@ -555,7 +559,7 @@ await t.test('an agent that is killed at any moment leaves a store that is sound
     const child = spawn(process.execPath, [...options, String(round)], {
       stdio: ['ignore', 'pipe', 'inherit'],
     })
-    // After the third image, at another moment of the fourth each time.
+    // Each round kills the process at a different moment of the fourth import.
     for (let dots = 0; dots < 3; )
       dots += ((await once(child.stdout, 'data')) as [Buffer])[0].length
     await setTimeout(round * 23)

@@ -1,5 +1,5 @@
-// Pulls from registries on loopback: Debian's own docker-registry with a login, and one of ours that
-// lies, stalls, breaks off and leads astray.
+// Tests image pulls from two registries on loopback: Debian's docker-registry with authentication,
+// and a mock registry that can send corrupt data, stall, drop connections and redirect.
 
 import { execFileSync, spawn } from 'node:child_process'
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -23,7 +23,7 @@ function layerOf(path: string, content: string | Uint8Array): PushedLayer {
   return { plain, packed: gzipSync(plain) }
 }
 
-/** Does not shrink when it is packed. */
+/** Returns pseudo-random bytes that do not compress. */
 function noise(size: number): Uint8Array {
   let state = 1
   return Uint8Array.from({ length: size }, () => {
@@ -79,7 +79,8 @@ await t.test('of an index the manifest for this machine is taken', async (t) => 
   put('all', { schemaVersion: 2, manifests })
   put('other', { schemaVersion: 2, manifests: manifests.slice(0, 1) })
   const platform = { os: 'linux', architecture: 'riscv64', variant: '' }
-  // What was fetched for another machine, to save it for example, is not what runs here.
+  // An image that was pulled for another platform, for example to save it, must not be returned for
+  // this platform.
   for (const options of [{}, { platform }, {}]) {
     const image = await store.pull(`${registry.host}/web:all`, { signal, ...options })
     const built = readFileSync(`${image.layers[0]}/machine`, 'utf8')
@@ -223,7 +224,7 @@ await t.test("Debian's docker-registry gives an image to who has logged in", asy
   const directory = mkdtempSync(`${tmpdir()}/skep-registry-`)
   t.teardown(() => rmSync(directory, { recursive: true, force: true }))
   const port = 20_000 + (process.pid % 10_000)
-  // ann:secret, by bcrypt.
+  // The bcrypt entry for user "ann" with password "secret".
   const line = 'ann:$2b$05$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmWdcYUh4Hjl0a'
   writeFileSync(`${directory}/users`, `${line}\n`)
   const settings = {
@@ -270,7 +271,7 @@ await t.test(
         ...systemClock,
         nowMs: () => nowMs,
         after: (ms, callback) => {
-          // The only thing that is done so seldom.
+          // Image cleanup is the only timer with a delay of an hour or more.
           if (ms < 3_600_000) return systemClock.after(ms, callback)
           lookAround = callback
           return () => undefined
@@ -304,7 +305,8 @@ await t.test(
     nowMs += 2 * day
     await awaitNames('kept held named young')
     await bring('newest')
-    // 50 bytes too many: the longest unused goes, with its layer of 100.
+    // Usage is 50 bytes over the limit, so the least recently used image is removed with its layer
+    // of 100 bytes.
     freeBytes = 150
     await awaitNames('kept held named newest')
     freeBytes = 0
@@ -315,7 +317,8 @@ await t.test(
     await store.keep(new Set())
     await awaitNames('kept held')
 
-    // What is pushed waits a day for its service, also over a restart; but not for a second one.
+    // A pushed image is kept for a day, even across a restart, until a service uses it. The
+    // protection ends once a service has used the image.
     const push = async (name: string): Promise<readonly string[]> => {
       const archive = savedImage({ layers: [layerOf(name, name).plain], names: [`shop/${name}:1`] })
       const loaded = await store.load(Readable.from([archive]), { signal, isKept: false })

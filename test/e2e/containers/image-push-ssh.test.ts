@@ -1,5 +1,6 @@
-// `agent image push` by a real ssh to a real agent. Each login may ask a person for a password or a touch of a key,
-// so a push has one, however many requests it makes.
+// Tests `agent image push` over real SSH to a real agent. Each SSH login may prompt the user for a
+// password or a touch of a security key, so a push must log in only once, however many requests it
+// makes.
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -21,7 +22,8 @@ const agents = {
   with: await startAgent(lab.host(1), { engine: await startEngine(lab.host(1)) }),
 }
 const ssh = prepareSsh(t)
-// Over 32 MB are sent in parts. They count before they are compressed, so zeros will do.
+// Images over 32 MB are sent in parts. The size is measured before compression, so zeros are
+// sufficient.
 const base = tarOf([{ path: 'base', content: new Uint8Array(34_000_000) }])
 
 for (const [kind, agent] of Object.entries(agents)) {

@@ -1,6 +1,6 @@
-// Images travel between nodes: one that has an image is enough for a cluster without a registry, with an
-// engine or without, and a name that stands for another image elsewhere does not mislead anybody. What a registry
-// gives only to who has logged in comes to all nodes by one login.
+// Tests image transfer between nodes. A cluster needs no registry if one node has the image,
+// whether or not the nodes use Docker. A node that has a different image under the same name must
+// still run the correct image. One `agent login` gives all nodes access to a private registry.
 
 import { randomBytes } from 'node:crypto'
 import { cpSync, writeFileSync } from 'node:fs'
@@ -28,7 +28,7 @@ await withDocker.mustCli('init')
 for (const agent of bare)
   await agent.mustCli('join', await withDocker.mustCli('token', 'worker', '-q'))
 
-/** Puts an image that says its version on a node; returns its id there. */
+/** Imports an image that prints its version on a node, and returns the image's ID on that node. */
 async function importVersion(
   agent: typeof withDocker,
   name: string,
@@ -41,7 +41,10 @@ async function importVersion(
   return await mustDocker({ host: agent.url }, 'import', '--change', command, path, name)
 }
 
-/** What the service's tasks say, once all nodes run one. */
+/**
+ * Waits until all three nodes run a task of the service, and returns the lines that the tasks
+ * printed.
+ */
 async function saidEverywhere(service: string): Promise<readonly string[]> {
   const describe = (): Promise<string> => withDocker.mustCli('service', 'ps', '--no-trunc', service)
   return await waitFor({ what: `3 lines of ${service}`, timeoutMs: 90_000, describe }, async () => {
@@ -74,7 +77,7 @@ await t.test('a name means what it did where the service was made', async (t) =>
   t.strictSame(await saidEverywhere('three'), ['new', 'new', 'new'])
 })
 
-/** `agent image push` as somebody calls it who is on none of the nodes. */
+/** Runs `agent image push` from a client machine outside the cluster. */
 function push(host: string, ...words: readonly string[]): Promise<Ended> {
   const [program = '', ...rest] = agentCommand()
   const line = [...rest, '--host', host, 'image', 'push', ...words]
@@ -85,9 +88,9 @@ await t.test(
   'a push brings the layers that are missing, and goes on where it broke off',
   async (t) => {
     const file = (path: string, content: Uint8Array | string) => tarOf([{ path, content }])
-    // Builders leave the same empty layer in several places.
+    // Image builders often repeat the same empty layer.
     const empty = tarOf([])
-    // Over 32 MB are sent in parts.
+    // Images over 32 MB are sent in parts.
     const one = file('one', randomBytes(34_000_000))
     const two = file('two', randomBytes(1_000_000))
     const saved = (version: string): Buffer => {
@@ -110,7 +113,7 @@ await t.test(
     t.equal(count(whole.stdout, 'Pushed'), 3, 'the empty layer is named once')
     t.equal(await withDocker.mustCli(...parts), '', 'nothing is left')
 
-    // The next version is in the store of a machine without Docker.
+    // The next version is pushed from the image store of a machine without Docker.
     await mustDocker({ host: bare[0].url, input: saved('2') }, 'load')
     const next = await push(withDocker.url, '--from', bare[0].url, 'pushed:2')
     t.equal(count(next.stdout, 'Layer already exists'), 4, next.stdout + next.stderr)
@@ -143,7 +146,8 @@ await t.test('a pushed image of localhost is taken without a warning', async (t)
 })
 
 await t.test('one login for all nodes, with Docker and without', async (t) => {
-  // Each host has the same registry on its own loopback, where it needs no certificate.
+  // Each host runs a copy of the registry on its own loopback address, where no TLS certificate is
+  // needed.
   const registries = [await startGuardedRegistry(withDocker.host)]
   const [{ name, login } = { name: '', login: '' }] = registries
   const image = `${name}/private/web:1`

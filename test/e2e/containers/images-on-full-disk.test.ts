@@ -1,5 +1,5 @@
-// A bare node whose disk is too small for an image: it is said, with what helps; nothing of the image
-// is left behind; and when there is room the same image comes.
+// Tests a node without Docker whose disk is too small for an image. The error suggests a remedy, no
+// part of the image is left behind, and the same image loads once there is enough space.
 
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -40,7 +40,7 @@ writeFileSync(packed, savedImage({ layers, names: ['big:1'], pack: gzipSync }))
 const plain = join(host.directory, 'plain.tar')
 writeFileSync(plain, savedImage({ layers, names: ['big:1'] }))
 
-/** What the node's images take, in KiB. */
+/** Returns the disk space that the node's images use, in KiB. */
 async function usedKib(): Promise<number> {
   return Number((await must('du', '-sk', join(state, 'runtime/images'))).split('\t')[0])
 }

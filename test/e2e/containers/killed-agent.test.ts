@@ -1,6 +1,6 @@
-// An agent without Docker is killed while it makes, starts, enters and removes containers, at one moment
-// after the other; then its machine loses the power. The next agent must know every container, and in the
-// end nothing may be left on the machine.
+// Kills an agent without Docker at various moments while it creates, starts and removes containers
+// and runs commands in them, and then cuts the machine's power. The next agent must know about
+// every container, and nothing may be left on the machine at the end.
 
 import { readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -21,7 +21,10 @@ const lab = await openLab({ hosts: 1 })
 t.teardown(() => lab.close())
 const host = lab.host(0)
 
-/** What the agent changes in the kernel of its host, and no test that runs beside this one. */
+/**
+ * Returns the kernel state that the agent changes on its host and that concurrent tests do not
+ * affect.
+ */
 async function hostState(): Promise<string> {
   const script = `cat /proc/sys/net/ipv4/ip_forward /proc/sys/net/ipv6/conf/all/forwarding
     grep . /proc/sys/net/ipv6/conf/{all,default,eth0}/accept_ra; nft list ruleset; ip rule; ip -6 rule
@@ -38,7 +41,7 @@ const must = (...args: readonly string[]): Promise<string> =>
 await must('import', archive, 'shell:1')
 const containers = join(agent.stateDirectory, 'runtime/containers')
 
-/** All that containers of the host may leave on it. */
+/** Returns all resources that containers can leave behind on the host. */
 async function traces(): Promise<Readonly<Record<string, readonly string[]>>> {
   const lines = async (...command: readonly string[]): Promise<readonly string[]> => {
     const { stdout } = await host.run(command)
@@ -59,7 +62,9 @@ async function traces(): Promise<Readonly<Record<string, readonly string[]>>> {
 }
 
 const everyId: string[] = []
-/** Other tests have theirs in the same folder. */
+/**
+ * Returns the cgroups of this test's containers. Other tests create cgroups in the same directory.
+ */
 function ownCgroups(): readonly string[] {
   const known = new Set(everyId)
   return openCgroups()
@@ -71,7 +76,10 @@ const remember = (): void => {
   for (const name of readdirSync(containers)) everyId.push(name.replace(/\.gone$/, ''))
 }
 
-/** Some go by themselves meanwhile. */
+/**
+ * Removes all containers. It retries because some containers are removed automatically in the
+ * meantime.
+ */
 async function removeAll(): Promise<void> {
   await waitFor({ what: 'end of all containers', timeoutMs: 30_000 }, async () => {
     const ids = (await must('ps', '--all', '--quiet')).split('\n').filter((id) => id !== '')
@@ -114,7 +122,7 @@ t.test('killed at any moment, it leaves nothing that it does not know', async (t
     for (const line of (await must('ps', '--format', '{{.ID}}')).split('\n')) {
       if (line === '') continue
       const again = await ask('exec', line, 'true')
-      // One that runs to its end may have reached it.
+      // A short-lived container may have exited in the meantime.
       t.ok(again.code === 0 || /not running|No such/.test(again.stderr), again.stderr)
     }
     await removeAll()

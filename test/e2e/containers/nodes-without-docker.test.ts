@@ -1,6 +1,6 @@
-// Two machines without an engine, and one with Docker: one cluster. Services run on all of them, on one
-// network, with names and published ports; an agent is killed in the middle of it, and a machine loses
-// its power.
+// Tests a cluster of two machines without Docker and one machine with Docker. Services run on all
+// nodes and share a network, with DNS names and published ports. During the test, an agent is
+// killed and a machine loses power.
 
 import { mkdirSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -28,7 +28,7 @@ const bare = lab.hosts.slice(0, 2)
 for (const host of bare) await putImages(host, [shellImage(), webImage('1.0')])
 const engine = await startEngine(lab.host(2))
 for (const plan of [shellImage(), webImage('1.0')]) await importImage(engine, plan)
-// One after the other: a busy machine takes long for each.
+// The agents start sequentially, because each start is slow on a busy machine.
 const agents: Agent[] = []
 for (const host of lab.hosts) {
   const options = host === lab.host(2) ? { engine } : {}
@@ -44,7 +44,7 @@ await waitFor({ what: 'three nodes that are ready', timeoutMs: 60_000 }, async (
   return states.split('\n').filter((state) => state === 'Ready').length === 3
 })
 
-/** Into the agent's store, before it runs. */
+/** Imports the images into the agent's image store before the agent starts. */
 async function putImages(host: Host, plans: readonly ImagePlan[]): Promise<void> {
   const directory = join(host.directory, 'state/runtime/images')
   mkdirSync(directory, { recursive: true })
@@ -86,7 +86,7 @@ async function awaitRunning(name: string, count: number): Promise<readonly strin
   )
 }
 
-/** Processes on the host whose name is so. */
+/** Returns the IDs of the agent's containers whose configuration contains the word. */
 function pidsOf(agent: Agent, word: string): readonly string[] {
   const directory = join(agent.stateDirectory, 'runtime/containers')
   return readdirSync(directory).filter((id) => {
@@ -175,7 +175,7 @@ t.test('scaled, updated and removed, it leaves nothing', async (t) => {
   await one.mustCli('service', 'rm', 'web', 'asker', 'door')
   for (const agent of [one, two]) {
     await waitFor({ what: 'no container', timeoutMs: 60_000 }, () => pidsOf(agent, '').length === 0)
-    // The kernel takes a veth away with its namespace, in its own time.
+    // The kernel removes a veth asynchronously after its namespace is destroyed.
     const gone = waitFor({ what: 'no veth', timeoutMs: 30_000 }, async () => {
       return !/\bsv[0-9a-f]{11}/.test((await agent.host.run(['ip', '-o', 'link'])).stdout)
     })

@@ -1,5 +1,5 @@
-// What the agent does on machines that have more in /sys than this one: each case runs in a mount namespace of its own,
-// in which those files are laid over the real ones.
+// Tests the agent on machines that have files in /sys that the test machine lacks. Each test runs
+// in its own mount namespace, in which fake files are mounted over the real files.
 
 import { spawnSync } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -11,7 +11,10 @@ t.setTimeout(180_000)
 
 const root = join(import.meta.dirname, '../../..')
 
-/** Runs the lines of shell, and then the program; `before` is a command that is given it to run. */
+/**
+ * Runs the shell commands and then the program in a new mount namespace. `before` is an optional
+ * command that wraps the program.
+ */
 function runThere(how: {
   readonly shell: string
   readonly before?: string
@@ -39,7 +42,8 @@ t.test("with SELinux, secrets lie on a tmpfs that Docker's containers may read",
       .stderr.trim()
       .split('\n')
   const mounts = mountsWith('mkdir /sys/fs/selinux; echo 1 >/sys/fs/selinux/enforce')
-  // The type that moby gives its secrets (daemon/container_operations_unix.go), without a container's categories.
+  // This is the SELinux type that moby gives its secrets (daemon/container_operations_unix.go),
+  // without the container's categories.
   t.match(mounts[0], 'context=\\"system_u:object_r:container_file_t:s0\\"')
   t.match(mounts.at(-1), / = 0$/, 'a kernel that does not know the label mounts without it')
   t.notMatch(mountsWith(':').join(), 'context=')
@@ -51,7 +55,8 @@ t.test('a container does not see how hot the processors are', async (t) => {
     shell: `mount -t tmpfs none ${directory}; cd ${directory}
       mkdir -p cpu0/thermal_throttle cpu0/topology cpu11/thermal_throttle
       touch cpu0/thermal_throttle/count cpu0/topology/core_id cpu11/thermal_throttle/count; cd - >/dev/null`,
-    // Its own /sys is the kernel's, which lacks them: they are bound into it.
+    // The container's own /sys comes from the kernel and lacks the fake files, so they are
+    // bind-mounted into it.
     program: `
       import { leaveNetwork, openTestRuntime, runToEnd, script } from './test/support/runtime.ts'
       leaveNetwork()

@@ -1,5 +1,5 @@
-// Containers that try to get out, or to take the machine with them: on the real kernel, with root inside
-// and Docker's default rights.
+// Tests containers that try to escape or to bring down the machine. The containers run as root on
+// the real kernel, with Docker's default capabilities.
 
 import { execFileSync } from 'node:child_process'
 import {
@@ -47,7 +47,7 @@ const host = openTestRuntime()
 const { executor, runtime } = host
 t.teardown(() => host.close())
 
-/** Major and minor number of the disk that this machine runs from. */
+/** Returns the major and minor device numbers of this machine's root disk. */
 function hostDisk(): readonly [number, number] {
   const { dev } = statSync('/')
   return [(dev >> 8) & 0xfff, (dev & 0xff) | ((dev >> 12) & 0xfff00)]
@@ -137,15 +137,16 @@ t.test('a volume cannot be turned into a way out between two containers', async 
   t.same(readdirSync(outside), ['secret'])
 })
 
-// What got containers out of others: the classes of the public reports, played on our launcher. Each
-// aims at a folder that this test has made, and is played by containers of one runtime.
+// The following tests replay the classes of publicly reported container escapes against our
+// launcher. Each attack targets a directory that this test created, and all attacks share one
+// runtime.
 
 const field = openTestRuntime()
 t.teardown(() => field.close())
 const played = new Set<string>()
 field.runtime.containers.listen(({ container }) => played.add(container.config.id))
 
-/** What it has said, or why it was not run. */
+/** Runs the task and returns its output, or the reason why it could not start. */
 async function attempt(task: Task, { executor }: Pick<TestRuntime, 'executor'> = field) {
   try {
     return (await runToEnd(executor, task)).output
@@ -155,7 +156,7 @@ async function attempt(task: Task, { executor }: Pick<TestRuntime, 'executor'> =
   }
 }
 
-/** Starts it; returns the id of its container. */
+/** Starts the task and returns the ID of its container. */
 async function begin(task: Task): Promise<string> {
   const { containerId } = await field.executor.prepare(task, soon())
   await field.executor.start(task, soon())
@@ -170,7 +171,10 @@ function range(from: number, to: number): number[] {
   return Array.from({ length: to - from }, (_, index) => from + index)
 }
 
-/** Links x9, x10, ... in /v, each to the host by one of the descriptors that a launcher may have open. */
+/**
+ * The file descriptors that the launcher may have open. `links` creates the links x9, x10, ... in
+ * /v, each of which points to the host through one of these descriptors.
+ */
 const numbers = range(9, 17)
 const links = `cd /v; for n in ${numbers.join(' ')}; do ln -s /proc/self/fd/$n${outside} x$n; done`
 
@@ -191,7 +195,7 @@ t.test('nor does one that the container has made a link, at its next start', asy
     const { containerId } = await field.executor.prepare(task, soon())
     const config = containers.find(containerId)?.config
     if (config === undefined) throw new Error('the container is not there')
-    // One of a person's: it can be started again.
+    // Creates a standalone container, which can be restarted, unlike a task's container.
     const id = containerId.replace(/^./, (digit) => (digit === '0' ? '1' : '0'))
     await containers.create({ ...config, id, name: 'again', isDisposable: false })
     await containers.start(id)
@@ -336,10 +340,10 @@ t.test('files copied into a container are its own, whatever it does meanwhile', 
     try {
       writer.entry({ ...head, type: 'file', path: 't/a/secret', size: 4 })
       writer.content(Buffer.from('evil'))
-      // A file in the place of the folder: all that is in it goes.
+      // Replacing the directory with a file deletes the directory's contents.
       writer.entry({ ...head, type: 'file', path: 't/a', size: 0 })
     } catch {
-      // The container was quicker.
+      // The container won the race.
     } finally {
       writer.close()
     }
@@ -432,7 +436,7 @@ t.test('a fork bomb and a memory bomb end in their own container', async (t) => 
 
 t.test('a disk that is full stops neither the program nor the news of its end', async (t) => {
   const disk = mkdtempSync(join(tmpdir(), 'skep-disk-'))
-  // Nor may programs run from it: the launcher then runs from memory.
+  // The disk is also mounted noexec, so the launcher has to run from memory.
   execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=12m,noexec', 'skep-test', disk])
   t.teardown(() => {
     execFileSync('umount', ['-l', disk])
@@ -455,7 +459,7 @@ t.test('a disk that is full stops neither the program nor the news of its end', 
   t.match(text, /\nlast\n$/, 'the log is whole again once there is room')
 })
 
-/** From now on this thread, and what it starts, has a kernel without these calls. */
+/** Makes the system calls fail with ENOSYS in this thread and in all processes that it starts. */
 function forget(names: readonly string[]): void {
   const syscalls = [{ names, action: 'SCMP_ACT_ERRNO', errnoRet: 38 }]
   const profile = JSON.stringify({ defaultAction: 'SCMP_ACT_ALLOW', syscalls })

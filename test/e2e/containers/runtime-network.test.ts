@@ -1,5 +1,5 @@
-// Networks of the embedded runtime, as packets find them: ports of the host, networks that are kept apart,
-// internal ones, and containers that are plugged in and out while they run.
+// Tests the networks of the embedded runtime with real packets: host ports, isolation between
+// networks, internal networks, and connecting and disconnecting running containers.
 
 import { execFileSync } from 'node:child_process'
 import { createSocket } from 'node:dgram'
@@ -62,7 +62,7 @@ async function run(task: Task): ReturnType<typeof executor.start> {
   return await executor.start(task, soon())
 }
 
-/** What a TCP server says; undefined if it cannot be reached. */
+/** Returns the response of a TCP server, and retries until the server responds. */
 async function ask(address: string, port: number): Promise<string | undefined> {
   return await waitFor({ what: `answer of ${address}:${port}`, timeoutMs: 10_000 }, async () => {
     const socket = connect(port, address)
@@ -117,7 +117,7 @@ t.test('ports of this host lead to a container, TCP and UDP', async (t) => {
   await t.rejects(executor.start(other, soon()), {
     message: 'starting container failed: Bind for 0.0.0.0:8081 failed: port is already allocated',
   })
-  // Through the host's port, from a neighbour on the same network.
+  // A container on the same network can also connect through the host port.
   const neighbour = script(`nc -w 3 ${own?.gateway} 8081`)
   t.equal((await runToEnd(executor, neighbour)).output, 'honey\n')
   await executor.remove(task.id, soon())

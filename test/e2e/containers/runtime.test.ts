@@ -1,5 +1,5 @@
-// The embedded runtime on the real kernel: what a container is, what a spec can ask, how it ends, and
-// that nothing is left of it.
+// Tests the embedded runtime on the real kernel: container isolation, the options of a spec, exits,
+// and cleanup.
 
 import { execFileSync, spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
@@ -82,7 +82,7 @@ t.test('what the agent is to this machine no container inherits', async (t) => {
   writeFileSync('/proc/self/oom_score_adj', '300')
   t.teardown(() => writeFileSync('/proc/self/oom_score_adj', before))
   addKey('of-the-agent')
-  // Its own /proc/keys is hidden from a container.
+  // The container's own /proc/keys is masked, so the test mounts the host's /proc.
   const mounts = [{ type: 'bind', source: '/proc', target: '/host', readOnly: true }] as const
   const ask =
     'cat /proc/self/oom_score_adj; grep -c of-the-agent /host/keys; ulimit -Sn; ulimit -Hn'
@@ -96,7 +96,7 @@ t.test('what the agent is to this machine no container inherits', async (t) => {
   await executor.remove(task.id, soon())
 })
 
-/** A key that only who has this process's keyring can see. */
+/** Adds a key that is visible only to processes that share this process's session keyring. */
 function addKey(name: string): void {
   const { syscall } = libc()
   const [addKeyCall, keyctl] = process.arch === 'arm64' ? [217n, 219n] : [248n, 250n]
@@ -112,7 +112,7 @@ function addKey(name: string): void {
 t.test('a program of 32 bits runs, behind the same filter', async (t) => {
   const path = join(host.directory, 'narrow')
   writeFileSync(path, narrowProgram(), { mode: 0o755 })
-  const isKnown = spawnSync(path).stdout.length > 0 // Some kernels run none.
+  const isKnown = spawnSync(path).stdout.length > 0 // Some kernels cannot run 32-bit programs.
   const mounts = [{ type: 'bind', source: path, target: '/narrow', readOnly: true }] as const
   const { output } = await runToEnd(executor, script('/narrow; echo $?', { mounts }))
   t.match(output, isKnown ? narrowOutput : /12[67]\n$/)
@@ -269,7 +269,7 @@ t.test(
     ] as const) {
       await executor.prepare(task, soon())
       await executor.start(task, soon())
-      // Its trap is set once it has slept.
+      // The shell has installed its signal handler once it has started `sleep`.
       const { pid } = runtime.containers.list().find(({ config }) => config.name.endsWith(task.id))
         ?.state ?? { pid: 0 }
       await waitFor(
@@ -399,7 +399,7 @@ t.test('nothing is left after many rounds', async () => {
     await runtime.containers.remove(config.id, soon())
   const links = (...words: string[]): string =>
     execFileSync('ip', ['-o', 'link', 'show', ...words], { encoding: 'utf8' })
-  // The kernel takes a namespace's links away some time after its last process.
+  // The kernel removes a namespace's links some time after its last process exits.
   await waitFor(
     { what: 'end of the earlier links', timeoutMs: 20_000, describe: () => links() },
     () => links('type', 'veth') === '',
@@ -441,9 +441,9 @@ t.test('the next agent takes over what runs, and what has ended meanwhile', asyn
   }
   const launcherOf = (task: typeof old): number => Number(readStatus(directoryOf(task))?.launcher)
   first.runtime.close()
-  // From here on nobody listens.
+  // From this point on, no agent watches the containers.
   for (const task of [dies, old]) process.kill(launcherOf(task), 'SIGKILL')
-  // As if this machine had been started anew since.
+  // A different boot ID simulates a reboot since the container started.
   writeFileSync(join(directoryOf(old), 'boot'), 'another')
   await waitFor({ what: 'the end of the other', timeoutMs: 10_000 }, () => {
     const other = all.find(({ config }) => config.name.endsWith(ends.id))

@@ -1,5 +1,6 @@
-// Names on an internal network of an engine whose resolver passes nothing on. No release of Debian has such an engine:
-// here a real one stands behind a proxy that gives it the version of one.
+// Tests DNS on an internal network with a Docker Engine whose resolver does not forward queries. No
+// Debian release ships such an engine, so a proxy in front of a real engine reports the version of
+// an affected release.
 
 import { once } from 'node:events'
 import { createServer, request } from 'node:http'

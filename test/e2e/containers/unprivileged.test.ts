@@ -1,5 +1,6 @@
-// An agent whose root is root of some users only, as in an unprivileged container of LXC or Proxmox: it makes no
-// devices, has no filter for them, and mounts only what it could see anyway.
+// Tests an agent that runs in a user namespace, as in an unprivileged LXC or Proxmox container.
+// Such an agent cannot create or filter devices, and can only mount file systems that it can
+// already see.
 
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -12,7 +13,10 @@ import { openLab } from '../../support/lab.ts'
 const timeoutMs = 120_000
 const [firstId, idCount] = [100_000, 65_536]
 
-/** Words in front of a command: a user namespace, and the others that an LXC container has. */
+/**
+ * A script that runs `$inside` in a user namespace and in the other namespaces that an LXC
+ * container has.
+ */
 const enter = `
 mkdir "$cgroup" && chown ${firstId}:${firstId} "$cgroup" "$cgroup/cgroup.procs" "$cgroup/cgroup.subtree_control"
 echo $$ >"$cgroup/cgroup.procs"

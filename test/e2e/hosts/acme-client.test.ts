@@ -1,4 +1,5 @@
-// The ACME client against Pebble, on loopback, with a web server that answers challenges as nodes do.
+// Tests the ACME client against Pebble on loopback. A small web server responds to challenges in
+// the same way as a node.
 
 import { randomBytes, X509Certificate } from 'node:crypto'
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
@@ -22,7 +23,7 @@ import { type Pebble, type PebbleOptions, startPebble } from '../../support/web/
 t.setTimeout(300_000)
 useOwnPrograms()
 
-/** Addresses of loopback that no other run has. */
+/** Returns a loopback address that is unique to this test process. */
 const own = (last: number): string =>
   `127.${1 + (process.pid % 251)}.${(process.pid >> 8) % 256}.${last}`
 const [nodeAddress, closedAddress] = [own(10), own(11)]
@@ -60,7 +61,7 @@ async function start(
   return { pebble, ...openClient(t, { directoryUrl: pebble.directoryUrl, root }) }
 }
 
-// Every third nonce is refused throughout.
+// Pebble rejects a third of all nonces in every test that uses this instance.
 const { pebble, client, http } = await start({ address: own(1), refusedNonces: 33 })
 const customer = await becomeCustomer(client, key)
 await pebble.setAddresses('shop.example', [nodeAddress])

@@ -1,5 +1,7 @@
-// A site with one label, in a browser: Chromium shows its padlock on five nodes, before and after the death of the
-// manager that has ordered the certificate. It trusts Pebble's root as a person's would, and ignores no error.
+// Opens a site that is configured by one label in Chromium. The browser must report a secure
+// connection on all five nodes, before and after the loss of the manager that ordered the
+// certificate. Pebble's root is imported as a user would import it, and no certificate errors are
+// ignored.
 
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
@@ -27,12 +29,16 @@ await pebble.setAddresses(name, addresses)
 
 let browsers = 0
 
-/** A new browser opens the site once on each of these nodes. It finds no other name. */
+/**
+ * Opens the site once on each of the nodes in a new browser. The browser cannot resolve any other
+ * name.
+ */
 async function visit(nodes: readonly string[], root?: string): Promise<readonly Visit[]> {
   const home = join(lab.directory, `browser-${++browsers}`)
   if (root !== undefined) await trust(home, root)
   mkdirSync(home, { recursive: true })
-  // It has one address for a name and port: ports stand for the nodes, as behind a router that forwards them.
+  // Chromium maps a name and port to one address, so each node gets its own port, as with port
+  // forwarding on a router.
   const rules = nodes.map((address, at) => `MAP ${name}:${4431 + at} ${address}:443`)
   const urls = nodes.map((_, at) => `https://${name}:${4431 + at}/`)
   const browser = lab.startOnSwitch(`browser-${browsers}`, [
@@ -51,7 +57,9 @@ async function visit(nodes: readonly string[], root?: string): Promise<readonly 
   }
 }
 
-/** As "Import" in the browser's settings does. */
+/**
+ * Adds the root certificate to the browser's trust store, like "Import" in the browser's settings.
+ */
 async function trust(home: string, root: string): Promise<void> {
   const directory = join(home, '.pki/nssdb')
   mkdirSync(directory, { recursive: true })
@@ -71,7 +79,10 @@ function secureOn(nodes: readonly string[]): readonly object[] {
   }))
 }
 
-/** A node has the certificate a moment after the managers, and forgets a dead node's tasks a moment after them. */
+/**
+ * Waits until each node serves the site. Nodes learn about a new certificate, or about the loss of
+ * another node's tasks, shortly after the managers.
+ */
 async function awaitServed(nodes: readonly string[]): Promise<void> {
   for (const address of nodes) {
     const curl = ['curl', '-fsS', '--noproxy', '*', '--cacert', pebble.rootPath]

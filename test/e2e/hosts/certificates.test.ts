@@ -1,5 +1,6 @@
-// Certificates from end to end: three managers and a worker without Docker, Pebble and then the small authority on the
-// switch, curl as the judge. n5 is a stranger, whose web server knows nothing of us.
+// Tests certificates end to end on three managers and a worker without Docker. Pebble, and later a
+// small mock ACME server, run on the lab's switch, and curl verifies the results. Host n5 is
+// outside the cluster and runs an unrelated web server.
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -42,7 +43,8 @@ t.teardown(() => small.close())
 const smallRoot = fileOf('small.pem', small.root.certificate)
 stranger.start('httpd', ['busybox', 'httpd', '-f', '-p', '80', '-h', stranger.directory])
 
-// Each way to trust a private authority: as one of the machine's, and by Node's own variable.
+// Covers both ways to trust a private CA: through the system's trust store and through Node's own
+// environment variable.
 const env = { ...pebble.env, SSL_CERT_FILE: smallRoot }
 const agents = await Promise.all(
   lab.hosts.slice(0, 4).map((host) => startAgent(host, { env, startTimeoutMs: 2 * timeoutMs })),
@@ -65,7 +67,10 @@ function create(service: string, hosts: string, ...more: readonly string[]): Pro
   return cluster.must(0, 'service', 'create', '--name', service, ...label, ...more, image)
 }
 
-/** What is said of the name once no work is under way, and it is so. */
+/**
+ * Waits until the name's certificate has no pending work and satisfies `isSo`, and returns its
+ * status.
+ */
 function settled(
   name: string,
   isSo: (certificate: CertificateJson) => boolean = () => true,
@@ -84,7 +89,10 @@ function settled(
 const isGood = ({ Status, Trouble }: CertificateJson): boolean =>
   Status.startsWith('until ') && Trouble === ''
 
-/** The page at that node, by a client that trusts this root alone, and the certificate that it was shown. */
+/**
+ * Fetches the page from the node with a client that trusts only the given root. Returns the page
+ * and the certificate chain that the node presented.
+ */
 function visit(name: string, { node, root }: { node: Agent; root: string }): Promise<string> {
   const curl = ['curl', '-fsS', '--noproxy', '*', '--max-time', '20', '--cacert', root]
   const way = ['--connect-to', `::${node.host.address}:`, '--write-out', '%{certs}']
@@ -142,7 +150,8 @@ t.test('a name that DNS leads astray says how', async (t) => {
   t.match(wrong?.Failure?.Detail, 'returned 404', "the authority's own words")
   const root = fileOf('cluster.pem', await cluster.must(0, 'host', 'ca'))
   t.same(await visitAll('new.example', root), everywhere, "the cluster's own stands in")
-  // That this is noticed takes half a minute, in which the next tests run.
+  // The cluster takes half a minute to notice the corrected records. The next tests run in the
+  // meantime.
   for (const name of misled) await pebble.setAddresses(name, [worker.address])
 })
 
@@ -244,14 +253,15 @@ t.test('the manager that orders is killed after each step, and there is one orde
   const steps: Step[] = ['order', 'challenge', 'finalize', 'certificate']
   const [ordersBefore, finalizedBefore] = [small.count('new-order'), small.count('finalize')]
   const killed: string[] = []
-  // No manager dies while it answers the command line.
+  // No manager is killed until the create command has returned.
   let repaired: Promise<unknown> = create('hardy', 'hardy.example', '--detach')
   small.intercept = async ({ step, from }, answer) => {
     const reply = answer()
     const agent = agents.find(({ host }) => host.address === from)
     if (step !== steps[killed.length] || agent === undefined) return reply
     killed.push(step)
-    // The one before comes back first, for a majority; and only now, so that another had to take over.
+    // The previously killed manager is restarted first, to keep quorum. It is restarted only now,
+    // so that another manager had to take over the order.
     repaired = repaired.then(async () => {
       await Promise.all(agents.filter(({ pid }) => pid === undefined).map((each) => each.start()))
       await cluster.awaitNodes((lines) => lines.every(({ manager }) => manager !== 'Unreachable'), {

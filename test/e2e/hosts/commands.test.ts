@@ -1,5 +1,6 @@
-// What real agents say of host names: to docker's own client, of a port that another program has, of a firewall, while
-// locked; and what the released agent makes of the new commands.
+// Tests the messages about host names that real agents print: in the Docker CLI, for a port that
+// another program uses, for a firewall, and on a locked manager. It also runs the new commands
+// against the released agent.
 
 import { join } from 'node:path'
 import t from 'tap'
@@ -26,7 +27,7 @@ const cluster = await formCluster(lab, {
 const [host, agent] = [lab.host(0), cluster.agent(0)]
 await pebble.setAddresses('shop.example', [host.address])
 
-/** Resolves to the standard error of the command, once that is so. */
+/** Repeats the command until its standard error satisfies `isSo`, and returns that text. */
 function awaitWarnings(line: string, isSo: (text: string) => boolean): Promise<string> {
   let text = ''
   return waitFor(

@@ -1,5 +1,5 @@
-// Requests by name while tasks leave, die, stay silent or are not there: on loopback, with the task on this node, behind
-// a tunnel, and behind a stream as the multiplexer gives them.
+// Tests routing by host name while tasks drain, die, hang or are missing. The tests run on
+// loopback, with the task on the same node, behind a tunnel, and behind a multiplexer stream.
 
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
@@ -37,12 +37,15 @@ t.setTimeout(600_000)
 type Way = 'here' | 'tunnel' | 'stream'
 
 interface Shop extends Web {
-  /** Says which tasks there are, on both nodes. */
+  /** Sets the list of tasks on both nodes. */
   readonly setTasks: (
     tasks: readonly IngressBackend[],
     policy?: Partial<IngressPolicy>,
   ) => Promise<void>
-  /** As a worker does before it stops one; the other node hears of it from the managers. */
+  /**
+   * Drains the task, as a worker does before stopping it. It also updates the other node, as the
+   * managers would.
+   */
   readonly drain: (task: IngressBackend, graceMs: number) => Promise<void>
   readonly tunnels: readonly IngressTunnel[]
   readonly openTunnel: () => Promise<readonly IngressTunnel[]>
@@ -208,7 +211,8 @@ eachWay(
       await web.ask(url, { agent })
       await web.setTasks([dying, other])
       seen.length = 0
-      // A kept link that has rested for a second is not trusted with these, and the other task may get them.
+      // A pooled connection that has been idle for a second is not reused for such requests, so the
+      // other task may receive them.
       const before = deaths
       const answer = await web.ask(`${url}die`, { agent, method, body })
       const want = deaths > before ? status : 200

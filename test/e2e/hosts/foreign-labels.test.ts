@@ -1,4 +1,5 @@
-// A stack that was written for Traefik, on two real agents: its task runs on n1, and curl asks n2. No authority is asked.
+// Deploys a stack that was written for Traefik on two real agents. The task runs on n1, and curl
+// connects to n2. No ACME server is used.
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -19,7 +20,7 @@ await manager.mustCli('swarm', 'init', '--acme', 'off')
 await worker.mustCli('join', (await manager.mustCli('token', 'worker', '-q')).trim())
 await importTestImages(manager)
 
-// The hash is that of "open sesame", by `htpasswd -B`.
+// The password hash was generated from "open sesame" with `htpasswd -B`.
 const stack = `
 services:
   web:
@@ -39,7 +40,7 @@ services:
         - traefik.http.routers.wiki.middlewares=sso@file
 `
 
-/** Head and body of n2's answer. */
+/** Returns the headers and the body of n2's response. */
 async function ask(url: string, ...words: readonly string[]): Promise<string> {
   const { address } = lab.host(1)
   const places = ['shop.lan:443', 'wiki.lan:80'].flatMap((place) => [

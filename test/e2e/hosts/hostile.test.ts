@@ -1,4 +1,5 @@
-// Clients that mean harm, against the real web thread on loopback: smuggling, slowness, greed and floods.
+// Tests the real web thread on loopback against malicious clients: request smuggling, slow
+// requests, resource exhaustion and floods.
 
 import { execFileSync } from 'node:child_process'
 import { createCipheriv, createHmac } from 'node:crypto'
@@ -80,7 +81,7 @@ t.test('a head has 10 s, a body all the time, and silent clients make room', asy
   const blank = new RawClient(t, http).send('\r\n')
   const silent = new RawClient(t, http)
   const hello = new RawClient(t, https).send('\x16\x03\x01\x40\x00')
-  // Its hello leaves, and nothing comes back to it.
+  // This client sends its ClientHello but never reads the response.
   const shaking = new RawClient(t, https)
   const half = new Duplex({
     read: () => undefined,
@@ -170,7 +171,8 @@ t.test('handshakes go on while the main thread does nothing at all', async (t) =
     let count = 0
     const many = async () => { for (let round = 0; round < 10; round++, count++) await one() }
     Promise.all(Array.from({ length: 30 }, many)).then(() => console.log(count))`
-  // It blocks this thread, which is the ingress's main one: so no timer of that can be held up by them.
+  // This call blocks the main thread of the ingress. If the handshakes still complete, they cannot
+  // delay the main thread's timers.
   const said = execFileSync(process.execPath, ['-e', flood], { encoding: 'utf8', timeout: 120_000 })
   t.equal(said, '300\n')
   await until('no descriptor is left of them', () => descriptorCount() <= before)
@@ -193,7 +195,8 @@ t.test('who asks to renegotiate again and again is sent away', async (t) => {
   await once(secure, 'data')
   raw.socket.off('data', pass)
 
-  // Node gives up at the first refusal, so the records are made here: RFC 5246, 5 and 6.3; RFC 5288, 3.
+  // Node gives up after the first rejected renegotiation, so the test builds the TLS records itself
+  // (RFC 5246, sections 5 and 6.3; RFC 5288, section 3).
   const [, random = '', secret = ''] = String((await keyLog)[0])
     .trim()
     .split(' ')

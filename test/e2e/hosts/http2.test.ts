@@ -1,4 +1,5 @@
-// HTTP/2 through the real web thread, where it meets tasks of HTTP/1.1, its own answers, and calls like gRPC's.
+// Tests HTTP/2 through the real web thread, with HTTP/1.1 tasks, with responses that the proxy
+// generates, and with gRPC-style streaming calls.
 
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
@@ -48,7 +49,7 @@ async function serveH2c(t: Test, task: IngressBackend): Promise<Web> {
 t.test('a whole answer ends an upload that nobody takes', async (t) => {
   const web = await openWeb(t)
   const task = await httpTask(t, 'shop', async (request, response) => {
-    // The socket is read no further once its buffers are full.
+    // Node stops reading the socket once its buffers are full.
     await until('the task is full', () => request.socket.isPaused())
     response.writeHead(413).end('too large')
   })

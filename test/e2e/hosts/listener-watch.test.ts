@@ -1,5 +1,5 @@
-// What a process listens on, as the kernel says it of real sockets in a network namespace of their own, and for how
-// long it is asked. The clock is the test's.
+// Tests how the agent detects the ports on which a process listens, and for how long it keeps
+// polling. The tests use real sockets in a separate network namespace, and a manual clock.
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -16,7 +16,10 @@ import { manualClock } from '../../support/memory-net.ts'
 
 t.setTimeout(120_000)
 
-/** Listens on each "HOST PORT" that it reads, connects to that a hundred times, and says so. */
+/**
+ * A program that reads "HOST PORT" lines. For each line, it listens on that address, connects to it
+ * 100 times, and prints "done".
+ */
 const program = `
 const net = require('node:net')
 require('node:readline').createInterface({ input: process.stdin }).on('line', (line) => {

@@ -1,5 +1,6 @@
-// Requests by name and HTTPS at 200 a second, on kept and on new connections, while the tasks behind the name change:
-// three nodes with real engines, and a client that asks nothing twice.
+// Sends 200 HTTPS requests per second to a host name, on keep-alive and new connections, while the
+// service's tasks change. The cluster has three nodes with real Docker Engines, and the client
+// never retries.
 
 import t from 'tap'
 import { present } from '../../../core/base/assert.ts'
@@ -26,7 +27,7 @@ await must(
 )
 const root = await must('host', 'ca')
 
-/** Until so many tasks run, and no other is on its way. */
+/** Waits until exactly `count` tasks are running and no other task is starting. */
 async function running(count: number, isAllowed = (_node: string): boolean => true): Promise<void> {
   const words = ['--filter', 'desired-state=running', '--format', '{{.Node}} {{.CurrentState}}']
   await waitFor({ what: `${count} tasks`, ...patience }, async () => {
@@ -53,7 +54,7 @@ function during(name: string, act: () => Promise<unknown>, lostMax = 0): Promise
     const slowestMs = Math.round(Math.max(...seen.map((one) => one.slowestMs)))
     t.comment(`${lost.length} of ${sent} lost, the slowest took ${slowestMs} ms`)
     t.ok(seen.every((one) => one.answered + one.lost.length === one.sent))
-    // Of an answer that had begun nothing can be asked again.
+    // Only a request whose response had already started may be lost, because it cannot be retried.
     t.same(
       lost.filter((why) => !/^(body: |socket hang up|read ECONNRESET)/.test(why)),
       [],
@@ -71,7 +72,10 @@ await during('the drain of a node loses none', async () => {
   await running(3, (node) => node !== 'n2')
 })
 
-/** One answer on each of the kept connections, and as many new ones. */
+/**
+ * The most requests that can be in flight: one on each keep-alive connection, and as many on new
+ * connections.
+ */
 const inHandMax = 16
 
 await during(

@@ -1,4 +1,5 @@
-// Requests by name on loopback: the real web thread between Node's own clients and servers, and curl.
+// Tests routing by host name on loopback. The real web thread proxies requests from Node's clients
+// and curl to Node's servers.
 
 import { execFile } from 'node:child_process'
 import { createHash, randomBytes } from 'node:crypto'

@@ -1,5 +1,6 @@
-// From a label to a container: n1 has Docker, n2 none, n3 the agent that was released, and n4 is a client. No service
-// publishes a port or names one, and no authority is asked.
+// Tests the route from a host label to a container. Node n1 uses Docker, n2 does not, n3 runs the
+// released agent, and n4 is a client. No service publishes or specifies a port, and no ACME server
+// is used.
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -20,7 +21,7 @@ const cluster = await openMixedCluster()
 t.teardown(() => cluster.lab.close())
 const releases = ['present', 'present', 'released'] as const
 await Promise.all(releases.map((release, place) => cluster.put(place, release)))
-// No node is to be taken for lost on a busy machine.
+// The long heartbeat period prevents nodes from being marked as down on a busy machine.
 await cluster.must(0, 'swarm', 'init', '--acme', 'off', '--dispatcher-heartbeat', '10s')
 const token = await cluster.must(0, 'token', 'worker', '-q')
 for (const place of [1, 2]) {
@@ -30,13 +31,15 @@ for (const place of [1, 2]) {
 await cluster.awaitNodes((lines) => lines.filter(({ status }) => status === 'Ready').length === 3)
 const root = join(cluster.lab.directory, 'root.crt')
 
-/** A page with the node's name and the port, on each of these addresses. */
+/**
+ * Returns a script that serves a page with the node's name and the port on each of the addresses.
+ */
 function serving(...addresses: readonly string[]): string {
   const servers = addresses.map((address) => `httpd -p ${address} -h /www`).join('; ')
   return `mkdir -p /www; echo $NODE ${addresses[0]} >/www/index.html; ${servers}; trap 'exit 0' TERM; sleep 1000000 & wait`
 }
 
-/** Waits until that node has given each of these pages by HTTPS. */
+/** Waits until the node has served each of the pages over HTTPS. */
 async function awaitPages(place: number, pages: readonly string[]): Promise<void> {
   const { address } = cluster.lab.host(place)
   const words = ['--cacert', root, '--resolve', `shop.lan:443:${address}`, 'https://shop.lan/']
@@ -49,7 +52,7 @@ async function awaitPages(place: number, pages: readonly string[]): Promise<void
   })
 }
 
-/** Waits until `host ls` says so. */
+/** Waits until the output of `host ls` matches the pattern. */
 async function awaitListed(wanted: RegExp): Promise<void> {
   let said = ''
   const describe = async (): Promise<string> =>
@@ -129,7 +132,7 @@ await t.test('a locked manager leaves the name to the others, and says so', asyn
 })
 
 await t.test('after a power cut a node serves from its disk, with no manager', async (t) => {
-  // An agent that ends has written all.
+  // An agent writes all of its state to disk before it exits.
   await cluster.agent(1).stop()
   await cluster.agent(0).stop()
   await cluster.lab.host(1).powerOff()

@@ -1,5 +1,6 @@
-// Host names in stacks, on a real manager: what is refused before anything is made, how a name goes from one service
-// to another, and the versions of a certificate's secret. No service has a task, and no authority is asked.
+// Tests host names in stacks on a real manager: validation before any object is created, moving a
+// name between services, and the versions of a certificate's secret. No service has a task, and no
+// ACME server is used.
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -16,7 +17,10 @@ await agent.mustCli('swarm', 'init', '--acme', 'off')
 
 type Labels = Readonly<Record<string, string>>
 
-/** `services`: key -> its `skep.host`, or all its labels. */
+/**
+ * Deploys a stack. `services` maps each service's key to its `skep.host` label, or to all of its
+ * labels.
+ */
 function deploy(
   stack: string,
   services: Readonly<Record<string, string | Labels>>,

@@ -1,5 +1,6 @@
-// What the kernel has counted of a container that burns a known time and holds known memory: with Docker and
-// without, in this machine's cgroups, and in those of version 2 as far as it has them.
+// Checks the kernel's counters for a container that uses a known amount of CPU time and memory. The
+// tests run with and without Docker in this machine's cgroups, and also in cgroup v2 if it is
+// available.
 
 import { readFileSync } from 'node:fs'
 import t, { type Test } from 'tap'
@@ -24,7 +25,10 @@ import { waitFor } from '../../support/wait.ts'
 t.setTimeout(300_000)
 
 const megabyte = 2 ** 20
-/** The loop ends after one second of CPU, however busy the machine is. Files' pages are not its memory. */
+/**
+ * A script that uses one second of CPU time, however busy the machine is, and 32 MB of memory. The
+ * file that it writes fills the page cache, which must not count as memory.
+ */
 const burn = `trap 'exit 0' TERM
   (while read ns rest </proc/self/schedstat; [ $ns -lt 1000000000 ]; do :; done)
   dd if=/dev/zero of=/dev/shm/held bs=1M count=32

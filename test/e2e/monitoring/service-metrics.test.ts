@@ -1,5 +1,6 @@
-// Figures of a cluster by its API and by `agent top`: a manager without Docker, a worker with it, and one of the
-// release, which has none. The first point of a history takes a minute: all else is looked at meanwhile.
+// Tests a cluster's metrics through the API and `agent top`. The cluster has a manager without
+// Docker, a worker with Docker, and a worker with the released agent, which provides no metrics.
+// The first point of a history takes a minute to appear, so the history is tested last.
 
 import { request } from 'node:http'
 import { join } from 'node:path'
@@ -39,7 +40,7 @@ const token = (): Promise<string> => manager.mustCli('token', 'worker', '-q')
 const get = async <T>(query: string, agent: Agent = manager): Promise<T> =>
   (await agent.json({ path: `/skep/figures?${query}` })) as T
 
-/** The first line of followed figures that is as wanted. */
+/** Follows the metrics stream and returns the first snapshot that satisfies `isWanted`. */
 async function awaitUsage(
   query: string,
   isWanted: (usage: UsageSnapshot) => boolean,
@@ -51,12 +52,12 @@ async function awaitUsage(
     const body = await new Promise<NodeJS.ReadableStream>((resolve, reject) => {
       call.on('response', resolve).on('error', reject).end()
     })
-    // It is left in the middle.
+    // The stream is aborted before it ends, which emits an error.
     body.on('error', () => undefined)
     const lines = createInterface(body).on('error', () => undefined)
     for await (last of lines) if (isWanted(JSON.parse(last))) return JSON.parse(last)
   } catch {
-    // Told below, with the last line.
+    // The error below reports the failure together with the last line.
   } finally {
     call.destroy()
   }
@@ -88,7 +89,7 @@ t.test('nodes without containers have figures of now, and no history', async (t)
   t.same({ SinceMs, Hour }, { SinceMs: AtMs, Hour: { StepMs: 60_000 } })
 })
 
-/** The loop ends after one second of CPU, however busy the machine is. */
+/** A script that uses one second of CPU time, however busy the machine is. */
 const burn = `trap 'exit 0' TERM
   (while read ns rest </proc/self/schedstat; [ $ns -lt 1000000000 ]; do :; done)
   dd if=/dev/zero of=/dev/shm/held bs=1M count=20; printf '\\033[31mburnt\\033]0;title\\007\\n'; sleep 1000 & wait`
@@ -98,7 +99,8 @@ t.test('tasks that take the place of others are in the figures', async (t) => {
   const haveBurnt = (usage: UsageSnapshot): boolean =>
     (serviceIn(usage, 'burner')?.Memory ?? 0) > 40 * 2 ** 20
   const burnt = await awaitUsage('service=burner', haveBurnt)
-  // Both are replaced before any minute is over: what they have used must not go with them.
+  // Both tasks are replaced before the first minute is over. Their usage must still appear in the
+  // history.
   await manager.mustCli(
     'service',
     'update',
@@ -315,7 +317,7 @@ t.test('the history has what tasks have used that are long gone', async (t) => {
       return areBothIn === true && sum(history.Hour.Cpu) * 60 > 3.99 && history
     },
   )
-  // A node that has been down starts its task again.
+  // The total can exceed four seconds, because a node that was down restarts its task.
   t.ok(sum(Hour.Cpu) * 60 < 9, `${sum(Hour.Cpu) * 60} s`)
   t.same([Hour.Cpu?.length, Day.Cpu?.length, Hour.Cpu?.[0]], [60, 288, null])
   t.ok(SinceMs <= AtMs - 60_000)

@@ -1,5 +1,5 @@
-// Five nodes in two subnets, and what people publish there first: a page on every node, looked at in a
-// browser while it is updated; and a service whose ports are those of its own nodes.
+// Tests two common ways to publish a port, on five nodes in two subnets. A browser loads a page
+// from every node during a rolling update, and a second service publishes a port in host mode.
 
 import { join } from 'node:path'
 import t from 'tap'
@@ -13,7 +13,7 @@ for (const engine of cluster.engines) {
   for (const tag of ['1.0', '2.0']) await importImage(engine, visitImage(tag))
 }
 const { hosts } = cluster.lab
-/** This one runs no tasks. */
+/** The index of the node that runs no tasks. */
 const idle = 4
 const urls = hosts.map(({ address }) => `http://${address}:8080/`)
 const nodes = await cluster.nodes()
@@ -29,7 +29,7 @@ t.test('a browser sees the page on every node, through a rolling update', async 
     ...['--replicas', '5', 'skep/visit:1.0'],
   )
   await cluster.awaitRunning('web-fe', 5)
-  // Without a node's own view of the world: it sits where the two subnets meet.
+  // The browser runs on the switch between the two subnets, so no node's network rules affect it.
   const program = join(import.meta.dirname, '../support/browser.program.ts')
   const browser = cluster.lab.startOnSwitch('browser', [
     ...[process.execPath, '--disable-warning=ExperimentalWarning', program],
@@ -77,7 +77,7 @@ t.test('in mode host a port answers where a task runs, and nowhere else', async 
     ...['uber-net', '--publish', 'published=8080,target=8080,mode=host', '--replicas', '12'],
     'skep/visit:1.0',
   )
-  // One port, one task: four nodes have room for four of the twelve.
+  // Only one task per node can use the port, so the four active nodes run four of the twelve tasks.
   await cluster.awaitRunning('uber-svc', 4)
   const pages = (): Promise<readonly string[]> =>
     Promise.all(

@@ -1,5 +1,6 @@
-// The address of a client gets through to the container, on the node with the task and on others,
-// beside the firewall rules of a real engine; and where it cannot, the connection still comes.
+// Tests that a container sees the client's address, whichever node accepts the connection,
+// alongside the firewall rules of a real Docker Engine. If the address cannot be preserved, the
+// connection must still succeed.
 
 import { dirname, join } from 'node:path'
 import t from 'tap'
@@ -20,7 +21,8 @@ const outside = '10.99.0.1'
 const outside6 = 'fd99::1'
 
 for (const host of lab.hosts) {
-  // The strictest there is: a packet must come in where its source would be answered.
+  // Enables strict reverse path filtering, which requires a packet to arrive on the interface that
+  // routes back to its source.
   const strict = 'for f in /proc/sys/net/ipv4/conf/*/rp_filter; do echo 1 >$f; done'
   await host.run(['sh', '-c', strict])
 }
@@ -29,7 +31,7 @@ const lend = (path: string, target = path): readonly string[] => [
   ...['--mount', `type=bind,source=${path},target=${target},readonly`],
 ]
 
-/** A service that says who asks, on one node. */
+/** Creates a service on one node that responds with the client's address. */
 async function createWho(name: string, place: number, ...words: readonly string[]): Promise<void> {
   await cluster.must(
     ...([manager, 'service', 'create', '--detach', '--name', name] as const),
@@ -41,7 +43,7 @@ async function createWho(name: string, place: number, ...words: readonly string[
   await cluster.awaitRunning(name, 1)
 }
 
-/** Runs a program on the switch, which is a neighbour of all nodes. */
+/** Runs a program on the switch, which is directly connected to all nodes. */
 function onSwitch(...command: readonly string[]): Promise<Ended> {
   const enter = [`--net=/run/netns/${lab.namespace('sw')}`, '--']
   return run('nsenter', [...enter, ...command], { timeoutMs: 10_000 })
@@ -49,7 +51,7 @@ function onSwitch(...command: readonly string[]): Promise<Ended> {
 
 type Runner = (...command: readonly string[]) => Promise<Ended>
 
-/** What a page says of its client. */
+/** Returns the client address that the page at the URL reports. */
 async function who(url: string, runner: Runner = onSwitch): Promise<string> {
   return await waitFor({ what: url, timeoutMs: 20_000 }, async () => {
     const ended = await runner('curl', '--silent', '--fail', '--max-time', '5', url)
@@ -96,7 +98,7 @@ t.test('rules that another program has removed are written again', async (t) => 
   t.equal(await whoByUdp(host.address, 5353), outside)
 })
 
-/** The switch says that it is a router. */
+/** Sends an IPv6 router advertisement from the switch. */
 function advertise(): void {
   const middle = openNamespace(`/run/netns/${lab.namespace('sw')}`)
   inNamespace(middle, () => {
@@ -108,7 +110,7 @@ function advertise(): void {
   closeNamespace(middle)
 }
 
-/** The node's way to the IPv6 world that it has from a router. */
+/** Returns the default IPv6 route that the node learned from a router advertisement. */
 async function advertisedRoute(place: number): Promise<string> {
   const words = ['ip', '-6', 'route', 'show', 'default', 'proto', 'ra']
   return /via \S+/.exec((await lab.host(place).run(words)).stdout)?.[0] ?? ''
@@ -148,7 +150,7 @@ t.test('a task on overlay networks sees who asks, by IPv4 and IPv6', async (t) =
 })
 
 t.test('a container on a bridge of any name is answered by the node', async (t) => {
-  // On the switch, where no agent has rules of its own.
+  // The bridge is created on the switch, where no agent has installed rules.
   for (const words of ['link add lan7 type bridge', 'addr add 10.77.0.1/24 dev lan7']) {
     t.equal((await onSwitch('ip', ...words.split(' '))).code, 0, words)
   }

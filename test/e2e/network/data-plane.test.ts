@@ -1,5 +1,6 @@
-// The data plane on a real kernel: containers on three hosts, a plane on each, one switch between
-// them. The ways are closed and opened one after the other, and the containers go on talking.
+// Tests the overlay data plane on a real kernel. Three hosts on one switch each run a data plane
+// and a container. The tests block and unblock the paths between the hosts, and the containers must
+// stay connected.
 
 import { spawnSync } from 'node:child_process'
 import t from 'tap'
@@ -22,7 +23,7 @@ const lab = await openLab({ hosts: 3, isolation: 'network' })
 t.teardown(() => lab.close())
 const planes = await startPlanes(lab, (number) => ({
   isManager: number === 3,
-  // The second one has no AES: it and those who speak with it use ChaCha20.
+  // The second host has no AES support, so all traffic to and from it uses ChaCha20.
   hasAes: number !== 2,
   rekeyMs: 4_000,
 }))
@@ -73,7 +74,8 @@ t.test(
   async (t) => {
     const peer = async (): Promise<PeerStats | undefined> =>
       (await a.stats()).peers.find(({ id }) => id === c.id)
-    // As if c stood behind a router: a cannot dial it, and c dials when it sees what comes.
+    // Simulates c being behind NAT. Host a cannot dial c, so c dials a when it sees the bulk
+    // traffic.
     const dial = ['INPUT', '-p', 'tcp', '--syn', '-s', a.host.address, '-j', 'DROP']
     iptables(c, '-I', ...dial)
     await waitFor({ what: 'a connection from the receiver', timeoutMs: 40_000 }, async () => {
@@ -218,8 +220,9 @@ t.test(
   { timeout: 60_000 },
   async (t) => {
     c.kill()
-    // It knows the others by IPv6 alone, and they follow it there: what they send over IPv4 is lost,
-    // or a call of theirs, sent as it starts, leads it back.
+    // The restarted plane knows only the IPv6 addresses of its peers, and they must switch to IPv6
+    // too. UDP over IPv4 is dropped, because a handshake that a peer sends during the restart would
+    // move the plane back to IPv4.
     iptables(c, '-I', 'INPUT', '-p', 'udp', '-j', 'DROP')
     t.teardown(() => iptables(c, '-D', 'INPUT', '-p', 'udp', '-j', 'DROP'))
     await c.startPlane()
@@ -232,7 +235,7 @@ t.test(
       allArrive.test(c.run(['busybox', 'ping', '-c', '1', '-W', '1', a.address])),
     )
     t.comment(`after ${Math.round(performance.now() - started)} ms`)
-    // On a busy machine TCP may have carried the first.
+    // On a busy machine, the first ping may have used TCP.
     await waitFor({ what: 'IPv6 by UDP', timeoutMs: 5_000 }, async () =>
       (await c.stats()).peers.some(
         ({ id, address }) => id === a.id && address === '[fd99::11]:4789',

@@ -1,5 +1,5 @@
-// The DNS server and the forwarder on real sockets of this machine's loopback: TCP, truncation,
-// resolvers that are silent, refuse, lie or fail.
+// Tests the DNS server and the forwarder on real loopback sockets. The tests cover TCP, truncation,
+// and resolvers that time out, refuse connections, send invalid responses or fail.
 
 import { createSocket } from 'node:dgram'
 import { connect, createServer, type Socket } from 'node:net'
@@ -48,7 +48,10 @@ function record(name: string, last: number): ResourceRecord {
   return { name, type: recordTypes.a, class: classInternet, ttlS: 60, data }
 }
 
-/** Answers with the last numbers of addresses, or a code. */
+/**
+ * Returns a response to the query with the given response code. `lasts` holds the last byte of each
+ * address in the answer.
+ */
 function answerOf(
   asked: Uint8Array,
   lasts: readonly number[],
@@ -60,7 +63,9 @@ function answerOf(
   return { ...message, isResponse: true, isRecursionAvailable: true, rcode, answers }
 }
 
-/** What a resolver does with a question: bytes to send back, none, or many. */
+/**
+ * A function that returns the messages, if any, that a fake resolver sends in response to a query.
+ */
 type Behaviour = (asked: Buffer, transport: 'udp' | 'tcp') => readonly Uint8Array[]
 
 interface FakeResolver extends Resolver {
@@ -245,9 +250,12 @@ t.test('who has a silent resolver takes no answers from others', async (t) => {
   t.same(reasons, [lost, lost, ...Array.from({ length: 7 }, () => closed)])
 })
 
-// the server
+// The remaining tests cover the DNS server.
 
-/** A server on a port of its own; it answers each question with the transport by which it came. */
+/**
+ * Starts a server on a free port and returns the port. By default, each response encodes the
+ * transport on which the query arrived.
+ */
 function startServer(t: Test, respond: Respond = tellTransport): number {
   const datagramFd = openUdpSocket({ host: '127.0.0.1', port: 0 })
   const { port } = localAddress(datagramFd)
@@ -303,7 +311,7 @@ t.test('who sends no question loses the connection, and others are served', asyn
 })
 
 t.test('a question that cannot be answered is no harm', async (t) => {
-  // Port 0 stands in a datagram whose sender wants no answer, or wishes us ill.
+  // A datagram has source port 0 if its sender expects no response or is malicious.
   const port = startServer(t)
   const raw = checked('raw socket', libc().socket(2, 3, 17))
   t.teardown(() => closeFd(raw))

@@ -1,5 +1,5 @@
-// What containers do to the host's own network: nothing that its neighbours could use, and nothing that it
-// had before is gone.
+// Tests how running containers affects the host's own network. Neighboring machines must gain no
+// new access, and the host must keep its existing routes and settings.
 
 import { execFileSync } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -30,7 +30,9 @@ lan.routeByHost('10.9.2.0/24', 'fd09:2::/64', '172.16.0.0/12', '10.77.0.0/16', '
 plant.routeByHost('10.9.1.0/24', 'fd09:1::/64')
 plant.answer(80, 'plant')
 
-/** The host's way to the IPv6 world, as a router has told it. */
+/**
+ * Returns the gateway of the default IPv6 route, which the host learns from a router advertisement.
+ */
 function advertisedRoute(): string | undefined {
   const netlink = new Netlink()
   try {
@@ -47,7 +49,7 @@ function forwards(): readonly (string | undefined)[] {
 const awaitRoute = (): Promise<string> =>
   waitFor({ what: 'route by advertisement', timeoutMs: 5_000, everyMs: 20 }, advertisedRoute)
 
-/** The neighbour reaches none of these by this host: no container, and nobody behind another link. */
+/** Asserts that the LAN neighbor cannot reach any of the addresses through this host. */
 async function refuses(t: Test, addresses: readonly string[]): Promise<void> {
   const answers = await Promise.all(addresses.map((address) => lan.ask(address, 80)))
   t.same(answers.join(''), '', addresses.join(' '))
@@ -106,7 +108,8 @@ t.test('containers come, and the host is no router for others', async (t) => {
   const beside = { networks: [{ ...place, addresses: ['10.77.1.10/24', 'fd77:1::10/64'] }] }
   const client = script('nc -w 2 10.9.2.2 80; nc -w 2 10.77.1.9 80', {}, beside)
   t.equal((await runToEnd(executor, client)).output, 'plant\nhoney\n', 'containers have that way')
-  // An agent that was killed has left all of it to the kernel; the next one knows what was there before.
+  // A killed agent leaves its settings in the kernel. The next agent must still know the original
+  // values.
   host = host.reopen()
   await refuses(t, ['10.77.1.9', '10.9.2.2'])
   await host.executor.stop(server, 0, soon())
@@ -177,7 +180,7 @@ t.test('what other programs take from the kernel is put back, as soon as it says
   await awaitRepaired('table skep-runtime', 'forwarding', 'bridge skep0')
   execFileSync('nft', ['delete', 'table', 'inet', 'skep-forward'])
   execFileSync('ip', ['link', 'delete', 'skep0'])
-  // As on a line of PPPoE, or in most clouds.
+  // The MTU is below 1500, as on a PPPoE link or in most clouds.
   execFileSync('ip', ['link', 'set', 'eth0', 'mtu', '1400'])
   execFileSync('ip', ['route', 'add', 'default', 'via', '10.9.1.2'])
   await awaitRepaired('table skep-forward', '1 ports of bridges')
@@ -185,7 +188,7 @@ t.test('what other programs take from the kernel is put back, as soon as it says
   t.equal(client.output, '1400\n', "no larger than the host's own way outside takes")
   execFileSync('ip', ['route', 'delete', 'default'])
   execFileSync('ip', ['link', 'set', 'eth0', 'mtu', '1500'])
-  // As ufw does it, at its start and at each reload.
+  // ufw runs these commands when it starts and on each reload.
   for (const words of ['-P FORWARD DROP', '-F FORWARD']) {
     repaired.length = 0
     execFileSync('iptables', words.split(' '))
@@ -232,12 +235,12 @@ t.test('virtual machines on a bridge of the LAN reach each other, and no other l
   const [one, other] = [openNeighbor('vnet0', 5, 'br0'), openNeighbor('vnet1', 5, 'br0')]
   t.teardown(() => [one, other].forEach((machine) => void machine.close()))
   const netlink = new Netlink()
-  // A port that leads to other machines, as a network card does.
+  // Adds a bridge port that connects to other machines, like a network card.
   const master = netlink.link('br0')?.index ?? 0
   const vxlan = { vni: 5, local: '10.9.1.1', port: 4789, hasLearning: false }
   netlink.addLink({ name: 'eth5', kind: 'vxlan', vxlan, master, isUp: true })
   netlink.close()
-  // Where this is there, frames from port to port come by the rules for packets.
+  // If br_netfilter is loaded, bridged frames pass through the IP firewall rules.
   for (const version of ['', '6']) setSysctl(`net/bridge/bridge-nf-call-ip${version}tables`, '1')
   one.answer(80, 'one')
   other.routeByHost('10.9.2.0/24')
@@ -252,7 +255,8 @@ t.test('virtual machines on a bridge of the LAN reach each other, and no other l
 })
 
 t.test('firewalld is asked to trust the bridges of containers', async (t) => {
-  // What it answers to, with the rules that it writes: the whole one is a kind in scripts/lab/machines.ts.
+  // A fake firewall-cmd accepts the same options and writes the same rules. The real firewalld is
+  // tested by a machine type in scripts/lab/machines.ts.
   const directory = mkdtempSync(join(tmpdir(), 'skep-firewalld-'))
   const path = process.env['PATH']
   t.teardown(() => {
@@ -283,7 +287,7 @@ esac; done
   t.equal(firewalld.trust(['sk-1', 'skep0']), true, 'it is busy')
   await awaitNames(['sk-1', 'skep0'])
   await waitFor({ what: 'peace', timeoutMs: 10_000 }, () => firewalld.trust(['sk-1', 'skep0']))
-  // Another agent finds what is left by its names.
+  // A new agent finds the leftover interfaces by their names.
   t.equal(new Firewalld().trust([]), false)
   await awaitNames([])
 })

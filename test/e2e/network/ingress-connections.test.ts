@@ -1,6 +1,6 @@
-// Ingress connections between nodes: dialed when the first client wants to go there, by the node that can
-// dial, and ended when its peer is silent, removed or has another key. Over real TCP on loopback; their time
-// passes when a test says so.
+// Tests the ingress connections between nodes, over real TCP on loopback and with a manual clock. A
+// connection is dialed when the first client needs it, by whichever node can dial. It is closed
+// when the peer stops responding, is removed or changes its key.
 
 import type { Socket } from 'node:net'
 import t, { type Test } from 'tap'
@@ -28,7 +28,7 @@ interface TestNode {
   readonly lines: IngressConnections
   readonly address: Address
   readonly clock: ManualClock
-  /** Tasks that others have asked for. */
+  /** The tasks that other nodes have requested from this node. */
   readonly asked: string[]
   readonly superseded: Set<NodeId>
 }
@@ -87,7 +87,7 @@ function tunnelTo(from: TestNode, to: TestNode): Promise<IngressTunnel> {
   return waitFor(what, () => from.lines.tunnelTo(to.id))
 }
 
-/** Asks the other node for a task, which it refuses. */
+/** Opens a stream to a task on the other node, and asserts that the node rejects it. */
 async function ask(t: Test, line: IngressTunnel, task: string): Promise<void> {
   const answers: number[] = []
   const client = { address: '10.0.0.1', port: 1 }
@@ -163,7 +163,7 @@ t.test('a connection ends when its peer is silent, or no member any more', async
   one.peers.setAddresses(two.id, [two.address])
   const first = await tunnelTo(one, two)
   await ask(t, first, 'a')
-  // Nobody has a turn in which an answer to a ping could come.
+  // The clock advances synchronously, so no response to a ping can arrive.
   one.clock.advance(14_000)
   t.notOk(first.isUsable, 'silent')
   const second = await tunnelTo(one, two)

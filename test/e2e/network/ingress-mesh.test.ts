@@ -1,6 +1,6 @@
-// The mesh: a published port answers on every node, also where no task runs, and wherever the task
-// is: on a manager, on a worker, on a worker that nobody can dial. While tasks come and go, no
-// request is lost.
+// Tests the routing mesh. A published port responds on every node, whether the task runs on a
+// manager, on a worker, or on a worker that cannot be dialed. No request may be lost while tasks
+// start and stop.
 
 import { writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -21,7 +21,10 @@ const places = [manager, worker, hidden]
 const nameOf = (place: number): string => cluster.lab.host(place).name
 const client = cluster.lab.host(manager)
 
-/** The page at a node's own address, asked from that node: the hidden one has no other client. */
+/**
+ * Fetches the page from a node's own address. The request is sent from that node, because no other
+ * client can reach the hidden node.
+ */
 function page(place: number, port = 8080): Promise<string> {
   const host = cluster.lab.host(place)
   return waitFor({ what: `page on ${nameOf(place)}:${port}`, timeoutMs: 20_000 }, () =>
@@ -121,7 +124,8 @@ t.test('tasks move to other nodes under load, and no request is lost', async (t)
     ...['--update-monitor', '100ms', web1],
   )
   await cluster.awaitRunning('web', 4)
-  // One client, by two nodes: with affinity always the same task, and the tasks stay what they are.
+  // With client affinity, one client reaches the same task through both nodes. Changing the label
+  // does not replace the tasks.
   const label = (text: string): Promise<string> =>
     cluster.must(
       ...([manager, 'service', 'update', '--detach', '--label-add'] as const),
@@ -224,7 +228,7 @@ t.test(
   'a node is cut off: who reads from its tasks is told, and not that all has come',
   async (t) => {
     await cluster.must(manager, 'node', 'update', '--availability', 'active', nameOf(worker))
-    // Far more than fits into all buffers on the way.
+    // The body is much larger than all buffers along the path.
     const script =
       'mkdir /www; dd if=/dev/zero of=/www/body bs=1M count=0 seek=2000; exec httpd -f -p 8080 -h /www'
     await cluster.must(
@@ -256,13 +260,13 @@ t.test('a node dies under load: others serve, only what was under way to it is l
   await cluster.awaitRunning('rest', places.length)
   const url = `http://${client.address}:8200/`
   const traffic = await startTraffic(client, { url, ratePerSecond: 60, kind: 'fresh' })
-  // Who has only just come back may take its time over the first page.
+  // A node that has just reconnected may be slow to serve its first page.
   const names = new Set<string>()
   await waitFor({ what: 'pages of all', timeoutMs: 20_000, everyMs: 10 }, async () => {
     names.add(/ on (\w+)/.exec(await client.fetch(url))?.[1] ?? '')
     return names.size === places.length
   })
-  // Without the plug its kernel would still tell all others that their connections are over.
+  // The link is cut first, because the node's kernel would otherwise close its connections cleanly.
   cluster.lab.host(worker).cut()
   await cluster.lab.host(worker).powerOff()
   await cluster.awaitNodes((lines) => {

@@ -1,4 +1,5 @@
-// Datagrams through the tunnel between two nodes, on loopback: two ingresses, one with the clients and one with the task.
+// Tests UDP through the tunnel between two nodes on loopback. One ingress accepts the clients, and
+// the other ingress has the task.
 
 import { randomBytes } from 'node:crypto'
 import { createSocket, type Socket } from 'node:dgram'
@@ -47,7 +48,10 @@ function backendOf(ingress: Ingress) {
   return ingress.status()[0]?.backends[0]
 }
 
-/** The task answers each datagram with itself. `way.hasTunnel` says whether the clients' node finds the tunnel. */
+/**
+ * Opens two connected ingresses and a task that echoes each datagram. `way.hasTunnel` controls
+ * whether the clients' node can use the tunnel.
+ */
 async function openPair(t: Test, limits: Partial<IngressLimits> = {}) {
   const task = await bound(t)
   const sources = new Set<number>()
@@ -140,7 +144,7 @@ t.test('what a turn has brought leaves before the tunnel is read', async (t) => 
     tunnels[0].send(frame.pong, 0)
   }
   poller.add(pair.own, EPOLLIN, { onReady })
-  // The tunnel is ready first, with two that want an answer.
+  // The tunnel becomes readable first, with two pings that need a response.
   for (let count = 0; count < 2; count++) tunnels[1].ping()
   writeSync(pair.other, 'x')
   const [sends, reads] = [

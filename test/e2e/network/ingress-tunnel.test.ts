@@ -1,5 +1,6 @@
-// The tunnel between two nodes for clients of published ports, on loopback: two ingresses, one with the
-// clients and one with the tasks, and the connection between them. Then a peer that breaks the rules.
+// Tests the tunnel that carries clients of published ports between two nodes, on loopback. One
+// ingress accepts the clients, and the other ingress has the tasks. The later tests use a peer that
+// violates the protocol.
 
 import { createHash, randomBytes } from 'node:crypto'
 import { once } from 'node:events'
@@ -59,15 +60,15 @@ interface Pair {
   readonly near: Ingress
   readonly far: Ingress
   readonly tunnels: readonly [IngressTunnel, IngressTunnel]
-  /** Why each tunnel ended. */
+  /** The error, if any, with which each tunnel closed. */
   readonly ends: (CodedError | undefined)[]
-  /** Clients that went by the multiplexer's streams instead, to this task. */
+  /** The target task of each client that used a multiplexer stream instead of the tunnel. */
   readonly viaStreams: TaskId[]
   readonly publish: (tasks: Readonly<Record<string, number>>, policy?: object) => Promise<void>
   readonly rowOf: (ingress: Ingress) => IngressStatus | undefined
 }
 
-/** A node with the clients, a node with the tasks, and a tunnel between them. */
+/** Opens a node for the clients, a node for the tasks, and a tunnel between them. */
 async function openPair(t: Test, limits: Partial<IngressLimits> = {}): Promise<Pair> {
   const [port, farPort] = [await freePort(), await freePort()]
   const viaStreams: TaskId[] = []
@@ -128,7 +129,10 @@ async function openPair(t: Test, limits: Partial<IngressLimits> = {}): Promise<P
   }
 }
 
-/** Sends, ends, and reads to the end; rejects on a reset. */
+/**
+ * Sends the data, half-closes the connection, and returns the whole response. Rejects if the
+ * connection is reset.
+ */
 async function exchange(port: number, data: string): Promise<string> {
   const socket = connect({ port, host: '127.0.0.1' })
   socket.end(data)
@@ -281,7 +285,7 @@ t.test('a drained task ends silent clients, and none that has just spoken', asyn
   const drained = far.drain(asId<TaskId>('a'), Date.now() + farMs)
   late.write('late')
   const untilMs = Date.now() + 400
-  while (Date.now() < untilMs); // Nothing else runs here meanwhile, neither ingress does.
+  while (Date.now() < untilMs); // This loop blocks both ingresses.
   t.equal(String((await once(late, 'data'))[0]), 'late')
   await ended
   await drained
@@ -331,7 +335,7 @@ t.test('a tunnel that is cut resets its clients at once, on both nodes', async (
   t.ok(isLateTold, 'whoever comes too late gets its onLost as well')
 })
 
-// A peer that breaks the rules.
+// The remaining tests use a peer that violates the protocol.
 
 interface Rogue {
   readonly tunnel: IngressTunnel
@@ -339,9 +343,9 @@ interface Rogue {
   readonly send: (...frames: readonly Uint8Array[]) => void
   readonly sendRaw: (bytes: Uint8Array) => void
   readonly opened: number[]
-  /** Nobody reads it. */
+  /** The peer's socket, which is not read by default. */
   readonly socket: Socket
-  /** Waits until it is sent away; says why. */
+  /** Waits until the tunnel closes, and returns the error. */
   readonly end: () => Promise<CodedError>
 }
 
@@ -471,7 +475,7 @@ t.test('whatever frames come in whatever order, the node stays whole', async (t)
         return frameOf(type, 1 + 2 * draw(3), payload)
       })
       rogue.send(...frames)
-      // A turn of the loop, for some of the records.
+      // Yields to the event loop after some of the records.
       if (draw(2) === 0) await new Promise((resolve) => setImmediate(resolve))
     }
     rogue.tunnel.close()
@@ -487,7 +491,7 @@ t.test('a stream that sends more than its credit ends the tunnel', async (t) => 
   const socket = connect({ port, host: '127.0.0.1' })
   socket.on('error', () => undefined)
   await until('it is open', () => tunnels[1].streamCount === 1)
-  // Behind the back of the relay, which counts.
+  // Writes directly to the tunnel, which bypasses the relay's flow control.
   const piece = Buffer.alloc(windowBytesMin / 4)
   await until('the other node has had enough', () => {
     for (let count = 0; count < 8; count++) tunnels[0].write(frame.data, 1, piece)

@@ -1,4 +1,4 @@
-// Ingress on loopback: real sockets, real web servers in processes of their own.
+// Tests the ingress on loopback, with real sockets and with real web servers in separate processes.
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { createHash, randomBytes } from 'node:crypto'
@@ -24,16 +24,16 @@ t.setTimeout(240_000)
 
 const clock = systemClock
 
-/** Time that runs fifty times as fast, for what takes minutes. */
+/** A clock that runs 50 times as fast, for timeouts that take minutes. */
 const fastClock: BalanceClock = {
   nowMs: () => systemClock.nowMs() * 50,
   sleep: (ms, signal) => systemClock.sleep(ms / 50, signal),
 }
 
-/** Looks at what is silent fifty times as often, in the time that clients and tasks live by. */
+/** A clock that reports real time but sleeps 50 times less, so that idle checks run more often. */
 const watchfulClock: BalanceClock = { nowMs: systemClock.nowMs, sleep: fastClock.sleep }
 
-/** All tasks are on this node. */
+/** A mesh for tests in which all tasks are on the local node. */
 const noMesh: MeshDialer = {
   connect: async () => {
     throw new Error('there is one node')
@@ -65,8 +65,8 @@ function open(t: Test, limits: Partial<IngressLimits> = {}, time: BalanceClock =
     return ingress
   }
   if (!isMultiplexed) return openNode(noMesh)
-  // A TCP socket stands in for the multiplexer's stream, and a second ingress carries the datagrams. Each task's
-  // address serves as its node's ID.
+  // A TCP socket replaces the multiplexer's stream, and a second ingress carries the datagrams.
+  // Each task's address serves as its node's ID.
   const far = openNode(noMesh)
   const near = openNode({
     connect: async ({ nodeId, port }, { timeoutMs }) => {
@@ -114,7 +114,7 @@ async function listening(ingress: Ingress): Promise<void> {
   await until('ingress listens', () => ingress.status().every((row) => row.state === 'listening'))
 }
 
-/** A TCP server whose connections the test handles. */
+/** Starts a TCP server that passes each connection to `handle`, and returns its port. */
 async function serve(t: Test, handle: (socket: Socket) => void): Promise<number> {
   const server: Server = createServer({ allowHalfOpen: true }, (socket) => {
     socket.on('error', () => undefined)
@@ -134,7 +134,10 @@ function row(port: number, ...backends: BackendAddress[]): IngressRow {
   return { port, protocol: 'tcp', serviceName: 'web', backends }
 }
 
-/** Sends, ends, and reads to the end; rejects on a reset. */
+/**
+ * Sends the data, half-closes the connection, and returns the whole response. Rejects if the
+ * connection is reset.
+ */
 async function exchange(port: number, data: string, host = '127.0.0.1'): Promise<string> {
   const socket = connect({ port, host })
   socket.end(data)
@@ -327,7 +330,7 @@ both('clients above the limit of a port are sent away', async (t) => {
   await t.rejects(exchange(port, 'third'), { code: 'ECONNRESET' })
 })
 
-/** A deadline of a drain that no test lives to see: a drain that ends has not waited for it. */
+/** A drain deadline that no test reaches, so a drain that finishes cannot have waited for it. */
 const farMs = 3_600_000
 
 both('a drained task gets no new connection, and silent ones are closed', async (t) => {
@@ -360,7 +363,7 @@ t.test('a drain takes nobody for silent whom a busy node has not heard yet', asy
   const drained = ingress.drain(asId<TaskId>('a'), Date.now() + farMs)
   socket.write('late')
   const untilMs = Date.now() + 500
-  while (Date.now() < untilMs); // Nothing else runs here meanwhile, the ingress neither.
+  while (Date.now() < untilMs); // This loop blocks the ingress.
   const [answer] = await once(socket, 'data')
   t.equal(String(answer), 'late')
   await drained
@@ -434,7 +437,7 @@ interface Load {
   readonly stop: () => Promise<void>
 }
 
-/** Clients that ask one request after the other. */
+/** Starts clients that each send requests sequentially. */
 function load(
   port: number,
   options: { readonly clients: number; readonly keepAlive: boolean; readonly pauseMs: number },
@@ -483,7 +486,7 @@ for (const keepAlive of [false, true]) {
       const drained = ingress.drain(asId<TaskId>(old.name), Date.now() + 1_000)
       publish()
       await drained
-      // What never ends by itself is ended by the task, which is told to.
+      // Keep-alive connections never close without help, so the task is sent SIGTERM to close them.
       old.child.kill(keepAlive ? 'SIGTERM' : 'SIGKILL')
       await once(old.child, 'exit')
       const seen = clients.answers.length
@@ -592,7 +595,8 @@ both('a datagram that nobody listens for moves its client to another task', asyn
 both('tasks that the kernel has no way to are passed over, by TCP and UDP', async (t) => {
   const ingress = open(t)
   const port = await freePort()
-  // Refused before anything is sent: a broadcast address, a link's own without the link.
+  // The kernel rejects both addresses before sending anything. One is a broadcast address, and the
+  // other is link-local without an interface.
   const lost = ['255.255.255.255', 'fe80::1'].map((address) => ({
     ...backend(address, 9),
     address,
@@ -641,7 +645,7 @@ both(
   },
 )
 
-/** A server that is too busy for its clients: the kernel takes the first few, and no more. */
+/** Starts a server that never accepts connections, fills its backlog, and returns its port. */
 async function stuckServer(t: Test): Promise<number> {
   const script = `const server = require('node:net').createServer().listen(0, '127.0.0.1', 1, () => {
     require('node:fs').writeSync(1, String(server.address().port))
@@ -677,7 +681,7 @@ both(
     const ingress = open(t, {}, watchfulClock)
     const port = await freePort()
     const policy = { ...defaultIngressPolicy, idleTimeoutMs: 2_000, clientConnectionsMax: 20 }
-    // As a web server does, it says nothing before the request is whole.
+    // Like a web server, this task does not respond until the request is complete.
     const patient = await serve(t, (socket) => {
       let asked = ''
       socket.on('data', (data) => {
@@ -707,7 +711,7 @@ both(
   },
 )
 
-/** Asks for an answer with these bytes in front of the question. */
+/** Sends `head` followed by "hello", and returns the response. */
 async function askBehind(port: number, head: Uint8Array): Promise<string> {
   const socket = connect({ port, host: '127.0.0.1' })
   socket.write(head)
@@ -826,7 +830,7 @@ both('a large stream both ways at once arrives as it was sent', async (t) => {
     let chunks = 0
     for await (const chunk of socket) {
       read.update(chunk)
-      // Now and then the reader is slow: nothing may be lost, or be kept in heaps.
+      // The reader is occasionally slow. No data may be lost or buffered without limit.
       if (chunks++ % 200 === 0) await sleep(2)
     }
   })()
@@ -846,7 +850,8 @@ t.test('without free descriptors clients wait, and are served when there are som
   ingress.setTable([row(port, backend('a', await serve(t, echo)))])
   await listening(ingress)
   const client = laterClient(port)
-  // Without descriptors nothing can be started: who sets the limit must be there before.
+  // No process can be spawned without file descriptors, so the process that changes the limit is
+  // started first.
   const limits = readFileSync('/proc/self/limits', 'utf8')
   const before = /^Max open files\s+(\d+)/m.exec(limits)?.[1]
   const set = (soft: string): string => `read x; prlimit --pid=${process.pid} --nofile=${soft}:`
@@ -870,7 +875,10 @@ function canOpen(): boolean {
   }
 }
 
-/** A client in a process of its own, that has its descriptors already and asks when told to. */
+/**
+ * Starts a client in a separate process with its own file descriptors. The client sends its request
+ * when `ask` is called.
+ */
 function laterClient(port: number): {
   readonly ask: () => void
   readonly answer: Promise<string>
@@ -889,7 +897,7 @@ both('clients and tasks that break off leave nothing behind', async (t) => {
   const ingress = open(t)
   const port = await freePort()
   const talker = await serve(t, (socket) => {
-    // It goes on talking to whoever is gone already.
+    // This task keeps writing after its client has disconnected.
     const timer = setInterval(() => socket.write('more'), 5)
     socket.on('close', () => clearInterval(timer))
   })

@@ -1,8 +1,9 @@
-// Networks of a real kernel, made without programs: what Netlink, Nftables and the others did is
-// compared with what ip, bridge and nft say of it, and with what packets do.
+// Configures networks on a real kernel without external programs. The tests compare the effects of
+// Netlink, Nftables and related modules with the output of ip, bridge and nft, and with the
+// behavior of real packets.
 //
-// The process goes to live in a network namespace of its own first, so all that is made here is gone
-// when it ends, and nothing of the machine's network is touched.
+// The process first moves into its own network namespace, so everything that it creates disappears
+// when it exits, and the machine's network is not touched.
 
 import { spawnSync } from 'node:child_process'
 import { createSocket } from 'node:dgram'
@@ -74,7 +75,7 @@ function json(program: string, ...args: readonly string[]): Record<string, unkno
   return JSON.parse(must(program, ...args)) as Record<string, unknown>[]
 }
 
-/** Name of the errno that it fails with. */
+/** Returns the name of the errno with which `act` fails. */
 function errnoOf(act: () => unknown): unknown {
   try {
     act()
@@ -203,7 +204,7 @@ t.test('a whole container network, as ip and bridge see it', async (t) => {
   const remote = netlink.fdb(bridge.index).filter((entry) => entry.mac === '02:42:0a:00:01:09')
   t.match(remote, [{ index: tap.index, isStatic: true, isOwn: false }])
 
-  // All of it goes away again, once.
+  // Each removal returns true the first time and false the second time.
   const rule = { version: 4, table: 21_323, inputInterface: 'sk-1', mark: 0x534b } as const
   const removals = [
     () => netlink.removeRule(rule),
@@ -299,7 +300,7 @@ t.test('a TAP: frames come out and go in, and a persistent one waits for the nex
   const ethernet = frame.subarray(vnetBytes)
   t.equal(ethernet.toString('hex', 0, 6), '02420a050002', 'to the neighbour')
   t.equal(ethernet.readUInt16BE(12), 0x0800)
-  // Turned round, it is the answer: addresses and ports change places, checksums hold.
+  // Swapping the addresses and ports turns the frame into a response and keeps the checksums valid.
   const answer = Buffer.from(frame)
   const at = vnetBytes
   answer.fill(0, 0, at)
@@ -309,7 +310,7 @@ t.test('a TAP: frames come out and go in, and a persistent one waits for the nex
   ethernet.copy(answer, at + 30, 26, 30)
   ethernet.copy(answer, at + 34, 36, 38)
   ethernet.copy(answer, at + 36, 34, 36)
-  answer.writeUInt16BE(0, at + 40) // UDP's checksum is left out.
+  answer.writeUInt16BE(0, at + 40) // The UDP checksum is omitted.
   answer.write('in!', at + 42)
   const received = once(socket, 'message')
   writeSync(tap.fd, answer)
@@ -326,7 +327,7 @@ const backends = { ...table, set: 'b', key: ['number'], data: ['ipv4'] } as cons
 const vip = '10.0.9.2'
 const tasks = ['127.0.0.2', '127.0.0.3', '127.0.0.4']
 
-/** What the VIP leads to now; in one step with what it led to before. */
+/** Returns the operations that atomically replace the backends of the VIP. */
 function backendsAre(list: readonly string[]): readonly NftOperation[] {
   const elements = list.map((ip, index) => ({ key: [index], data: [ip] }))
   const expressions = dnatToOneOf({ map: 'b', count: list.length, version: 4 })
@@ -575,7 +576,8 @@ t.test('a socket is born in the namespace, and the thread comes home', async (t)
   t.teardown(() => closeNamespace(there))
   const fd = inNamespace(there, () => openUdpSocket({ host: '127.0.0.53', port: 53 }))
   t.same(localAddress(fd), { host: '127.0.0.53', port: 53 })
-  const other = openUdpSocket({ host: '127.0.0.53', port: 53 }) // Free here.
+  // The port is still free in this namespace.
+  const other = openUdpSocket({ host: '127.0.0.53', port: 53 })
   closeFd(other)
   closeFd(fd)
   const taken = (): unknown =>
@@ -668,14 +670,18 @@ t.test('an answer of the gateway arrives, though questions are redirected since'
     fastLibc().sendto(fd, bytes, bytes.length, 0, address, address.length)
   }
   const batch = new ReceiveBatch(new Memory(receiveBatchBytes))
-  /** What comes, and the port that it comes from: a resolver heeds no other than the one it asked. */
+  /**
+   * Returns the next datagram and its source port. The port matters because a resolver accepts
+   * responses only from the port that it queried.
+   */
   const heard = (fd: number): Promise<string> =>
     waitFor({ what: `datagram on ${fd}`, timeoutMs: 3_000, everyMs: 10 }, () => {
       if (batch.receive(fd) <= 0) return undefined
       const from = decodeSocketAddress(Buffer.from(batch.addressOf(0)))
       return `${Buffer.from(batch.bytesOf(0))} from ${from.port}`
     })
-  // As resolvers do: A and AAAA from one port, and the container is attached between the two.
+  // Resolvers send the A and AAAA queries from one port. Here, the container is attached between
+  // the two queries.
   send(client, 'A', { host: '10.0.9.1', port: 53 })
   t.equal(await heard(gateway), 'A from 5353')
   inNamespace(container, () => {

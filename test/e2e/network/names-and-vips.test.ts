@@ -1,7 +1,8 @@
-// Names and VIPs in real network namespaces: what containers get told, and what becomes of their
-// connections when tasks come and go. Hosts of the lab play the containers of one network.
+// Tests DNS names and VIPs in real network namespaces: the DNS responses that containers get, and
+// what happens to their connections when tasks start and stop. The lab's hosts act as the
+// containers of one network.
 //
-//   n1 (asks) -- 10.99.0.0/24, fd99::/64 -- n2 t2, n3 t3, n4 t4     VIP 10.99.0.200, fd99::200
+//   n1 (client) -- 10.99.0.0/24, fd99::/64 -- n2 t2, n3 t3, n4 t4     VIP 10.99.0.200, fd99::200
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { createSocket } from 'node:dgram'
@@ -101,7 +102,10 @@ function inside<T>(host: Host, act: () => T): T {
   }
 }
 
-/** A task on the host: answers with its name, by TCP and UDP, over IPv4 and IPv6. */
+/**
+ * Starts a task on the host that responds with the host's name, over TCP and UDP and over IPv4 and
+ * IPv6.
+ */
 function startTask(host: Host): void {
   for (const address of ['0.0.0.0', '::']) {
     const [datagramFd, streamFd] = inside(host, () => [
@@ -139,7 +143,7 @@ interface Result {
   readonly errors: readonly string[]
 }
 
-/** A client in the asker's namespace (names-client.program.ts). */
+/** A client process (names-client.program.ts) in the namespace of n1. */
 class Client {
   readonly #child: ChildProcess
   #output = ''
@@ -160,7 +164,7 @@ class Client {
     return whole.map((line) => JSON.parse(line))
   }
 
-  /** Waits until it has heard from somebody who was not among the names. */
+  /** Waits until the client gets a response from a task that is not in `known`. */
   async heard(...known: readonly string[]): Promise<Line & { readonly name: string }> {
     const what = `answer to the client from other than ${known.join() || 'nobody'}`
     return await waitFor(
@@ -182,7 +186,7 @@ class Client {
   }
 }
 
-/** Addresses, or names, that a resolver program of the host is told by the server. */
+/** Runs nslookup on n1 and returns the addresses or names in the response. */
 async function lookUp(
   name: string,
   options: { server?: string; type?: string } = {},
@@ -231,13 +235,13 @@ t.test('a container asks its usual resolver, and is told of its networks', async
 })
 
 t.test('it may ask by TCP, and be a name server itself', async (t) => {
-  // Header with one question; "web", A, IN.
+  // A DNS header followed by one question: "web", type A, class IN.
   const query = '12340100000100000000000003776562 0000010001'.replace(' ', '')
   const bytes = `0015${query}`.replaceAll(/../g, (pair) => `\\x${pair}`)
   const command = `busybox printf '${bytes}' | busybox nc -w 1 127.0.0.11 53 | od -An -v -tx1`
   const { stdout } = await asker.run(['sh', '-c', command])
   t.match(stdout.replaceAll(/\s/g, ''), /0004(0a6300c8)$/, 'the VIP by TCP')
-  // Neither port is taken by what answers there.
+  // The agent's DNS server leaves port 53 free for both UDP and TCP.
   const fds = inside(asker, () => [
     openUdpSocket({ host: '0.0.0.0', port: 53 }),
     openTcpListener({ host: '0.0.0.0', port: 53 }),
@@ -275,7 +279,7 @@ t.test('tasks come and go under load, and no connection is lost', async (t) => {
   const choices = [[n2], [n3, n4], [n2, n3, n4], [n4]]
   for (let round = 0; round < 60; round++) {
     const serving = choices[round % choices.length] ?? []
-    // Who leaves ends what it has begun before its container goes.
+    // A task that stops serving finishes its open connections before its container is removed.
     const endpoints = tasks.map((host) => endpoint(host, { isServing: serving.includes(host) }))
     services.setState(stateOf(endpoints))
     await systemClock.sleep(15)
@@ -294,7 +298,7 @@ t.test('a connection lives on while its task does, and is reset when that is gon
   const before = client.lines.length
   await systemClock.sleep(300)
   t.equal(client.lines.length, before, 'nothing happens to it while the task stops')
-  // A dead container answers nothing, not even by a reset.
+  // A dead container sends nothing, not even a reset.
   n2.cut()
   const goneMs = Date.now()
   services.setState(stateOf([endpoint(n3)]))
@@ -374,7 +378,7 @@ t.test('another agent takes over what the first has left, flows too', async (t) 
 
 t.test('where nftables refuses, services are answered by their tasks', async (t) => {
   await installMissing((line) => t.comment(line), [{ program: 'nft', debianPackage: 'nftables' }])
-  // Another owner of the tables' names: what it made may not be touched by us.
+  // Another process owns tables with the same names, so the agent cannot change them.
   const [enter = '', ...words] = asker.enter
   const owner = spawn(enter, [...words, 'nft', '-i'], { stdio: ['pipe', 'ignore', 'inherit'] })
   t.teardown(() => owner.kill('SIGKILL'))
@@ -415,13 +419,13 @@ t.test(
     const ask = async (why: string): Promise<void> => {
       const startedMs = Date.now()
       t.equal(await lookUp('nosuchname'), 'SERVFAIL', why)
-      // Who waits for an answer has none before 3.9 s.
+      // A query that waited for a timeout would take at least 3.9 s.
       t.ok(Date.now() - startedMs < 3_000, `after ${Date.now() - startedMs} ms`)
       await waitFor({ what: `${why} in the log`, timeoutMs: 5_000 }, () => node.log().includes(why))
     }
     await node.order({ attach: askersPlace })
     await ask('no answer from 192.0.2.1: UDP to 192.0.2.1 port 53: no route leads there')
-    // Those of the container itself are asked from its own namespace.
+    // A container's own resolvers are queried from the container's namespace.
     const routes = { unreachable: 'EHOSTUNREACH', prohibit: 'EACCES', blackhole: 'EINVAL' }
     for (const [index, [route, error]] of Object.entries(routes).entries()) {
       const resolver = `192.0.2.${index + 2}`
@@ -484,7 +488,7 @@ t.test('nothing leaks in 200 rounds', async (t) => {
   async function attachAndDetach(round: number): Promise<void> {
     symlinkSync(netnsOf(asker), netns)
     await own.attach({ ...askersPlace, netns })
-    // Most containers have ended when they are detached.
+    // Most containers have already exited when they are detached.
     if (round % 10 !== 0) rmSync(netns)
     own.detach(askersPlace.taskId)
     rmSync(netns, { force: true })
@@ -561,7 +565,7 @@ t.test(
     t.equal(await addressOf('shop'), '10.97.5.200', "the VIP, though the engine knows a 'shop' too")
     t.equal(await addressOf('www.example.org'), '192.0.2.7', 'the world, by the host')
     t.match(await inside('nslookup', '-type=a', 'nosuch'), /NXDOMAIN/)
-    // That program looks for short names in the search domain alone.
+    // BusyBox nslookup looks up short names only in the search domain.
     t.ok(world.asked.includes('nosuch.corp.example'), 'as it was asked')
     t.equal(await enginesRules(), rules, "the engine's rules are as they were")
     await mustDocker(at, 'network', 'create', '--subnet', '10.97.6.0/24', 'side')
@@ -582,12 +586,15 @@ t.test(
 interface NamesNode {
   readonly pid: number | undefined
   readonly order: (order: object) => Promise<void>
-  /** What its host's resolv.conf says from now on. */
+  /** Replaces the resolvers in the host's resolv.conf. */
   readonly setResolvers: (resolvers: readonly string[]) => void
   readonly log: () => string
 }
 
-/** Orders to names-node.program.ts in the host's namespace. */
+/**
+ * Starts names-node.program.ts in the host's namespace, and returns a handle for sending commands
+ * to it.
+ */
 function startNode(host: Host, resolvers: readonly string[] = ['127.0.0.9']): NamesNode {
   const program = join(import.meta.dirname, '../support/names-node.program.ts')
   const resolvConf = join(host.directory, 'names-resolv.conf')
@@ -616,7 +623,7 @@ function startNode(host: Host, resolvers: readonly string[] = ['127.0.0.9']): Na
   }
 }
 
-/** The resolver of the host: it knows www.example.org, and remembers what it was asked. */
+/** Starts a resolver on the host that knows only www.example.org and records all queries. */
 function startResolver(host: Host): { readonly asked: string[] } {
   const asked: string[] = []
   const fd = inside(host, () => openUdpSocket({ host: '127.0.0.9', port: 53 }))

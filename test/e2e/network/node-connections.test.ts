@@ -1,5 +1,5 @@
-// The channel between agents over real TCP on loopback: dialing, joining, refusals, crossings,
-// restarts, and a crowd of strangers that says nothing.
+// Tests the connections between agents over real TCP on loopback: dialing, joining, rejections,
+// simultaneous dials, restarts, and floods of idle unauthenticated connections.
 
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, Socket } from 'node:net'
@@ -122,7 +122,7 @@ t.test('two nodes ask, answer, note and stream', async (t) => {
   ]
   two.peers.setAddresses(one.id, [one.address])
   t.same(await two.peers.request(one.id, 'echo', { a: [1, 'b'] }, { timeoutMs }), { a: [1, 'b'] })
-  // The listener speaks over the connection that the other has dialed.
+  // The listening node sends its request over the connection that the other node dialed.
   t.equal(await one.peers.request(two.id, 'echo', 'back', { timeoutMs }), 'back')
   two.peers.send(one.id, 'note', 'hello')
   await waitFor({ what: 'note', timeoutMs }, () => one.messages.length > 0)
@@ -163,7 +163,8 @@ t.test('a node that is asked to dial back is reached, however late its hello com
     return { ...node, streams }
   }
   const [manager, worker] = [await start(1), await start(2)]
-  // What the second connection sends after its handshake is overtaken by the first.
+  // Delays the second connection after its handshake, so that data on the first connection
+  // overtakes it.
   let connections = 0
   const relay = createServer((near) => {
     const far = connect(manager.address).on('error', () => near.destroy())
@@ -187,12 +188,12 @@ t.test('a node that is asked to dial back is reached, however late its hello com
   t.equal(new TextDecoder().decode(await stream.read()), 'count 0')
 })
 
-/** A token for the cluster with that secret. */
+/** Returns a join token for the cluster with the given secret. */
 function tokenOf(cluster: ClusterKeys, text: string): JoinToken {
   return { digest: clusterDigest(cluster.key.publicKey), secret: text, addresses: [] }
 }
 
-/** A port where nobody listens. */
+/** Returns the address of a closed port. */
 async function closedPort(): Promise<Address> {
   const server = createServer().listen(0, '127.0.0.1')
   await once(server, 'listening')
@@ -235,7 +236,7 @@ t.test('a newcomer joins with its token, at whichever of the addresses answers',
     code: 'unavailable',
     message: `cannot connect to 127.0.0.1:${nobody.port}: connection refused`,
   })
-  // A newcomer may send what is for newcomers, and nothing else.
+  // A joining node may send only the requests that are meant for joining nodes.
   await t.rejects(
     newcomer.peers.call({ ...call, kind: 'echo', token, addresses: [host.address] }),
     { code: 'unimplemented' },
@@ -250,7 +251,7 @@ t.test("a newcomer's call takes four writes of each side", async (t) => {
   const writes = [
     t.capture(prototype, '_write', prototype._write),
     t.capture(prototype, '_writev', prototype._writev),
-    // Small records go past the stream.
+    // Small records are written directly to the descriptor and bypass the stream.
     t.capture(fastLibc(), 'write', fastLibc().write),
   ]
   await newcomer.peers.call({
@@ -262,7 +263,9 @@ t.test("a newcomer's call takes four writes of each side", async (t) => {
     addresses: [host.address],
   })
   await waitFor({ what: 'good-bye', timeoutMs }, () => host.peers.counts()['guests'] === 0)
-  // Two of the handshake, hello with the request, good-bye; one, verdict with hello, the reply, good-bye.
+  // The caller writes two handshake messages, the hello with the request, and the goodbye. The
+  // listener writes one handshake message, the verdict with the hello, the response, and the
+  // goodbye.
   const calls = writes.flatMap((callsOf) => callsOf())
   t.equal(calls.filter(({ args: [data] }) => typeof data !== 'string').length, 8)
 })
@@ -359,7 +362,10 @@ t.test('a removed node loses its connections and does not get back', async (t) =
   t.same(host.peers.list(), [])
 })
 
-/** A node whose table says `before` of others when a handshake asks, and `after` right behind that. */
+/**
+ * Starts a node whose member table returns the role `before` during a handshake, and changes to
+ * `after` immediately afterwards.
+ */
 async function startOvertaken(
   t: Test,
   cluster: ClusterKeys,
@@ -466,7 +472,7 @@ t.test('two that dial each other at once end up with one connection', async (t) 
     t.equal(await one.peers.request(two.id, 'echo', 'x', { timeoutMs }), 'x')
     t.equal(await two.peers.request(one.id, 'echo', 'y', { timeoutMs }), 'y')
     t.same([one.downs, two.downs], [[], []])
-    // What nobody asks for gets through too, both ways, by itself.
+    // One-way messages must also arrive in both directions, without a request to trigger them.
     one.peers.send(two.id, 'note', round)
     two.peers.send(one.id, 'note', round)
     await waitFor({ what: 'notes', timeoutMs }, () =>
@@ -508,7 +514,8 @@ t.test('a peer that starts again takes the place of its earlier self', async (t)
   t.equal(await second.peers.request(host.id, 'echo', 2, { timeoutMs }), 2)
   t.same(host.ups, ['2.1', '2.2'])
   t.equal(host.peers.peer(second.id)?.incarnation, '2.2')
-  // The earlier self still lives: its state folder was copied. It is told so, again and again.
+  // The earlier incarnation is still running, as if its state directory had been copied. Each of
+  // its attempts to reconnect is rejected with that reason.
   await waitFor({ what: 'the end of the first', timeoutMs }, () => first.downs.length > 0)
   await waitFor({ what: 'the refusal of the earlier start', timeoutMs }, async () => {
     const asked = first.peers.request(host.id, 'echo', 1, { timeoutMs })
@@ -565,7 +572,7 @@ t.test('a thousand silent connections do not keep a member out', async (t) => {
   )
 })
 
-/** A clock on which everything takes a twentieth of the time. */
+/** A clock that runs 20 times as fast. */
 const hasty = {
   ...systemClock,
   steadyMs: () => systemClock.steadyMs() * 20,
@@ -598,7 +605,7 @@ t.test('a peer that falls silent is given up after 12 s, and found again', async
   const { port } = cable.address() as AddressInfo
   other.peers.setAddresses(host.id, [{ host: '127.0.0.1', port }])
   t.equal(await other.peers.request(host.id, 'echo', 1, { timeoutMs: 20_000 }), 1)
-  // Idle is not silent: pings are answered. 30 s of the hasty clock.
+  // An idle connection stays up for 30 s of the fast clock, because the peer responds to pings.
   await new Promise<void>((resolve) => hasty.after(30_000, resolve))
   t.same([host.downs, other.downs], [[], []])
   isCut = true
@@ -629,7 +636,7 @@ t.test('the end of an idle bulk connection holds up no message', async (t) => {
     { what: 'the end of the idle one', timeoutMs },
     () => host.peers.counts()['connections'] === 1,
   )
-  // One that waits leaves with the next ping, which is 200 ms away.
+  // A stuck message would be sent only with the next ping, 200 ms later.
   const beganMs = systemClock.steadyMs()
   for (let count = 0; count < 20; count++) {
     host.peers.send(other.id, 'note', count)
@@ -645,7 +652,8 @@ t.test('large messages take another connection than small ones, and none overtak
   const other = await startNode(t, cluster, { number: 2, isDeaf: true, bulkRoundTripMs: 0 })
   other.peers.setAddresses(host.id, [host.address])
   await other.peers.request(host.id, 'echo', 1, { timeoutMs })
-  // Who listens does not know where the other is: what it says stays on the one connection.
+  // The listening node does not know the other node's address, so its messages all use one
+  // connection.
   const sizes = [10, 100_000, 20, 30, 300_000, 40, 1_000_000, 50, 60, 20_000]
   const texts = sizes.map((size, at) => String(at).padEnd(size, '.'))
   const numbers = (node: TestNode): readonly string[] =>
@@ -661,7 +669,7 @@ t.test('large messages take another connection than small ones, and none overtak
       }
       want.push(String(at))
     }
-    // Now in one go, now with a pause in which all messages arrive.
+    // Some rounds are sent back to back, and others wait until all messages have arrived.
     const isPause = round % 4 === 0
     if (isPause) await waitFor({ what: 'all', timeoutMs }, () => hasAll(want.length))
   }

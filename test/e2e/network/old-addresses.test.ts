@@ -1,5 +1,6 @@
-// The engine gives the address of a container that has ended to the next one, and may tell us late or never.
-// A published port leads there for as long as the task's container lives, and no longer.
+// Docker Engine reuses the address of an exited container for the next container, and may report
+// the exit late or never. A published port must forward to that address only while the task's
+// container is running.
 
 import { connect, createServer, type Socket } from 'node:net'
 import { join } from 'node:path'
@@ -18,7 +19,10 @@ const host = lab.host(0)
 const engine = await startEngine(host)
 for (const version of ['1.0', '2.0'] as const) await importImage(engine, webImage(version))
 
-/** The agent reaches its engine by this relay, which can hold back what the engine says. */
+/**
+ * The agent reaches Docker Engine through a relay, which delays the engine's responses until this
+ * promise resolves.
+ */
 let held: Promise<void> = Promise.resolve()
 const relay = createServer((near: Socket) => {
   const far = connect(engine.socket)
@@ -56,7 +60,10 @@ function addressOf(id: string): Promise<string> {
   return docker('inspect', '--format', '{{.NetworkSettings.Networks.bridge.IPAddress}}', id)
 }
 
-/** Does something to the task's container, of which the agent hears nothing until it is done. */
+/**
+ * Runs `act` on the task's container, and hides all engine responses from the agent until `act` has
+ * finished.
+ */
 async function unheard(act: (id: string, address: string) => Promise<void>): Promise<void> {
   await awaitPage(host.address, '1.0')
   const id = await docker('ps', '--quiet', '--filter', 'name=web')
@@ -66,7 +73,7 @@ async function unheard(act: (id: string, address: string) => Promise<void>): Pro
   await awaitPage(host.address, '1.0')
 }
 
-/** Starts containers of somebody else until one has that address. */
+/** Starts unrelated containers until one of them gets the address. */
 async function giveAway(address: string): Promise<void> {
   await waitFor({ what: `a stranger at ${address}`, timeoutMs: 60_000 }, async () => {
     const id = await docker('run', '--detach', '--stop-timeout', '1', web2)

@@ -1,5 +1,6 @@
-// Firewalls as people write them, by the real nft and iptables, each in a network namespace of its own: which ports
-// are named as closed, and where containers are let through.
+// Tests typical user-written firewalls, each created with the real nft or iptables in its own
+// network namespace. The tests check which ports are reported as closed, and in which chains
+// container traffic is allowed.
 
 import { execFileSync } from 'node:child_process'
 import t from 'tap'
@@ -14,7 +15,10 @@ const nft = (hook: string, rules: string): string =>
 const strict = (rules: string): string => nft('input', `policy drop; ${rules}`)
 const iptables = (rule: string): string => `iptables -P INPUT DROP; iptables -A INPUT ${rule}`
 
-/** Small numbers stand in the bytes of any rule, as lengths and types. */
+/**
+ * The ports to check. Small numbers are included because they also occur in the encoding of every
+ * rule, as lengths and types.
+ */
 const asked = [8, 20, 22, 36, 44, 80, 443, 7_999, 8_000, 8_080, 8_100, 8_101, 65_535]
 
 const inputs: readonly (readonly [string, readonly number[]])[] = [

@@ -1,5 +1,6 @@
-// Overlay networks as a user meets them: four nodes on two underlays behind a router, one network,
-// twelve containers, which reach each other by name, by VIP and by address as if on one switch.
+// Tests overlay networks from a user's point of view. Four nodes in two routed subnets run twelve
+// containers on one overlay network. The containers reach each other by name, VIP and address as if
+// they shared a switch.
 
 import t from 'tap'
 import { docker, mustDocker } from '../../support/docker-cli.ts'
@@ -31,7 +32,8 @@ const cluster = await openCluster(t, {
   farHosts: 2,
   initFlags: ['--data-path-port', dataPort],
 })
-// On a busy machine an agent takes its time to start; its node is not to be given up for that.
+// An agent starts slowly on a busy machine. The long heartbeat period prevents its node from being
+// marked as down.
 await cluster.must(0, 'swarm', 'update', '--dispatcher-heartbeat', '30s')
 await cluster.must(0, 'network', 'create', '--driver', 'overlay', network)
 await cluster.must(
@@ -41,7 +43,7 @@ await cluster.must(
 )
 await cluster.awaitRunning(service, replicas)
 const spots = await spotsOf(cluster, service)
-/** One container of each node. */
+/** One container from each node. */
 const ones = [0, 1, 2, 3].map((place) => first(spots.filter((spot) => spot.place === place)))
 
 function first(list: readonly Spot[]): Spot {
@@ -109,7 +111,8 @@ t.test('64 MB arrive whole, UDP comes back, and nothing can be read between', as
   t.strictSame(udp, { sent: 200, answered: 200 })
   await server.stop()
   const seen = await capture.stop()
-  // What comes faster than it reads, the kernel does not keep for it.
+  // The capture sees only part of the traffic, because the kernel drops packets that it cannot read
+  // fast enough.
   t.ok(Number(seen['bytes']) > 8 * megabyte, `the wiretap saw ${seen['bytes']} bytes`)
   t.strictSame(seen['readable'], {})
 })
@@ -170,7 +173,7 @@ t.test('flows go on when the agent is killed and started again', async (t) => {
   const seen = await udp.stop()
   t.ok(Number(seen['longestMs']) <= awayMs + 1_000, `${seen['longestMs']} ms, away ${awayMs}`)
   t.notOk((await tcp.stop())['broken'])
-  // What needs no tunnel stops neither with the agent nor when it comes back.
+  // Traffic within a node is interrupted neither when the agent stops nor when it restarts.
   const here = await local.stop()
   t.ok(Number(here['longestMs']) < awayMs, `${here['longestMs']} ms on one node`)
   for (const server of servers) await server.stop()
@@ -212,7 +215,7 @@ t.test('a plain container joins an attachable network, and others cannot be join
   await cluster.must(0, 'network', 'create', '-d', 'overlay', '--attachable', 'open-net')
   const places: Spot[] = []
   for (const place of [0, 3]) {
-    // One has a MAC that nobody could make of its address.
+    // One container has a custom MAC address, which cannot be derived from its IP address.
     const mac = place === 3 ? ['--mac-address', ownMac] : []
     const id = await mustDocker(
       { host: cluster.agent(place).url },

@@ -1,4 +1,4 @@
-// The poller with real descriptors, under a moderation that always asks for a pause.
+// Tests the poller with real file descriptors and a moderation policy that always requests a pause.
 
 import { writeSync } from 'node:fs'
 import t from 'tap'
@@ -19,7 +19,8 @@ t.test('what comes in a pause is served after it, and an empty pause is the last
   const poller = new Poller({ note: () => undefined, pauseAfterTurn })
   const calls = new SocketCalls()
   const pair = openSocketPair()
-  // The poller keeps no process alive, and promises wait for an event of Node's.
+  // The timer is needed because the poller does not keep the process alive, and promise callbacks
+  // run only after one of Node's own events.
   const alive = setInterval(() => undefined, 1)
   t.teardown(() => {
     clearInterval(alive)

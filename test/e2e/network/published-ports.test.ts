@@ -1,6 +1,6 @@
-// Ports: what is published answers, over TCP and UDP, with a port that was asked for or one that was
-// picked; what is added or taken away leaves the tasks alone; and a request that is under way when
-// its task goes is finished.
+// Tests published ports. A port responds over TCP and UDP, whether it was specified or assigned
+// automatically. Adding or removing a port does not restart tasks, and a request in progress
+// finishes when its task is replaced.
 
 import { writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -22,7 +22,8 @@ const refuses = (port: number): Promise<boolean> =>
     return ended.code === 7
   })
 
-// Busybox has no UDP server: this Node, lent to the container with the libraries it needs, is one.
+// BusyBox has no UDP server, so the host's Node and its libraries are mounted into the container to
+// run this server.
 const echoProgram = `
 const socket = require('node:dgram').createSocket('udp4')
 socket.on('message', (bytes, from) => socket.send(process.env.HOSTNAME + ' ' + bytes, from.port, from.address))
@@ -83,7 +84,8 @@ t.test('ports come and go without a restart of the tasks', async (t) => {
   await update('--publish-add', '8081:8080')
   t.match(await answers(8081), 'version 1.0')
   t.match(await answers(8080), 'version 1.0')
-  await update('--publish-rm', '8080') // The port of the container, as in Docker: both go.
+  // As in Docker, this is the target port, so both mappings are removed.
+  await update('--publish-rm', '8080')
   await refuses(8080)
   await refuses(8081)
   await update('--publish-add', 'published=8082,target=8080')
@@ -166,7 +168,8 @@ t.test('a slow request is finished when its task goes', async (t) => {
   await node.remove('slow')
 })
 
-// From an address that never hears the answers: each connection stays half-open at the other end.
+// This program connects from an address that never receives the responses, so each connection stays
+// half-open on the server.
 const floodProgram = `
 const { connect } = require('node:net')
 const [host, localAddress, count] = process.argv.slice(1)

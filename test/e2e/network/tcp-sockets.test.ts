@@ -1,5 +1,5 @@
-// Sockets between nodes: what waits to be sent is held by us, not by the kernel, so that a heartbeat
-// can still overtake it.
+// Tests the sockets between nodes. Unsent data must be queued in the agent instead of the kernel,
+// so that a heartbeat can still overtake it.
 
 import { spawnSync } from 'node:child_process'
 import { type AddressInfo, createServer, type Socket } from 'node:net'
@@ -21,7 +21,8 @@ t.test('the kernel takes little of what the other side does not read', async (t)
   const tripMs = roundTripMs(socket)
   t.ok(tripMs > 0 && tripMs < 20, `a round trip of ${tripMs} ms`)
   for (let count = 0; count < 1_000; count++) socket.write(Buffer.alloc(16 * 1024))
-  // Send-Q of ss(8): what has not been acknowledged, sent or not.
+  // Returns the Send-Q column of ss(8), which counts all unacknowledged bytes, whether or not they
+  // have been sent.
   const queued = (): number => {
     const { stdout } = spawnSync('ss', ['-tnH', 'dst', `127.0.0.1:${port}`], { encoding: 'utf8' })
     return Number(stdout.trim().split(/\s+/)[2])

@@ -1,4 +1,5 @@
-// What a manager's tasks are made of while it locks: the disk holds what may be read, a tmpfs the rest.
+// Tests how a manager with autolock enabled stores its tasks. Non-sensitive data is stored on disk,
+// and the rest is stored on a tmpfs.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'

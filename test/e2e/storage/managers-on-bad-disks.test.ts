@@ -1,5 +1,5 @@
-// Three managers as processes, whose disks stall and fill up: a slow disk costs the cluster at most
-// one orderly change of its leader, and a full one no more than that.
+// Runs three managers as separate processes, and stalls or fills their disks. A slow or full disk
+// may cause at most one orderly change of leader.
 
 import { execFileSync } from 'node:child_process'
 import { mkdirSync, mkdtempSync, rmSync, statfsSync, writeFileSync } from 'node:fs'
@@ -47,7 +47,10 @@ function countOf(all: readonly MemberStatus[], event: string): number {
   return all.flatMap(({ events }) => events).filter((each) => each === event).length
 }
 
-/** Writes one config after the other to whoever leads, until it is told to stop. */
+/**
+ * Keeps writing configs through the current leader until `stop` is called. `stop` returns the time
+ * at which each write finished.
+ */
 function writeAlways(client: MemberClient): { readonly stop: () => Promise<number[]> } {
   let isStopped = false
   const doneAtMs: number[] = []
@@ -72,7 +75,7 @@ function writeAlways(client: MemberClient): { readonly stop: () => Promise<numbe
   }
 }
 
-/** All have the same entries committed. */
+/** Waits until all members have committed the same entries. */
 async function untilAlike(client: MemberClient): Promise<readonly MemberStatus[]> {
   return waitFor({ what: 'members that are alike', timeoutMs }, async () => {
     const all = await statuses(client)
@@ -109,7 +112,7 @@ t.test('a leader whose disk stalls for 3 s hands over once, in good order', asyn
   const startedAtMs = performance.now()
   await client.request(leader, 'test.stall', stallMs)
   await sleep(stallMs)
-  // Back to itself, the old leader has no reason to want its place back.
+  // Waits to confirm that the old leader does not reclaim leadership after its disk recovers.
   await sleep(2_000)
   const times = (await writing.stop()).filter((atMs) => atMs > startedAtMs)
   const gapMs = times.reduce(
@@ -127,7 +130,7 @@ t.test('a leader whose disk stalls for 3 s hands over once, in good order', asyn
   t.equal(campaigns, 1, 'one campaign, that of the transfer')
 })
 
-/** A disk of its own for each, of 48 MB, that can really be full. */
+/** Mounts a separate 48 MB disk for each member, so that the disks can really fill up. */
 function smallDisks(test: Test): string {
   const root = directoryOf(test)
   for (const number of [1, 2, 3]) {
@@ -139,7 +142,10 @@ function smallDisks(test: Test): string {
   return root
 }
 
-/** Leaves no byte free. What the member writes meanwhile may have taken the last ones. */
+/**
+ * Fills the member's disk completely. ENOSPC is ignored because the member may be writing
+ * concurrently.
+ */
 function fill(root: string, { number }: MemberProcess): void {
   const path = `${root}/${number}`
   const { bavail, bsize } = statfsSync(path)
@@ -170,7 +176,7 @@ t.test('a leader whose disk is full hands over, can be read, and recovers', asyn
       t.comment(`refused: ${error instanceof Error ? error.message : String(error)}`)
     }
   }
-  // On a busy machine another may lead before the disk is full.
+  // On a busy machine, the leader may change before the disk is full.
   await waitFor({ what: 'a full disk, and a new leader', timeoutMs }, async () => {
     await write()
     return (await client.status(leader)).isDiskFull && (await client.leader()) !== leader
@@ -179,7 +185,7 @@ t.test('a leader whose disk is full hands over, can be read, and recovers', asyn
   const full = await client.status(leader)
   t.ok(full.isDiskFull, 'its disk is full')
   t.equal(full.role, 'follower')
-  // It takes no entry that it cannot write down, and shows what it has.
+  // The member accepts no entry that it cannot persist, but still serves the entries that it has.
   t.ok(full.configs > 0 && full.configs <= written, `it shows ${full.configs} of ${written}`)
   const next = await client.leader()
   t.equal(await client.request(next, 'test.read', 0), written)
@@ -189,7 +195,8 @@ t.test('a leader whose disk is full hands over, can be read, and recovers', asyn
   await waitFor({ what: 'room', timeoutMs }, async () => !(await client.status(leader)).isDiskFull)
   await untilAlike(client)
   t.equal(await client.leader(), next, 'and it leaves the new leader alone')
-  // All of it is on its disk now: it comes back with it, and carries the next write.
+  // The member has now persisted all entries. It restores them after a restart, and forms the
+  // quorum for the next write.
   await leader.kill()
   const again = await client.start(leader.number)
   const third = client.members.find((member) => member !== again && member !== next)
@@ -207,8 +214,9 @@ t.test('a leader that is full and alone with the other half still answers reads'
   const data = new Uint8Array(200_000).fill(1)
   const asked: Promise<number>[] = []
   /**
-   * Writes to the leader until those disks are full, whatever their logs have in reserve; 20 MB at most.
-   * False if it leads no more: on a busy machine the others may stop hearing it.
+   * Writes to the leader until the members' disks are full, including the space that their logs
+   * have reserved. It writes at most 20 MB. Returns false if the leader has lost leadership, which
+   * can happen on a busy machine.
    */
   const fillUp = async (
     members: readonly MemberProcess[],
@@ -237,7 +245,8 @@ t.test('a leader that is full and alone with the other half still answers reads'
   for (let attempt = 1; ; attempt++) {
     const leader = await client.leader()
     const others = client.members.filter((member) => member !== leader)
-    // Both others first: nobody can take over then, and nothing can be written.
+    // The followers' disks are filled first, so that no follower can take over and no write can
+    // commit.
     if ((await fillUp(others, leader)) && (await fillUp([leader], leader))) break
     t.comment(`attempt ${attempt}: another was elected before all disks were full`)
     if (attempt === 4) throw new Error('no leader stayed until all disks were full')
@@ -246,7 +255,7 @@ t.test('a leader that is full and alone with the other half still answers reads'
   }
   const reader = await client.leader()
   t.ok(Number(await client.request(reader, 'test.read', 0)) >= 1, 'it can be read')
-  // It tries to hand over and says so, or that its disk is full.
+  // The error reports either an attempted leadership transfer or the full disk.
   await t.rejects(client.submit(reader, configCommand('late', data)), {
     code: /^(disk-full|resource-exhausted)$/,
   })
@@ -265,7 +274,10 @@ t.test('answers are true while leaders die and disks fill up, refusals too', asy
   const root = smallDisks(t)
   const client = await open(t, root)
   let turn = 0
-  /** Asks one member after the other: who does not lead says so. */
+  /**
+   * Sends each operation to the next member in turn. A member that is not the leader rejects the
+   * operation.
+   */
   const ask = async (name: string, act: Act): Promise<Answer> => {
     const member = client.members[turn++ % client.members.length] as MemberProcess
     if (member.isGone()) return 'untried'
@@ -284,7 +296,10 @@ t.test('answers are true while leaders die and disks fill up, refusals too', asy
   const recording = recordClients(ask, 1)
   const data = new Uint8Array(200_000).fill(1)
   let written = 0
-  /** Fills the disks of members that carry the log, until they say so. */
+  /**
+   * Fills the members' disks and writes until the members report that they are full. It then frees
+   * the space again.
+   */
   const fillUp = async (members: readonly MemberProcess[]): Promise<void> => {
     for (const member of members) fill(root, member)
     await waitFor({ what: 'full disks', timeoutMs }, async () => {

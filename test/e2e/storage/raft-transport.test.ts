@@ -1,5 +1,5 @@
-// Three managers over TCP on loopback, each with a real log: they elect, replicate, hand pieces of
-// snapshots on, and go on without one of them.
+// Runs three managers with real logs over TCP on loopback. The tests cover elections, replication,
+// snapshot transfer in chunks, and the loss of one manager.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -24,7 +24,9 @@ import { waitFor } from '../../support/wait.ts'
 
 t.setTimeout(120_000)
 const timeoutMs = 20_000
-/** For where a busy machine must not unseat a leader: 2 to 4 s. */
+/**
+ * An election timeout of 2 to 4 s, for tests in which a busy machine must not cause an election.
+ */
 const patientTicks = 20
 
 interface Trio {
@@ -32,7 +34,9 @@ interface Trio {
   readonly start: (options: { number: number } & Partial<MemberOptions>) => Promise<Member>
 }
 
-/** Three managers, founded and joined as they would be in life. */
+/**
+ * Starts three managers. The first creates the cluster and the others join it, as in production.
+ */
 async function openTrio(
   t: Test,
   more: Partial<MemberOptions> = {},
@@ -114,7 +118,8 @@ t.test('three managers elect one, replicate, and lose their leader', async (t) =
   await Promise.all(names.map((name) => leader.host.submit(configCommand(name))))
   await untilConfigs(members, 50)
   const others = members.filter((member) => member !== leader)
-  // Longer than any follower waits: with a leader that is heard, nobody doubts it.
+  // Waits longer than any election timeout. No follower may start a campaign while it receives
+  // heartbeats.
   await systemClock.sleep(2.5 * patientTicks * timingOf(undefined).tickMs)
   for (const { events } of others) t.notOk(events.includes('raft.pre-campaign'), 'it is calm')
   await leader.stop()
@@ -125,7 +130,7 @@ t.test('three managers elect one, replicate, and lose their leader', async (t) =
   await untilConfigs(others, 51)
 })
 
-/** A disk that takes its time to read a piece of a snapshot. */
+/** A disk on which reading a snapshot chunk is slow. */
 const slowReader: Disk = {
   ...realDisk,
   open: async (path, mode) => {
@@ -140,7 +145,7 @@ const slowReader: Disk = {
 }
 
 t.test('a member that was gone for long gets a snapshot in pieces', async (t) => {
-  // More than this many appends do not wait for it, so that it will need the snapshot.
+  // Only a few appends can be queued for the offline member, so it will need the snapshot.
   const limits = { chunkBytesMax: 1_000, entriesKept: 5, inflightMessagesMax: 4 }
   const { members, start } = await openTrio(
     t,
@@ -157,7 +162,7 @@ t.test('a member that was gone for long gets a snapshot in pieces', async (t) =>
   while (count < 60) await write()
   await waitFor({ what: 'a log without what it lacks', timeoutMs }, async () => {
     await write()
-    // Some of it may wait in letters that did not leave yet.
+    // The margin covers entries that are still queued in unsent messages.
     return leader.raft.firstIndex > gone.raft.lastIndex + 30
   })
   const heardBefore = leader.roles.length
@@ -169,7 +174,7 @@ t.test('a member that was gone for long gets a snapshot in pieces', async (t) =>
   t.same(configsOf(back), configsOf(leader))
   t.equal(leader.roles.length, heardBefore, 'nobody doubted the leader meanwhile')
   t.notOk(back.events.includes('raft.pre-campaign'), 'and heartbeats were not held up')
-  // What was installed is on its disk: it starts from there.
+  // The installed snapshot is on the member's disk, so the member restarts from it.
   await back.stop()
   const again = await start({ number, start: 3, listen: gone.address })
   await untilConfigs([again], count)
@@ -189,7 +194,8 @@ t.test('a member whose disk was wiped comes back as another one of the same node
   const here = members.filter((member) => member !== gone)
   for (let at = 0; at < 40; at++) await leader.host.submit(configCommand(`c${at}`))
   await gone.stop()
-  // The leader may just be noting that the node is silent: then its version is another one.
+  // Retries on a version conflict, because the leader may be marking the node as down at the same
+  // time.
   const setRole = (role: 'worker' | 'manager'): Promise<unknown> =>
     waitFor({ what: `role ${role}`, timeoutMs }, async () => {
       const node = present(leader.machine.view.get('node', gone.id), 'the node')
@@ -208,7 +214,8 @@ t.test('a member whose disk was wiped comes back as another one of the same node
     })
   await setRole('worker')
   await untilVoters(here, here)
-  // Once raft has let it go, its place is void: promoted again it gets another.
+  // Once Raft has removed the member, its ID is retired. The node gets a new member ID when it is
+  // promoted again.
   await waitFor({ what: 'retired member', timeoutMs: 20_000 }, () => {
     return leader.machine.view.get('node', gone.id)?.memberId === undefined
   })
@@ -233,7 +240,7 @@ t.test('a member whose disk was wiped comes back as another one of the same node
     address: '127.0.0.1',
     reports: [],
     manager: {
-      // That of the earlier member is retired.
+      // The key of the earlier member is retired, so the node uses a new key.
       key: new Uint8Array(32).fill(2),
       address: `127.0.0.1:${back.address.port}`,
     },

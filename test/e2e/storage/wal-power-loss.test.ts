@@ -1,8 +1,8 @@
-// The power may go at any moment: what was acknowledged is there again, what was not is there whole
-// or not at all, and the log goes on from there.
+// Simulates power loss at random moments. Every acknowledged write must survive, an unacknowledged
+// write must survive completely or not at all, and the log must accept new writes afterwards.
 //
-//   SEEDS=200 node test/e2e/storage/wal-power-loss.test.ts     tries more
-//   SEED=17   node test/e2e/storage/wal-power-loss.test.ts     repeats one
+//   SEEDS=200 node test/e2e/storage/wal-power-loss.test.ts     tries more seeds
+//   SEED=17   node test/e2e/storage/wal-power-loss.test.ts     repeats one seed
 
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -16,7 +16,7 @@ import { below, numberedRandom, type Random } from '../../../core/base/random.ts
 import { createPowerDisk, type PowerDisk } from '../../agent/storage/power-disk.ts'
 import { applied, digestOf, entriesOf, randomOperation } from '../../agent/storage/wal-model.ts'
 
-// Many starts of processes and large files: slow on a busy machine, and never endless.
+// The timeout is generous because the tests are slow on a busy machine.
 t.setTimeout(240_000)
 
 const keys = [makeDataKey()] as const
@@ -34,7 +34,10 @@ function openOn(disk: Disk, at = directory): Promise<Wal> {
   })
 }
 
-/** The same files on a real disk must read the same. */
+/**
+ * Checks that the same files restore the same state on a real disk. Returns an empty string or a
+ * description of the problem.
+ */
 async function tryReal(found: PowerDisk, want: string): Promise<string> {
   const root = mkdtempSync(`${tmpdir()}/skep-power-`)
   try {
@@ -51,7 +54,7 @@ async function tryReal(found: PowerDisk, want: string): Promise<string> {
   }
 }
 
-/** Cuts the power once and looks: an empty text, or what is wrong. */
+/** Checks the log after one power loss. Returns an empty string or a description of the problem. */
 async function tryCut(found: PowerDisk, allowed: ReadonlySet<string>): Promise<string> {
   let wal: Wal
   try {
@@ -77,7 +80,10 @@ async function tryCut(found: PowerDisk, allowed: ReadonlySet<string>): Promise<s
   return got === want ? '' : `after going on: ${got.slice(0, 300)} is not ${want.slice(0, 300)}`
 }
 
-/** The process dies, the next one reads the log, and then the power goes: what it read must stay. */
+/**
+ * Checks a log that is read after a process crash and then loses power. The state that was read
+ * must survive the power loss.
+ */
 async function tryKill(
   killed: PowerDisk,
   { random, allowed }: { random: Random; allowed: ReadonlySet<string> },
@@ -94,7 +100,10 @@ async function tryKill(
     : `after a kill: ${read.slice(0, 300)} was read, then ${kept.slice(0, 300)}`
 }
 
-/** One life of a log, with power cuts all along it. Returns the cuts and what went wrong. */
+/**
+ * Runs random operations on a log and simulates power losses throughout. Returns the number of
+ * power losses and the problem that was found, if any.
+ */
 async function live(seed: number): Promise<{ cuts: number; wrong: string }> {
   const random = numberedRandom(seed)
   const disk = createPowerDisk()

@@ -1,5 +1,6 @@
-// The log on real files: what was acknowledged comes back, in order, and nothing else does. Damage
-// is named and never cut; a full disk is waited for; a failed sync is the end.
+// Tests the write-ahead log on real files. Exactly the acknowledged writes are restored, in order.
+// Corruption is reported and never truncated, writes wait while the disk is full, and a failed sync
+// is fatal.
 
 import { execFileSync, spawn } from 'node:child_process'
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -12,7 +13,8 @@ import { openWal, type Wal, type WalOptions } from '../../../agent/storage/wal.t
 import { hasCode } from '../../../core/base/error.ts'
 import { digestOf, entriesOf, hardState, snapshotAt } from '../../agent/storage/wal-model.ts'
 
-// Many starts of processes and large files: slow on a busy machine, and never endless.
+// The timeout is generous because the tests start many processes and write large files, which is
+// slow on a busy machine.
 t.setTimeout(240_000)
 
 const keys = [makeDataKey()] as const
@@ -35,7 +37,7 @@ function reopen(directory: string, more: Partial<WalOptions> = {}): Promise<Wal>
   })
 }
 
-/** The real disk, with another `sync` for the log's own file. */
+/** Returns the real disk with a replacement for `sync` on the file that the log writes. */
 function withSync(sync: (file: DiskFile) => Promise<void>): Disk {
   return {
     ...realDisk,
@@ -101,7 +103,8 @@ t.test(
       last++
       await wal.save({ entries: entriesOf(last, last, { bytes: 250_000 }) })
     }
-    // The newest entry opened the second segment; the one before it is the last of the first.
+    // The newest entry started the second segment, so the previous entry is the last in the first
+    // segment.
     await wal.compact(last - 2)
     t.equal(wal.stats().segments, 2)
     await wal.close()
@@ -235,7 +238,7 @@ t.test(
     const start = Math.ceil(end / 512) * 512
     await wal.save({ entries: entriesOf(1, 1, { bytes: 1_500 }) })
     await wal.close()
-    // As if the power had gone before the first of its sectors was on the disk.
+    // Simulates a power loss before the record's first sector reached the disk.
     const torn = readFileSync(path)
     t.ok(torn.subarray(start + 512).some((byte) => byte !== 0))
     writeFileSync(path, torn.fill(0, start, start + 512))
@@ -299,7 +302,7 @@ t.test('a sync that hangs for 3 s leaves the event loop running', async (t) => {
   const wal = await reopen(directory, { disk })
   isStalling = true
   const saves = [wal.save({ entries: entriesOf(1, 1) })]
-  // The loop turns though the disk stands still: were it held up, this would never end.
+  // This loop would never finish if the stalled disk blocked the event loop.
   for (let turns = 0; turns < 50; turns++) {
     await new Promise((resolve) => setTimeout(resolve, 20))
     saves.push(wal.save({ entries: entriesOf(turns + 2, turns + 2) }))
@@ -327,7 +330,8 @@ t.test('kill -9 of a writer loses nothing that it was told was safe', async (t) 
     const gone = new Promise((resolve) => writer.once('exit', resolve))
     for await (const line of createInterface({ input: writer.stdout })) {
       acknowledged = Number(line)
-      // Lines that were on their way when it died still come: they were promises too.
+      // The loop keeps reading after the kill, because lines that are still in the pipe are
+      // acknowledgements too.
       if (++lines === 5 + round * 3) writer.kill('SIGKILL')
     }
     await gone
@@ -350,7 +354,7 @@ t.test('a full disk is waited for', { skip: isRoot ? false : 'mounting needs roo
   const wal = await reopen(directory, { onSpace: (isFull) => states.push(isFull) })
   let last = 0
   let isDone = true
-  // Until one is not done while others had the time to be: it waits for room.
+  // Saves entries until a save stays pending because it is waiting for space.
   while (isDone) {
     isDone = false
     const saving = wal.save({ entries: entriesOf(last + 1, last + 1, { bytes: 250_000 }) })
