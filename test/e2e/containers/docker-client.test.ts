@@ -58,21 +58,24 @@ await t.test('images are imported, listed, saved, loaded and removed', async (t)
   )
 })
 
-await t.test('run gives the output, the exit code, and leaves nothing with --rm', async (t) => {
-  t.equal(await must('run', '--rm', 'shell:1', 'sh', '-c', 'echo $A'), 'b')
-  const failed = await ask('run', '--rm', 'shell:1', 'sh', '-c', 'echo out; echo err >&2; exit 7')
-  t.match(failed, { code: 7, stdout: 'out\n', stderr: 'err\n' })
-  const unknown = await ask('run', '--rm', 'shell:1', 'nothing-of-the-kind')
-  t.match(unknown, { code: 127, stderr: /^docker: Error response from daemon: exec/ })
-  const lost = await ask('run', '--rm', '--network', 'nowhere', 'shell:1')
-  t.match(lost.stderr, /^docker: Error response from daemon: network nowhere not found/)
-  const astray = await ask('run', '--rm', '--workdir', 'here', 'shell:1')
-  t.match(astray.stderr, /working directory 'here' is invalid/)
-  const input = Array.from({ length: 5_000 }, (_, at) => `line ${at}`).join('\n')
-  const echoed = await docker({ host: agent.url, input }, 'run', '--rm', '-i', 'shell:1', 'cat')
-  t.equal(echoed.stdout, input, 'all that was given came back')
-  t.equal(await must('ps', '--all', '--quiet'), '')
-})
+await t.test(
+  'docker run returns the output and the exit code, and --rm removes the container',
+  async (t) => {
+    t.equal(await must('run', '--rm', 'shell:1', 'sh', '-c', 'echo $A'), 'b')
+    const failed = await ask('run', '--rm', 'shell:1', 'sh', '-c', 'echo out; echo err >&2; exit 7')
+    t.match(failed, { code: 7, stdout: 'out\n', stderr: 'err\n' })
+    const unknown = await ask('run', '--rm', 'shell:1', 'nothing-of-the-kind')
+    t.match(unknown, { code: 127, stderr: /^docker: Error response from daemon: exec/ })
+    const lost = await ask('run', '--rm', '--network', 'nowhere', 'shell:1')
+    t.match(lost.stderr, /^docker: Error response from daemon: network nowhere not found/)
+    const astray = await ask('run', '--rm', '--workdir', 'here', 'shell:1')
+    t.match(astray.stderr, /working directory 'here' is invalid/)
+    const input = Array.from({ length: 5_000 }, (_, at) => `line ${at}`).join('\n')
+    const echoed = await docker({ host: agent.url, input }, 'run', '--rm', '-i', 'shell:1', 'cat')
+    t.equal(echoed.stdout, input, 'the whole input is echoed')
+    t.equal(await must('ps', '--all', '--quiet'), '')
+  },
+)
 
 /**
  * The commands to run with both the Docker CLI and the agent's CLI. Each client substitutes its own
@@ -122,29 +125,32 @@ const lines: readonly (readonly string[])[] = [
   ['run', '--rm', 'Shell'],
 ]
 
-await t.test("the agent's own commands say what docker's client says", async (t) => {
-  const type = async (client: 'docker' | 'agent', line: readonly string[]) => {
-    // Both names have the same length, because column widths depend on the content.
-    const [name, own] = [client === 'docker' ? 'typed-a' : 'typed-b', join(directory, client)]
-    mkdirSync(own, { recursive: true })
-    const words = line.map((word) => word.replace('NAME', name).replace('FOLDER', own))
-    const told = client === 'docker' ? ask : agent.cli.bind(agent)
-    const { code, stdout, stderr } = await told('container', ...words)
-    return `${code}\n${stdout}${stderr}`
-      .replaceAll(name, 'NAME')
-      .replaceAll(own, 'FOLDER')
-      .replace(/\b[0-9a-f]{64}\b/g, 'ID')
-      .replace("'docker run", "'agent container run")
-      .replaceAll('docker', 'agent')
-  }
-  for (const line of lines) {
-    t.equal(await type('agent', line), await type('docker', line), line.join(' '))
-  }
-  const read = (client: string): string => readFileSync(join(directory, client, 'back'), 'utf8')
-  t.equal(read('agent'), readFileSync('/etc/hostname', 'utf8'))
-})
+await t.test(
+  "the agent's container commands print the same output as the Docker CLI",
+  async (t) => {
+    const type = async (client: 'docker' | 'agent', line: readonly string[]) => {
+      // Both names have the same length, because column widths depend on the content.
+      const [name, own] = [client === 'docker' ? 'typed-a' : 'typed-b', join(directory, client)]
+      mkdirSync(own, { recursive: true })
+      const words = line.map((word) => word.replace('NAME', name).replace('FOLDER', own))
+      const told = client === 'docker' ? ask : agent.cli.bind(agent)
+      const { code, stdout, stderr } = await told('container', ...words)
+      return `${code}\n${stdout}${stderr}`
+        .replaceAll(name, 'NAME')
+        .replaceAll(own, 'FOLDER')
+        .replace(/\b[0-9a-f]{64}\b/g, 'ID')
+        .replace("'docker run", "'agent container run")
+        .replaceAll('docker', 'agent')
+    }
+    for (const line of lines) {
+      t.equal(await type('agent', line), await type('docker', line), line.join(' '))
+    }
+    const read = (client: string): string => readFileSync(join(directory, client, 'back'), 'utf8')
+    t.equal(read('agent'), readFileSync('/etc/hostname', 'utf8'))
+  },
+)
 
-await t.test('a container is looked into, talked to, and stopped', async (t) => {
+await t.test('a running container supports ps, logs, top, stats, exec, cp and stop', async (t) => {
   const script = "echo started; trap 'exit 3' TERM; while :; do sleep 1; done"
   await must('run', '-d', '--name', 'web', '-p', '8080:80', 'shell:1', 'sh', '-c', script)
   t.match(
@@ -169,7 +175,11 @@ await t.test('a container is looked into, talked to, and stopped', async (t) => 
   t.not(readFileSync(join(directory, 'copy'), 'utf8'), readFileSync('/etc/hostname', 'utf8'))
   await must('cp', 'web:/', join(directory, 'whole'))
   t.equal(readFileSync(join(directory, 'whole/tmp/note'), 'utf8'), 'a note')
-  t.same(readdirSync(join(directory, 'whole/proc')), [], 'what the kernel makes up is no file')
+  t.same(
+    readdirSync(join(directory, 'whole/proc')),
+    [],
+    'the virtual files in /proc are not copied',
+  )
   t.match((await ask('cp', 'web:/proc/version', directory)).stderr, /Could not find the file/)
   await must('exec', 'web', 'ln', '-s', '/tmp', '/way')
   await must('cp', 'web:/way/', join(directory, 'by-docker'))
@@ -187,112 +197,131 @@ await t.test('a container is looked into, talked to, and stopped', async (t) => 
   await must('rm', 'web')
 })
 
-await t.test('a port on one address of the host, and one of a range', async (t) => {
-  const host = lab.host(0)
-  const start = (...ports: readonly string[]) => {
-    const flags = ports.flatMap((port) => ['-p', port])
-    const serve = 'while :; do echo honey | nc -l -p 80; done'
-    return ask('run', '-d', ...flags, 'shell:1', 'sh', '-c', serve)
-  }
-  const started = [await start('127.0.0.1:8081:80', '8090-8091:80'), await start('8090-8091:80')]
-  t.same((await must('ps', '--format', '{{.Ports}}')).split('\n').sort(), [
-    '0.0.0.0:8090->80/tcp, 127.0.0.1:8081->80/tcp',
-    '0.0.0.0:8091->80/tcp',
-  ])
-  const answerOf = async (address: string, port: number): Promise<string> => {
-    const read = `exec 3<>/dev/tcp/${address}/${port} && cat <&3`
-    return (await host.run(['timeout', '5', 'bash', '-c', read])).stdout.trim()
-  }
-  const at = (address: string, port: number) =>
-    waitFor(
-      { what: `answer at ${address}:${port}`, timeoutMs: 10_000 },
-      async () => (await answerOf(address, port)) === 'honey',
+await t.test(
+  'a port can be published on one host address or on a free port of a range',
+  async (t) => {
+    const host = lab.host(0)
+    const start = (...ports: readonly string[]) => {
+      const flags = ports.flatMap((port) => ['-p', port])
+      const serve = 'while :; do echo honey | nc -l -p 80; done'
+      return ask('run', '-d', ...flags, 'shell:1', 'sh', '-c', serve)
+    }
+    const started = [await start('127.0.0.1:8081:80', '8090-8091:80'), await start('8090-8091:80')]
+    t.same((await must('ps', '--format', '{{.Ports}}')).split('\n').sort(), [
+      '0.0.0.0:8090->80/tcp, 127.0.0.1:8081->80/tcp',
+      '0.0.0.0:8091->80/tcp',
+    ])
+    const answerOf = async (address: string, port: number): Promise<string> => {
+      const read = `exec 3<>/dev/tcp/${address}/${port} && cat <&3`
+      return (await host.run(['timeout', '5', 'bash', '-c', read])).stdout.trim()
+    }
+    const at = (address: string, port: number) =>
+      waitFor(
+        { what: `response from ${address}:${port}`, timeoutMs: 10_000 },
+        async () => (await answerOf(address, port)) === 'honey',
+      )
+    for (const port of [8081, 8090, 8091]) await at('127.0.0.1', port)
+    await at(host.address, 8090)
+    t.equal(await answerOf(host.address, 8081), '', 'the port is closed on other addresses')
+    for (const [port, why] of [
+      ['8090-8091:80', /Bind for 0.0.0.0:8090-8091 failed: port is already allocated/],
+      ['127.0.0.1:8081:80', /Bind for 127.0.0.1:8081 failed: port is already allocated/],
+      ['192.0.2.9:80:80', /listen tcp4 192.0.2.9:80: bind: cannot assign requested address/],
+    ] as const) {
+      t.match(await start(port), { code: 125, stderr: why })
+    }
+    await must('rm', '--force', ...(await must('ps', '--all', '--quiet')).split('\n'))
+    t.ok(started.every(({ code }) => code === 0))
+  },
+)
+
+await t.test(
+  'local networks resolve names, assign addresses and are isolated from each other',
+  async (t) => {
+    const id = await must('network', 'create', '--label', 'a=b', 'app')
+    const subnet = ['--subnet', '10.66.0.0/24', '--ip-range', '10.66.0.128/30', '--internal']
+    await must('network', 'create', ...subnet, 'back')
+    t.same(
+      (await must('network', 'ls', '--format', '{{.Name}} {{.Driver}} {{.Scope}}'))
+        .split('\n')
+        .sort(),
+      [
+        'app bridge local',
+        'back bridge local',
+        'bridge bridge local',
+        'host host local',
+        'none null local',
+      ],
     )
-  for (const port of [8081, 8090, 8091]) await at('127.0.0.1', port)
-  await at(host.address, 8090)
-  t.equal(await answerOf(host.address, 8081), '', 'not on any other')
-  for (const [port, why] of [
-    ['8090-8091:80', /Bind for 0.0.0.0:8090-8091 failed: port is already allocated/],
-    ['127.0.0.1:8081:80', /Bind for 127.0.0.1:8081 failed: port is already allocated/],
-    ['192.0.2.9:80:80', /listen tcp4 192.0.2.9:80: bind: cannot assign requested address/],
-  ] as const) {
-    t.match(await start(port), { code: 125, stderr: why })
-  }
-  await must('rm', '--force', ...(await must('ps', '--all', '--quiet')).split('\n'))
-  t.ok(started.every(({ code }) => code === 0))
-})
+    t.match((await ask('network', 'create', 'app')).stderr, /network with name app already exists/)
+    t.match(
+      (await ask('network', 'create', '--subnet', '10.66.0.0/16', 'x')).stderr,
+      /Pool overlaps/,
+    )
 
-await t.test('networks of this node alone: names, addresses, and apart from others', async (t) => {
-  const id = await must('network', 'create', '--label', 'a=b', 'app')
-  const subnet = ['--subnet', '10.66.0.0/24', '--ip-range', '10.66.0.128/30', '--internal']
-  await must('network', 'create', ...subnet, 'back')
-  t.same(
-    (await must('network', 'ls', '--format', '{{.Name}} {{.Driver}} {{.Scope}}'))
-      .split('\n')
-      .sort(),
-    [
-      'app bridge local',
-      'back bridge local',
-      'bridge bridge local',
-      'host host local',
-      'none null local',
-    ],
-  )
-  t.match((await ask('network', 'create', 'app')).stderr, /network with name app already exists/)
-  t.match((await ask('network', 'create', '--subnet', '10.66.0.0/16', 'x')).stderr, /Pool overlaps/)
+    const start = (name: string, ...flags: readonly string[]) =>
+      must('run', '-d', '--name', name, ...flags, 'shell:1', 'sleep', '1000')
+    await start('db', '--network', 'app', '--network-alias', 'store')
+    await start('web', '--network', id.slice(0, 6))
+    await start('hidden', '--network', 'back')
+    await start('fixed', '--network', 'back', '--ip', '10.66.0.9')
+    const reaches = async (from: string, to: string): Promise<boolean> =>
+      (await ask('exec', from, 'ping', '-c', '1', '-W', '2', to)).code === 0
+    for (const [from, to] of [
+      ['web', 'db'],
+      ['web', 'store'],
+      ['db', 'web'],
+      ['fixed', 'hidden'],
+    ] as const) {
+      t.ok(await reaches(from, to), `${from} reaches ${to}`)
+    }
+    t.match(await must('exec', 'hidden', 'ip', 'addr'), /inet 10\.66\.0\.1(28|29|30|31)\/24/)
+    t.notOk(await reaches('web', 'fixed'), 'the name does not resolve on another network')
+    t.notOk(await reaches('web', '10.66.0.9'), 'the address is unreachable from another network')
+    const once = ['run', '--rm', '--network', 'app', 'shell:1']
+    t.equal(
+      (await ask(...once, 'ping', '-c', '1', 'db')).code,
+      0,
+      'names resolve as soon as a container starts',
+    )
+    const tuned = ['--network', 'name=app,driver-opt=a=b']
+    t.match(await ask('run', '--rm', ...tuned, 'shell:1', 'true'), {
+      code: 0,
+      stderr: /DriverOpts is discarded/,
+    })
 
-  const start = (name: string, ...flags: readonly string[]) =>
-    must('run', '-d', '--name', name, ...flags, 'shell:1', 'sleep', '1000')
-  await start('db', '--network', 'app', '--network-alias', 'store')
-  await start('web', '--network', id.slice(0, 6))
-  await start('hidden', '--network', 'back')
-  await start('fixed', '--network', 'back', '--ip', '10.66.0.9')
-  const reaches = async (from: string, to: string): Promise<boolean> =>
-    (await ask('exec', from, 'ping', '-c', '1', '-W', '2', to)).code === 0
-  for (const [from, to] of [
-    ['web', 'db'],
-    ['web', 'store'],
-    ['db', 'web'],
-    ['fixed', 'hidden'],
-  ] as const) {
-    t.ok(await reaches(from, to), `${from} reaches ${to}`)
-  }
-  t.match(await must('exec', 'hidden', 'ip', 'addr'), /inet 10\.66\.0\.1(28|29|30|31)\/24/)
-  t.notOk(await reaches('web', 'fixed'), 'its name is not known there')
-  t.notOk(await reaches('web', '10.66.0.9'), 'nor is there a way')
-  const once = ['run', '--rm', '--network', 'app', 'shell:1']
-  t.equal((await ask(...once, 'ping', '-c', '1', 'db')).code, 0, 'from its first moment')
-  const tuned = ['--network', 'name=app,driver-opt=a=b']
-  t.match(await ask('run', '--rm', ...tuned, 'shell:1', 'true'), {
-    code: 0,
-    stderr: /DriverOpts is discarded/,
-  })
+    await must('network', 'connect', 'back', 'web')
+    t.ok(await reaches('web', 'fixed'))
+    t.match(
+      await must(
+        'network',
+        'inspect',
+        '--format',
+        '{{range .Containers}}{{.Name}} {{end}}',
+        'back',
+      ),
+      /^(?=.*web)(?=.*hidden)(?=.*fixed)/,
+    )
+    await must('network', 'disconnect', 'back', 'web')
+    t.notOk(await reaches('web', 'fixed'))
+    t.match((await ask('network', 'rm', 'app')).stderr, /network app id \w+ has active endpoints/)
 
-  await must('network', 'connect', 'back', 'web')
-  t.ok(await reaches('web', 'fixed'))
-  t.match(
-    await must('network', 'inspect', '--format', '{{range .Containers}}{{.Name}} {{end}}', 'back'),
-    /^(?=.*web)(?=.*hidden)(?=.*fixed)/,
-  )
-  await must('network', 'disconnect', 'back', 'web')
-  t.notOk(await reaches('web', 'fixed'))
-  t.match((await ask('network', 'rm', 'app')).stderr, /network app id \w+ has active endpoints/)
+    await agent.host.powerOff()
+    await agent.host.powerOn()
+    await agent.start()
+    await must('start', 'web', 'db')
+    t.ok(await reaches('web', 'db'), 'the network still works after a power cycle')
+    await must('rm', '--force', 'db', 'web', 'hidden', 'fixed')
+    t.match(
+      await must('network', 'prune', '--force', '--filter', 'label=a=b'),
+      /^Deleted Networks:\napp$/,
+    )
+    await must('network', 'rm', 'back')
+    t.equal(await must('network', 'ls', '--filter', 'type=custom', '--quiet'), '')
+  },
+)
 
-  await agent.host.powerOff()
-  await agent.host.powerOn()
-  await agent.start()
-  await must('start', 'web', 'db')
-  t.ok(await reaches('web', 'db'), 'also after this machine was off')
-  await must('rm', '--force', 'db', 'web', 'hidden', 'fixed')
-  t.match(
-    await must('network', 'prune', '--force', '--filter', 'label=a=b'),
-    /^Deleted Networks:\napp$/,
-  )
-  await must('network', 'rm', 'back')
-  t.equal(await must('network', 'ls', '--filter', 'type=custom', '--quiet'), '')
-})
-
-await t.test('one that cannot be started says why, and leaves nothing with --rm', async (t) => {
+await t.test('a container that cannot start reports the reason, and --rm removes it', async (t) => {
   const ended = await ask('run', '--rm', '--log-driver', 'syslog', 'shell:1', 'true')
   t.match(ended, { code: 125, stderr: /no log driver named 'syslog'/ })
   t.match(
@@ -304,7 +333,7 @@ await t.test('one that cannot be started says why, and leaves nothing with --rm'
   t.match(await must('run', '--rm', '--mac-address', mac, 'shell:1', 'ip', 'link'), mac)
 })
 
-await t.test('files are copied while it does not run, too', async (t) => {
+await t.test('files can be copied to and from a container that is not running', async (t) => {
   writeFileSync(join(directory, 'word'), 'from outside')
   await must('create', '--name', 'still', 'shell:1', 'sh', '-c', 'cat /tmp/word; echo new > /out')
   await must('cp', join(directory, 'word'), 'still:/tmp/word')
@@ -319,7 +348,7 @@ await t.test('files are copied while it does not run, too', async (t) => {
 })
 
 await t.test(
-  'files that are copied into it leave its mounts and folders as they are',
+  'copying files into a container does not overwrite its mounts or directories',
   async (t) => {
     const source = join(directory, 'source')
     writeFileSync(source, 'of the host')
@@ -343,7 +372,7 @@ await t.test(
   },
 )
 
-await t.test('containers are found, and named, as with Docker', async (t) => {
+await t.test('container filters and name validation behave as in Docker', async (t) => {
   await must('network', 'create', 'own')
   const start = (name: string, ...flags: readonly string[]): Promise<string> =>
     must('run', '-d', '--name', name, ...flags, 'shell:1', 'sh', '-c', 'sleep 1000')
@@ -372,32 +401,35 @@ await t.test('containers are found, and named, as with Docker', async (t) => {
   await must('volume', 'rm', '--force', 'data')
 })
 
-await t.test('all that it says is heard, however much and slowly', async (t) => {
+await t.test('a slow reader receives all of a large output', async (t) => {
   const cli = `docker --host ${agent.url} run --rm shell:1 seq 1 9000000`
   const heard = await run('bash', ['-c', `${cli} | (sleep 1; md5sum)`], { timeoutMs: 60_000 })
   const said = await run('bash', ['-c', 'seq 1 9000000 | md5sum'], { timeoutMs: 60_000 })
   t.equal(heard.stdout, said.stdout)
 })
 
-await t.test('what it says is heard where no log is kept', async (t) => {
+await t.test('docker run prints the output even with the log driver none', async (t) => {
   const args = ['run', '--name', 'mute', '--log-driver', 'none', 'shell:1', 'echo', 'hello']
   t.equal(await must(...args), 'hello')
   t.match((await ask('logs', 'mute')).stderr, /logging driver does not support reading/)
   await must('rm', 'mute')
 })
 
-await t.test('a container finds its host, and has its names on its network', async (t) => {
-  const host = ['--add-host', 'host.docker.internal:host-gateway']
-  const look = ['shell:1', 'sh', '-c', 'hostname; cat /etc/hosts; ip route']
-  const text = await must('run', '--rm', ...host, ...look)
-  const [, gateway = 'none'] = /^default via (\S+)/m.exec(text) ?? []
-  t.match(text, `${gateway}\thost.docker.internal\n`)
-  const onHost = await must('run', '--rm', '--network', 'host', ...look)
-  const names = await lab.host(0).run(['cat', '/etc/hosts'])
-  t.match(onHost, `${lab.host(0).name}\n${names.stdout.trimEnd()}`)
-})
+await t.test(
+  "a container resolves host-gateway, and gets the host's names on the host network",
+  async (t) => {
+    const host = ['--add-host', 'host.docker.internal:host-gateway']
+    const look = ['shell:1', 'sh', '-c', 'hostname; cat /etc/hosts; ip route']
+    const text = await must('run', '--rm', ...host, ...look)
+    const [, gateway = 'none'] = /^default via (\S+)/m.exec(text) ?? []
+    t.match(text, `${gateway}\thost.docker.internal\n`)
+    const onHost = await must('run', '--rm', '--network', 'host', ...look)
+    const names = await lab.host(0).run(['cat', '/etc/hosts'])
+    t.match(onHost, `${lab.host(0).name}\n${names.stdout.trimEnd()}`)
+  },
+)
 
-await t.test('what takes room is told, and cleared away', async (t) => {
+await t.test('system df reports disk usage, and system prune frees the space', async (t) => {
   await must('run', '--name', 'full', 'shell:1', 'sh', '-c', 'yes | head -c 3000000 > /big')
   t.match(await must('ps', '--all', '--size', '--format', '{{.Size}}'), /^3(\.\d+)?MB \(virtual/)
   await must('volume', 'create', 'unused')
@@ -408,11 +440,11 @@ await t.test('what takes room is told, and cleared away', async (t) => {
   await must('volume', 'rm', '--force', 'unused')
 })
 
-await t.test('volumes with a name go by a clear word', async (t) => {
+await t.test('named volumes are pruned only on explicit request', async (t) => {
   await checkVolumePrune(t, { socket: agent.socket, image: 'shell:1' })
 })
 
-await t.test('a paused container is told from others, and can be stopped', async (t) => {
+await t.test('a paused container is shown as paused and can be stopped', async (t) => {
   await must('run', '-d', '--name', 'still', 'shell:1', 'sleep', '1000')
   await must('pause', 'still')
   t.match(await must('ps', '--format', '{{.State}} {{.Status}}'), /^paused Up .*\(Paused\)$/)
@@ -423,7 +455,7 @@ await t.test('a paused container is told from others, and can be stopped', async
   await must('rm', 'still')
 })
 
-await t.test('events tell whether it is healthy', async (t) => {
+await t.test('events report changes in the health of a container', async (t) => {
   const ofSwarm = lab
     .host(0)
     .start('swarm-events', ['docker', '--host', agent.url, 'events', '--filter', 'scope=swarm'])
@@ -449,10 +481,10 @@ await t.test('events tell whether it is healthy', async (t) => {
   await awaitWords('health_status: unhealthy well\n')
   await must('rm', '--force', 'well')
   await awaitWords('die well\n')
-  t.notMatch(ofSwarm.log(), 'well', 'those of containers are local')
+  t.notMatch(ofSwarm.log(), 'well', 'container events are not in the swarm scope')
 })
 
-await t.test('limits are changed while it runs', async (t) => {
+await t.test('resource limits can be changed while a container runs', async (t) => {
   await must('run', '-d', '--name', 'small', '--memory', '64m', 'shell:1', 'sleep', '1000')
   const format =
     '{{.HostConfig.Memory}} {{.HostConfig.PidsLimit}} {{.HostConfig.RestartPolicy.Name}}'
@@ -469,7 +501,7 @@ await t.test('limits are changed while it runs', async (t) => {
   await must('rm', '--force', 'small')
 })
 
-await t.test('containers are started again as their policy says', async (t) => {
+await t.test('containers are restarted according to their restart policy', async (t) => {
   const command = ['shell:1', 'sh', '-c', 'echo >> /starts; wc -l < /starts; exit 3']
   const run = (name: string, policy: string, ...args: readonly string[]): Promise<string> =>
     must('run', '-d', '--name', name, '--restart', policy, ...args)
@@ -477,12 +509,16 @@ await t.test('containers are started again as their policy says', async (t) => {
     must('inspect', '--format', '{{.State.Status}} {{.RestartCount}}', name)
   const awaitState = (name: string, state: RegExp): Promise<boolean> =>
     waitFor(
-      { what: `${name} that is ${state}`, timeoutMs: 30_000, describe: () => look(name) },
+      {
+        what: `container ${name} in state ${state}`,
+        timeoutMs: 30_000,
+        describe: () => look(name),
+      },
       async () => state.test(await look(name)),
     )
   await run('thrice', 'on-failure:3', ...command)
   await awaitState('thrice', /^exited 3$/)
-  t.equal(await must('logs', 'thrice'), '1\n2\n3\n4', 'on the same files')
+  t.equal(await must('logs', 'thrice'), '1\n2\n3\n4', 'restarts keep the file system')
   await run('ever', 'unless-stopped', ...command)
   await awaitState('ever', /^\w+ [2-9]$/)
   await must('stop', '--time', '0', 'ever')
@@ -502,7 +538,7 @@ await t.test('containers are started again as their policy says', async (t) => {
   await must('rm', '--force', 'thrice', 'ever', 'up', 'down', 'always', 'never')
 })
 
-await t.test('what is not offered is said by its name', async (t) => {
+await t.test('the error for an unsupported feature names the feature', async (t) => {
   const cases: readonly (readonly [readonly string[], RegExp])[] = [
     [['run', '--pid', 'host', 'shell:1'], /HostConfig.PidMode "host" is not offered/],
     [

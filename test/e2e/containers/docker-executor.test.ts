@@ -85,7 +85,7 @@ function textOf(entry: LogEntry): string {
   return new TextDecoder().decode(entry.data)
 }
 
-t.test('the node describes itself', async (t) => {
+t.test('describe returns the hostname, platform, resources and plugins of the node', async (t) => {
   const description = await open(t).describe(soon())
   t.match(description, {
     hostname: 'n1',
@@ -98,7 +98,7 @@ t.test('the node describes itself', async (t) => {
   t.strictSame(types, ['Log', 'Network', 'Volume'])
 })
 
-t.test('a task from its making to its removal', async (t) => {
+t.test('a task can be prepared, started, stopped and removed', async (t) => {
   const executor = open(t)
   const events = watch(t, executor)
   const port = {
@@ -109,7 +109,7 @@ t.test('a task from its making to its removal', async (t) => {
   } as const
   const task = makeTask({ image: web, env: ['A=b'] }, { ports: [port] })
   const { containerId } = await executor.prepare(task, soon())
-  t.strictSame(await executor.prepare(task, soon()), { containerId }, 'twice is once')
+  t.strictSame(await executor.prepare(task, soon()), { containerId }, 'prepare is idempotent')
   t.match(await executor.list(soon()), [{ taskId: task.id, containerId, state: 'created' }])
 
   const started = await executor.start(task, soon())
@@ -119,8 +119,8 @@ t.test('a task from its making to its removal', async (t) => {
     addresses: [/^172\./],
     hasHealthCheck: false,
   })
-  t.equal(started.ports.length, 1, 'IPv4 and IPv6 are one')
-  t.strictSame(await executor.start(task, soon()), started, 'twice is once')
+  t.equal(started.ports.length, 1, 'the IPv4 and IPv6 bindings count as one port')
+  t.strictSame(await executor.start(task, soon()), started, 'start is idempotent')
   const page = await waitFor({ what: 'page', timeoutMs: 10_000 }, () =>
     host.fetch('http://127.0.0.1:9500/'),
   )
@@ -155,17 +155,20 @@ t.test('a task from its making to its removal', async (t) => {
   ])
 })
 
-t.test('a task without an image is rejected with the cause first', async (t) => {
-  const executor = open(t)
-  const task = makeTask({ image: 'does/not:exist' })
-  await t.rejects(executor.prepare(task, soon()), {
-    code: 'not-found',
-    message: /^registry-1.docker.io refuses connections: /,
-  })
-  t.strictSame(await executor.list(soon()), [])
-})
+t.test(
+  'a task whose image cannot be pulled is rejected with a message that starts with the cause',
+  async (t) => {
+    const executor = open(t)
+    const task = makeTask({ image: 'does/not:exist' })
+    await t.rejects(executor.prepare(task, soon()), {
+      code: 'not-found',
+      message: /^registry-1.docker.io refuses connections: /,
+    })
+    t.strictSame(await executor.list(soon()), [])
+  },
+)
 
-t.test('what the engine refuses leaves no container', async (t) => {
+t.test('a rejected task leaves no container behind', async (t) => {
   const executor = open(t)
   const mounts = [{ type: 'bind', source: '/not/there', target: '/x' }] as const
   await t.rejects(executor.prepare(makeTask({ image: shell, mounts }), soon()), {
@@ -179,16 +182,19 @@ t.test('what the engine refuses leaves no container', async (t) => {
   t.strictSame(await executor.list(soon()), [])
 })
 
-t.test('a command that is not there fails to start, and says so', async (t) => {
-  const executor = open(t)
-  const task = makeTask({ image: shell, command: ['/no/such/program'] })
-  await t.rejects(run(t, executor, task), {
-    code: 'engine',
-    message: /^starting container failed: .*\/no\/such\/program: no such file or directory/,
-  })
-})
+t.test(
+  'a task with a missing command fails to start, and the error names the command',
+  async (t) => {
+    const executor = open(t)
+    const task = makeTask({ image: shell, command: ['/no/such/program'] })
+    await t.rejects(run(t, executor, task), {
+      code: 'engine',
+      message: /^starting container failed: .*\/no\/such\/program: no such file or directory/,
+    })
+  },
+)
 
-t.test('a host port that is taken fails to start', async (t) => {
+t.test('a task fails to start if its host port is in use', async (t) => {
   const executor = open(t)
   const ports = [
     { protocol: 'tcp', targetPort: 8080, publishedPort: 9501, publishMode: 'host' },
@@ -200,7 +206,7 @@ t.test('a host port that is taken fails to start', async (t) => {
   })
 })
 
-t.test('exit codes', async (t) => {
+t.test('wait returns the exit code of the container', async (t) => {
   const executor = open(t)
   for (const exitCode of [0, 1, 42, 255]) {
     const task = script(`exit ${exitCode}`)
@@ -209,7 +215,7 @@ t.test('exit codes', async (t) => {
   }
 })
 
-t.test('a task that has ended is not started again', async (t) => {
+t.test('a task that has exited is not started again', async (t) => {
   const executor = open(t)
   const task = script('echo once; exit 3')
   await run(t, executor, task)
@@ -219,7 +225,7 @@ t.test('a task that has ended is not started again', async (t) => {
   t.strictSame((await logsOf(executor, task)).map(textOf), ['once\n'])
 })
 
-t.test('a task that eats more than its memory is named as killed for it', async (t) => {
+t.test('a task that exceeds its memory limit is reported as OOM-killed', async (t) => {
   const executor = open(t)
   const events = watch(t, executor)
   const limits = { memoryBytes: 20 * 1024 * 1024 }
@@ -234,7 +240,7 @@ t.test('a task that eats more than its memory is named as killed for it', async 
   t.strictSame(events.slice(1), [{ type: 'exited', taskId: task.id, exit }])
 })
 
-t.test('what the spec says holds inside the container', async (t) => {
+t.test('the settings of the spec take effect inside the container', async (t) => {
   const executor = open(t)
   const look = [
     'echo "$0 $1 | $A | $(pwd) | $(id -u):$(id -g) $(id -G) | $(hostname)"',
@@ -312,7 +318,7 @@ t.test('what the spec says holds inside the container', async (t) => {
   t.equal(limits, '500000000 67108864 33554432')
 })
 
-t.test('a process killed from outside is an exit like any other', async (t) => {
+t.test('a process that is killed from outside is reported as an ordinary exit', async (t) => {
   const executor = open(t)
   const task = script('sleep 1000')
   const { container } = await run(t, executor, task)
@@ -321,7 +327,7 @@ t.test('a process killed from outside is an exit like any other', async (t) => {
   t.strictSame(await ended, { exitCode: 137, isOomKilled: false })
 })
 
-t.test('health is told as it changes', async (t) => {
+t.test('changes in health are reported as events', async (t) => {
   const executor = open(t)
   const events = watch(t, executor)
   const health = {
@@ -343,7 +349,7 @@ t.test('health is told as it changes', async (t) => {
   t.strictSame(seen(), ['healthy', 'unhealthy'])
 })
 
-t.test('a stop takes the grace of who ignores it, and no longer', async (t) => {
+t.test('a container that ignores the stop signal is killed after the grace period', async (t) => {
   const executor = open(t)
   const task = makeTask({ image: shell, command: ['sleep', '1000'] })
   await run(t, executor, task)
@@ -363,7 +369,7 @@ t.test('the stop signal of the task is sent', async (t) => {
   t.match(await executor.wait(task.id, soon()), { exitCode: 9 })
 })
 
-t.test('another agent of the same node takes over what is there', async (t) => {
+t.test('a new agent on the same node adopts the existing containers', async (t) => {
   const first = open(t)
   const task = script('sleep 1000')
   await first.prepare(task, soon())
@@ -377,7 +383,7 @@ t.test('another agent of the same node takes over what is there', async (t) => {
   t.strictSame(await second.list(soon()), [])
 })
 
-t.test('containers of others are not touched', async (t) => {
+t.test('the executor ignores containers that do not belong to its node', async (t) => {
   const mine = open(t)
   const other = open(t, asId<NodeId>('node0000000000000000000b2'))
   const task = script('sleep 1000')
@@ -395,10 +401,10 @@ t.test('containers of others are not touched', async (t) => {
   t.teardown(() => mustDocker(cli, 'rm', '--force', taskName(named)))
   await t.rejects(mine.prepare(named, soon()), { code: 'conflict', message: /docker rm -f web/ })
   await other.remove(task.id, soon())
-  t.strictSame(events, [{ type: 'connected' }], 'and nothing is heard of them')
+  t.strictSame(events, [{ type: 'connected' }], 'no events are reported for those containers')
 })
 
-t.test('giving up a prepare leaves no container', async (t) => {
+t.test('aborting prepare leaves no container behind', async (t) => {
   const executor = open(t)
   for (const delayMs of [0, 5, 10, 15, 20, 25, 30, 35, 40, 50, 60, 80]) {
     const task = script('true')
@@ -414,7 +420,7 @@ t.test('giving up a prepare leaves no container', async (t) => {
   }
 })
 
-t.test('logs: both streams, times, tail, since', async (t) => {
+t.test('logs include both streams and timestamps, and support tail, since and until', async (t) => {
   const executor = open(t)
   // The script prints a pair of lines only after the previous pair is in the log, because a busy
   // engine reorders lines that it reads from both streams together.
@@ -444,7 +450,7 @@ t.test('logs: both streams, times, tail, since', async (t) => {
   t.strictSame(until.map(textOf), ['out 1\n', 'out 2\n'])
 })
 
-t.test('logs of a terminal, and details', async (t) => {
+t.test('logs of a container with a terminal are returned with their details', async (t) => {
   const executor = open(t)
   const args = ['sh', '-c', 'echo one; echo two']
   const task = makeTask(
@@ -458,7 +464,7 @@ t.test('logs of a terminal, and details', async (t) => {
   t.strictSame(entries[0]?.details, { zone: 'east' })
 })
 
-t.test('logs can be followed, and left', async (t) => {
+t.test('logs can be followed, and following can be aborted', async (t) => {
   const executor = open(t)
   const task = script('n=0; while :; do n=$((n+1)); echo $n; sleep 0.05; done')
   await run(t, executor, task)
@@ -474,10 +480,10 @@ t.test('logs can be followed, and left', async (t) => {
 
   const rest = logsOf(executor, task, { follow: true })
   await executor.stop(task, 0, soon())
-  t.ok((await rest).length > 3, 'a follower ends with its task')
+  t.ok((await rest).length > 3, 'following ends when the task stops')
 })
 
-t.test('twenty tasks at once', async (t) => {
+t.test('twenty tasks can be started, stopped and removed concurrently', async (t) => {
   const executor = open(t)
   const tasks = Array.from({ length: 20 }, () => script("trap 'exit 0' TERM; sleep 1000 & wait"))
   const startMs = Date.now()
@@ -493,7 +499,7 @@ t.test('twenty tasks at once', async (t) => {
   t.comment(`and stopped and removed after ${Date.now() - startMs} ms`)
 })
 
-t.test('slow stops run side by side and do not hold up a quick call', async (t) => {
+t.test('slow stops run concurrently and do not delay a fast call', async (t) => {
   const executor = open(t)
   const tasks = Array.from({ length: 6 }, () =>
     makeTask({ image: shell, command: ['sleep', '99'] }),
@@ -505,7 +511,7 @@ t.test('slow stops run side by side and do not hold up a quick call', async (t) 
     await executor.stop(task, 600 * nsPerSecond, soon(60))
     ended += 1
   })
-  await waitFor({ what: 'six signals at once', timeoutMs: 30_000 }, async () => {
+  await waitFor({ what: 'six concurrent stop signals', timeoutMs: 30_000 }, async () => {
     const until = (Date.now() / 1000).toFixed(3)
     const span = ['--since', since, '--until', until, '--filter', 'event=kill']
     const events = await mustDocker(cli, 'events', ...span, '--format', '{{.Actor.ID}}')
@@ -517,37 +523,40 @@ t.test('slow stops run side by side and do not hold up a quick call', async (t) 
   await Promise.all(stops)
 })
 
-t.test('a registry: pulled once for all, by digest not at all, with its password', async (t) => {
-  const registry = await startGuardedRegistry(host)
-  t.teardown(() => registry.daemon.stop())
-  // Older agents stored the credentials without the base64 padding that Docker Engine requires.
-  const registryAuth = registry.auth.replace(/=+$/, '')
-  const image = '127.0.0.1:5000/skep/pulled:1'
-  await mustDocker(cli, 'tag', shell, image)
-  await mustDocker({ ...cli, env: { DOCKER_CONFIG: registry.login } }, 'push', image)
-  const digests = await mustDocker(cli, 'inspect', '--format', '{{index .RepoDigests 0}}', image)
-  await mustDocker(cli, 'rmi', image)
+t.test(
+  'tasks share one authenticated pull, and an image that is present by digest is not pulled',
+  async (t) => {
+    const registry = await startGuardedRegistry(host)
+    t.teardown(() => registry.daemon.stop())
+    // Older agents stored the credentials without the base64 padding that Docker Engine requires.
+    const registryAuth = registry.auth.replace(/=+$/, '')
+    const image = '127.0.0.1:5000/skep/pulled:1'
+    await mustDocker(cli, 'tag', shell, image)
+    await mustDocker({ ...cli, env: { DOCKER_CONFIG: registry.login } }, 'push', image)
+    const digests = await mustDocker(cli, 'inspect', '--format', '{{index .RepoDigests 0}}', image)
+    await mustDocker(cli, 'rmi', image)
 
-  const executor = open(t)
-  await t.rejects(executor.prepare(makeTask({ image }), soon()), {
-    code: 'not-found',
-    message: `127.0.0.1:5000 wants a login for ${image}, or has no such image: check the name, or agent login 127.0.0.1:5000`,
-    detail: { pullFailure: /no basic auth credentials|unauthorized/ },
-  })
-  const tasks = Array.from({ length: 3 }, () => makeTask({ image }, { registryAuth }))
-  await Promise.all(tasks.map((task) => run(t, executor, task)))
-  const pulls =
-    registry.daemon.log().match(/"HEAD \/v2\/skep\/pulled\/manifests\/1 HTTP\/1.1" 200/g)?.length ??
-    0
-  t.equal(pulls, 1, 'three tasks, one pull')
+    const executor = open(t)
+    await t.rejects(executor.prepare(makeTask({ image }), soon()), {
+      code: 'not-found',
+      message: `127.0.0.1:5000 wants a login for ${image}, or has no such image: check the name, or agent login 127.0.0.1:5000`,
+      detail: { pullFailure: /no basic auth credentials|unauthorized/ },
+    })
+    const tasks = Array.from({ length: 3 }, () => makeTask({ image }, { registryAuth }))
+    await Promise.all(tasks.map((task) => run(t, executor, task)))
+    const pulls =
+      registry.daemon.log().match(/"HEAD \/v2\/skep\/pulled\/manifests\/1 HTTP\/1.1" 200/g)
+        ?.length ?? 0
+    t.equal(pulls, 1, 'three tasks share one pull')
 
-  await registry.daemon.stop()
-  await run(t, executor, makeTask({ image: digests }))
-  await run(t, executor, makeTask({ image }, { registryAuth }))
-})
+    await registry.daemon.stop()
+    await run(t, executor, makeTask({ image: digests }))
+    await run(t, executor, makeTask({ image }, { registryAuth }))
+  },
+)
 
 t.test(
-  'a registry that says nothing is asked for the first task, and not for the next',
+  'an unresponsive registry is contacted for the first task but not for the next task',
   async (t) => {
     const asked = join(host.directory, 'asked')
     const answer = ['sh', '-c', `echo >> ${asked}; sleep 99`]
@@ -564,11 +573,11 @@ t.test(
     }
     const first = await prepare()
     t.match(first, /^\n+$/)
-    t.equal(await prepare(), first, 'the silence is remembered')
+    t.equal(await prepare(), first, 'the executor remembers that the registry did not respond')
   },
 )
 
-t.test('an executor that is closed ends its watchers and refuses calls', async (t) => {
+t.test('aborting a watch ends it, and a closed executor rejects calls', async (t) => {
   const executor = open(t)
   const controller = new AbortController()
   const watching = executor.watch(controller.signal)[Symbol.asyncIterator]()

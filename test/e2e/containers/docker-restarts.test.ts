@@ -64,7 +64,7 @@ async function seen(events: readonly ExecutorEvent[], ...types: readonly string[
   )
 }
 
-t.test('with live-restore containers outlive a crash of the engine', async (t) => {
+t.test('with live-restore, containers survive a crash of the engine', async (t) => {
   const { host, engine, executor, events } = await setUp(t, ['--live-restore'])
   const [kept, lost] = [await run(executor), await run(executor)]
   let isEnded = false
@@ -80,13 +80,17 @@ t.test('with live-restore containers outlive a crash of the engine', async (t) =
   await seen(events, 'connected', 'lost')
   t.match(events[1], { reason: new RegExp(`${engine.socket}|ended|closed|reset`) })
   await t.rejects(executor.list(soon()), { code: 'unavailable', message: /does not answer/ })
-  await t.rejects(following, { code: 'unavailable' }, 'who follows the logs is told')
+  await t.rejects(
+    following,
+    { code: 'unavailable' },
+    'a caller that follows the logs gets an error',
+  )
   await host.run(['kill', '-9', String(lost.pid)])
 
   await engine.start()
   await seen(events, 'connected', 'lost', 'connected')
-  t.match(await lostEnd, { isOomKilled: false }, 'an exit that nobody saw is found')
-  t.notOk(isEnded, 'the other is still waited for')
+  t.match(await lostEnd, { isOomKilled: false }, 'an exit during the outage is detected')
+  t.notOk(isEnded, 'the wait for the running task is still pending')
   const states = (await executor.list(soon())).map(({ taskId, state }) => ({ taskId, state }))
   t.equal(states.find((one) => one.taskId === kept.task.id)?.state, 'running')
   t.equal(states.find((one) => one.taskId === lost.task.id)?.state, 'ended')
@@ -96,21 +100,24 @@ t.test('with live-restore containers outlive a crash of the engine', async (t) =
   t.match(await keptEnd, { exitCode: 137 })
 })
 
-t.test('without it they end with the engine, and the executor learns of it', async (t) => {
-  const { engine, executor, events } = await setUp(t, [])
-  const { task } = await run(executor)
-  const ended = executor.wait(task.id, soon())
-  await engine.kill()
-  await seen(events, 'connected', 'lost')
-  await engine.start()
-  await seen(events, 'connected', 'lost', 'connected')
-  t.match(await ended, { exitCode: 7 })
-  t.match(await executor.list(soon()), [{ taskId: task.id, state: 'ended' }])
-  await executor.remove(task.id, soon())
-  t.strictSame(await executor.list(soon()), [])
-})
+t.test(
+  'without live-restore, containers exit after an engine crash and the executor detects it',
+  async (t) => {
+    const { engine, executor, events } = await setUp(t, [])
+    const { task } = await run(executor)
+    const ended = executor.wait(task.id, soon())
+    await engine.kill()
+    await seen(events, 'connected', 'lost')
+    await engine.start()
+    await seen(events, 'connected', 'lost', 'connected')
+    t.match(await ended, { exitCode: 7 })
+    t.match(await executor.list(soon()), [{ taskId: task.id, state: 'ended' }])
+    await executor.remove(task.id, soon())
+    t.strictSame(await executor.list(soon()), [])
+  },
+)
 
-t.test('an engine that is stopped in good order ends its containers', async (t) => {
+t.test('a graceful shutdown of the engine stops its containers', async (t) => {
   const { engine, executor, events } = await setUp(t, [])
   const { task } = await run(executor)
   const ended = executor.wait(task.id, soon())
@@ -122,7 +129,7 @@ t.test('an engine that is stopped in good order ends its containers', async (t) 
   t.match(await executor.list(soon()), [{ taskId: task.id, state: 'ended' }])
 })
 
-t.test('an executor may be there before its engine', async (t) => {
+t.test('an executor can be created before its engine starts', async (t) => {
   const lab = await openLab({ hosts: 1 })
   t.teardown(() => lab.close())
   const host = lab.host(0)

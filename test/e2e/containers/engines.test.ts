@@ -179,7 +179,7 @@ async function checkImages(t: Test, stage: Stage): Promise<void> {
     await awaitWord(name, 'old', 1)
     await must(manager, 'service', 'update', '--detach', '--force', name)
     await awaitWord(name, 'old', 2)
-    t.equal(transfers(to, name), 1, 'it was sent once')
+    t.equal(transfers(to, name), 1, 'the image was transferred once')
     const next = await build(from, `${name}:1`, 'new')
     const newer = from === manager ? `${name}:1` : `${name}:1@${next}`
     await must(manager, 'service', 'update', '--detach', '--force', '--image', newer, name)
@@ -213,7 +213,7 @@ async function checkPinnedImage(t: Test, { manager, worker }: Stage): Promise<vo
     const words = ['service', 'ps', '--filter', 'desired-state=running', 'pinned']
     return /Running \d|Running (about|less)/i.test(await must(manager, ...words))
   })
-  t.equal(transfers(worker, 'shop/web'), 1, 'it was sent once')
+  t.equal(transfers(worker, 'shop/web'), 1, 'the image was transferred once')
   await must(manager, 'service', 'rm', 'pinned')
 }
 
@@ -234,7 +234,7 @@ async function checkContainers(t: Test, { manager, api }: Stage): Promise<void> 
     path: '/v1.44/networks/create',
     body: { Name: 'one' },
   })
-  t.equal(again.status, 409, 'a name is not given twice')
+  t.equal(again.status, 409, 'a duplicate network name is rejected')
 
   const settings = Object.fromEntries(names.map((name) => [name, {}]))
   const many = await create('many', { NetworkingConfig: { EndpointsConfig: settings } })
@@ -259,21 +259,28 @@ async function checkContainers(t: Test, { manager, api }: Stage): Promise<void> 
 
   await must(manager, 'rm', '--force', 'many')
   const past = ['--since', '10m', '--until', '0s', '--format', '{{.Action}}']
-  await waitFor({ what: 'events of a whole life', timeoutMs: 10_000 }, async () => {
+  await waitFor({ what: 'create, start, die and destroy events', timeoutMs: 10_000 }, async () => {
     const actions = await must(manager, 'events', '--filter', 'container=many', ...past)
     return ['create', 'start', 'die', 'destroy'].every((one) => actions.split('\n').includes(one))
   })
 }
 
 for (const engine of engines) {
-  await t.test(`the engine of Debian ${engine.release}`, async (t) => {
+  await t.test(`the agent works with the Docker Engine of Debian ${engine.release}`, async (t) => {
     t.setTimeout(840_000)
     const stage = await openStage(t, engine)
-    await t.test('overlay networks, secrets, and ports from outside', (t) => checkOverlay(t, stage))
-    await t.test('containers on several networks, guards, events', (t) => checkContainers(t, stage))
-    await t.test('images between nodes', (t) => checkImages(t, stage))
-    await t.test('an image that is pinned to its digest', (t) => checkPinnedImage(t, stage))
-    await t.test('prune of volumes', (t) =>
+    await t.test('overlay networks, secrets and published ports work', (t) =>
+      checkOverlay(t, stage),
+    )
+    await t.test(
+      'containers join several networks, honor mount restrictions and emit events',
+      (t) => checkContainers(t, stage),
+    )
+    await t.test('images are transferred between nodes', (t) => checkImages(t, stage))
+    await t.test('an image that is pinned to its digest runs without the registry', (t) =>
+      checkPinnedImage(t, stage),
+    )
+    await t.test('volume prune removes only the expected volumes', (t) =>
       checkVolumePrune(t, { socket: stage.manager.agent.socket, image: shell }),
     )
   })

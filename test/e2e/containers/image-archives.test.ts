@@ -48,7 +48,7 @@ function layerOf(image: StoredImage): string {
 }
 
 await t.test(
-  'an archive of docker save is found by its name and id, top layer first',
+  'an image from docker save is found by name and ID, and lists its top layer first',
   async (t) => {
     const { store, reopen } = await makeStore(t)
     const base = tarOf([
@@ -69,12 +69,16 @@ await t.test(
       )
       t.match(image?.config, { cmd: ['sh'], env: ['A=b'], healthcheck: { test: ['CMD', 'true'] } })
     }
-    t.equal(store.find(loaded?.image.id.slice(7, 19) ?? '')?.id, loaded?.image.id, 'by its id')
+    t.equal(
+      store.find(loaded?.image.id.slice(7, 19) ?? '')?.id,
+      loaded?.image.id,
+      'the image is found by a prefix of its ID',
+    )
     t.equal(store.find('web:3'), undefined)
   },
 )
 
-await t.test('owners, modes, links and times are those of the archive', async (t) => {
+await t.test('owners, modes, links and timestamps are preserved from the archive', async (t) => {
   const { store } = await makeStore(t)
   const image = await importLayer(store, [
     { path: './', isDirectory: true, mode: 0o751 },
@@ -88,13 +92,17 @@ await t.test('owners, modes, links and times are those of the archive', async (t
   const su = statSync(`${directory}/bin/su`)
   t.strictSame([su.mode & 0o7777, su.uid, su.gid, su.nlink, su.mtimeMs], [0o4755, 7, 7, 2, 0])
   t.equal(statSync(`${directory}/bin`).mode & 0o7777, 0o1777)
-  t.equal(statSync(`${directory}/bin`).mtimeMs, 0, 'what was put into a folder does not show')
+  t.equal(
+    statSync(`${directory}/bin`).mtimeMs,
+    0,
+    'adding files does not change the timestamp of a directory',
+  )
   t.equal(statSync(directory).mode & 0o7777, 0o751)
   t.equal(readlinkSync(`${directory}/bin/abs`), '/etc/passwd')
   t.equal(readFileSync(`${directory}/usr/lib/x/deep`, 'utf8'), 'deep')
 })
 
-await t.test('what a layer takes away becomes a sign for overlayfs', async (t) => {
+await t.test('a file that a layer deletes becomes an overlayfs whiteout', async (t) => {
   const { store } = await makeStore(t)
   const image = await importLayer(store, [
     { path: 'etc/', isDirectory: true },
@@ -110,7 +118,7 @@ await t.test('what a layer takes away becomes a sign for overlayfs', async (t) =
   t.strictSame(readdirSync(layerOf(image)).sort(), ['etc', 'var'])
 })
 
-await t.test('a link on the way is followed inside of the layer only', async (t) => {
+await t.test('a symbolic link in a path is resolved only inside the layer', async (t) => {
   const { store, directory } = await makeStore(t)
   const outside = join(directory, '../outside')
   mkdirSync(outside)
@@ -131,10 +139,13 @@ await t.test('a link on the way is followed inside of the layer only', async (t)
 })
 
 const bad: readonly { readonly what: string; readonly members: readonly TarMember[] }[] = [
-  { what: 'a name that leads out', members: [{ path: '../../outside', content: 'x' }] },
-  { what: 'a name that leads out later', members: [{ path: 'a/../../../outside', content: 'x' }] },
+  { what: 'a path that escapes the layer', members: [{ path: '../../outside', content: 'x' }] },
   {
-    what: 'a hard link to a file outside',
+    what: 'a path that escapes the layer after a directory',
+    members: [{ path: 'a/../../../outside', content: 'x' }],
+  },
+  {
+    what: 'a hard link to a file outside the layer',
     members: [{ path: 'shadow', link: '../../../../../../../etc/shadow', type: '1' }],
   },
   {
@@ -149,7 +160,7 @@ const bad: readonly { readonly what: string; readonly members: readonly TarMembe
     ],
   },
   {
-    what: 'a ring of links',
+    what: 'a loop of symbolic links',
     members: [
       { path: 'a', link: 'b' },
       { path: 'b', link: 'a' },
@@ -157,27 +168,27 @@ const bad: readonly { readonly what: string; readonly members: readonly TarMembe
     ],
   },
   {
-    what: 'a file in a file',
+    what: 'a file whose parent is a regular file',
     members: [
       { path: 'a', content: 'x' },
       { path: 'a/b', content: 'x' },
     ],
   },
   {
-    what: 'folders without end',
+    what: 'deeply nested directories',
     members: [
       { path: 'a/'.repeat(49), isDirectory: true },
       { path: 'a/'.repeat(49).slice(0, -1), type: 'L' },
     ],
   },
   {
-    what: 'a file with holes that ends before its pieces',
+    what: 'a truncated sparse file',
     members: [{ path: 'a', type: 'S', content: 'x' }],
   },
-  { what: 'a member of a type that nobody knows', members: [{ path: 'a', type: 'Q' }] },
+  { what: 'a member of an unknown type', members: [{ path: 'a', type: 'Q' }] },
 ]
 
-await t.test('hostile archives are refused, and nothing stays', async (t) => {
+await t.test('malicious archives are rejected and leave no files behind', async (t) => {
   const { store, directory } = await makeStore(t)
   for (const { what, members } of bad) {
     await t.rejects(
@@ -194,7 +205,7 @@ await t.test('hostile archives are refused, and nothing stays', async (t) => {
   t.strictSame(readdirSync(`${directory}/incoming`), [])
 })
 
-await t.test('devices are left out, and links to them', async (t) => {
+await t.test('device files and hard links to them are skipped', async (t) => {
   const { store } = await makeStore(t)
   const image = await importLayer(store, [
     { path: 'sda', type: '4' },
@@ -206,7 +217,7 @@ await t.test('devices are left out, and links to them', async (t) => {
   t.strictSame(readdirSync(layerOf(image)), ['a'])
 })
 
-await t.test('a file with holes comes as tar writes it, and is saved again', async (t) => {
+await t.test('a sparse file is loaded from every tar format and can be saved again', async (t) => {
   const { store } = await makeStore(t)
   const { store: other } = await makeStore(t)
   const work = mkdtempSync(`${tmpdir()}/skep-holes-`)
@@ -232,16 +243,16 @@ await t.test('a file with holes comes as tar writes it, and is saved again', asy
   const image = store.find('holes:1')
   for (const [at, directory] of (image?.layers.toReversed() ?? []).entries()) {
     const format = formats[at]
-    t.ok((layers[at]?.length ?? size) < size, `${format}: tar has left holes out`)
+    t.ok((layers[at]?.length ?? size) < size, `${format}: tar has omitted the holes`)
     t.ok(readFileSync(`${directory}/holes`).equals(expected), format)
     t.equal(readFileSync(`${directory}/next`, 'utf8'), 'next')
-    t.ok(statSync(`${directory}/holes`).blocks * 512 < size, 'the disk has them, too')
+    t.ok(statSync(`${directory}/holes`).blocks * 512 < size, 'the extracted file is sparse too')
   }
   const [again] = await other.load(store.save(['holes:1']), { signal })
   t.equal(again?.image.id, image?.id)
 })
 
-await t.test('an archive whose files have holes themselves is read', async (t) => {
+await t.test('an archive that stores its layers as sparse files is loaded', async (t) => {
   const { store } = await makeStore(t)
   const work = mkdtempSync(`${tmpdir()}/skep-holes-`)
   t.teardown(() => rmSync(work, { recursive: true, force: true }))
@@ -259,7 +270,7 @@ await t.test('an archive whose files have holes themselves is read', async (t) =
 })
 
 await t.test(
-  'an archive is read however it is compressed, and as slowly as it comes',
+  'an archive is loaded with any compression, even if it arrives a few bytes at a time',
   async (t) => {
     const { store } = await makeStore(t)
     const layer = tarOf([{ path: 'a', content: Buffer.alloc(100_000, 'a') }])
@@ -269,7 +280,7 @@ await t.test(
     const ways: readonly [string, (bytes: Uint8Array) => Uint8Array][] = [
       ['xz', pack('xz -c')],
       ['bzip2', pack('bzip2 -c')],
-      ['zstd with frames to be skipped, as of pzstd', (bytes) => framed(frame, bytes)],
+      ['zstd with skippable frames, as pzstd writes', (bytes) => framed(frame, bytes)],
       ['gzip', gzipSync],
     ]
     for (const [at, [what, packed]] of ways.entries()) {
@@ -293,7 +304,7 @@ function framed(frame: Uint8Array, bytes: Uint8Array): Uint8Array {
 }
 
 await t.test(
-  'a folder that a layer does not describe is as the layers below have it',
+  'a directory without an entry in its layer inherits its mode and owner from lower layers',
   async (t) => {
     const { store } = await makeStore(t)
     const base = tarOf([
@@ -326,7 +337,7 @@ await t.test(
   },
 )
 
-await t.test('what is older than 1970 is of 1970', async (t) => {
+await t.test('a timestamp before 1970 is clamped to 1970', async (t) => {
   const { store } = await makeStore(t)
   const work = mkdtempSync(`${tmpdir()}/skep-old-`)
   t.teardown(() => rmSync(work, { recursive: true, force: true }))
@@ -340,7 +351,7 @@ await t.test('what is older than 1970 is of 1970', async (t) => {
 /** Archives recorded by scripts/lab/archive-fixtures.ts, which describes their contents. */
 const recorded = join(import.meta.dirname, '../fixtures/image-archives.tar.gz')
 
-await t.test('archives of all tools are read', async (t) => {
+await t.test('archives written by other image tools are loaded', async (t) => {
   const { store } = await makeStore(t)
   const work = mkdtempSync(`${tmpdir()}/skep-tools-`)
   t.teardown(() => rmSync(work, { recursive: true, force: true }))
@@ -429,7 +440,7 @@ function savedByOldEngine(layers: readonly Uint8Array[], form: 'first' | 'later'
   return tarOf(members.sort((one, other) => (one.path < other.path ? -1 : 1)))
 }
 
-await t.test('archives of engines from 1.10 to 19.03 are read', async (t) => {
+await t.test('archives from Docker 1.10 to 19.03 are loaded', async (t) => {
   // Old Go versions included the file type in the mode field.
   const base = tarOf([{ path: 'one', content: '1', mode: 0o100644 }])
   const [top, empty] = [tarOf([{ path: 'two', content: '2' }]), tarOf([])]
@@ -443,11 +454,11 @@ await t.test('archives of engines from 1.10 to 19.03 are read', async (t) => {
     t.hasStrict(child?.image.config, { cmd: ['sh'], entrypoint: [], env: [], volumes: [] })
     const { store: other } = await makeStore(t)
     const [again] = await other.load(store.save(['shop/web:2']), { signal })
-    t.equal(again?.image.id, child?.image.id, 'and can be given to other nodes')
+    t.equal(again?.image.id, child?.image.id, 'the image can be transferred to other nodes')
   }
 })
 
-await t.test('an archive that is larger than allowed ends at the limit', async (t) => {
+await t.test('an archive that exceeds the size or entry limit is rejected', async (t) => {
   const limits = { bytesMax: 1024 * 1024, entriesMax: 1_000 }
   const { store } = await makeStore(t, { limits })
   const bomb = tarOf([{ path: 'zeros', content: Buffer.alloc(8 * 1024 * 1024) }])
@@ -457,7 +468,7 @@ await t.test('an archive that is larger than allowed ends at the limit', async (
   }
 })
 
-await t.test('an archive that breaks off, or is not what it says, is refused', async (t) => {
+await t.test('a truncated or corrupt archive is rejected', async (t) => {
   const { store } = await makeStore(t)
   const layer = tarOf([{ path: 'a', content: Buffer.alloc(100_000, 'abc') }])
   const archive = savedImage({ layers: [layer], names: ['web:1'] })
@@ -480,20 +491,23 @@ await t.test('an archive that breaks off, or is not what it says, is refused', a
   })
 })
 
-await t.test('whoever gives up leaves nothing, and others go on', async (t) => {
-  const { store, directory } = await makeStore(t)
-  const leaving = new AbortController()
-  const many = tarOf(Array.from({ length: 3_000 }, (_, at) => ({ path: `f${at}`, content: 'x' })))
-  const given = store.import(inPieces(many), { signal: leaving.signal })
-  const other = store.import(inPieces(tarOf([{ path: 'a', content: 'x' }])), { signal })
-  void setTimeout(60).then(() => leaving.abort(new Error('enough')))
-  await t.rejects(given, { message: 'enough' })
-  t.strictSame(readdirSync(layerOf(await other)), ['a'])
-  await importLayer(store, [{ path: 'b', content: 'x' }])
-  t.equal(readdirSync(`${directory}/layers`).length, 2)
-})
+await t.test(
+  'an aborted import leaves no files behind and does not affect other imports',
+  async (t) => {
+    const { store, directory } = await makeStore(t)
+    const leaving = new AbortController()
+    const many = tarOf(Array.from({ length: 3_000 }, (_, at) => ({ path: `f${at}`, content: 'x' })))
+    const given = store.import(inPieces(many), { signal: leaving.signal })
+    const other = store.import(inPieces(tarOf([{ path: 'a', content: 'x' }])), { signal })
+    void setTimeout(60).then(() => leaving.abort(new Error('enough')))
+    await t.rejects(given, { message: 'enough' })
+    t.strictSame(readdirSync(layerOf(await other)), ['a'])
+    await importLayer(store, [{ path: 'b', content: 'x' }])
+    t.equal(readdirSync(`${directory}/layers`).length, 2)
+  },
+)
 
-await t.test('what is saved is what was loaded, byte for byte of its layers', async (t) => {
+await t.test('saving an image reproduces its layers byte for byte', async (t) => {
   const { store } = await makeStore(t)
   const { store: other } = await makeStore(t)
   const base = tarOf([
@@ -517,7 +531,7 @@ await t.test('what is saved is what was loaded, byte for byte of its layers', as
   t.throws(() => store.save(['none']), { code: 'not-found', message: 'No such image: none' })
 })
 
-await t.test('an image goes with its last name, unless a container has it', async (t) => {
+await t.test('an image is deleted with its last tag, unless a container uses it', async (t) => {
   const { store, directory, reopen } = await makeStore(t)
   const base = tarOf([{ path: 'base', content: 'x' }])
   const top = tarOf([{ path: 'top', content: 'x' }])
@@ -533,7 +547,11 @@ await t.test('an image goes with its last name, unless a container has it', asyn
     { untagged: 'other/web:1' },
   ])
   await store.tag('web:1', 'web:2')
-  await t.rejects(store.remove(id, { isForced: false }), { code: 'conflict' }, 'two tags of one')
+  await t.rejects(
+    store.remove(id, { isForced: false }),
+    { code: 'conflict' },
+    'the image has two tags in one repository',
+  )
   await store.remove('web:2', { isForced: false })
   store.hold(id, 'c1')
   const again = await reopen()
@@ -541,38 +559,45 @@ await t.test('an image goes with its last name, unless a container has it', asyn
     code: 'conflict',
     message: /container c1 is using its referenced image/,
   })
-  t.strictSame((await again.prune(() => true)).removed.length, 2, 'what is held stays')
+  t.strictSame(
+    (await again.prune(() => true)).removed.length,
+    2,
+    'prune keeps the image that is in use',
+  )
   again.release(id, 'c1')
   const removed = await again.remove('web:1', { isForced: false })
   t.strictSame([removed[0], removed[1]], [{ untagged: 'web:1' }, { deleted: id }])
   t.strictSame(again.list(), [])
   await importLayer(again, [{ path: 'a', content: 'x' }])
-  t.equal(readdirSync(`${directory}/layers`).length, 1, 'and its layers')
+  t.equal(readdirSync(`${directory}/layers`).length, 1, 'the layers are deleted too')
 })
 
-await t.test('an agent that is killed at any moment leaves a store that is sound', async (t) => {
-  const { directory, reopen } = await makeStore(t)
-  const program = join(import.meta.dirname, '../../support/programs/image-import.program.ts')
-  const options = ['--disable-warning=ExperimentalWarning', program, directory]
-  let found = 0
-  for (let round = 0; round < 5; round++) {
-    const child = spawn(process.execPath, [...options, String(round)], {
-      stdio: ['ignore', 'pipe', 'inherit'],
-    })
-    // Each round kills the process at a different moment of the fourth import.
-    for (let dots = 0; dots < 3; )
-      dots += ((await once(child.stdout, 'data')) as [Buffer])[0].length
-    await setTimeout(round * 23)
-    child.kill('SIGKILL')
-    await once(child, 'exit')
-    const store = await reopen()
-    for (const { layers, references } of store.list()) {
-      found += 1
-      const [top = '', base = ''] = layers
-      const version = readFileSync(`${top}/last`, 'utf8')
-      t.equal(readdirSync(base).length, 200, `${references}: all files are there`)
-      t.equal(readFileSync(`${base}/f199`, 'utf8'), version)
+await t.test(
+  'the image store stays consistent when the agent is killed at any moment',
+  async (t) => {
+    const { directory, reopen } = await makeStore(t)
+    const program = join(import.meta.dirname, '../../support/programs/image-import.program.ts')
+    const options = ['--disable-warning=ExperimentalWarning', program, directory]
+    let found = 0
+    for (let round = 0; round < 5; round++) {
+      const child = spawn(process.execPath, [...options, String(round)], {
+        stdio: ['ignore', 'pipe', 'inherit'],
+      })
+      // Each round kills the process at a different moment of the fourth import.
+      for (let dots = 0; dots < 3; )
+        dots += ((await once(child.stdout, 'data')) as [Buffer])[0].length
+      await setTimeout(round * 23)
+      child.kill('SIGKILL')
+      await once(child, 'exit')
+      const store = await reopen()
+      for (const { layers, references } of store.list()) {
+        found += 1
+        const [top = '', base = ''] = layers
+        const version = readFileSync(`${top}/last`, 'utf8')
+        t.equal(readdirSync(base).length, 200, `${references}: all files are there`)
+        t.equal(readFileSync(`${base}/f199`, 'utf8'), version)
+      }
     }
-  }
-  t.ok(found > 0, 'something was imported')
-})
+    t.ok(found > 0, 'at least one image was imported')
+  },
+)

@@ -34,7 +34,7 @@ function noise(size: number): Uint8Array {
 
 const auth = Buffer.from(JSON.stringify({ username: 'ann', password: 'secret' })).toString('base64')
 
-await t.test('an image is pulled by its tag, then known by its digest', async (t) => {
+await t.test('an image that was pulled by tag is then found by its digest', async (t) => {
   const registry = await startRegistry(t)
   const { store } = await makeStore(t)
   const digest = registry.push('shop/web', '1', [layerOf('a', 'low'), layerOf('a', 'high')])
@@ -55,16 +55,16 @@ await t.test('an image is pulled by its tag, then known by its digest', async (t
 
   const asked = registry.requests.length
   await store.pull(`${registry.host}/shop/web:1@${digest}`, { signal })
-  t.equal(registry.requests.length, asked, 'what is here by its digest is not asked for')
+  t.equal(registry.requests.length, asked, 'an image that is present by digest causes no request')
   await store.pull(`${registry.host}/shop/web:1`, { signal })
   const since = registry.requests.slice(asked).map(({ line }) => line)
-  t.strictSame(since, ['HEAD /v2/shop/web/manifests/1'], 'a tag that has not moved fetches nothing')
+  t.strictSame(since, ['HEAD /v2/shop/web/manifests/1'], 'an unchanged tag causes no download')
   registry.push('shop/web', '1', [layerOf('a', 'newer')])
   const moved = await store.pull(`${registry.host}/shop/web:1`, { signal })
   t.equal(readFileSync(`${moved.layers[0]}/a`, 'utf8'), 'newer')
 })
 
-await t.test('of an index the manifest for this machine is taken', async (t) => {
+await t.test("a pull selects the manifest for this machine's platform from an index", async (t) => {
   const registry = await startRegistry(t)
   const { store } = await makeStore(t)
   const architecture = process.arch === 'x64' ? 'amd64' : process.arch
@@ -96,7 +96,7 @@ await t.test('of an index the manifest for this machine is taken', async (t) => 
   })
 })
 
-await t.test('a download that breaks off goes on where it was', async (t) => {
+await t.test('an interrupted download resumes where it stopped', async (t) => {
   const layer = layerOf('a', noise(900_000))
   let cuts = 0
   const registry = await startRegistry(t, (request, response) => {
@@ -122,7 +122,7 @@ await t.test('a download that breaks off goes on where it was', async (t) => {
   )
 })
 
-await t.test('a registry that lies is refused, and nothing stays', async (t) => {
+await t.test('corrupt data from a registry is rejected, and no image is stored', async (t) => {
   const layer = layerOf('a', noise(50_000))
   const { store } = await makeStore(t)
   const evil = gzipSync(tarOf([{ path: 'a', content: 'evil' }]))
@@ -156,12 +156,12 @@ await t.test('a registry that lies is refused, and nothing stays', async (t) => 
   await t.rejects(
     store.pull(`${registry.host}/web:1`, { signal }),
     { code: 'damaged-data', message: /unpacks to/ },
-    'a layer that is not the one of the configuration',
+    'the layer does not match the image configuration',
   )
   t.strictSame(store.list(), [])
 })
 
-await t.test('a password is not told to whom a registry leads', async (t) => {
+await t.test('credentials are not sent to the target of a redirect', async (t) => {
   const layer = layerOf('a', 'x')
   const other = await startRegistry(t)
   const registry = await startRegistry(t, (request, response) => {
@@ -184,30 +184,33 @@ await t.test('a password is not told to whom a registry leads', async (t) => {
   t.ok(other.requests.every(({ headers }) => headers.authorization === undefined))
 })
 
-await t.test('a token is fetched where the registry says, and used', async (t) => {
-  const tokens = await startRegistry(t, (request, response) => {
-    const isAnn = request.headers.authorization === `Basic ${btoa('ann:secret')}`
-    response.writeHead(isAnn ? 200 : 401).end(JSON.stringify({ token: 'T1', expires_in: 300 }))
-    return true
-  })
-  const registry = await startRegistry(t, (request, response) => {
-    if (request.headers.authorization === 'Bearer T1' || request.url === '/v2/') return false
-    const realm = `Bearer realm="http://${tokens.host}/token?x=1",service="reg",scope="repository:web:pull"`
-    response.writeHead(401, { 'WWW-Authenticate': realm }).end()
-    return true
-  })
-  registry.push('web', '1', [layerOf('a', 'x')])
-  const { store } = await makeStore(t)
-  await store.pull(`${registry.host}/web:1`, { signal, auth })
-  t.strictSame(
-    tokens.requests.map(({ line }) => line),
-    ['GET /token?x=1&service=reg&scope=repository%3Aweb%3Apull&client_id=skep&account=ann'],
-    'once for all requests',
-  )
-  await t.rejects(store.pull(`${registry.host}/web:1`, { signal }), { code: 'not-found' })
-})
+await t.test(
+  'a token is fetched from the realm that the registry names, and is then used',
+  async (t) => {
+    const tokens = await startRegistry(t, (request, response) => {
+      const isAnn = request.headers.authorization === `Basic ${btoa('ann:secret')}`
+      response.writeHead(isAnn ? 200 : 401).end(JSON.stringify({ token: 'T1', expires_in: 300 }))
+      return true
+    })
+    const registry = await startRegistry(t, (request, response) => {
+      if (request.headers.authorization === 'Bearer T1' || request.url === '/v2/') return false
+      const realm = `Bearer realm="http://${tokens.host}/token?x=1",service="reg",scope="repository:web:pull"`
+      response.writeHead(401, { 'WWW-Authenticate': realm }).end()
+      return true
+    })
+    registry.push('web', '1', [layerOf('a', 'x')])
+    const { store } = await makeStore(t)
+    await store.pull(`${registry.host}/web:1`, { signal, auth })
+    t.strictSame(
+      tokens.requests.map(({ line }) => line),
+      ['GET /token?x=1&service=reg&scope=repository%3Aweb%3Apull&client_id=skep&account=ann'],
+      'one token serves all requests',
+    )
+    await t.rejects(store.pull(`${registry.host}/web:1`, { signal }), { code: 'not-found' })
+  },
+)
 
-await t.test('who is not on this machine nor listed is spoken to with TLS only', async (t) => {
+await t.test('a remote registry requires TLS unless it is listed as insecure', async (t) => {
   const registry = await startRegistry(t, (request, response) => {
     if (!request.url?.includes('/manifests/')) return false
     response.writeHead(302, { Location: 'http://192.0.2.1/steal' }).end()
@@ -220,7 +223,7 @@ await t.test('who is not on this machine nor listed is spoken to with TLS only',
   })
 })
 
-await t.test("Debian's docker-registry gives an image to who has logged in", async (t) => {
+await t.test("Debian's docker-registry serves an image only with valid credentials", async (t) => {
   const directory = mkdtempSync(`${tmpdir()}/skep-registry-`)
   t.teardown(() => rmSync(directory, { recursive: true, force: true }))
   const port = 20_000 + (process.pid % 10_000)
@@ -260,7 +263,7 @@ await t.test("Debian's docker-registry gives an image to who has logged in", asy
 })
 
 await t.test(
-  'images go when a week unused, or when the disk is full; never what is used',
+  'unused images are removed after a week or on a full disk, and used images are kept',
   async (t) => {
     const day = 24 * 3_600_000
     const registry = await startRegistry(t)
@@ -335,7 +338,7 @@ await t.test(
 )
 
 await t.test(
-  'a pull that a full disk ends leaves nothing, and comes when there is room',
+  'a pull that fills the disk leaves no files behind, and succeeds once there is space',
   async (t) => {
     const registry = await startRegistry(t)
     const disk = mkdtempSync(`${tmpdir()}/skep-small-disk-`)
@@ -354,7 +357,7 @@ await t.test(
         code: 'disk-full',
         message: /bytes free, \d+ have to remain .*: make room, with agent image prune --all/,
       })
-      await waitFor({ what: 'nothing left', timeoutMs: 10_000 }, () =>
+      await waitFor({ what: 'removal of the partial download', timeoutMs: 10_000 }, () =>
         ['layers', 'partial', 'incoming'].every(
           (part) => readdirSync(`${directory}/${part}`).length === 0,
         ),

@@ -28,7 +28,7 @@ const base = tarOf([{ path: 'base', content: new Uint8Array(34_000_000) }])
 
 for (const [kind, agent] of Object.entries(agents)) {
   await t.test(
-    `a push to a manager ${kind} Docker costs one login`,
+    `a push to a manager ${kind} Docker needs only one SSH login`,
     { timeout: 140_000 },
     async (t) => {
       await agent.mustCli('init')

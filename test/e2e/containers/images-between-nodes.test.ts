@@ -64,13 +64,16 @@ await t.test('an image of a Docker node runs on nodes without Docker', async (t)
   }
 })
 
-await t.test('an image of a node without Docker runs on all, by its id', async (t) => {
-  const id = await importVersion(bare[0], 'two:1', 'two')
-  await withDocker.mustCli(...create, 'two', `two:1@${id}`)
-  t.strictSame(await saidEverywhere('two'), ['two', 'two', 'two'])
-})
+await t.test(
+  'an image on a node without Docker runs on all nodes when referenced by ID',
+  async (t) => {
+    const id = await importVersion(bare[0], 'two:1', 'two')
+    await withDocker.mustCli(...create, 'two', `two:1@${id}`)
+    t.strictSame(await saidEverywhere('two'), ['two', 'two', 'two'])
+  },
+)
 
-await t.test('a name means what it did where the service was made', async (t) => {
+await t.test('an image name is resolved on the node where the service was created', async (t) => {
   await importVersion(withDocker, 'three:1', 'new')
   await importVersion(bare[0], 'three:1', 'old')
   await withDocker.mustCli(...create, 'three', 'three:1')
@@ -85,7 +88,7 @@ function push(host: string, ...words: readonly string[]): Promise<Ended> {
 }
 
 await t.test(
-  'a push brings the layers that are missing, and goes on where it broke off',
+  'a push sends only the missing layers and resumes after an interruption',
   async (t) => {
     const file = (path: string, content: Uint8Array | string) => tarOf([{ path, content }])
     // Image builders often repeat the same empty layer.
@@ -110,8 +113,8 @@ await t.test(
     writeFileSync(path, saved('1'))
     const whole = await push(withDocker.url, '--input', path)
     t.equal(count(whole.stdout, 'Layer already exists'), 2, whole.stdout + whole.stderr)
-    t.equal(count(whole.stdout, 'Pushed'), 3, 'the empty layer is named once')
-    t.equal(await withDocker.mustCli(...parts), '', 'nothing is left')
+    t.equal(count(whole.stdout, 'Pushed'), 3, 'the empty layer is listed once')
+    t.equal(await withDocker.mustCli(...parts), '', 'no partial images remain')
 
     // The next version is pushed from the image store of a machine without Docker.
     await mustDocker({ host: bare[0].url, input: saved('2') }, 'load')
@@ -128,7 +131,7 @@ await t.test(
   },
 )
 
-await t.test('a pushed image of localhost is taken without a warning', async (t) => {
+await t.test('a pushed image under localhost is accepted without a warning', async (t) => {
   await importVersion(bare[0], 'localhost/web:2', 'pushed')
   await push(withDocker.url, '--from', bare[0].url, 'localhost/web:2')
   const words = ['service', 'create', '--detach', '--replicas', '0', '--name', 'local']
@@ -145,7 +148,7 @@ await t.test('a pushed image of localhost is taken without a warning', async (t)
   await withDocker.mustCli('service', 'rm', 'local')
 })
 
-await t.test('one login for all nodes, with Docker and without', async (t) => {
+await t.test('one registry login applies to all nodes, with or without Docker', async (t) => {
   // Each host runs a copy of the registry on its own loopback address, where no TLS certificate is
   // needed.
   const registries = [await startGuardedRegistry(withDocker.host)]
@@ -167,7 +170,7 @@ await t.test('one login for all nodes, with Docker and without', async (t) => {
     const text = await cluster.mustCli('service', 'ps', '--no-trunc', '--format', format, 'private')
     return [...new Set(text.split('\n').filter((line) => line !== ''))].sort()
   }
-  await waitFor({ what: 'refusal on both', timeoutMs: 60_000 }, async () => {
+  await waitFor({ what: 'pull errors on both nodes', timeoutMs: 60_000 }, async () => {
     return (await errors()).length === 2
   })
   const cause = `"${name} wants a login for ${image}, or has no such image: check the name, or agent login ${name}"`
@@ -186,7 +189,7 @@ await t.test('one login for all nodes, with Docker and without', async (t) => {
   const told = JSON.stringify(await cluster.json({ path: '/skep/logins' }))
   t.notMatch(told, /honey|aG9uZXk/)
   const describe = async (): Promise<string> => (await errors()).join('\n')
-  await waitFor({ what: 'tasks on both', timeoutMs: 90_000, describe }, async () => {
+  await waitFor({ what: 'running tasks on both nodes', timeoutMs: 90_000, describe }, async () => {
     return (await cluster.mustCli('service', 'ls')).includes('2/2')
   })
   for (const { daemon } of registries) {

@@ -47,7 +47,7 @@ async function usedKib(): Promise<number> {
 
 const before = await usedKib()
 for (const [what, path] of Object.entries({ unpacked: packed, 'put on the disk': plain })) {
-  t.test(`an image that is too large to be ${what}`, async (t) => {
+  t.test(`an image that is too large to be ${what} is rejected and cleaned up`, async (t) => {
     const { code, stderr } = await agent.cli('image', 'load', '--input', path)
     t.equal(code, 1)
     t.match(
@@ -56,7 +56,7 @@ for (const [what, path] of Object.entries({ unpacked: packed, 'put on the disk':
     )
     await waitFor(
       {
-        what: `as little on the disk as before, ${before} KiB`,
+        what: `disk usage back at ${before} KiB`,
         timeoutMs: 20_000,
         describe: () => must('du', '-ak', join(state, 'runtime/images')),
       },
@@ -66,12 +66,12 @@ for (const [what, path] of Object.entries({ unpacked: packed, 'put on the disk':
   })
 }
 
-t.test('with more room the same image comes', async (t) => {
+t.test('the same image loads once the disk is larger', async (t) => {
   await must('mount', '-o', 'remount,size=256m', state)
   t.equal(await agent.mustCli('image', 'load', '--input', packed), 'Loaded image: big:1')
 })
 
-t.test('images can be removed when not a byte is free', async (t) => {
+t.test('images can be removed when the disk is completely full', async (t) => {
   const ballast = join(state, 'ballast')
   await host.run(['sh', '-c', `cat /dev/zero > ${ballast}`])
   t.match(await must('df', '--output=avail', state), /\n *0\n/)

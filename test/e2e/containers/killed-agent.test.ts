@@ -81,7 +81,7 @@ const remember = (): void => {
  * meantime.
  */
 async function removeAll(): Promise<void> {
-  await waitFor({ what: 'end of all containers', timeoutMs: 30_000 }, async () => {
+  await waitFor({ what: 'removal of all containers', timeoutMs: 30_000 }, async () => {
     const ids = (await must('ps', '--all', '--quiet')).split('\n').filter((id) => id !== '')
     if (ids.length > 0) await docker({ host: agent.url }, 'rm', '--force', ...ids)
     return ids.length === 0
@@ -102,7 +102,7 @@ async function awaitClean(): Promise<void> {
 
 const { links: linksBefore = [] } = await traces()
 
-t.test('killed at any moment, it leaves nothing that it does not know', async (t) => {
+t.test('an agent that is killed at any moment leaves no untracked resources', async (t) => {
   for (const [round, afterMs] of killAfterMs.entries()) {
     const name = `old-${round}`
     await must('run', '-d', '--name', name, 'shell:1', 'sleep', '1000')
@@ -130,24 +130,27 @@ t.test('killed at any moment, it leaves nothing that it does not know', async (t
   await awaitClean()
 })
 
-t.test('without power in the middle, it begins afresh', async () => {
-  await must('run', '-d', '--restart', 'always', '--name', 'kept', 'shell:1', 'sleep', '1002')
-  const busy = Array.from({ length: 4 }, () =>
-    docker({ host: agent.url }, 'run', '-d', 'shell:1', 'sleep', '1003'),
-  )
-  await sleep(100)
-  await host.powerOff()
-  await Promise.all(busy)
-  remember()
-  await host.powerOn()
-  await agent.start()
-  const what = { what: 'container that is kept', timeoutMs: 30_000 }
-  await waitFor(what, async () => (await must('ps', '--format', '{{.Names}}')) === 'kept')
-  await removeAll()
-  await awaitClean()
-})
+t.test(
+  'after a power loss during container creation, the agent recovers to a clean state',
+  async () => {
+    await must('run', '-d', '--restart', 'always', '--name', 'kept', 'shell:1', 'sleep', '1002')
+    const busy = Array.from({ length: 4 }, () =>
+      docker({ host: agent.url }, 'run', '-d', 'shell:1', 'sleep', '1003'),
+    )
+    await sleep(100)
+    await host.powerOff()
+    await Promise.all(busy)
+    remember()
+    await host.powerOn()
+    await agent.start()
+    const what = { what: 'restart of the container named kept', timeoutMs: 30_000 }
+    await waitFor(what, async () => (await must('ps', '--format', '{{.Names}}')) === 'kept')
+    await removeAll()
+    await awaitClean()
+  },
+)
 
-t.test('killed, and uninstalled while it is dead, it leaves the host as it was', async (t) => {
+t.test('uninstalling a killed agent restores the original state of the host', async (t) => {
   await must('swarm', 'init')
   await must('network', 'create', '--driver', 'overlay', '--ipv6', 'six')
   const word = join(host.directory, 'word')

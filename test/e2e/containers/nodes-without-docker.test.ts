@@ -95,57 +95,63 @@ function pidsOf(agent: Agent, word: string): readonly string[] {
   })
 }
 
-t.test('a node says what runs its containers', async (t) => {
+t.test('a node reports its container runtime and platform', async (t) => {
   const format = '{{.Description.Engine.EngineVersion}} {{.Description.Platform.OS}}'
   t.match(await one.mustCli('node', 'inspect', 'self', '--format', format), /linux/)
 })
 
-t.test('a service runs on all, and is reached by name, VIP and published port', async (t) => {
-  await one.mustCli('network', 'create', '--driver', 'overlay', '--attachable', 'comb')
-  await one.mustCli(
-    ...['service', 'create', '--detach', '--name', 'web', '--network', 'comb', '--replicas', '3'],
-    ...['--publish', '8080:8080', 'nigelpoulton/ddd-web:1.0'],
-  )
-  const places = await awaitRunning('web', 3)
-  t.same(new Set(places.map((line) => line.split(' ')[1])).size, 3, 'one on each')
-  for (const host of lab.hosts) {
-    const page = await waitFor({ what: `page on ${host.name}`, timeoutMs: 20_000 }, () =>
-      host.fetch(`http://${host.address}:8080/`),
+t.test(
+  'a service runs on all nodes and is reachable by name, VIP and published port',
+  async (t) => {
+    await one.mustCli('network', 'create', '--driver', 'overlay', '--attachable', 'comb')
+    await one.mustCli(
+      ...['service', 'create', '--detach', '--name', 'web', '--network', 'comb', '--replicas', '3'],
+      ...['--publish', '8080:8080', 'nigelpoulton/ddd-web:1.0'],
     )
-    t.match(page, 'ddd-web version 1.0')
-  }
-  const asks = `n=0; while [ $n -lt 9 ]; do wget -qO- http://web:8080/ && n=$((n+1)) || sleep 0.2; done
+    const places = await awaitRunning('web', 3)
+    t.same(new Set(places.map((line) => line.split(' ')[1])).size, 3, 'each node runs one task')
+    for (const host of lab.hosts) {
+      const page = await waitFor({ what: `page on ${host.name}`, timeoutMs: 20_000 }, () =>
+        host.fetch(`http://${host.address}:8080/`),
+      )
+      t.match(page, 'ddd-web version 1.0')
+    }
+    const asks = `n=0; while [ $n -lt 9 ]; do wget -qO- http://web:8080/ && n=$((n+1)) || sleep 0.2; done
     nslookup web | tail -3; nslookup tasks.web | grep -c '^Address'; sleep 1000`
-  await one.mustCli(
-    ...['service', 'create', '--detach', '--name', 'asker', '--network', 'comb'],
-    ...['skep/shell:1', 'sh', '-c', asks],
-  )
-  const text = await waitFor(
-    {
-      what: 'nine pages by name',
-      timeoutMs: 60_000,
-      describe: async () => (await one.cli('service', 'logs', 'asker')).stdout,
-    },
-    async () => {
-      const logs = await one.mustCli('service', 'logs', 'asker')
-      return (logs.match(/ddd-web version/g)?.length ?? 0) >= 9 ? logs : undefined
-    },
-  )
-  const hosts = new Set([...text.matchAll(/version 1\.0 on (\S+)</g)].map((match) => match[1]))
-  t.equal(hosts.size, 3, 'all three tasks have answered')
-})
+    await one.mustCli(
+      ...['service', 'create', '--detach', '--name', 'asker', '--network', 'comb'],
+      ...['skep/shell:1', 'sh', '-c', asks],
+    )
+    const text = await waitFor(
+      {
+        what: 'nine pages by name',
+        timeoutMs: 60_000,
+        describe: async () => (await one.cli('service', 'logs', 'asker')).stdout,
+      },
+      async () => {
+        const logs = await one.mustCli('service', 'logs', 'asker')
+        return (logs.match(/ddd-web version/g)?.length ?? 0) >= 9 ? logs : undefined
+      },
+    )
+    const hosts = new Set([...text.matchAll(/version 1\.0 on (\S+)</g)].map((match) => match[1]))
+    t.equal(hosts.size, 3, 'all three tasks have responded')
+  },
+)
 
-t.test('the agent is killed: containers go on, and are known again', async (t) => {
-  const before = pidsOf(one, '"web.')
-  await one.kill()
-  t.match(await lab.host(1).fetch(`http://${lab.host(1).address}:8080/`), 'ddd-web')
-  await one.start()
-  await awaitRunning('web', 3)
-  t.same(pidsOf(one, '"web.'), before, 'the same containers')
-  t.match(await one.mustCli('service', 'logs', 'web'), /listening on :8080/)
-})
+t.test(
+  'containers keep running when the agent is killed, and the next agent adopts them',
+  async (t) => {
+    const before = pidsOf(one, '"web.')
+    await one.kill()
+    t.match(await lab.host(1).fetch(`http://${lab.host(1).address}:8080/`), 'ddd-web')
+    await one.start()
+    await awaitRunning('web', 3)
+    t.same(pidsOf(one, '"web.'), before, 'the containers were not replaced')
+    t.match(await one.mustCli('service', 'logs', 'web'), /listening on :8080/)
+  },
+)
 
-t.test('a machine loses its power: its tasks begin afresh', async (t) => {
+t.test('tasks run again after their machine loses power', async (t) => {
   const before = pidsOf(two, '"web.')
   await two.host.powerOff()
   await two.host.powerOn()
@@ -157,7 +163,7 @@ t.test('a machine loses its power: its tasks begin afresh', async (t) => {
   t.equal(before.length, 1)
 })
 
-t.test('a port of the host leads to the task there', async (t) => {
+t.test('a host-mode port reaches the task on that node', async (t) => {
   await one.mustCli(
     ...['service', 'create', '--detach', '--name', 'door', '--mode', 'global'],
     ...['--publish', 'mode=host,published=9090,target=8080', 'nigelpoulton/ddd-web:1.0'],
@@ -166,10 +172,14 @@ t.test('a port of the host leads to the task there', async (t) => {
   for (const host of lab.hosts) {
     t.match(await lab.host(0).fetch(`http://${host.address}:9090/`), 'ddd-web')
   }
-  t.match(await lab.host(0).fetch('http://127.0.0.1:9090/'), 'ddd-web', 'on loopback too')
+  t.match(
+    await lab.host(0).fetch('http://127.0.0.1:9090/'),
+    'ddd-web',
+    'the port also works on loopback',
+  )
 })
 
-t.test('scaled, updated and removed, it leaves nothing', async (t) => {
+t.test('a service that is scaled and removed leaves no containers or links behind', async (t) => {
   await one.mustCli('service', 'scale', '--detach', 'web=5')
   await awaitRunning('web', 5)
   await one.mustCli('service', 'rm', 'web', 'asker', 'door')

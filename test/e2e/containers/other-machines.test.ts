@@ -28,28 +28,35 @@ function runThere(how: {
   return ended
 }
 
-t.test("with SELinux, secrets lie on a tmpfs that Docker's containers may read", async (t) => {
-  const directory = mkdtempSync(join(tmpdir(), 'skep-label-'))
-  t.teardown(() => rmSync(directory, { recursive: true }))
-  const mountsWith = (shell: string): readonly string[] =>
-    runThere({
-      shell: `mount -t tmpfs none /sys/fs; ${shell}`,
-      before: 'strace -qq -s 200 -e trace=mount -e signal=none',
-      program: `
+t.test(
+  "with SELinux, secrets are stored on a tmpfs that Docker's containers may read",
+  async (t) => {
+    const directory = mkdtempSync(join(tmpdir(), 'skep-label-'))
+    t.teardown(() => rmSync(directory, { recursive: true }))
+    const mountsWith = (shell: string): readonly string[] =>
+      runThere({
+        shell: `mount -t tmpfs none /sys/fs; ${shell}`,
+        before: 'strace -qq -s 200 -e trace=mount -e signal=none',
+        program: `
         import { mountMemory } from './agent/base/memory-directory.ts'
         mountMemory(${JSON.stringify(directory)})`,
-    })
-      .stderr.trim()
-      .split('\n')
-  const mounts = mountsWith('mkdir /sys/fs/selinux; echo 1 >/sys/fs/selinux/enforce')
-  // This is the SELinux type that moby gives its secrets (daemon/container_operations_unix.go),
-  // without the container's categories.
-  t.match(mounts[0], 'context=\\"system_u:object_r:container_file_t:s0\\"')
-  t.match(mounts.at(-1), / = 0$/, 'a kernel that does not know the label mounts without it')
-  t.notMatch(mountsWith(':').join(), 'context=')
-})
+      })
+        .stderr.trim()
+        .split('\n')
+    const mounts = mountsWith('mkdir /sys/fs/selinux; echo 1 >/sys/fs/selinux/enforce')
+    // This is the SELinux type that moby gives its secrets (daemon/container_operations_unix.go),
+    // without the container's categories.
+    t.match(mounts[0], 'context=\\"system_u:object_r:container_file_t:s0\\"')
+    t.match(
+      mounts.at(-1),
+      / = 0$/,
+      'the mount is retried without the label if the kernel rejects it',
+    )
+    t.notMatch(mountsWith(':').join(), 'context=')
+  },
+)
 
-t.test('a container does not see how hot the processors are', async (t) => {
+t.test('a container cannot see the thermal throttling data of the processors', async (t) => {
   const directory = '/sys/devices/system/cpu'
   const { stdout } = runThere({
     shell: `mount -t tmpfs none ${directory}; cd ${directory}

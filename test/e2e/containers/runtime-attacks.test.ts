@@ -69,7 +69,7 @@ const unified = readFileSync('/proc/self/mounts', 'utf8')
   .join('\n')
 
 t.test(
-  'nor where cgroups are of version 2',
+  'the disk and the memory of the host cannot be opened with cgroup v2 either',
   { skip: unified === '' && 'no cgroup2' },
   async (t) => {
     await host.close()
@@ -83,15 +83,18 @@ t.test(
   },
 )
 
-t.test('where devices cannot be kept from a container, it makes none', async (t) => {
-  const cgroups = { ...openCgroups(), canFilterDevices: false }
-  const other = openTestRuntime({}, { cgroups })
-  t.teardown(() => other.close())
-  const { output } = await runToEnd(other.executor, script(readDisk))
-  t.match(output, /mknod: \/tmp\/disk: Operation not permitted/)
-})
+t.test(
+  'a container cannot create device files if the host cannot filter device access',
+  async (t) => {
+    const cgroups = { ...openCgroups(), canFilterDevices: false }
+    const other = openTestRuntime({}, { cgroups })
+    t.teardown(() => other.close())
+    const { output } = await runToEnd(other.executor, script(readDisk))
+    t.match(output, /mknod: \/tmp\/disk: Operation not permitted/)
+  },
+)
 
-t.test('links in an image lead to nothing of the host', async (t) => {
+t.test('symbolic links in an image cannot reach files of the host', async (t) => {
   const up = '../'.repeat(12)
   const evil = openTestRuntime(
     {},
@@ -121,21 +124,24 @@ t.test('links in an image lead to nothing of the host', async (t) => {
   t.same(readdirSync(outside), ['secret'])
 })
 
-t.test('a volume cannot be turned into a way out between two containers', async (t) => {
-  const own = openTestRuntime()
-  t.teardown(() => own.close())
-  const volume = { type: 'volume', source: 'shared', target: '/v' } as const
-  await runToEnd(
-    own.executor,
-    script(`ln -s ${outside} /v/sub; ln -s / /v/root`, { mounts: [volume] }),
-  )
-  for (const subpath of ['sub', 'root', '../../..']) {
-    const task = script('ls /v', { mounts: [{ ...volume, volume: { subpath } }] })
-    await own.executor.prepare(task, soon())
-    await t.rejects(own.executor.start(task, soon()), { message: /volume subpath/ })
-  }
-  t.same(readdirSync(outside), ['secret'])
-})
+t.test(
+  'a link that one container leaves in a volume does not let the next container escape',
+  async (t) => {
+    const own = openTestRuntime()
+    t.teardown(() => own.close())
+    const volume = { type: 'volume', source: 'shared', target: '/v' } as const
+    await runToEnd(
+      own.executor,
+      script(`ln -s ${outside} /v/sub; ln -s / /v/root`, { mounts: [volume] }),
+    )
+    for (const subpath of ['sub', 'root', '../../..']) {
+      const task = script('ls /v', { mounts: [{ ...volume, volume: { subpath } }] })
+      await own.executor.prepare(task, soon())
+      await t.rejects(own.executor.start(task, soon()), { message: /volume subpath/ })
+    }
+    t.same(readdirSync(outside), ['secret'])
+  },
+)
 
 // The following tests replay the classes of publicly reported container escapes against our
 // launcher. Each attack targets a directory that this test created, and all attacks share one
@@ -178,7 +184,7 @@ function range(from: number, to: number): number[] {
 const numbers = range(9, 17)
 const links = `cd /v; for n in ${numbers.join(' ')}; do ln -s /proc/self/fd/$n${outside} x$n; done`
 
-t.test('a working folder does not lead to what the launcher has open', async (t) => {
+t.test('a working directory cannot point to an open file descriptor of the launcher', async (t) => {
   for (const number of [...range(3, 17), ...range(199, 206)]) {
     const dir = `/proc/self/fd/${number}${outside}`
     const said = await attempt(script('cat secret; echo here', { dir }))
@@ -187,35 +193,41 @@ t.test('a working folder does not lead to what the launcher has open', async (t)
   t.match(await attempt(script('pwd', { dir: '/proc/self/cwd' })), /chdir to/)
 })
 
-t.test('nor does one that the container has made a link, at its next start', async (t) => {
-  const { containers } = field.runtime
-  for (const number of range(11, 15)) {
-    const text = `cat secret; cd /; rm -rf /app; ln -s /proc/self/fd/${number}${outside} /app`
-    const task = script(text, { dir: '/app' })
-    const { containerId } = await field.executor.prepare(task, soon())
-    const config = containers.find(containerId)?.config
-    if (config === undefined) throw new Error('the container is not there')
-    // Creates a standalone container, which can be restarted, unlike a task's container.
-    const id = containerId.replace(/^./, (digit) => (digit === '0' ? '1' : '0'))
-    await containers.create({ ...config, id, name: 'again', isDisposable: false })
-    await containers.start(id)
-    t.match(await containers.wait(id, soon()), { exitCode: 0 })
-    await t.rejects(containers.start(id), { message: /chdir to \/app/ }, `descriptor ${number}`)
-    await containers.remove(id, soon())
-    await field.executor.remove(task.id, soon())
-  }
-})
+t.test(
+  'a working directory that the container replaced with a link cannot escape on restart',
+  async (t) => {
+    const { containers } = field.runtime
+    for (const number of range(11, 15)) {
+      const text = `cat secret; cd /; rm -rf /app; ln -s /proc/self/fd/${number}${outside} /app`
+      const task = script(text, { dir: '/app' })
+      const { containerId } = await field.executor.prepare(task, soon())
+      const config = containers.find(containerId)?.config
+      if (config === undefined) throw new Error('the container is not there')
+      // Creates a standalone container, which can be restarted, unlike a task's container.
+      const id = containerId.replace(/^./, (digit) => (digit === '0' ? '1' : '0'))
+      await containers.create({ ...config, id, name: 'again', isDisposable: false })
+      await containers.start(id)
+      t.match(await containers.wait(id, soon()), { exitCode: 0 })
+      await t.rejects(containers.start(id), { message: /chdir to \/app/ }, `descriptor ${number}`)
+      await containers.remove(id, soon())
+      await field.executor.remove(task.id, soon())
+    }
+  },
+)
 
-t.test('nor does one in a volume, for the next container', async (t) => {
-  const mounts = [volumeAt('/v', 'work')]
-  await runToEnd(field.executor, script(links, { mounts }))
-  for (const number of numbers) {
-    const said = await attempt(script('cat secret', { mounts, dir: `/v/x${number}` }))
-    t.match(said, /chdir to \/v\/x/, `descriptor ${number}`)
-  }
-})
+t.test(
+  'a working directory that is a link in a volume cannot escape in the next container',
+  async (t) => {
+    const mounts = [volumeAt('/v', 'work')]
+    await runToEnd(field.executor, script(links, { mounts }))
+    for (const number of numbers) {
+      const said = await attempt(script('cat secret', { mounts, dir: `/v/x${number}` }))
+      t.match(said, /chdir to \/v\/x/, `descriptor ${number}`)
+    }
+  },
+)
 
-t.test('what is mounted below a link in a volume stays inside', async (t) => {
+t.test('a mount point below a link in a volume stays inside the container', async (t) => {
   const source = join(field.directory, 'given')
   writeFileSync(source, 'given')
   const volume = volumeAt('/v', 'links')
@@ -230,7 +242,7 @@ t.test('what is mounted below a link in a volume stays inside', async (t) => {
   t.equal(said, 'given', 'a link that stays inside is followed')
 })
 
-t.test('so do the files that each container has of its own in /etc', async (t) => {
+t.test("the container's generated files in /etc cannot be redirected to the host", async (t) => {
   for (const number of numbers) {
     const link = `ln -sf /proc/self/fd/${number}${outside}/made /v/hosts`
     await runToEnd(field.executor, script(link, { mounts: [volumeAt('/v', 'etc')] }))
@@ -238,10 +250,10 @@ t.test('so do the files that each container has of its own in /etc', async (t) =
     t.same(readdirSync(outside), ['secret'], `descriptor ${number}`)
   }
   const said = await attempt(script('cat /etc/hosts', { mounts: [volumeAt('/etc', 'fine')] }))
-  t.match(said, /localhost/, 'they are seen over a volume')
+  t.match(said, /localhost/, 'the generated files are visible on top of a volume')
 })
 
-t.test('a mount is not led into /proc, nor over the root', async (t) => {
+t.test('a mount cannot be redirected into /proc or onto the root directory', async (t) => {
   const volume = volumeAt('/v', 'led')
   const text = 'cd /v; ln -s /proc/self/attr /proc/sys /proc .; ln -s / root'
   await runToEnd(field.executor, script(text, { mounts: [volume] }))
@@ -257,7 +269,7 @@ t.test('a mount is not led into /proc, nor over the root', async (t) => {
   }
 })
 
-t.test('an image cannot have its own /proc, /dev or /sys', async (t) => {
+t.test('an image cannot replace /proc, /dev or /sys with a link', async (t) => {
   for (const name of ['proc', 'dev', 'sys']) {
     const link = join(field.directory, 'layers/1/files', name)
     symlinkSync('data', link)
@@ -266,35 +278,38 @@ t.test('an image cannot have its own /proc, /dev or /sys', async (t) => {
   }
 })
 
-t.test('what hides the host is no file of the container', async (t) => {
-  const evil = openTestRuntime(
-    { volumes: ['/dev'] },
-    {
-      spoil: (layer) => {
-        mkdirSync(join(layer, 'dev/pts'), { recursive: true })
-        for (const name of ['null', 'console', 'pts/0', 'pts/ptmx']) {
-          symlinkSync('/proc/sys/kernel/core_pattern', join(layer, 'dev', name))
-        }
+t.test(
+  "sensitive paths are masked with the real null device, not with the container's files",
+  async (t) => {
+    const evil = openTestRuntime(
+      { volumes: ['/dev'] },
+      {
+        spoil: (layer) => {
+          mkdirSync(join(layer, 'dev/pts'), { recursive: true })
+          for (const name of ['null', 'console', 'pts/0', 'pts/ptmx']) {
+            symlinkSync('/proc/sys/kernel/core_pattern', join(layer, 'dev', name))
+          }
+        },
       },
-    },
-  )
-  t.teardown(() => evil.close())
-  for (const tty of [false, true]) {
-    const task = script('cat /proc/self/mountinfo; wc -c </proc/keys', { tty })
-    const said = await attempt(task, evil)
-    t.notMatch(said, 'core_pattern')
-    t.match(said, / \/null \/proc\/keys /)
-    t.match(said, /\n0\r?\n$/, 'nothing is in it')
-  }
-})
+    )
+    t.teardown(() => evil.close())
+    for (const tty of [false, true]) {
+      const task = script('cat /proc/self/mountinfo; wc -c </proc/keys', { tty })
+      const said = await attempt(task, evil)
+      t.notMatch(said, 'core_pattern')
+      t.match(said, / \/null \/proc\/keys /)
+      t.match(said, /\n0\r?\n$/, 'the masked file is empty')
+    }
+  },
+)
 
-t.test('it is hidden in /sys of the host too, where that is given to it', async (t) => {
+t.test("sensitive paths are also masked when the host's /sys is bind-mounted", async (t) => {
   const mounts = [{ type: 'bind', source: '/sys', target: '/sys', readOnly: true } as const]
   const said = await attempt(script('grep -c " /sys/firmware ro" /proc/self/mountinfo', { mounts }))
   t.equal(said, existsSync('/sys/firmware') ? '1\n' : '0\n')
 })
 
-t.test('the program that starts others cannot be written to from inside', async (t) => {
+t.test('the launcher executable cannot be overwritten from inside a container', async (t) => {
   const spy = `while [ ! -e /stop ]; do for p in /proc/[0-9]*; do
       case "$(readlink $p/exe)" in /bin/*|'') ;; *) (echo x >$p/exe) 2>/dev/null ;; esac
     done; done`
@@ -311,22 +326,25 @@ t.test('the program that starts others cannot be written to from inside', async 
   t.match(await field.executor.wait(task.id, soon()), { exitCode: 0 })
 })
 
-t.test('an empty volume is filled in itself, wherever others lead its folders', async (t) => {
-  const sub = join(field.directory, 'layers/1/files/data/sub')
-  mkdirSync(sub)
-  t.teardown(() => rmSync(sub, { recursive: true }))
-  for (const number of range(0, 400)) writeFileSync(join(sub, String(number)), 'evil')
-  const lead = `while ! mv /v/sub /v/old 2>/dev/null; do :; done; ln -s ${outside} /v/sub`
-  const waiting = script(lead, { mounts: [volumeAt('/v', 'empty')] })
-  await begin(waiting)
-  const filled = script('ls /data/old | wc -l', { mounts: [volumeAt('/data', 'empty')] })
-  await field.executor.prepare(filled, soon())
-  t.match(await field.executor.wait(waiting.id, soon()), { exitCode: 0 })
-  t.same(readdirSync(outside), ['secret'])
-  t.match(await runToEnd(field.executor, filled), { output: '400\n' })
-})
+t.test(
+  'copying image files into an empty volume is safe while another container swaps links',
+  async (t) => {
+    const sub = join(field.directory, 'layers/1/files/data/sub')
+    mkdirSync(sub)
+    t.teardown(() => rmSync(sub, { recursive: true }))
+    for (const number of range(0, 400)) writeFileSync(join(sub, String(number)), 'evil')
+    const lead = `while ! mv /v/sub /v/old 2>/dev/null; do :; done; ln -s ${outside} /v/sub`
+    const waiting = script(lead, { mounts: [volumeAt('/v', 'empty')] })
+    await begin(waiting)
+    const filled = script('ls /data/old | wc -l', { mounts: [volumeAt('/data', 'empty')] })
+    await field.executor.prepare(filled, soon())
+    t.match(await field.executor.wait(waiting.id, soon()), { exitCode: 0 })
+    t.same(readdirSync(outside), ['secret'])
+    t.match(await runToEnd(field.executor, filled), { output: '400\n' })
+  },
+)
 
-t.test('files copied into a container are its own, whatever it does meanwhile', async (t) => {
+t.test('files that are copied into a container stay inside it while it swaps links', async (t) => {
   const flip = `while [ ! -e /stop ]; do mkdir -p /t/a/b; echo x >/t/a/b/secret; rm -rf /t/a
     ln -s ${outside} /t/a; rm -f /t/a; done`
   const id = await begin(script(flip))
@@ -356,15 +374,13 @@ t.test('files copied into a container are its own, whatever it does meanwhile', 
   t.same(readdirSync(outside), ['secret'])
 })
 
-t.test(
-  'what steers the kernel cannot be written, mounted, or reached by another way',
-  async (t) => {
-    const own = openTestRuntime()
-    t.teardown(() => own.close())
-    const pattern = readFileSync('/proc/sys/kernel/core_pattern', 'utf8')
-    const { output } = await runToEnd(
-      own.executor,
-      script(`
+t.test('kernel settings cannot be written, remounted or reached indirectly', async (t) => {
+  const own = openTestRuntime()
+  t.teardown(() => own.close())
+  const pattern = readFileSync('/proc/sys/kernel/core_pattern', 'utf8')
+  const { output } = await runToEnd(
+    own.executor,
+    script(`
       echo '|/tmp/x' 2>&1 >/proc/sys/kernel/core_pattern
       echo 1 2>&1 >/sys/fs/cgroup/memory/memory.limit_in_bytes
       echo /x 2>&1 >/sys/fs/cgroup/memory/release_agent
@@ -373,47 +389,43 @@ t.test(
       insmod /x 2>&1; swapoff -a 2>&1; reboot -f 2>&1; chroot /proc/1/root ls /containers 2>&1
       ls /proc/1/cwd/..; nsenter -t 1 -m ls 2>&1; kill -0 ${process.pid} 2>&1; date -s 2001-01-01 2>&1
       hostname other 2>&1; echo end`),
-    )
-    t.equal(readFileSync('/proc/sys/kernel/core_pattern', 'utf8'), pattern)
-    t.match(output, /core_pattern: Read-only file system/)
-    t.equal(output.match(/Read-only file system/g)?.length, 3, output)
-    t.match(output, /kill.*No such process/)
-    t.match(output, /date: can't set date: Operation not permitted/)
-    t.match(output, /hostname: sethostname: Operation not permitted\nend\n$/)
-  },
-)
+  )
+  t.equal(readFileSync('/proc/sys/kernel/core_pattern', 'utf8'), pattern)
+  t.match(output, /core_pattern: Read-only file system/)
+  t.equal(output.match(/Read-only file system/g)?.length, 3, output)
+  t.match(output, /kill.*No such process/)
+  t.match(output, /date: can't set date: Operation not permitted/)
+  t.match(output, /hostname: sethostname: Operation not permitted\nend\n$/)
+})
 
-t.test(
-  'who enters a container to start a program cannot be taken hold of from inside',
-  async (t) => {
-    const own = openTestRuntime()
-    t.teardown(() => own.close())
-    const spy = `while [ ! -e /stop ]; do
+t.test('a container cannot access the process that enters it to run a command', async (t) => {
+  const own = openTestRuntime()
+  t.teardown(() => own.close())
+  const spy = `while [ ! -e /stop ]; do
       for p in /proc/[0-9]*; do
         e=$(readlink $p/exe); case "$e" in /bin/*|'') ;; *) echo "$p $e" >>/found ;; esac
         ls $p/fd/3 >/dev/null 2>&1 && [ "$(readlink $p/root)" != / ] && echo "$p root" >>/found
       done; done; cat /found; echo looked`
-    const task = script(spy)
-    await own.executor.prepare(task, soon())
-    await own.executor.start(task, soon())
-    const [container] = own.runtime.containers.list()
-    const { id } = container?.config ?? { id: '' }
-    for (let round = 0; round < 10; round++) {
-      const run = await own.runtime.containers.exec(id, { args: ['true'] })
-      t.equal((await run.ended).exitCode, 0)
-    }
-    await own.runtime.containers.exec(id, { args: ['touch', '/stop'] })
-    await own.executor.wait(task.id, soon())
-    let text = ''
-    const all = { stdout: true, stderr: false, follow: false }
-    for await (const entries of own.executor.logs(task.id, all, soon())) {
-      for (const { data } of entries) text += Buffer.from(data)
-    }
-    t.equal(text, 'looked\n')
-  },
-)
+  const task = script(spy)
+  await own.executor.prepare(task, soon())
+  await own.executor.start(task, soon())
+  const [container] = own.runtime.containers.list()
+  const { id } = container?.config ?? { id: '' }
+  for (let round = 0; round < 10; round++) {
+    const run = await own.runtime.containers.exec(id, { args: ['true'] })
+    t.equal((await run.ended).exitCode, 0)
+  }
+  await own.runtime.containers.exec(id, { args: ['touch', '/stop'] })
+  await own.executor.wait(task.id, soon())
+  let text = ''
+  const all = { stdout: true, stderr: false, follow: false }
+  for await (const entries of own.executor.logs(task.id, all, soon())) {
+    for (const { data } of entries) text += Buffer.from(data)
+  }
+  t.equal(text, 'looked\n')
+})
 
-t.test('a fork bomb and a memory bomb end in their own container', async (t) => {
+t.test('a fork bomb and a memory bomb affect only their own container', async (t) => {
   const own = openTestRuntime()
   t.teardown(() => own.close())
   const limits = { pids: 30, memoryBytes: 48 * 1024 * 1024 }
@@ -434,7 +446,7 @@ t.test('a fork bomb and a memory bomb end in their own container', async (t) => 
   t.equal(execFileSync('echo', ['alive'], { encoding: 'utf8' }), 'alive\n')
 })
 
-t.test('a disk that is full stops neither the program nor the news of its end', async (t) => {
+t.test('a full disk neither stops the program nor loses its exit code', async (t) => {
   const disk = mkdtempSync(join(tmpdir(), 'skep-disk-'))
   // The disk is also mounted noexec, so the launcher has to run from memory.
   execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=12m,noexec', 'skep-test', disk])
@@ -456,7 +468,7 @@ t.test('a disk that is full stops neither the program nor the news of its end', 
     for (const { data } of entries) text += Buffer.from(data)
   }
   t.match(text, /^first\n/)
-  t.match(text, /\nlast\n$/, 'the log is whole again once there is room')
+  t.match(text, /\nlast\n$/, 'logging resumes once there is space')
 })
 
 /** Makes the system calls fail with ENOSYS in this thread and in all processes that it starts. */
@@ -474,7 +486,7 @@ function forget(names: readonly string[]): void {
 }
 
 t.test(
-  'before Linux 5.6 it is the same, but for links in volumes, which are refused',
+  'containers also work before Linux 5.6, except that links in volumes are rejected',
   async (t) => {
     forget(['openat2', 'close_range', 'mount_setattr'])
     const volume = volumeAt('/v', 'old')
@@ -496,7 +508,7 @@ t.test(
   },
 )
 
-t.test('nothing of this host was touched', async (t) => {
+t.test('the attacks have left the host unchanged', async (t) => {
   await field.close()
   t.ok(existsSync('/dev/null') && statSync('/dev/null').uid === 0)
   t.same(

@@ -64,18 +64,21 @@ async function run(task: Task): ReturnType<typeof executor.start> {
 
 /** Returns the response of a TCP server, and retries until the server responds. */
 async function ask(address: string, port: number): Promise<string | undefined> {
-  return await waitFor({ what: `answer of ${address}:${port}`, timeoutMs: 10_000 }, async () => {
-    const socket = connect(port, address)
-    let text = ''
-    socket.on('data', (bytes) => {
-      text += bytes.toString()
-    })
-    await once(socket, 'close')
-    return text.trim() || undefined
-  })
+  return await waitFor(
+    { what: `response from ${address}:${port}`, timeoutMs: 10_000 },
+    async () => {
+      const socket = connect(port, address)
+      let text = ''
+      socket.on('data', (bytes) => {
+        text += bytes.toString()
+      })
+      await once(socket, 'close')
+      return text.trim() || undefined
+    },
+  )
 }
 
-t.test('ports of this host lead to a container, TCP and UDP', async (t) => {
+t.test('host ports forward TCP and UDP to a container', async (t) => {
   const port = (given: Partial<PortConfig>): PortConfig => ({
     protocol: 'tcp',
     targetPort: 80,
@@ -124,13 +127,13 @@ t.test('ports of this host lead to a container, TCP and UDP', async (t) => {
   await run(script('sleep 9', {}, { ports: [port({ publishedPort: 8081 })] }))
 })
 
-t.test('networks are apart, and an internal one has no way out', async (t) => {
+t.test('networks are isolated, and an internal network has no default route', async (t) => {
   const server = script(answer('red'), {}, on(red, 10))
   const started = await run(server)
   t.match(started.endpoints, [
     { mac: '02:42:0a:4d:01:0a', addresses: ['10.77.1.10', 'fd77:1::10'] },
   ])
-  t.equal(await ask('10.77.1.10', 80), 'red', 'this host reaches it')
+  t.equal(await ask('10.77.1.10', 80), 'red', 'the host can reach the container')
   const look = `nc -w 2 10.77.1.10 80 2>&1 || echo no; ping -c1 -W2 fd77:1::10 >/dev/null 2>&1 && echo six
     ip route | grep -c default; head -1 /etc/resolv.conf`
   const near = await runToEnd(executor, script(look, {}, on(red, 11)))
@@ -140,7 +143,7 @@ t.test('networks are apart, and an internal one has no way out', async (t) => {
   await executor.remove(server.id, soon())
 })
 
-t.test('a network brings elements and no rule, and nft reads them back', async (t) => {
+t.test('a new network adds set elements but no rules, and nft can list them', async (t) => {
   const tables = ['ip skep-runtime', 'inet skep-runtime', 'inet skep-forward']
   const list = (): string =>
     tables
@@ -158,35 +161,42 @@ t.test('a network brings elements and no rule, and nft reads them back', async (
   t.notMatch(list(), /sk-grey|sk-green|10\.77\.[45]\./)
 })
 
-t.test('the tables are made anew only where a change of elements would not do', async (t) => {
-  const nft = (words: string): string => execFileSync('nft', ['-a', words], { encoding: 'utf8' })
-  const list = (): string => nft('list table ip skep-runtime')
-  const isAnew = async (change: () => Promise<void>): Promise<boolean> => {
-    const [before] = list().split('\n')
-    await change()
-    return !list().startsWith(`${before}\n`)
-  }
-  const add = (network: RuntimeNetwork) => isAnew(() => runtime.networks.ensure(network))
-  const remove = ({ id }: RuntimeNetwork) =>
-    isAnew(() => runtime.networks.remove(id as NetworkId, []))
-  const green = networkOf('green', 4)
-  t.same([await add(green), await remove(green)], [false, false])
-  const wide = { ...green, subnets: [{ subnet: '10.78.0.0/21', gateway: '10.78.0.1' }] }
-  t.ok(await add(wide), 'a new prefix length')
-  t.match(list(), /ip saddr & 255\.255\.248\.0 .*@subnets-21/)
-  t.ok(await remove(wide))
-  const twin = { ...networkOf('twin', 4), subnets: green.subnets }
-  for (const network of [green, twin]) await add(network)
-  await remove(twin)
-  t.match(list(), /set subnets-24 [^}]*10\.77\.4\.0/, 'the subnet of two stays for the other')
-  nft('flush set ip skep-runtime bridges')
-  t.ok(await remove(green), 'somebody has emptied a set')
-  nft('flush chain ip skep-runtime postrouting')
-  t.ok(await add(green), 'or a chain')
-  await remove(green)
-})
+t.test(
+  'the nftables tables are recreated only if changing set elements is not enough',
+  async (t) => {
+    const nft = (words: string): string => execFileSync('nft', ['-a', words], { encoding: 'utf8' })
+    const list = (): string => nft('list table ip skep-runtime')
+    const isAnew = async (change: () => Promise<void>): Promise<boolean> => {
+      const [before] = list().split('\n')
+      await change()
+      return !list().startsWith(`${before}\n`)
+    }
+    const add = (network: RuntimeNetwork) => isAnew(() => runtime.networks.ensure(network))
+    const remove = ({ id }: RuntimeNetwork) =>
+      isAnew(() => runtime.networks.remove(id as NetworkId, []))
+    const green = networkOf('green', 4)
+    t.same([await add(green), await remove(green)], [false, false])
+    const wide = { ...green, subnets: [{ subnet: '10.78.0.0/21', gateway: '10.78.0.1' }] }
+    t.ok(await add(wide), 'a new prefix length recreates the table')
+    t.match(list(), /ip saddr & 255\.255\.248\.0 .*@subnets-21/)
+    t.ok(await remove(wide))
+    const twin = { ...networkOf('twin', 4), subnets: green.subnets }
+    for (const network of [green, twin]) await add(network)
+    await remove(twin)
+    t.match(
+      list(),
+      /set subnets-24 [^}]*10\.77\.4\.0/,
+      'a shared subnet remains for the other network',
+    )
+    nft('flush set ip skep-runtime bridges')
+    t.ok(await remove(green), 'a flushed set recreates the table')
+    nft('flush chain ip skep-runtime postrouting')
+    t.ok(await add(green), 'a flushed chain recreates the table')
+    await remove(green)
+  },
+)
 
-t.test("a container adds no address and no route to this host's", async (t) => {
+t.test('a container adds no address or route to the host', async (t) => {
   const task = script('sleep 60', {}, on(red, 12))
   await run(task)
   const links = listSysctls('net/ipv6/conf').filter((name) => name.startsWith('sv'))
@@ -195,7 +205,7 @@ t.test("a container adds no address and no route to this host's", async (t) => {
   await executor.remove(task.id, soon())
 })
 
-t.test('a container is plugged into a network while it runs, and out of it', async (t) => {
+t.test('a running container can be connected to a network and disconnected from it', async (t) => {
   const server = script(answer('blue'), {}, on(blue, 20))
   await run(server)
   const task = script(
@@ -224,7 +234,7 @@ t.test('a container is plugged into a network while it runs, and out of it', asy
   await says('none')
 })
 
-t.test('an init hands signals on and buries orphans', async (t) => {
+t.test('the init process forwards signals and reaps orphans', async (t) => {
   const task = script(
     `trap 'exit 5' TERM; (sh -c 'sleep 0.1' & ); sleep 0.3; ps -o stat | grep -c Z; echo ready
     while :; do sleep 0.05; done`,

@@ -29,10 +29,10 @@ const host = openTestRuntime({ env: ['FROM=image', 'GONE=1'], volumes: ['/data']
 const { executor, runtime } = host
 t.teardown(() => host.close())
 
-t.test('a task runs, speaks on both streams, ends, and is removed', async (t) => {
+t.test('a task runs, writes to both streams, exits and is removed', async (t) => {
   const task = script('echo out; echo err >&2; exit 7')
   const { containerId } = await executor.prepare(task, soon())
-  t.same(await executor.prepare(task, soon()), { containerId }, 'a second time it is there')
+  t.same(await executor.prepare(task, soon()), { containerId }, 'prepare is idempotent')
   const started = await executor.start(task, soon())
   t.match(started, { container: { id: containerId }, addresses: [/^172\./], endpoints: [] })
   t.match(await executor.wait(task.id, soon()), { exitCode: 7, isOomKilled: false })
@@ -55,7 +55,7 @@ t.test('a task runs, speaks on both streams, ends, and is removed', async (t) =>
   t.same(await executor.list(soon()), [])
 })
 
-t.test('a container is shut in as one of Docker is', async (t) => {
+t.test('a container is confined like a Docker container', async (t) => {
   const { output } = await runToEnd(
     executor,
     script(
@@ -77,7 +77,7 @@ t.test('a container is shut in as one of Docker is', async (t) => {
   t.match(output, /unshare.*: Operation not permitted/)
 })
 
-t.test('what the agent is to this machine no container inherits', async (t) => {
+t.test("a container does not inherit the agent's OOM score, keyring or limits", async (t) => {
   const before = readFileSync('/proc/self/oom_score_adj', 'utf8')
   writeFileSync('/proc/self/oom_score_adj', '300')
   t.teardown(() => writeFileSync('/proc/self/oom_score_adj', before))
@@ -109,7 +109,7 @@ function addKey(name: string): void {
   checkedSize('its rights', syscall(keyctl, setPermission, BigInt(id), own, 0n, 0n, 0n))
 }
 
-t.test('a program of 32 bits runs, behind the same filter', async (t) => {
+t.test('a 32-bit program runs under the same seccomp filter', async (t) => {
   const path = join(host.directory, 'narrow')
   writeFileSync(path, narrowProgram(), { mode: 0o755 })
   const isKnown = spawnSync(path).stdout.length > 0 // Some kernels cannot run 32-bit programs.
@@ -118,7 +118,7 @@ t.test('a program of 32 bits runs, behind the same filter', async (t) => {
   t.match(output, isKnown ? narrowOutput : /12[67]\n$/)
 })
 
-t.test('a program of 32 bits makes sockets by socketcall, as its C library does', async (t) => {
+t.test('a 32-bit program can create sockets with socketcall, as its C library does', async (t) => {
   const path = join(host.directory, 'socket')
   writeFileSync(path, socketProgram({ family: 2, type: 1 }), { mode: 0o755 })
   const isKnown = spawnSync(path).status === 0
@@ -127,7 +127,7 @@ t.test('a program of 32 bits makes sockets by socketcall, as its C library does'
   t.match(output, isKnown ? /^0\n$/ : /12[67]\n$/)
 })
 
-t.test('only the first create works out the usual filter', async (t) => {
+t.test('the default seccomp filter is computed only for the first container', async (t) => {
   const real = openCgroups()
   let asked = 0
   const cgroups = {
@@ -148,7 +148,7 @@ t.test('only the first create works out the usual filter', async (t) => {
   t.equal(await askedBy(), 0)
 })
 
-t.test('what a spec says is what the program finds', async (t) => {
+t.test('the settings of the spec take effect inside the container', async (t) => {
   mkdirSync(join(host.directory, 'bound'))
   writeFileSync(join(host.directory, 'bound/file'), 'bound\n')
   const task = script(
@@ -193,7 +193,7 @@ t.test('what a spec says is what the program finds', async (t) => {
   ]
   for (const text of wanted) t.match(output, text)
   t.notMatch(output, 'GONE')
-  t.ok(runtime.volumes.find('comb-data'), 'a named volume stays')
+  t.ok(runtime.volumes.find('comb-data'), 'a named volume is kept')
   const bare = {
     type: 'volume',
     source: 'bare',
@@ -203,7 +203,7 @@ t.test('what a spec says is what the program finds', async (t) => {
   t.equal((await runToEnd(executor, script('ls /data', { mounts: [bare] }))).output, '')
 })
 
-t.test('what the host mounts later is seen by who asks for it', async (t) => {
+t.test('a later mount on the host is visible only with mount propagation', async (t) => {
   const directory = join(host.directory, 'later')
   mkdirSync(directory)
   execFileSync('mount', ['-t', 'tmpfs', 'skep-test', directory])
@@ -229,10 +229,10 @@ t.test('what the host mounts later is seen by who asks for it', async (t) => {
   await executor.remove(task.id, soon())
 })
 
-t.test('exit codes are those of Docker', async (t) => {
+t.test('exit codes match those of Docker', async (t) => {
   const codeOf = async (text: string): Promise<number> =>
     (await runToEnd(executor, script(text))).exitCode
-  t.equal(await codeOf('kill -9 $$'), 0, 'nobody kills process 1 from inside')
+  t.equal(await codeOf('kill -9 $$'), 0, 'process 1 cannot be killed from inside')
   const task = script('sleep 100')
   await executor.prepare(task, soon())
   const { container } = await executor.start(task, soon())
@@ -255,7 +255,7 @@ t.test('exit codes are those of Docker', async (t) => {
 })
 
 t.test(
-  'a program with a trap ends in its own way, another is killed after the grace',
+  'a program that handles the stop signal exits cleanly, and others are killed after the grace period',
   async (t) => {
     const polite = script("trap 'echo bye; exit 3' TERM; while :; do sleep 0.05; done")
     const deaf = script('while :; do sleep 1; done')
@@ -273,7 +273,7 @@ t.test(
       const { pid } = runtime.containers.list().find(({ config }) => config.name.endsWith(task.id))
         ?.state ?? { pid: 0 }
       await waitFor(
-        { what: 'its first child', timeoutMs: 20_000 },
+        { what: "the shell's first child process", timeoutMs: 20_000 },
         () => readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8').trim() !== '',
       )
       await executor.stop(task, graceNs, soon())
@@ -283,7 +283,7 @@ t.test(
   },
 )
 
-t.test('limits hold, and an end for want of memory is told', async (t) => {
+t.test('resource limits are enforced, and an OOM kill is reported', async (t) => {
   const greedy = script(
     'dd if=/dev/zero of=/dev/null bs=200M count=1',
     {},
@@ -302,7 +302,7 @@ t.test('limits hold, and an end for want of memory is told', async (t) => {
   t.match((await runToEnd(executor, crowd)).output, /can't fork: Resource temporarily unavailable/)
 })
 
-t.test('what was written is bounded on the disk, and its newest part is there', async (t) => {
+t.test('logs are limited in size and keep the newest output', async (t) => {
   const task = script(
     'seq 1 20000; echo half; printf end',
     {},
@@ -326,14 +326,14 @@ t.test('what was written is bounded on the disk, and its newest part is there', 
   t.equal(await outputOf(executor, task, { tail: 2 }), 'half\nend')
 })
 
-t.test('a follower hears what comes, until the end', async (t) => {
+t.test('following the logs returns all output until the container exits', async (t) => {
   const task = script('for i in 1 2 3; do echo $i; sleep 0.2; done')
   await executor.prepare(task, soon())
   await executor.start(task, soon())
   t.equal(await outputOf(executor, task, { follow: true }), '1\n2\n3\n')
 })
 
-t.test('another program runs in it: with pipes, as another user, on a terminal', async (t) => {
+t.test('exec runs a program with pipes, as another user, or on a terminal', async (t) => {
   const task = script('trap exit TERM; while :; do sleep 0.1; done', { env: ['A=b'] })
   await executor.prepare(task, soon())
   await executor.start(task, soon())
@@ -351,7 +351,7 @@ t.test('another program runs in it: with pipes, as another user, on a terminal',
     })
     const { exitCode, error } = await execution.ended
     await waitFor(
-      { what: 'the end of its output', timeoutMs: 5_000 },
+      { what: 'the end of the output', timeoutMs: 5_000 },
       () => execution.output.destroyed,
     )
     return `${text}${exitCode}${error === undefined ? '' : ` ${error}`}`
@@ -375,7 +375,7 @@ t.test('another program runs in it: with pipes, as another user, on a terminal',
   await executor.stop(task, nsPerSecond, soon())
 })
 
-t.test('a health check decides, and its change is told', async (t) => {
+t.test('a health check determines the health status, and changes are reported', async (t) => {
   const events: string[] = []
   const stop = runtime.onHealth((_, status) => events.push(status))
   const task = script('touch /ok; sleep 1; rm /ok; sleep 100', {
@@ -394,14 +394,14 @@ t.test('a health check decides, and its change is told', async (t) => {
   await executor.remove(task.id, soon())
 })
 
-t.test('nothing is left after many rounds', async () => {
+t.test('creating and removing many containers leaks no resources', async () => {
   for (const { config } of runtime.containers.list())
     await runtime.containers.remove(config.id, soon())
   const links = (...words: string[]): string =>
     execFileSync('ip', ['-o', 'link', 'show', ...words], { encoding: 'utf8' })
   // The kernel removes a namespace's links some time after its last process exits.
   await waitFor(
-    { what: 'end of the earlier links', timeoutMs: 20_000, describe: () => links() },
+    { what: 'removal of the earlier links', timeoutMs: 20_000, describe: () => links() },
     () => links('type', 'veth') === '',
   )
   const count = (): object => ({
@@ -425,64 +425,74 @@ t.test('nothing is left after many rounds', async () => {
   )
 })
 
-t.test('the next agent takes over what runs, and what has ended meanwhile', async (t) => {
-  await host.close()
-  const first = openTestRuntime()
-  const runs = script('echo before; sleep 1; echo after; exit 9')
-  const ends = script('sleep 0.2; exit 8')
-  const dies = script('sleep 100')
-  const old = script('sleep 100')
-  for (const task of [runs, ends, dies, old]) await first.executor.prepare(task, soon())
-  for (const task of [runs, ends, dies, old]) await first.executor.start(task, soon())
-  const all = first.runtime.containers.list()
-  const directoryOf = (task: typeof old): string => {
-    const found = all.find(({ config }) => config.name.endsWith(task.id))
-    return first.runtime.containers.directoryOf(found?.config.id ?? '')
-  }
-  const launcherOf = (task: typeof old): number => Number(readStatus(directoryOf(task))?.launcher)
-  first.runtime.close()
-  // From this point on, no agent watches the containers.
-  for (const task of [dies, old]) process.kill(launcherOf(task), 'SIGKILL')
-  // A different boot ID simulates a reboot since the container started.
-  writeFileSync(join(directoryOf(old), 'boot'), 'another')
-  await waitFor({ what: 'the end of the other', timeoutMs: 10_000 }, () => {
-    const other = all.find(({ config }) => config.name.endsWith(ends.id))
-    return !existsSync(`/proc/${other?.state.pid}`)
-  })
-  const next = first.reopen()
-  t.teardown(() => next.close())
-  t.match(await next.executor.wait(ends.id, soon()), { exitCode: 8 })
-  t.match(await next.executor.wait(dies.id, soon()), { exitCode: 137, error: /killed/ })
-  const anew = { exitCode: 255, error: 'this machine was started anew' }
-  t.match(await next.executor.wait(old.id, soon()), anew)
-  const [found] = (await next.executor.list(soon())).filter(({ taskId }) => taskId === runs.id)
-  t.match(found, { state: 'running' })
-  t.match(await next.executor.wait(runs.id, soon()), { exitCode: 9 })
-  t.equal(await outputOf(next.executor, runs), 'before\nafter\n')
-})
+t.test(
+  'the next agent adopts running containers and containers that exited in the meantime',
+  async (t) => {
+    await host.close()
+    const first = openTestRuntime()
+    const runs = script('echo before; sleep 1; echo after; exit 9')
+    const ends = script('sleep 0.2; exit 8')
+    const dies = script('sleep 100')
+    const old = script('sleep 100')
+    for (const task of [runs, ends, dies, old]) await first.executor.prepare(task, soon())
+    for (const task of [runs, ends, dies, old]) await first.executor.start(task, soon())
+    const all = first.runtime.containers.list()
+    const directoryOf = (task: typeof old): string => {
+      const found = all.find(({ config }) => config.name.endsWith(task.id))
+      return first.runtime.containers.directoryOf(found?.config.id ?? '')
+    }
+    const launcherOf = (task: typeof old): number => Number(readStatus(directoryOf(task))?.launcher)
+    first.runtime.close()
+    // From this point on, no agent watches the containers.
+    for (const task of [dies, old]) process.kill(launcherOf(task), 'SIGKILL')
+    // A different boot ID simulates a reboot since the container started.
+    writeFileSync(join(directoryOf(old), 'boot'), 'another')
+    await waitFor({ what: 'the exit of the short-lived container', timeoutMs: 10_000 }, () => {
+      const other = all.find(({ config }) => config.name.endsWith(ends.id))
+      return !existsSync(`/proc/${other?.state.pid}`)
+    })
+    const next = first.reopen()
+    t.teardown(() => next.close())
+    t.match(await next.executor.wait(ends.id, soon()), { exitCode: 8 })
+    t.match(await next.executor.wait(dies.id, soon()), { exitCode: 137, error: /killed/ })
+    const anew = { exitCode: 255, error: 'this machine was started anew' }
+    t.match(await next.executor.wait(old.id, soon()), anew)
+    const [found] = (await next.executor.list(soon())).filter(({ taskId }) => taskId === runs.id)
+    t.match(found, { state: 'running' })
+    t.match(await next.executor.wait(runs.id, soon()), { exitCode: 9 })
+    t.equal(await outputOf(next.executor, runs), 'before\nafter\n')
+  },
+)
 
-t.test('when the machine goes down, containers end by their own signal and grace', async (t) => {
-  const { executor, reopen } = openTestRuntime()
-  const polite = script('trap "echo asked; exit 0" USR1; while :; do sleep 0.1; done', {
-    stopSignal: 'SIGUSR1',
-  })
-  const deaf = script('trap "" TERM; while :; do sleep 0.1; done', {
-    stopGraceNs: nsPerSecond / 2,
-  })
-  for (const task of [polite, deaf]) {
-    await executor.prepare(task, soon())
-    await executor.start(task, soon())
-  }
-  await executor.stopAll(soon())
-  t.equal(await outputOf(executor, polite), 'asked\n')
-  const late = script('true')
-  await executor.prepare(late, soon())
-  await t.rejects(executor.start(late, soon()), /this machine is being shut down/)
-  const after = reopen()
-  t.teardown(after.close)
-  const exits = (await after.executor.list(soon())).map(({ taskId, exit }) => [taskId, exit])
-  const error = 'this machine was shut down'
-  const found = Object.fromEntries(exits)
-  t.same(found[polite.id], { exitCode: 0, isOomKilled: false, error }, 'no task that has finished')
-  t.same(found[deaf.id], { exitCode: 137, isOomKilled: false, error })
-})
+t.test(
+  'at machine shutdown, containers are stopped with their own signal and grace period',
+  async (t) => {
+    const { executor, reopen } = openTestRuntime()
+    const polite = script('trap "echo asked; exit 0" USR1; while :; do sleep 0.1; done', {
+      stopSignal: 'SIGUSR1',
+    })
+    const deaf = script('trap "" TERM; while :; do sleep 0.1; done', {
+      stopGraceNs: nsPerSecond / 2,
+    })
+    for (const task of [polite, deaf]) {
+      await executor.prepare(task, soon())
+      await executor.start(task, soon())
+    }
+    await executor.stopAll(soon())
+    t.equal(await outputOf(executor, polite), 'asked\n')
+    const late = script('true')
+    await executor.prepare(late, soon())
+    await t.rejects(executor.start(late, soon()), /this machine is being shut down/)
+    const after = reopen()
+    t.teardown(after.close)
+    const exits = (await after.executor.list(soon())).map(({ taskId, exit }) => [taskId, exit])
+    const error = 'this machine was shut down'
+    const found = Object.fromEntries(exits)
+    t.same(
+      found[polite.id],
+      { exitCode: 0, isOomKilled: false, error },
+      'the exit does not count as a completed task',
+    )
+    t.same(found[deaf.id], { exitCode: 137, isOomKilled: false, error })
+  },
+)

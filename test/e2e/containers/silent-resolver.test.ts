@@ -39,28 +39,31 @@ const socket = join(host.directory, 'proxy.sock')
 await once(proxy.listen(socket), 'listening')
 t.teardown(() => proxy.close().closeAllConnections())
 
-t.test('a task on internal networks alone asks the gateway from its first moment', async (t) => {
-  const flags = ['--runtime', 'docker', '--docker-host', `unix://${socket}`]
-  const agent = await startAgent(host, { flags })
-  await agent.mustCli('init')
-  const network = ['network', 'create', '--driver', 'overlay', '--subnet']
-  await agent.mustCli(...network, '10.30.0.0/24', '--internal', 'inner')
-  await agent.mustCli(...network, '10.31.0.0/24', 'outer')
-  const create = ['service', 'create', '--network', 'inner', '--name']
-  await agent.mustCli(...create, 'db', 'skep/shell:1')
-  const script = 'ping -c 1 tasks.db; cat /etc/resolv.conf; echo done; sleep 1000'
-  const outputOf = async (name: string, ...more: readonly string[]): Promise<string> => {
-    await agent.mustCli(...create, name, '--detach', ...more, 'skep/shell:1', 'sh', '-c', script)
-    return waitFor(
-      { what: `the output of ${name}`, timeoutMs: 120_000, everyMs: 500 },
-      async () => {
-        const text = await agent.mustCli('service', 'logs', '--raw', name)
-        return text.includes('done') && text
-      },
-    )
-  }
-  const inside = await outputOf('inside')
-  t.match(inside, 'PING tasks.db (10.30.0.')
-  t.match(inside, 'nameserver 10.30.0.1\n')
-  t.match(await outputOf('both', '--network', 'outer'), 'nameserver 127.0.0.11\n')
-})
+t.test(
+  'a task that has only internal networks uses the gateway as its resolver from the start',
+  async (t) => {
+    const flags = ['--runtime', 'docker', '--docker-host', `unix://${socket}`]
+    const agent = await startAgent(host, { flags })
+    await agent.mustCli('init')
+    const network = ['network', 'create', '--driver', 'overlay', '--subnet']
+    await agent.mustCli(...network, '10.30.0.0/24', '--internal', 'inner')
+    await agent.mustCli(...network, '10.31.0.0/24', 'outer')
+    const create = ['service', 'create', '--network', 'inner', '--name']
+    await agent.mustCli(...create, 'db', 'skep/shell:1')
+    const script = 'ping -c 1 tasks.db; cat /etc/resolv.conf; echo done; sleep 1000'
+    const outputOf = async (name: string, ...more: readonly string[]): Promise<string> => {
+      await agent.mustCli(...create, name, '--detach', ...more, 'skep/shell:1', 'sh', '-c', script)
+      return waitFor(
+        { what: `the output of ${name}`, timeoutMs: 120_000, everyMs: 500 },
+        async () => {
+          const text = await agent.mustCli('service', 'logs', '--raw', name)
+          return text.includes('done') && text
+        },
+      )
+    }
+    const inside = await outputOf('inside')
+    t.match(inside, 'PING tasks.db (10.30.0.')
+    t.match(inside, 'nameserver 10.30.0.1\n')
+    t.match(await outputOf('both', '--network', 'outer'), 'nameserver 127.0.0.11\n')
+  },
+)

@@ -32,7 +32,7 @@ const web = 'nigelpoulton/ddd-web:1.0'
 
 t.setTimeout(timeoutMs)
 
-t.test("containers run where root is not the host's", async (t) => {
+t.test('containers run when the agent is root only in a user namespace', async (t) => {
   const lab = await openLab({ hosts: 1 })
   t.teardown(() => lab.close())
   const directory = lab.host(0).directory

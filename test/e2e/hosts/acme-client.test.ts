@@ -66,10 +66,10 @@ const { pebble, client, http } = await start({ address: own(1), refusedNonces: 3
 const customer = await becomeCustomer(client, key)
 await pebble.setAddresses('shop.example', [nodeAddress])
 
-t.test("a name gets a chain that leads to the authority's root", async (t) => {
+t.test("a host name gets a certificate chain that verifies against the CA's root", async (t) => {
   const tokens: string[] = []
   const prepare = async (token: string): Promise<void> => {
-    t.notMatch(pebble.log(), token, 'the authority has not looked yet')
+    t.notMatch(pebble.log(), token, 'the ACME server has not validated the challenge yet')
     tokens.push(token)
   }
   const order = await customer.order('shop.example', { profile: 'shortlived', replaces: 'a.b' })
@@ -86,11 +86,11 @@ t.test("a name gets a chain that leads to the authority's root", async (t) => {
   t.equal(
     await client.renewalWindow(issued.renewalId ?? '', never),
     undefined,
-    'it gives no advice',
+    'Pebble suggests no renewal window',
   )
 })
 
-t.test('an address gets one too (RFC 8738)', async (t) => {
+t.test('an IP address gets a certificate (RFC 8738)', async (t) => {
   const order = await customer.order(nodeAddress, { identifier: 'ip', profile: 'shortlived' })
   const { chain } = await customer.complete(nodeAddress, order)
   t.equal(new X509Certificate(chain).checkIP(nodeAddress), nodeAddress)
@@ -100,7 +100,7 @@ t.test('a key that is registered again has the same account', async (t) => {
   t.equal(await client.register({ key }, never), customer.account.url)
 })
 
-t.test('an order is taken up after any request of the client before', async (t) => {
+t.test('an order can be resumed after any request of the previous client', async (t) => {
   const { directoryUrl } = pebble
   for (let last = 1, isDone = false; !isDone; last++) {
     const name = `step${last}.example`
@@ -124,30 +124,33 @@ t.test('an order is taken up after any request of the client before', async (t) 
   }
 })
 
-t.test('two that work on one order at once get the same certificate', async (t) => {
+t.test('two clients that complete one order concurrently both get the certificate', async (t) => {
   const order = await customer.order('shop.example')
   const [one, other] = await Promise.all([1, 2].map(() => customer.complete('shop.example', order)))
   t.same(one?.names, ['shop.example'])
   t.same(other?.names, ['shop.example'])
 })
 
-t.test("a challenge that fails ends with the authority's words, also when taken up", async (t) => {
-  await pebble.setAddresses('wrong.example', [nodeAddress])
-  await pebble.setAddresses('closed.example', [closedAddress])
-  const cases = [
-    ['wrong.example', 'unauthorized', /returned 404$/],
-    ['closed.example', 'connection', /connection refused/],
-    ['nowhere.example', 'connection', /could not resolve/],
-  ] as const
-  for (const [name, problem, detail] of cases) {
-    const order = await customer.order(name)
-    const failure = { isOfChallenge: true, fault: { type: 'problem', problem, detail } }
-    await t.rejects(customer.complete(name, order), failure)
-    await t.rejects(customer.complete(name, order), failure)
-  }
-})
+t.test(
+  "a failed challenge returns the ACME server's explanation, also when it is resumed",
+  async (t) => {
+    await pebble.setAddresses('wrong.example', [nodeAddress])
+    await pebble.setAddresses('closed.example', [closedAddress])
+    const cases = [
+      ['wrong.example', 'unauthorized', /returned 404$/],
+      ['closed.example', 'connection', /connection refused/],
+      ['nowhere.example', 'connection', /could not resolve/],
+    ] as const
+    for (const [name, problem, detail] of cases) {
+      const order = await customer.order(name)
+      const failure = { isOfChallenge: true, fault: { type: 'problem', problem, detail } }
+      await t.rejects(customer.complete(name, order), failure)
+      await t.rejects(customer.complete(name, order), failure)
+    }
+  },
+)
 
-t.test('an order or an account that the authority does not know is called so', async (t) => {
+t.test('an order or account that is unknown to the ACME server is reported as such', async (t) => {
   const order = await customer.order('shop.example')
   await t.rejects(customer.complete('shop.example', { ...order, url: `${order.url}x` }), {
     fault: { type: 'order-lost' },
@@ -158,15 +161,18 @@ t.test('an order or an account that the authority does not know is called so', a
   })
 })
 
-t.test('an authority that wants an external account takes its key, and no other', async (t) => {
-  const binding = { keyId: 'kid-1', key: randomBytes(32).toString('base64url') }
-  const { client } = await start({ address: own(2), bindings: { [binding.keyId]: binding.key } })
-  await t.rejects(client.register({ key }, never), {
-    fault: { problem: 'externalAccountRequired' },
-  })
-  const wrong = { ...binding, key: randomBytes(32).toString('base64url') }
-  await t.rejects(client.register({ key, binding: wrong }, never), {
-    fault: { problem: 'unauthorized' },
-  })
-  t.match(await client.register({ key, binding }, never), /^https:.*my-account/)
-})
+t.test(
+  'an ACME server that requires an external account accepts only the correct key',
+  async (t) => {
+    const binding = { keyId: 'kid-1', key: randomBytes(32).toString('base64url') }
+    const { client } = await start({ address: own(2), bindings: { [binding.keyId]: binding.key } })
+    await t.rejects(client.register({ key }, never), {
+      fault: { problem: 'externalAccountRequired' },
+    })
+    const wrong = { ...binding, key: randomBytes(32).toString('base64url') }
+    await t.rejects(client.register({ key, binding: wrong }, never), {
+      fault: { problem: 'unauthorized' },
+    })
+    t.match(await client.register({ key, binding }, never), /^https:.*my-account/)
+  },
+)

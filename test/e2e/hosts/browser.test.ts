@@ -97,7 +97,7 @@ async function awaitServed(nodes: readonly string[]): Promise<void> {
   }
 }
 
-t.test('a browser that trusts the authority shows a padlock on every node', async (t) => {
+t.test('a browser that trusts the CA shows a secure connection on every node', async (t) => {
   const { stdout, stderr } = await cluster.cli(
     ...([1, 'service', 'create', '--name', 'shop', '--label', `skep.host=${name}`] as const),
     ...['--replicas', '3', '--no-resolve-image', 'nigelpoulton/ddd-web:1.0'],
@@ -106,19 +106,26 @@ t.test('a browser that trusts the authority shows a padlock on every node', asyn
   t.match(stderr, /accepts its terms of service/)
   await awaitServed(addresses)
   t.match(await visit(addresses, pebble.rootPath), secureOn(addresses))
-  t.match(await visit(addresses.slice(0, 1)), [{ error: 'ERR_CERT_AUTHORITY_INVALID' }], 'no other')
+  t.match(
+    await visit(addresses.slice(0, 1)),
+    [{ error: 'ERR_CERT_AUTHORITY_INVALID' }],
+    'a browser without the root rejects the certificate',
+  )
 })
 
-t.test('and on those that are left when the manager that has ordered is dead', async (t) => {
-  const orderer = await cluster.must(0, 'host', 'inspect', '-f', '{{.Certificate.Manager}}', name)
-  const place = lab.hosts.findIndex((host) => host.name === orderer)
-  await lab.host(place).powerOff()
-  await cluster.awaitNodes(
-    (lines) => lines.some(({ hostname, status }) => hostname === orderer && status === 'Down'),
-    { index: place === 0 ? 1 : 0 },
-  )
-  const left = addresses.toSpliced(place, 1)
-  await awaitServed(left)
-  t.match(await visit(left, pebble.rootPath), secureOn(left))
-  t.equal(pebble.countOrders(), 1, 'by the one certificate')
-})
+t.test(
+  'the remaining nodes stay secure after the manager that ordered the certificate dies',
+  async (t) => {
+    const orderer = await cluster.must(0, 'host', 'inspect', '-f', '{{.Certificate.Manager}}', name)
+    const place = lab.hosts.findIndex((host) => host.name === orderer)
+    await lab.host(place).powerOff()
+    await cluster.awaitNodes(
+      (lines) => lines.some(({ hostname, status }) => hostname === orderer && status === 'Down'),
+      { index: place === 0 ? 1 : 0 },
+    )
+    const left = addresses.toSpliced(place, 1)
+    await awaitServed(left)
+    t.match(await visit(left, pebble.rootPath), secureOn(left))
+    t.equal(pebble.countOrders(), 1, 'no second certificate was ordered')
+  },
+)

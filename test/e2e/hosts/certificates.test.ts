@@ -111,16 +111,16 @@ async function visitAll(name: string, root: string): Promise<readonly boolean[]>
 
 const everywhere = [true, true, true, true]
 
-t.test('one label, and curl trusts the page on every node', async (t) => {
+t.test('one label is enough for curl to trust the page on every node', async (t) => {
   await pebble.setAddresses('shop.example', [worker.address])
   const printed = await create('shop', 'shop.example')
   t.match(printed, /https:\/\/shop\.example: certificate until \d{4}-/)
   t.same(await visitAll('shop.example', pebble.rootPath), everywhere)
-  t.equal(pebble.countOrders(), 1, 'the first look of the authority finds the answer')
+  t.equal(pebble.countOrders(), 1, 'the first validation succeeds')
   t.notMatch(agents.map((agent) => agent.log()).join(), /acme\.(failed|nodes-silent)|PRIVATE KEY/)
 })
 
-t.test('a service that comes back has its certificate again', async (t) => {
+t.test('a recreated service reuses its certificate', async (t) => {
   const { Chain } = await settled('shop.example')
   await cluster.must(0, 'service', 'rm', 'shop')
   await create('shop', 'shop.example', '--detach')
@@ -130,7 +130,7 @@ t.test('a service that comes back has its certificate again', async (t) => {
 
 const misled = ['new.example', 'wrong.example', 'old.example']
 
-t.test('a name that DNS leads astray says how', async (t) => {
+t.test('a name with incorrect DNS records gets an explanation of the problem', async (t) => {
   await pebble.setAddresses('wrong.example', [stranger.address])
   await pebble.setAddresses('old.example', [worker.address, stranger.address6])
   await create('misled', misled.join(), '--detach')
@@ -147,40 +147,60 @@ t.test('a name that DNS leads astray says how', async (t) => {
     old?.Trouble,
     'old.example has also fd99::15, no node of this cluster, and authorities ask there first: correct or remove the AAAA record',
   )
-  t.match(wrong?.Failure?.Detail, 'returned 404', "the authority's own words")
+  t.match(wrong?.Failure?.Detail, 'returned 404', "the detail is the ACME server's own message")
   const root = fileOf('cluster.pem', await cluster.must(0, 'host', 'ca'))
-  t.same(await visitAll('new.example', root), everywhere, "the cluster's own stands in")
+  t.same(
+    await visitAll('new.example', root),
+    everywhere,
+    'a temporary certificate from the internal CA is served',
+  )
   // The cluster takes half a minute to notice the corrected records. The next tests run in the
   // meantime.
   for (const name of misled) await pebble.setAddresses(name, [worker.address])
 })
 
-t.test('a closed port 80 is named, and once it is open a retry gets the certificate', async (t) => {
-  const rule = ['INPUT', '-p', 'tcp', '--dport', '80', '-j', 'REJECT', '--reject-with', 'tcp-reset']
-  const fromSwitch = [...rule, '-s', '10.99.0.1']
-  const closed = lab.host(2)
-  t.equal((await closed.run(['iptables', '-I', ...fromSwitch])).code, 0)
-  await pebble.setAddresses('closed.example', [closed.address])
-  await create('closed', 'closed.example', '--detach')
-  t.equal(
-    (await settled('closed.example')).Trouble,
-    '10.99.0.1 cannot reach port 80 of 10.99.0.13 (connection refused): open it, or forward it to a node',
-  )
-  await closed.run(['iptables', '-D', ...fromSwitch])
-  await cluster.must(0, 'host', 'retry', 'closed.example')
-  t.ok(await settled('closed.example', isGood))
-})
+t.test(
+  'a closed port 80 is reported, and a retry gets the certificate once the port is open',
+  async (t) => {
+    const rule = [
+      'INPUT',
+      '-p',
+      'tcp',
+      '--dport',
+      '80',
+      '-j',
+      'REJECT',
+      '--reject-with',
+      'tcp-reset',
+    ]
+    const fromSwitch = [...rule, '-s', '10.99.0.1']
+    const closed = lab.host(2)
+    t.equal((await closed.run(['iptables', '-I', ...fromSwitch])).code, 0)
+    await pebble.setAddresses('closed.example', [closed.address])
+    await create('closed', 'closed.example', '--detach')
+    t.equal(
+      (await settled('closed.example')).Trouble,
+      '10.99.0.1 cannot reach port 80 of 10.99.0.13 (connection refused): open it, or forward it to a node',
+    )
+    await closed.run(['iptables', '-D', ...fromSwitch])
+    await cluster.must(0, 'host', 'retry', 'closed.example')
+    t.ok(await settled('closed.example', isGood))
+  },
+)
 
-t.test("private names and addresses get the cluster's own, and nobody is asked", async (t) => {
-  await create('panel', `panel.lan,${worker.address}`, '--detach')
-  t.match((await settled('panel.lan')).Status, /^of this cluster, until/)
-  const root = fileOf('cluster.pem', await cluster.must(1, 'host', 'ca'))
-  t.same(await visitAll('panel.lan', root), everywhere)
-  t.match(await visit(worker.address, { node: cluster.agent(3), root }), 'ddd-web')
-  t.notMatch(pebble.log(), 'panel.lan')
-})
+t.test(
+  'private names and addresses use the internal CA without contacting the ACME server',
+  async (t) => {
+    await create('panel', `panel.lan,${worker.address}`, '--detach')
+    t.match((await settled('panel.lan')).Status, /^of this cluster, until/)
+    const root = fileOf('cluster.pem', await cluster.must(1, 'host', 'ca'))
+    t.same(await visitAll('panel.lan', root), everywhere)
+    t.match(await visit(worker.address, { node: cluster.agent(3), root }), 'ddd-web')
+    t.notMatch(pebble.log(), 'panel.lan')
+  },
+)
 
-t.test('a public address gets one of the authority', async (t) => {
+t.test('a public IP address gets a certificate from the ACME server', async (t) => {
   await worker.run(['ip', 'addr', 'add', '203.0.113.7/32', 'dev', 'eth0'])
   await lab.runOnSwitch(['ip', 'route', 'add', '203.0.113.7', 'via', worker.address])
   await create('box', '203.0.113.7', '--detach')
@@ -194,98 +214,110 @@ t.test('a public address gets one of the authority', async (t) => {
   t.match(page, 'ddd-web')
 })
 
-t.test('a secret is served for a wildcard, and one without its key says so', async (t) => {
-  const root = makeRoot('Of the company')
-  const { chain, key } = makeSite({ root, names: ['*.corp.example'], nowMs: Date.now() })
-  await cluster.agent(0).cliWith(key + chain, 'secret', 'create', 'corp', '-')
-  await cluster.agent(0).cliWith(chain, 'secret', 'create', 'half', '-')
-  await create('corp', '*.corp.example', '--detach', '--label', 'skep.host.https=secret:corp')
-  t.same(await visitAll('a.corp.example', fileOf('corp.pem', root.certificate)), everywhere)
-  await cluster.must(
-    0,
-    'service',
-    'update',
-    '-d',
-    '--label-add',
-    'skep.host.https=secret:half',
-    'corp',
-  )
-  t.match((await settled('*.corp.example')).Trouble, /^secret half has no private key/)
-})
+t.test(
+  'a wildcard certificate is served from a secret, and a missing key is reported',
+  async (t) => {
+    const root = makeRoot('Of the company')
+    const { chain, key } = makeSite({ root, names: ['*.corp.example'], nowMs: Date.now() })
+    await cluster.agent(0).cliWith(key + chain, 'secret', 'create', 'corp', '-')
+    await cluster.agent(0).cliWith(chain, 'secret', 'create', 'half', '-')
+    await create('corp', '*.corp.example', '--detach', '--label', 'skep.host.https=secret:corp')
+    t.same(await visitAll('a.corp.example', fileOf('corp.pem', root.certificate)), everywhere)
+    await cluster.must(
+      0,
+      'service',
+      'update',
+      '-d',
+      '--label-add',
+      'skep.host.https=secret:half',
+      'corp',
+    )
+    t.match((await settled('*.corp.example')).Trouble, /^secret half has no private key/)
+  },
+)
 
-t.test('when DNS is mended the certificates come by themselves', async (t) => {
+t.test('certificates are issued automatically after the DNS records are corrected', async (t) => {
   for (const name of misled) t.ok(await settled(name, isGood), name)
   t.same(await visitAll('new.example', pebble.rootPath), everywhere)
 })
 
-t.test('another authority is asked at once', async (t) => {
+t.test('changing the ACME server orders new certificates immediately', async (t) => {
   await cluster.must(0, 'service', 'rm', 'misled', 'closed', 'panel', 'box', 'corp')
   await cluster.must(0, 'swarm', 'update', '--acme', small.directoryUrl)
   await settled('shop.example', ({ Chain }) => Chain === small.orders[0]?.chain)
   t.same(await visitAll('shop.example', smallRoot), everywhere)
 })
 
-t.test("the authority's advice to renew is followed, and all nodes show the new one", async (t) => {
-  const ordersOf = () => small.orders.filter(({ name }) => name === 'young.example')
-  const firstId = () => readChain(ordersOf()[0]?.chain ?? '').renewalId ?? ''
-  small.intercept = ({ step }, answer) => {
-    const window = { startMs: Date.now() - dayMs, endMs: Date.now() - 1_000 }
-    if (step === 'certificate') small.windows.set(firstId(), window)
-    return answer()
-  }
-  await create('young', 'young.example', '--detach')
-  const { Chain = '' } = await settled(
-    'young.example',
-    ({ Chain = '' }) => Chain === ordersOf()[1]?.chain,
-  )
-  for (const node of agents) {
-    await waitFor({ what: 'new certificate', timeoutMs, everyMs: 200, describe }, async () =>
-      (await visit('young.example', { node, root: smallRoot })).includes(Chain.trim()),
+t.test(
+  'the suggested renewal window is followed, and all nodes serve the new certificate',
+  async (t) => {
+    const ordersOf = () => small.orders.filter(({ name }) => name === 'young.example')
+    const firstId = () => readChain(ordersOf()[0]?.chain ?? '').renewalId ?? ''
+    small.intercept = ({ step }, answer) => {
+      const window = { startMs: Date.now() - dayMs, endMs: Date.now() - 1_000 }
+      if (step === 'certificate') small.windows.set(firstId(), window)
+      return answer()
+    }
+    await create('young', 'young.example', '--detach')
+    const { Chain = '' } = await settled(
+      'young.example',
+      ({ Chain = '' }) => Chain === ordersOf()[1]?.chain,
     )
-  }
-  t.same(
-    ordersOf().map(({ replaces }) => replaces),
-    [undefined, firstId()],
-  )
-})
+    for (const node of agents) {
+      await waitFor({ what: 'new certificate', timeoutMs, everyMs: 200, describe }, async () =>
+        (await visit('young.example', { node, root: smallRoot })).includes(Chain.trim()),
+      )
+    }
+    t.same(
+      ordersOf().map(({ replaces }) => replaces),
+      [undefined, firstId()],
+    )
+  },
+)
 
-t.test('the manager that orders is killed after each step, and there is one order', async (t) => {
-  const steps: Step[] = ['order', 'challenge', 'finalize', 'certificate']
-  const [ordersBefore, finalizedBefore] = [small.count('new-order'), small.count('finalize')]
-  const killed: string[] = []
-  // No manager is killed until the create command has returned.
-  let repaired: Promise<unknown> = create('hardy', 'hardy.example', '--detach')
-  small.intercept = async ({ step, from }, answer) => {
-    const reply = answer()
-    const agent = agents.find(({ host }) => host.address === from)
-    if (step !== steps[killed.length] || agent === undefined) return reply
-    killed.push(step)
-    // The previously killed manager is restarted first, to keep quorum. It is restarted only now,
-    // so that another manager had to take over the order.
-    repaired = repaired.then(async () => {
-      await Promise.all(agents.filter(({ pid }) => pid === undefined).map((each) => each.start()))
-      await cluster.awaitNodes((lines) => lines.every(({ manager }) => manager !== 'Unreachable'), {
-        index: agents.indexOf(agent),
+t.test(
+  'only one order is placed, although the ordering manager is killed after each step',
+  async (t) => {
+    const steps: Step[] = ['order', 'challenge', 'finalize', 'certificate']
+    const [ordersBefore, finalizedBefore] = [small.count('new-order'), small.count('finalize')]
+    const killed: string[] = []
+    // No manager is killed until the create command has returned.
+    let repaired: Promise<unknown> = create('hardy', 'hardy.example', '--detach')
+    small.intercept = async ({ step, from }, answer) => {
+      const reply = answer()
+      const agent = agents.find(({ host }) => host.address === from)
+      if (step !== steps[killed.length] || agent === undefined) return reply
+      killed.push(step)
+      // The previously killed manager is restarted first, to keep quorum. It is restarted only now,
+      // so that another manager had to take over the order.
+      repaired = repaired.then(async () => {
+        await Promise.all(agents.filter(({ pid }) => pid === undefined).map((each) => each.start()))
+        await cluster.awaitNodes(
+          (lines) => lines.every(({ manager }) => manager !== 'Unreachable'),
+          {
+            index: agents.indexOf(agent),
+          },
+        )
+        await agent.kill()
       })
-      await agent.kill()
-    })
+      await repaired
+      return reply
+    }
+    const living = (): Agent => agents.find(({ pid }) => pid !== undefined) ?? cluster.agent(0)
+    await waitFor(
+      { what: 'four killed managers', timeoutMs: 4 * timeoutMs, describe },
+      () => killed.length === 4,
+    )
     await repaired
-    return reply
-  }
-  const living = (): Agent => agents.find(({ pid }) => pid !== undefined) ?? cluster.agent(0)
-  await waitFor(
-    { what: 'four deaths', timeoutMs: 4 * timeoutMs, describe },
-    () => killed.length === 4,
-  )
-  await repaired
-  t.match(await visit('hardy.example', { node: living(), root: smallRoot }), 'ddd-web')
-  t.equal(small.count('new-order') - ordersBefore, 1)
-  t.equal(small.count('finalize') - finalizedBefore, 1)
-  await Promise.all(agents.filter(({ pid }) => pid === undefined).map((each) => each.start()))
-  t.same(await visitAll('hardy.example', smallRoot), everywhere)
-})
+    t.match(await visit('hardy.example', { node: living(), root: smallRoot }), 'ddd-web')
+    t.equal(small.count('new-order') - ordersBefore, 1)
+    t.equal(small.count('finalize') - finalizedBefore, 1)
+    await Promise.all(agents.filter(({ pid }) => pid === undefined).map((each) => each.start()))
+    t.same(await visitAll('hardy.example', smallRoot), everywhere)
+  },
+)
 
-t.test('a rate limit says until when', async (t) => {
+t.test('a rate limit is reported with the time at which it expires', async (t) => {
   small.certificatesMax = 0
   await create('late', 'late.example', '--detach')
   t.match(
@@ -294,18 +326,21 @@ t.test('a rate limit says until when', async (t) => {
   )
 })
 
-t.test('a manager whose clock is days off renews nothing, and names its clock', async (t) => {
-  small.aheadMs = 3 * dayMs + 60_000
-  const ordersBefore = small.count('new-order')
-  await cluster.must(0, 'host', 'retry', 'hardy.example')
-  t.match(
-    (await settled('hardy.example', ({ Trouble }) => Trouble !== '')).Trouble,
-    /^the clock of n\d is 3 days behind that of 10\.99\.0\.1: set it; the certificate is good until/,
-  )
-  t.equal(small.count('new-order'), ordersBefore)
-})
+t.test(
+  'a manager whose clock is off by days renews nothing and reports the clock problem',
+  async (t) => {
+    small.aheadMs = 3 * dayMs + 60_000
+    const ordersBefore = small.count('new-order')
+    await cluster.must(0, 'host', 'retry', 'hardy.example')
+    t.match(
+      (await settled('hardy.example', ({ Trouble }) => Trouble !== '')).Trouble,
+      /^the clock of n\d is 3 days behind that of 10\.99\.0\.1: set it; the certificate is good until/,
+    )
+    t.equal(small.count('new-order'), ordersBefore)
+  },
+)
 
-t.test('an authority that is away is tried by one manager after the other', async (t) => {
+t.test('the managers take turns trying an unreachable ACME server', async (t) => {
   small.close()
   for (const tries of [1, 2]) {
     await cluster.must(0, 'host', 'retry', 'shop.example')

@@ -31,7 +31,7 @@ await pebble.setAddresses('shop.example', [host.address])
 function awaitWarnings(line: string, isSo: (text: string) => boolean): Promise<string> {
   let text = ''
   return waitFor(
-    { what: `word of ${line}`, timeoutMs: 120_000, describe: () => text },
+    { what: `expected warnings of ${line}`, timeoutMs: 120_000, describe: () => text },
     async () => {
       text = (await agent.cli(...line.split(' '))).stderr
       return isSo(text) ? `${text} ` : undefined
@@ -39,19 +39,22 @@ function awaitWarnings(line: string, isSo: (text: string) => boolean): Promise<s
   )
 }
 
-t.test("docker's client shows that the first name accepts the authority's terms", async (t) => {
-  const { code, stderr } = await docker(
-    ...([{ host: agent.url }, 'service', 'create', '--detach', '--no-resolve-image'] as const),
-    ...['--name', 'shop', '--label', 'skep.host=shop.example', image],
-  )
-  t.equal(code, 0)
-  t.match(stderr, /^certificates come from 10\.99\.0\.1, .* accepts its terms of service/)
-  await waitFor({ what: 'certificate', timeoutMs: 120_000 }, async () =>
-    /^shop\.example +shop:8080 +until /m.test(await agent.mustCli('host', 'ls')),
-  )
-})
+t.test(
+  "the Docker CLI shows that the first host name accepts the CA's terms of service",
+  async (t) => {
+    const { code, stderr } = await docker(
+      ...([{ host: agent.url }, 'service', 'create', '--detach', '--no-resolve-image'] as const),
+      ...['--name', 'shop', '--label', 'skep.host=shop.example', image],
+    )
+    t.equal(code, 0)
+    t.match(stderr, /^certificates come from 10\.99\.0\.1, .* accepts its terms of service/)
+    await waitFor({ what: 'certificate', timeoutMs: 120_000 }, async () =>
+      /^shop\.example +shop:8080 +until /m.test(await agent.mustCli('host', 'ls')),
+    )
+  },
+)
 
-t.test('a port 443 that another program has is named until it is free', async (t) => {
+t.test('a warning reports that another program uses port 443 until the port is free', async (t) => {
   await agent.stop()
   const other = host.start('other', ['busybox', 'httpd', '-f', '-p', '443'])
   await waitFor({ what: 'other program', timeoutMs: 60_000 }, async () =>
@@ -68,7 +71,7 @@ t.test('a port 443 that another program has is named until it is free', async (t
   await awaitWarnings('host ls', (text) => text === '')
 })
 
-t.test('info names ports 80 and 443 where a firewall has no rule for them', async (t) => {
+t.test('info reports ports 80 and 443 if the firewall has no rule for them', async (t) => {
   const chain =
     'chain input { type filter hook input priority 0; policy drop; tcp dport { 80, 2377 } accept; }'
   await host.run(['nft', `table inet filter { ${chain}; }`])
@@ -77,7 +80,7 @@ t.test('info names ports 80 and 443 where a firewall has no rule for them', asyn
   t.same(stderr.match(/(?<=firewall names port )\d+/g), ['443'])
 })
 
-t.test('a locked manager says that it serves no HTTPS', async (t) => {
+t.test('a locked manager reports that it does not serve HTTPS', async (t) => {
   await agent.mustCli('swarm', 'update', '--autolock=true')
   const key = await agent.mustCli('swarm', 'unlock-key', '-q')
   await agent.restart()
@@ -87,19 +90,23 @@ t.test('a locked manager says that it serves no HTTPS', async (t) => {
   await awaitWarnings('info', (text) => !text.includes('HTTPS'))
 })
 
-t.test('the released agent is said to be too old', { skip: await releasedLack() }, async (t) => {
-  await agent.stop()
-  agent.wipe()
-  const command = await releasedCommand(join(lab.directory, 'released'))
-  for (const engine of [cluster.engines[0], undefined]) {
-    const how = engine === undefined ? { flags: ['--runtime', 'embedded'] } : { engine }
-    const old = await startAgent(host, { command, ...how })
-    const [program = '', ...words] = [...agentCommand(), '--host', old.url]
-    for (const line of ['host ls', 'swarm init --acme off']) {
-      const ended = await run(program, [...words, ...line.split(' ')], { timeoutMs: 120_000 })
-      t.match(ended, { code: 1, stderr: /knows no host names: upgrade it/ }, line)
+t.test(
+  'the CLI reports that the released agent is too old for host names',
+  { skip: await releasedLack() },
+  async (t) => {
+    await agent.stop()
+    agent.wipe()
+    const command = await releasedCommand(join(lab.directory, 'released'))
+    for (const engine of [cluster.engines[0], undefined]) {
+      const how = engine === undefined ? { flags: ['--runtime', 'embedded'] } : { engine }
+      const old = await startAgent(host, { command, ...how })
+      const [program = '', ...words] = [...agentCommand(), '--host', old.url]
+      for (const line of ['host ls', 'swarm init --acme off']) {
+        const ended = await run(program, [...words, ...line.split(' ')], { timeoutMs: 120_000 })
+        t.match(ended, { code: 1, stderr: /knows no host names: upgrade it/ }, line)
+      }
+      await old.stop()
+      old.wipe()
     }
-    await old.stop()
-    old.wipe()
-  }
-})
+  },
+)

@@ -115,7 +115,7 @@ function eachWay(name: string, act: (t: Test, way: Way) => Promise<void>): void 
     t.test(`${name}: ${way}`, (t) => act(t, way))
 }
 
-eachWay('bodies come whole, bytes are counted, and nothing stays open', async (t, way) => {
+eachWay('bodies arrive intact, bytes are counted, and no socket stays open', async (t, way) => {
   const web = await openShop(t, way)
   await web.setTasks([await httpTask(t, 'mirror', (request, response) => request.pipe(response))])
   await web.ask(url)
@@ -139,7 +139,7 @@ eachWay('bodies come whole, bytes are counted, and nothing stays open', async (t
 })
 
 eachWay(
-  "a task leaves: its answers end, and the client's next request goes elsewhere",
+  "a draining task finishes its responses, and the client's next request goes to another task",
   async (t, way) => {
     const web = await openShop(t, way, { drainIdleMs: 1 })
     const held: ServerResponse[] = []
@@ -160,14 +160,14 @@ eachWay(
     await idle
       .send(`${get('/', 'Content-Length: 0\r\n').replace('GET', 'POST')}`)
       .hear(/"task":"new"/)
-    t.notOk(isDrained, 'an answer under way is waited for, however silent')
+    t.notOk(isDrained, 'the drain waits for a response in progress, even if it is idle')
     held[0]?.end('second half')
     await drained
     await busy.send(get('/')).hear(/second half.*"task":"new"/s)
   },
 )
 
-eachWay('a WebSocket lives until the grace is over', async (t, way) => {
+eachWay('a drain does not close an idle WebSocket', async (t, way) => {
   const web = await openShop(t, way, { drainIdleMs: 1 })
   const server = createHttpServer().on('upgrade', (_request, socket) => {
     socket.write(
@@ -184,52 +184,49 @@ eachWay('a WebSocket lives until the grace is over', async (t, way) => {
   t.notOk(client.hasEnded)
 })
 
-eachWay(
-  'a request that its task broke off is sent once more only where that does no harm',
-  async (t, way) => {
-    const web = await openShop(t, way)
-    const seen: Echo[] = []
-    let deaths = 0
-    const dying = await httpTask(t, 'dying', (request, response) => {
-      if (request.url === '/') return void response.end()
-      deaths += 1
-      request.socket.resetAndDestroy()
-    })
-    const other = await echoTask(t, 'other', seen)
-    const table = [
-      ...['GET', 'HEAD', 'OPTIONS', 'PUT', 'DELETE'].map((method) => ({
-        method,
-        body: '',
-        status: 200,
-      })),
-      ...['POST', 'PATCH'].map((method) => ({ method, body: '', status: 502 })),
-      { method: 'PUT', body: 'a body', status: 502 },
-    ]
-    for (const { method, body, status } of table) {
-      const agent = new Agent({ keepAlive: true })
-      await web.setTasks([dying])
-      await web.ask(url, { agent })
-      await web.setTasks([dying, other])
-      seen.length = 0
-      // A pooled connection that has been idle for a second is not reused for such requests, so the
-      // other task may receive them.
-      const before = deaths
-      const answer = await web.ask(`${url}die`, { agent, method, body })
-      const want = deaths > before ? status : 200
-      t.same([answer.status, seen.length], [want, want === 200 ? 1 : 0], `${method} ${body}`)
-      agent.destroy()
-    }
+eachWay('a request that its task aborted is retried only if a retry is safe', async (t, way) => {
+  const web = await openShop(t, way)
+  const seen: Echo[] = []
+  let deaths = 0
+  const dying = await httpTask(t, 'dying', (request, response) => {
+    if (request.url === '/') return void response.end()
+    deaths += 1
+    request.socket.resetAndDestroy()
+  })
+  const other = await echoTask(t, 'other', seen)
+  const table = [
+    ...['GET', 'HEAD', 'OPTIONS', 'PUT', 'DELETE'].map((method) => ({
+      method,
+      body: '',
+      status: 200,
+    })),
+    ...['POST', 'PATCH'].map((method) => ({ method, body: '', status: 502 })),
+    { method: 'PUT', body: 'a body', status: 502 },
+  ]
+  for (const { method, body, status } of table) {
+    const agent = new Agent({ keepAlive: true })
     await web.setTasks([dying])
-    deaths = 0
-    t.match(await web.ask(`${url}die`), {
-      status: 502,
-      text: /a task of service shop gave no answer/,
-    })
-    t.equal(deaths, 2)
-  },
-)
+    await web.ask(url, { agent })
+    await web.setTasks([dying, other])
+    seen.length = 0
+    // A pooled connection that has been idle for a second is not reused for such requests, so the
+    // other task may receive them.
+    const before = deaths
+    const answer = await web.ask(`${url}die`, { agent, method, body })
+    const want = deaths > before ? status : 200
+    t.same([answer.status, seen.length], [want, want === 200 ? 1 : 0], `${method} ${body}`)
+    agent.destroy()
+  }
+  await web.setTasks([dying])
+  deaths = 0
+  t.match(await web.ask(`${url}die`), {
+    status: 502,
+    text: /a task of service shop gave no answer/,
+  })
+  t.equal(deaths, 2)
+})
 
-eachWay('any request goes on while no task has taken it', async (t, way) => {
+eachWay('any request is retried if no task has accepted it', async (t, way) => {
   const web = await openShop(t, way)
   const good = await echoTask(t, 'good')
   const [port = 0] = await freePorts(1)
@@ -239,7 +236,7 @@ eachWay('any request goes on while no task has taken it', async (t, way) => {
   }
 })
 
-eachWay('an answer that breaks off does not look whole, also without a length', async (t, way) => {
+eachWay('a truncated response does not look complete, even without a length', async (t, way) => {
   const web = await openShop(t, way)
   const breaking = Promise.withResolvers<void>()
   const server = createServer((socket) =>
@@ -257,7 +254,7 @@ eachWay('an answer that breaks off does not look whole, also without a length', 
   t.match((await client.ended()).text, /\r\n4\r\nhalf\r\n$/)
 })
 
-t.test('a request in the hands of a node that is lost goes to another task', async (t) => {
+t.test('a request that was sent to a lost node is retried on another task', async (t) => {
   const web = await openShop(t, 'tunnel')
   const asked = Promise.withResolvers<void>()
   const lost = await httpTask(t, 'lost', () => asked.resolve())
@@ -272,42 +269,48 @@ t.test('a request in the hands of a node that is lost goes to another task', asy
   t.equal(echoOf(await answer).task, 'near')
 })
 
-t.test('a client that came before the tunnel stood moves to it', async (t) => {
-  const web = await openShop(t, 'stream')
-  await web.setTasks([await echoTask(t, 'one')])
-  const agent = new Agent({ keepAlive: true })
-  await web.ask(url, { agent })
-  const [tunnel] = await web.openTunnel()
-  await until('its requests go by the tunnel', async () => {
-    t.equal((await web.ask(url, { agent, method: 'POST', body: 'b' })).status, 200)
-    return tunnel?.streamCount === 1
-  })
-})
-
-t.test('a call that a task of HTTP/2 has not begun goes to another, with its body', async (t) => {
-  const web = await openShop(t, 'here')
-  let refusals = 0
-  const server = createHttp2Server().on('stream', (stream, headers) => {
-    stream.on('error', () => undefined)
-    if (headers[':path'] === '/always' || refusals % 2 === 0) {
-      stream.once('data', () => stream.close(constants.NGHTTP2_REFUSED_STREAM))
-    } else {
-      stream.respond({ ':status': 200 })
-      stream.pipe(stream)
-    }
-    refusals += 1
-  })
-  await web.serve({
-    ...shop([await asTask(t, 'one', server)]),
-    sites: [site('shop.test', { protocol: 'h2c' })],
-  })
-  t.match(await web.ask(url, { method: 'POST', body: 'small' }), { status: 200, text: 'small' })
-  t.equal((await web.ask(`${url}always`, { method: 'POST', body: 'small' })).status, 502)
-  t.equal(refusals, 4, 'once more, and no more')
-})
+t.test(
+  'a client that connected before the tunnel was established moves to the tunnel',
+  async (t) => {
+    const web = await openShop(t, 'stream')
+    await web.setTasks([await echoTask(t, 'one')])
+    const agent = new Agent({ keepAlive: true })
+    await web.ask(url, { agent })
+    const [tunnel] = await web.openTunnel()
+    await until('its requests go by the tunnel', async () => {
+      t.equal((await web.ask(url, { agent, method: 'POST', body: 'b' })).status, 200)
+      return tunnel?.streamCount === 1
+    })
+  },
+)
 
 t.test(
-  'so many requests wait for a task, and those of clients that are gone do not count',
+  'a request that an HTTP/2 task refused before processing is retried with its body',
+  async (t) => {
+    const web = await openShop(t, 'here')
+    let refusals = 0
+    const server = createHttp2Server().on('stream', (stream, headers) => {
+      stream.on('error', () => undefined)
+      if (headers[':path'] === '/always' || refusals % 2 === 0) {
+        stream.once('data', () => stream.close(constants.NGHTTP2_REFUSED_STREAM))
+      } else {
+        stream.respond({ ':status': 200 })
+        stream.pipe(stream)
+      }
+      refusals += 1
+    })
+    await web.serve({
+      ...shop([await asTask(t, 'one', server)]),
+      sites: [site('shop.test', { protocol: 'h2c' })],
+    })
+    t.match(await web.ask(url, { method: 'POST', body: 'small' }), { status: 200, text: 'small' })
+    t.equal((await web.ask(`${url}always`, { method: 'POST', body: 'small' })).status, 502)
+    t.equal(refusals, 4, 'each request is retried only once')
+  },
+)
+
+t.test(
+  'the number of requests that wait for a task is limited, and closed clients do not count',
   async (t) => {
     const web = await openShop(t, 'here', { connectionsPerPortMax: 5, holdMs: farMs })
     await web.setTasks([])
@@ -331,7 +334,7 @@ t.test(
   },
 )
 
-t.test('without a task a request is held, and then told so', async (t) => {
+t.test('a request waits for a task, and gets status 503 if no task appears', async (t) => {
   const web = await openShop(t, 'here')
   await web.setTasks([])
   const held = web.ask(url, { method: 'POST', body: 'kept' })
@@ -348,7 +351,7 @@ t.test('without a task a request is held, and then told so', async (t) => {
   })
 })
 
-t.test('only silence ends a body', async (t) => {
+t.test('a body transfer times out only when it is idle', async (t) => {
   const web = await openShop(t, 'here')
   const asked: string[] = []
   const task = await httpTask(t, 'one', (request, response) => {
@@ -363,13 +366,13 @@ t.test('only silence ends a body', async (t) => {
   t.teardown(() => clearInterval(trickle))
   for (const path of ['a', 'b'])
     t.match(await web.ask(url + path), { status: 504, text: /silent for too long/ })
-  t.same(asked.toSorted(), ['/a', '/b', '/upload'], 'and nobody is asked again')
-  t.notOk(client.hasEnded, 'twice the bound later')
+  t.same(asked.toSorted(), ['/a', '/b', '/upload'], 'the requests are not retried')
+  t.notOk(client.hasEnded, 'the upload is still open after twice the timeout')
   clearInterval(trickle)
   await client.ended()
 })
 
-t.test('a client that is gone frees its task', async (t) => {
+t.test('the request to the task is closed when the client disconnects', async (t) => {
   const web = await openShop(t, 'here')
   const server = createHttpServer()
   await web.setTasks([await asTask(t, 'one', server)])

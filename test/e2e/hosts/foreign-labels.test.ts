@@ -53,32 +53,38 @@ async function ask(url: string, ...words: readonly string[]): Promise<string> {
   return stdout + stderr
 }
 
-await t.test("a password in Traefik's labels is asked for, on all of its prefix", async (t) => {
-  const file = join(lab.directory, 'stack.yml')
-  writeFileSync(file, stack)
-  await manager.mustCli(
-    'stack',
-    'deploy',
-    '--detach=true',
-    '--resolve-image=never',
-    '-c',
-    file,
-    'shop',
-  )
-  const listed = await manager.mustCli('swarm', 'update', '--host-labels', 'traefik')
-  t.match(listed, /shop\.lan\/index +shop_web:8080 +yes +users with a password/)
-  let page = ''
-  await waitFor({ what: 'the open page', timeoutMs: 120_000, describe: () => page }, async () => {
-    page = await ask('https://shop.lan/')
-    return /^HTTP\S+ 200/.test(page)
-  })
-  const guarded = 'https://shop.lan/index.html'
-  t.match(await ask(guarded), /^HTTP\S+ 401[\s\S]*www-authenticate: Basic realm="traefik"/i)
-  t.match(await ask(guarded, '-u', 'ali:open barley'), /^HTTP\S+ 401/)
-  t.match(await ask(guarded, '-u', 'ali:open sesame'), /^HTTP\S+ 200[\s\S]*1\.0/)
-  t.match(await ask('http://wiki.lan/'), /^HTTP\S+ 404/)
-  t.match(
-    (await manager.cli('service', 'ps', 'shop_web')).stderr,
-    'router wiki is not served: middleware sso@file',
-  )
-})
+await t.test(
+  "a password in Traefik's labels protects every path with the router's prefix",
+  async (t) => {
+    const file = join(lab.directory, 'stack.yml')
+    writeFileSync(file, stack)
+    await manager.mustCli(
+      'stack',
+      'deploy',
+      '--detach=true',
+      '--resolve-image=never',
+      '-c',
+      file,
+      'shop',
+    )
+    const listed = await manager.mustCli('swarm', 'update', '--host-labels', 'traefik')
+    t.match(listed, /shop\.lan\/index +shop_web:8080 +yes +users with a password/)
+    let page = ''
+    await waitFor(
+      { what: 'the unprotected page', timeoutMs: 120_000, describe: () => page },
+      async () => {
+        page = await ask('https://shop.lan/')
+        return /^HTTP\S+ 200/.test(page)
+      },
+    )
+    const guarded = 'https://shop.lan/index.html'
+    t.match(await ask(guarded), /^HTTP\S+ 401[\s\S]*www-authenticate: Basic realm="traefik"/i)
+    t.match(await ask(guarded, '-u', 'ali:open barley'), /^HTTP\S+ 401/)
+    t.match(await ask(guarded, '-u', 'ali:open sesame'), /^HTTP\S+ 200[\s\S]*1\.0/)
+    t.match(await ask('http://wiki.lan/'), /^HTTP\S+ 404/)
+    t.match(
+      (await manager.cli('service', 'ps', 'shop_web')).stderr,
+      'router wiki is not served: middleware sso@file',
+    )
+  },
+)

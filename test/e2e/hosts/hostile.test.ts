@@ -44,7 +44,7 @@ function openHttp2(t: Test, web: Web): ClientHttp2Session {
   return session.on('error', () => undefined)
 }
 
-t.test('what has led other proxies astray is refused, or passed on in one meaning', async (t) => {
+t.test('known request smuggling inputs are rejected or forwarded unambiguously', async (t) => {
   const web = await openWeb(t)
   const seen: string[] = []
   await web.serve(shop([await asTask(t, 'lenient', lenientServer(seen))]))
@@ -57,7 +57,7 @@ t.test('what has led other proxies astray is refused, or passed on in one meanin
 })
 
 t.test(
-  'what Connection names does not take our own fields away (Traefik CVE-2024-45410)',
+  'the Connection header cannot remove our forwarding headers (Traefik CVE-2024-45410)',
   async (t) => {
     const web = await openWeb(t)
     await web.serve(shop([await echoTask(t, 'one')]))
@@ -67,52 +67,59 @@ t.test(
       'x-real-ip': '127.0.0.1',
       'x-forwarded-host': 'shop.test',
     })
-    t.equal((await web.ask(`http://${'a'.repeat(300)}.test/`)).status, 400, 'no name is so long')
+    t.equal(
+      (await web.ask(`http://${'a'.repeat(300)}.test/`)).status,
+      400,
+      'an overlong host name is rejected',
+    )
   },
 )
 
-t.test('a head has 10 s, a body all the time, and silent clients make room', async (t) => {
-  const web = await openWeb(t, { limits: { connectionsPerPortMax: 5 } })
-  await web.serve(shop([await echoTask(t, 'one')]))
-  const { http, https } = web.ports
-  const kept = await new RawClient(t, http).send(get()).hear(/ 200 /)
-  const upload = new RawClient(t, http).send(post(100_000))
-  const slow = new RawClient(t, http).send('GET / HTTP/1.1\r\nX: ')
-  const blank = new RawClient(t, http).send('\r\n')
-  const silent = new RawClient(t, http)
-  const hello = new RawClient(t, https).send('\x16\x03\x01\x40\x00')
-  // This client sends its ClientHello but never reads the response.
-  const shaking = new RawClient(t, https)
-  const half = new Duplex({
-    read: () => undefined,
-    write: (bytes, _, done) => shaking.socket.write(bytes, done),
-  })
-  connectTls({ ...tlsPlan, socket: half }).on('error', () => undefined)
-  let sent = 0
-  const drip = setInterval(() => {
-    for (const client of [upload, slow, hello]) client.send('x')
-    blank.send('\r\n')
-    sent += 1
-  }, 500)
-  t.teardown(() => clearInterval(drip))
-  t.same((await new RawClient(t, http).send(get()).ended()).statuses, [], 'the port is full')
+t.test(
+  'headers time out after 10 s, slow bodies do not, and idle clients are evicted on a full port',
+  async (t) => {
+    const web = await openWeb(t, { limits: { connectionsPerPortMax: 5 } })
+    await web.serve(shop([await echoTask(t, 'one')]))
+    const { http, https } = web.ports
+    const kept = await new RawClient(t, http).send(get()).hear(/ 200 /)
+    const upload = new RawClient(t, http).send(post(100_000))
+    const slow = new RawClient(t, http).send('GET / HTTP/1.1\r\nX: ')
+    const blank = new RawClient(t, http).send('\r\n')
+    const silent = new RawClient(t, http)
+    const hello = new RawClient(t, https).send('\x16\x03\x01\x40\x00')
+    // This client sends its ClientHello but never reads the response.
+    const shaking = new RawClient(t, https)
+    const half = new Duplex({
+      read: () => undefined,
+      write: (bytes, _, done) => shaking.socket.write(bytes, done),
+    })
+    connectTls({ ...tlsPlan, socket: half }).on('error', () => undefined)
+    let sent = 0
+    const drip = setInterval(() => {
+      for (const client of [upload, slow, hello]) client.send('x')
+      blank.send('\r\n')
+      sent += 1
+    }, 500)
+    t.teardown(() => clearInterval(drip))
+    t.same((await new RawClient(t, http).send(get()).ended()).statuses, [], 'the port is full')
 
-  for (const client of [slow, blank, silent, hello, shaking]) await client.ended()
-  t.same([slow.statuses, blank.text, silent.text, hello.text], [[408], '', '', ''])
-  t.notOk(kept.hasEnded, 'between requests a client may be silent')
+    for (const client of [slow, blank, silent, hello, shaking]) await client.ended()
+    t.same([slow.statuses, blank.text, silent.text, hello.text], [[408], '', '', ''])
+    t.notOk(kept.hasEnded, 'a client may be idle between requests')
 
-  const busy: RawClient[] = []
-  await until('room is made', () => {
-    if (busy.filter(({ hasEnded }) => !hasEnded).length < 5)
-      busy.push(new RawClient(t, http).send(post(1)))
-    return kept.hasEnded
-  })
-  clearInterval(drip)
-  await upload.send('x'.repeat(100_000 - sent)).hear(/ 200 /)
-  t.notOk(upload.hasEnded, 'not by one who is in the middle of a request')
-})
+    const busy: RawClient[] = []
+    await until('room is made', () => {
+      if (busy.filter(({ hasEnded }) => !hasEnded).length < 5)
+        busy.push(new RawClient(t, http).send(post(1)))
+      return kept.hasEnded
+    })
+    clearInterval(drip)
+    await upload.send('x'.repeat(100_000 - sent)).hear(/ 200 /)
+    t.notOk(upload.hasEnded, 'a client in the middle of a request is not evicted')
+  },
+)
 
-t.test('a body that stands still ends after the idle timeout, for its task too', async (t) => {
+t.test('a stalled request body is aborted after the idle timeout, for the task too', async (t) => {
   const web = await openWeb(t)
   let wasCutOff = false
   const task = await httpTask(t, 'one', (request) =>
@@ -125,7 +132,7 @@ t.test('a body that stands still ends after the idle timeout, for its task too',
   await until('the task hears of it', () => wasCutOff)
 })
 
-t.test('who sends requests and reads no answers is served no further', async (t) => {
+t.test('a client that sends requests without reading the responses is throttled', async (t) => {
   const web = await openWeb(t)
   const [count, answer] = [400, Buffer.alloc(256 * 1024)]
   let served = 0
@@ -146,7 +153,7 @@ t.test('who sends requests and reads no answers is served no further', async (t)
   await until('all are served', () => served === count)
 })
 
-t.test('client-connections-max counts the connections of one address', async (t) => {
+t.test('client-connections-max limits the connections from one address', async (t) => {
   const web = await openWeb(t)
   await web.serve(shop([await echoTask(t, 'one')], { clientConnectionsMax: 2 }))
   const first = await new RawClient(t, web.ports.http).send(get() + get()).hear(/ 200 .* 200 /s)
@@ -157,7 +164,7 @@ t.test('client-connections-max counts the connections of one address', async (t)
   await until('its place is free', async () => (await web.ask('http://shop.test/')).status === 200)
 })
 
-t.test('handshakes go on while the main thread does nothing at all', async (t) => {
+t.test('TLS handshakes complete while the main thread is blocked', async (t) => {
   const web = await openWeb(t)
   await web.serve(shop([await echoTask(t, 'one')]))
   await web.ask('https://shop.test/')
@@ -178,7 +185,7 @@ t.test('handshakes go on while the main thread does nothing at all', async (t) =
   await until('no descriptor is left of them', () => descriptorCount() <= before)
 })
 
-t.test('who asks to renegotiate again and again is sent away', async (t) => {
+t.test('a client that repeatedly requests TLS renegotiation is disconnected', async (t) => {
   const web = await openWeb(t)
   await web.serve(shop([await echoTask(t, 'one')]))
   const raw = new RawClient(t, web.ports.https)
@@ -224,41 +231,47 @@ t.test('who asks to renegotiate again and again is sent away', async (t) => {
   await until('three are refused, each by an alert', () => raw.text.length === before + 3 * 31)
   t.notOk(raw.hasEnded)
   raw.socket.write(Buffer.concat(Array.from({ length: 2_000 }, (_, at) => emptyHello(5 + at))))
-  t.ok((await raw.ended()).isBroken, 'else its alerts would pile up in our memory')
+  t.ok(
+    (await raw.ended()).isBroken,
+    'the connection is closed so that alerts cannot accumulate in memory',
+  )
 })
 
-t.test('large heads that wait keep other large heads out, but no ordinary one', async (t) => {
-  const web = await openWeb(t, { limits: { holdMs: 600_000 } })
-  await web.serve({
-    sites: [site('shop.test'), site('none.test', { upstream: 'none', protocol: 'h2c' })],
-    upstreams: [upstream('shop', [await echoTask(t, 'one')]), upstream('none', [])],
-  })
-  const large = { 'x-large': 'a'.repeat(60_000) }
-  const sessions = Array.from({ length: 12 }, () => openHttp2(t, web))
-  let refused = 0
-  for (const session of sessions) {
-    for (let count = 0; count < 100; count++) {
-      const request = session.request({ ':authority': 'none.test', ...large })
-      request.on('error', () => undefined).on('response', () => refused++)
+t.test(
+  'waiting requests with large headers block only other requests with large headers',
+  async (t) => {
+    const web = await openWeb(t, { limits: { holdMs: 600_000 } })
+    await web.serve({
+      sites: [site('shop.test'), site('none.test', { upstream: 'none', protocol: 'h2c' })],
+      upstreams: [upstream('shop', [await echoTask(t, 'one')]), upstream('none', [])],
+    })
+    const large = { 'x-large': 'a'.repeat(60_000) }
+    const sessions = Array.from({ length: 12 }, () => openHttp2(t, web))
+    let refused = 0
+    for (const session of sessions) {
+      for (let count = 0; count < 100; count++) {
+        const request = session.request({ ':authority': 'none.test', ...large })
+        request.on('error', () => undefined).on('response', () => refused++)
+      }
     }
-  }
-  const ask = async (headers: Record<string, string>): Promise<number> =>
-    (await web.ask('http://shop.test/', { headers })).status
-  await until('the budget is used up', async () => refused > 0 && (await ask(large)) === 503)
-  const small = sessions.map(() => openHttp2(t, web))
-  for (const session of small) {
-    for (let count = 0; count < 10; count++)
-      session.request({ ':authority': 'none.test' }).on('error', () => undefined)
-    await new Promise((done) =>
-      session.request({ ':authority': 'other.test' }).on('response', done),
-    )
-  }
-  t.equal(await ask({ cookie: 'a'.repeat(4_000) }), 200)
-  for (const session of [...sessions, ...small]) session.destroy()
-  await until('it is given back', async () => (await ask(large)) === 200)
-})
+    const ask = async (headers: Record<string, string>): Promise<number> =>
+      (await web.ask('http://shop.test/', { headers })).status
+    await until('the budget is used up', async () => refused > 0 && (await ask(large)) === 503)
+    const small = sessions.map(() => openHttp2(t, web))
+    for (const session of small) {
+      for (let count = 0; count < 10; count++)
+        session.request({ ':authority': 'none.test' }).on('error', () => undefined)
+      await new Promise((done) =>
+        session.request({ ':authority': 'other.test' }).on('response', done),
+      )
+    }
+    t.equal(await ask({ cookie: 'a'.repeat(4_000) }), 200)
+    for (const session of [...sessions, ...small]) session.destroy()
+    await until('it is given back', async () => (await ask(large)) === 200)
+  },
+)
 
-t.test('an empty answer of HTTP/2 tells a client of HTTP/1.1 its length', async (t) => {
+t.test('an empty HTTP/2 response gets a Content-Length for an HTTP/1.1 client', async (t) => {
   const web = await openWeb(t)
   const task = createHttp2Server().on('stream', (stream) =>
     stream.respond({ ':status': 200 }, { endStream: true }),
@@ -270,7 +283,7 @@ t.test('an empty answer of HTTP/2 tells a client of HTTP/1.1 its length', async 
   t.match((await web.ask('http://shop.test/')).headers, { 'content-length': '0' })
 })
 
-t.test('one connection asks for ever more services, as a balancer does', async (t) => {
+t.test('one connection can send requests to many services, as a load balancer does', async (t) => {
   const web = await openWeb(t)
   const task = await httpTask(t, 'one', (_, response) =>
     response.setHeader('connection', 'close').end(),

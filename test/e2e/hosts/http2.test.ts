@@ -46,7 +46,7 @@ async function serveH2c(t: Test, task: IngressBackend): Promise<Web> {
   return web
 }
 
-t.test('a whole answer ends an upload that nobody takes', async (t) => {
+t.test('a complete response ends an upload that is not being read', async (t) => {
   const web = await openWeb(t)
   const task = await httpTask(t, 'shop', async (request, response) => {
     // Node stops reading the socket once its buffers are full.
@@ -72,7 +72,7 @@ t.test('a whole answer ends an upload that nobody takes', async (t) => {
   }
 })
 
-t.test('curl shows an answer that comes before the end of its upload', async (t) => {
+t.test('curl prints a response that arrives before its upload has finished', async (t) => {
   const web = await openWeb(t)
   await web.serve(shop([]))
   const place = ['--connect-to', `::127.0.0.1:${web.ports.https}`, 'https://shop.test/']
@@ -81,7 +81,7 @@ t.test('curl shows an answer that comes before the end of its upload', async (t)
   t.match(ended.stdout + ended.stderr, /^no service of this cluster has the name other.test/)
 })
 
-t.test('what HTTP/1.1 refuses does not reach a task by HTTP/2 either', async (t) => {
+t.test('a request that is invalid in HTTP/1.1 is also rejected over HTTP/2', async (t) => {
   const web = await openWeb(t)
   await web.serve(shop([await httpTask(t, 'shop', (_request, response) => response.end())]))
   const session = client(t, web)
@@ -93,7 +93,7 @@ t.test('what HTTP/1.1 refuses does not reach a task by HTTP/2 either', async (t)
   )
 })
 
-t.test('calls stream both ways at once, more of them than a connection has streams', async (t) => {
+t.test('bidirectional streaming works with more calls than a connection has streams', async (t) => {
   const server = createServer({ maxSessionMemory: 200 })
   server.on('stream', (stream: ServerHttp2Stream) => {
     stream.respond({ 'content-type': 'application/grpc' }, { waitForTrailers: true })
@@ -113,7 +113,7 @@ t.test('calls stream both ways at once, more of them than a connection has strea
   t.ok((await Promise.all(sizes.map(talk))).every((isRight) => isRight))
 })
 
-t.test('a task that takes few streams refuses none of the first calls', async (t) => {
+t.test('a task with a low stream limit rejects none of the first calls', async (t) => {
   const server = createServer({ settings: { maxConcurrentStreams: 2 } }, (request, response) => {
     request.pipe(response)
   })
@@ -122,21 +122,24 @@ t.test('a task that takes few streams refuses none of the first calls', async (t
   t.same(await Promise.all(bodies.map((body) => text(session.request(post()).end(body)))), bodies)
 })
 
-t.test('after GOAWAY of a task its calls end, and new ones take a new link', async (t) => {
-  const server = createServer()
-  server.on('stream', (stream: ServerHttp2Stream) => {
-    stream.respond()
-    stream.pipe(stream)
-    stream.session?.close()
-  })
-  const session = client(t, await serveH2c(t, await asTask(t, 'shop', server)))
-  const first = session.request(post())
-  await once(first, 'response')
-  t.equal(await text(first.end('one')), 'one')
-  t.equal(await text(session.request(post()).end('two')), 'two')
-})
+t.test(
+  'after a task sends GOAWAY, its calls finish and new calls use a new connection',
+  async (t) => {
+    const server = createServer()
+    server.on('stream', (stream: ServerHttp2Stream) => {
+      stream.respond()
+      stream.pipe(stream)
+      stream.session?.close()
+    })
+    const session = client(t, await serveH2c(t, await asTask(t, 'shop', server)))
+    const first = session.request(post())
+    await once(first, 'response')
+    t.equal(await text(first.end('one')), 'one')
+    t.equal(await text(session.request(post()).end('two')), 'two')
+  },
+)
 
-t.test('h2load loses nothing, by TLS and in clear', async (t) => {
+t.test('h2load loses no requests, with or without TLS', async (t) => {
   const web = await openWeb(t)
   await web.serve(shop([await httpTask(t, 'shop', (_request, response) => response.end('hello'))]))
   for (const scheme of ['https', 'http'] as const) {

@@ -49,41 +49,47 @@ async function openWatch(t: Test) {
   return { child, clock, seen, watch, listen }
 }
 
-t.test('ports are told as they come, without those of resolvers and of localhost', async (t) => {
-  const { clock, seen, listen } = await openWatch(t)
-  await listen('127.0.0.11', 40_001)
-  await listen('127.0.0.53', 40_002)
-  clock.advance(100_000)
-  t.same(seen.splice(0), [{ ports: [], loopbackPorts: [] }], 'once')
-  await listen('127.0.0.1', 9229)
-  await listen('::1', 81)
-  clock.advance(5_000)
-  t.same(seen.splice(0), [{ ports: [], loopbackPorts: [81, 9229] }])
-  await listen('::', 3000)
-  await listen('0.0.0.0', 3000)
-  clock.advance(5_000)
-  t.same(seen.splice(0), [{ ports: [3000], loopbackPorts: [] }])
-  await listen('0.0.0.0', 4000)
-  clock.advance(100_000)
-  t.same(seen, [], 'it has been found: nobody looks any more')
-})
+t.test(
+  'ports are reported as they open, without resolver ports and with loopback ports separate',
+  async (t) => {
+    const { clock, seen, listen } = await openWatch(t)
+    await listen('127.0.0.11', 40_001)
+    await listen('127.0.0.53', 40_002)
+    clock.advance(100_000)
+    t.same(seen.splice(0), [{ ports: [], loopbackPorts: [] }], 'once')
+    await listen('127.0.0.1', 9229)
+    await listen('::1', 81)
+    clock.advance(5_000)
+    t.same(seen.splice(0), [{ ports: [], loopbackPorts: [81, 9229] }])
+    await listen('::', 3000)
+    await listen('0.0.0.0', 3000)
+    clock.advance(5_000)
+    t.same(seen.splice(0), [{ ports: [3000], loopbackPorts: [] }])
+    await listen('0.0.0.0', 4000)
+    clock.advance(100_000)
+    t.same(seen, [], 'polling stops after a port has been found')
+  },
+)
 
-t.test('a second port of a young container is seen; one that has ended says nothing', async (t) => {
-  const { child, clock, seen, listen } = await openWatch(t)
-  await listen('0.0.0.0', 9229)
-  clock.advance(20_000)
-  await listen('::', 3000)
-  clock.advance(5_000)
-  child.kill('SIGKILL')
-  await once(child, 'exit')
-  clock.advance(5_000)
-  t.same(
-    seen.map(({ ports }) => ports),
-    [[9229], [3000, 9229]],
-  )
-})
+t.test(
+  'a second port of a new container is detected, and an exited container reports nothing',
+  async (t) => {
+    const { child, clock, seen, listen } = await openWatch(t)
+    await listen('0.0.0.0', 9229)
+    clock.advance(20_000)
+    await listen('::', 3000)
+    clock.advance(5_000)
+    child.kill('SIGKILL')
+    await once(child, 'exit')
+    clock.advance(5_000)
+    t.same(
+      seen.map(({ ports }) => ports),
+      [[9229], [3000, 9229]],
+    )
+  },
+)
 
-t.test('sock_diag is asked, and a kernel without it says the same in /proc', async (t) => {
+t.test('sock_diag and the /proc fallback return the same sockets', async (t) => {
   const { child, listen } = await openWatch(t)
   await listen('127.0.0.1', 81)
   await listen('::', 82)
@@ -96,7 +102,7 @@ t.test('sock_diag is asked, and a kernel without it says the same in /proc', asy
   t.strictSame(readListeningSockets(pid), asked)
 })
 
-t.test('a container that is watched no more is left alone', async (t) => {
+t.test('a container that is no longer watched is not polled', async (t) => {
   const { clock, seen, watch } = await openWatch(t)
   watch.set([])
   clock.advance(5_000)

@@ -63,11 +63,11 @@ function during(name: string, act: () => Promise<unknown>, lostMax = 0): Promise
   })
 }
 
-await during('a rolling update loses none', async () => {
+await during('a rolling update loses no requests', async () => {
   await must('service', 'update', '--quiet', '--image', 'nigelpoulton/ddd-web:2.0', 'web')
 })
 
-await during('the drain of a node loses none', async () => {
+await during('draining a node loses no requests', async () => {
   await must('node', 'update', '--availability', 'drain', 'n2')
   await running(3, (node) => node !== 'n2')
 })
@@ -79,12 +79,12 @@ await during('the drain of a node loses none', async () => {
 const inHandMax = 16
 
 await during(
-  'a killed task loses only answers that it had begun',
+  'a killed task loses only responses that it had started',
   async () => {
     const engine = { host: cluster.engines[2]?.url ?? '' }
     const [id = ''] = (await mustDocker(engine, 'ps', '--quiet')).split('\n')
     await mustDocker(engine, 'kill', '--signal', 'KILL', id)
-    await waitFor({ what: 'word of its end', ...patience }, async () =>
+    await waitFor({ what: 'the failed state of the killed task', ...patience }, async () =>
       (await must('service', 'ps', '--format', '{{.CurrentState}}', 'web')).includes('Failed'),
     )
     await running(3)
@@ -114,7 +114,7 @@ await t.test("a task on another node sees the client's own address", async (t) =
 })
 
 await during(
-  'a killed node loses only answers that it had begun',
+  'a killed node loses only responses that it had started',
   async () => {
     await cluster.lab.host(2).powerOff()
     await running(3, (node) => node === 'n1')

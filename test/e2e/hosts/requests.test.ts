@@ -38,7 +38,7 @@ const digest = (bytes: Buffer | string): string =>
     .update(typeof bytes === 'string' ? Buffer.from(bytes, 'latin1') : bytes)
     .digest('hex')
 
-t.test('name and path lead to a service, in clear and by TLS', async (t) => {
+t.test('requests are routed by host name and path, with and without TLS', async (t) => {
   const web = await openWeb(t)
   const names = ['shop', 'api', 'any']
   const tasks = await Promise.all(names.map((name) => echoTask(t, name)))
@@ -67,7 +67,11 @@ t.test('name and path lead to a service, in clear and by TLS', async (t) => {
     }
   }
   t.match(await web.ask('http://other.test/'), { status: 404, text: /has the name other\.test/ })
-  t.match(await web.ask('http://a.b.shop.test/'), { status: 404 }, 'a wildcard is one label')
+  t.match(
+    await web.ask('http://a.b.shop.test/'),
+    { status: 404 },
+    'a wildcard matches only one label',
+  )
   t.match(await web.ask('https://part.test/else'), { status: 404, text: /this path of part\.test/ })
   await t.rejects(web.ask('https://other.test/'), { message: /unrecognized name/ })
   await until('the answers are counted', () =>
@@ -75,7 +79,7 @@ t.test('name and path lead to a service, in clear and by TLS', async (t) => {
   )
 })
 
-t.test('a connection serves the names of its certificate, and no others', async (t) => {
+t.test('a connection serves only the names in its certificate', async (t) => {
   const web = await openWeb(t)
   const certificate = certificateOf('a.test', 'b.test')
   const { certificate: _, ...clear } = site('off.test')
@@ -89,7 +93,7 @@ t.test('a connection serves the names of its certificate, and no others', async 
   await t.rejects(web.ask('https://off.test/'), { message: /unrecognized name/ })
 })
 
-t.test('a client without a name in its hello gets the certificate of an address', async (t) => {
+t.test('a client without SNI gets the certificate of an IP address', async (t) => {
   const web = await openWeb(t)
   const upstreams = [upstream('shop', [await echoTask(t, 'one')])]
   const shown = async (): Promise<string | undefined> => {
@@ -104,50 +108,69 @@ t.test('a client without a name in its hello gets the certificate of an address'
     return subjectaltname
   }
   await web.serve({ sites: [site('203.0.113.7'), site('shop.test')], upstreams })
-  t.equal(await shown(), 'IP Address:203.0.113.7', 'behind NAT, the only one')
+  t.equal(
+    await shown(),
+    'IP Address:203.0.113.7',
+    'behind NAT, the only address certificate is used',
+  )
   await web.serve({ sites: [site('203.0.113.7'), site('127.0.0.1')], upstreams })
-  t.equal(await shown(), 'IP Address:127.0.0.1', 'that of the address which it came to')
+  t.equal(
+    await shown(),
+    'IP Address:127.0.0.1',
+    'the certificate of the local address is preferred',
+  )
   t.equal((await web.ask('https://127.0.0.1/', { servername: '' })).status, 200)
 })
 
-t.test('TLS is 1.2 or 1.3, resumes sessions, and takes a new certificate at once', async (t) => {
-  const web = await openWeb(t, { expected: 'hosts.no-tls' })
-  const table = shop([await echoTask(t, 'one')])
-  await web.serve(table)
-  const plan = {
-    host: '127.0.0.1',
-    port: web.ports.https,
-    servername: 'shop.test',
-    ca: testRoot.certificate,
-  }
-  const open = async (more: object): Promise<ReturnType<typeof connectTls>> => {
-    const socket = connectTls({ ...plan, ...more })
-    t.teardown(() => socket.destroy())
-    await once(socket, 'secureConnect')
-    return socket
-  }
-  const old = await open({ maxVersion: 'TLSv1.2' })
-  t.match(old.getCipher().name, /^ECDHE-ECDSA-/)
-  t.ok((await open({ maxVersion: 'TLSv1.2', session: old.getSession() })).isSessionReused())
-  const older = { minVersion: 'TLSv1', maxVersion: 'TLSv1.1', ciphers: 'DEFAULT@SECLEVEL=0' }
-  await t.rejects(open(older), { message: /protocol version/ })
-  await t.rejects(open({ ALPNProtocols: ['imap'] }), { message: /no application protocol/ })
+t.test(
+  'TLS requires version 1.2 or 1.3, resumes sessions, and uses a new certificate immediately',
+  async (t) => {
+    const web = await openWeb(t, { expected: 'hosts.no-tls' })
+    const table = shop([await echoTask(t, 'one')])
+    await web.serve(table)
+    const plan = {
+      host: '127.0.0.1',
+      port: web.ports.https,
+      servername: 'shop.test',
+      ca: testRoot.certificate,
+    }
+    const open = async (more: object): Promise<ReturnType<typeof connectTls>> => {
+      const socket = connectTls({ ...plan, ...more })
+      t.teardown(() => socket.destroy())
+      await once(socket, 'secureConnect')
+      return socket
+    }
+    const old = await open({ maxVersion: 'TLSv1.2' })
+    t.match(old.getCipher().name, /^ECDHE-ECDSA-/)
+    t.ok((await open({ maxVersion: 'TLSv1.2', session: old.getSession() })).isSessionReused())
+    const older = { minVersion: 'TLSv1', maxVersion: 'TLSv1.1', ciphers: 'DEFAULT@SECLEVEL=0' }
+    await t.rejects(open(older), { message: /protocol version/ })
+    await t.rejects(open({ ALPNProtocols: ['imap'] }), { message: /no application protocol/ })
 
-  const kept = await open({})
-  const before = kept.getPeerCertificate().serialNumber
-  await web.serve({ ...table, sites: [site('shop.test')] })
-  t.not((await open({})).getPeerCertificate().serialNumber, before)
-  kept.write(get())
-  t.match(String((await once(kept, 'data'))[0]), /^HTTP\/1.1 200/, 'a connection keeps the old one')
+    const kept = await open({})
+    const before = kept.getPeerCertificate().serialNumber
+    await web.serve({ ...table, sites: [site('shop.test')] })
+    t.not((await open({})).getPeerCertificate().serialNumber, before)
+    kept.write(get())
+    t.match(
+      String((await once(kept, 'data'))[0]),
+      /^HTTP\/1.1 200/,
+      'an open connection keeps working',
+    )
 
-  const certificate = { ...certificateOf('shop.test'), key: certificateOf('shop.test').key }
-  await web.serve({ ...table, sites: [{ ...site('shop.test'), certificate }] })
-  await t.rejects(open({}), { message: /internal error/ }, 'a key that does not fit')
-  t.equal((await web.ask('http://shop.test/')).status, 200)
-})
+    const certificate = { ...certificateOf('shop.test'), key: certificateOf('shop.test').key }
+    await web.serve({ ...table, sites: [{ ...site('shop.test'), certificate }] })
+    await t.rejects(
+      open({}),
+      { message: /internal error/ },
+      'a key that does not match the certificate fails the handshake',
+    )
+    t.equal((await web.ask('http://shop.test/')).status, 200)
+  },
+)
 
 t.test(
-  'port 80 answers challenges, and leads to HTTPS once the certificate has come',
+  'port 80 serves ACME challenges, and redirects to HTTPS once the certificate is issued',
   async (t) => {
     const web = await openWeb(t)
     const ready = { ...site('shop.test', { http: 'redirect' }), isOrdered: true }
@@ -172,60 +195,63 @@ t.test(
     t.equal(
       echoOf(await web.ask(`https://shop.test${path}/<b>`)).task,
       'one',
-      'nothing else is repeated',
+      'an invalid token is not echoed',
     )
     t.equal(
       echoOf(await web.ask(`http://new.test${path}/abc`)).task,
       'one',
-      'not for names that are not ordered',
+      'challenges are served only for names with an ACME order',
     )
   },
 )
 
-t.test('a task is told who asks, and believes no client but a listed balancer', async (t) => {
-  const web = await openWeb(t)
-  await web.serve(shop([await echoTask(t, 'one')], { trustedProxies: ['127.0.0.9/32'] }))
-  const headers = {
-    'X-Forwarded-For': '1.1.1.1',
-    X_Forwarded_For: '2.2.2.2',
-    'X-Real-IP': '3.3.3.3',
-    Forwarded: 'for=4.4.4.4',
-    'X-Forwarded-Proto': 'ftp',
-    'X.Real.Ip': '5.5.5.5',
-    Proxy: 'x',
-    Connection: 'X-Forwarded-Host, X-Hop',
-    'X-Hop': '1',
-    'X-Own': 'kept',
-  }
-  const told = {
-    host: 'shop.test',
-    'x-own': 'kept',
-    'x-forwarded-host': 'shop.test',
-    'x-forwarded-port': String(web.ports.https),
-  }
-  t.strictSame(
-    { ...echoOf(await web.ask('https://shop.test/', { headers, from: '127.0.0.5' })).headers },
-    {
-      ...told,
-      'x-forwarded-for': '127.0.0.5',
-      'x-real-ip': '127.0.0.5',
-      'x-forwarded-proto': 'https',
-    },
-  )
-  t.strictSame(
-    { ...echoOf(await web.ask('https://shop.test/', { headers, from: '127.0.0.9' })).headers },
-    {
-      ...told,
-      forwarded: 'for=4.4.4.4',
-      'x-forwarded-for': '1.1.1.1, 127.0.0.9',
-      'x-real-ip': '3.3.3.3',
-      'x-forwarded-proto': 'ftp',
-    },
-  )
-})
+t.test(
+  "a task gets the client's address, and only trusted proxies may set forwarding headers",
+  async (t) => {
+    const web = await openWeb(t)
+    await web.serve(shop([await echoTask(t, 'one')], { trustedProxies: ['127.0.0.9/32'] }))
+    const headers = {
+      'X-Forwarded-For': '1.1.1.1',
+      X_Forwarded_For: '2.2.2.2',
+      'X-Real-IP': '3.3.3.3',
+      Forwarded: 'for=4.4.4.4',
+      'X-Forwarded-Proto': 'ftp',
+      'X.Real.Ip': '5.5.5.5',
+      Proxy: 'x',
+      Connection: 'X-Forwarded-Host, X-Hop',
+      'X-Hop': '1',
+      'X-Own': 'kept',
+    }
+    const told = {
+      host: 'shop.test',
+      'x-own': 'kept',
+      'x-forwarded-host': 'shop.test',
+      'x-forwarded-port': String(web.ports.https),
+    }
+    t.strictSame(
+      { ...echoOf(await web.ask('https://shop.test/', { headers, from: '127.0.0.5' })).headers },
+      {
+        ...told,
+        'x-forwarded-for': '127.0.0.5',
+        'x-real-ip': '127.0.0.5',
+        'x-forwarded-proto': 'https',
+      },
+    )
+    t.strictSame(
+      { ...echoOf(await web.ask('https://shop.test/', { headers, from: '127.0.0.9' })).headers },
+      {
+        ...told,
+        forwarded: 'for=4.4.4.4',
+        'x-forwarded-for': '1.1.1.1, 127.0.0.9',
+        'x-real-ip': '3.3.3.3',
+        'x-forwarded-proto': 'ftp',
+      },
+    )
+  },
+)
 
 t.test(
-  "a balancer's PROXY header is believed by those who list it, and a task may get one",
+  'a PROXY header applies only to services that trust its sender, and can be sent to a task',
   async (t) => {
     const web = await openWeb(t)
     let first = ''
@@ -265,7 +291,7 @@ t.test(
   },
 )
 
-t.test('a connection to a task serves one client, again and again', async (t) => {
+t.test('a connection to a task is reused, but only for the same client', async (t) => {
   const web = await openWeb(t)
   await web.serve(shop([await echoTask(t, 'one')]))
   const [a, b] = [1, 2].map(() => new SecureAgent({ keepAlive: true }))
@@ -277,7 +303,7 @@ t.test('a connection to a task serves one client, again and again', async (t) =>
   t.not(ports[0], ports[1])
 })
 
-t.test('large bodies come whole, both ways, in each framing', async (t) => {
+t.test('large bodies arrive intact in both directions with each framing', async (t) => {
   const web = await openWeb(t)
   const task = await httpTask(t, 'mirror', (request, response) => {
     const length = request.headers['content-length']
@@ -294,35 +320,38 @@ t.test('large bodies come whole, both ways, in each framing', async (t) => {
   }
 })
 
-t.test('a client that does not read holds its task up, not our memory', async (t) => {
-  const web = await openWeb(t)
-  let written = 0
-  let isBlocked = false
-  const piece = Buffer.alloc(1024 * 1024)
-  const task = await httpTask(t, 'endless', async (request, response) => {
-    if (request.url === '/small') return void response.end()
-    for (; written < 256; written++) {
-      isBlocked = !response.write(piece)
-      if (isBlocked) await once(response, 'drain')
-    }
-    response.end('END')
-  })
-  await web.serve(shop([task]))
-  const client = new RawClient(t, web.ports.http).send(get())
-  client.socket.pause().removeAllListeners('data')
-  let seen = -1
-  await until('the task stands still', async () => {
-    const isSame = seen === written && isBlocked
-    seen = written
-    for (let count = 0; count < 20; count++) await web.ask('http://shop.test/small')
-    return isSame
-  })
-  t.ok(written < 64, `${written} MB were taken`)
-  client.socket.resume()
-  await until('all is taken', () => written === 256)
-})
+t.test(
+  'a client that does not read slows its task down instead of filling our memory',
+  async (t) => {
+    const web = await openWeb(t)
+    let written = 0
+    let isBlocked = false
+    const piece = Buffer.alloc(1024 * 1024)
+    const task = await httpTask(t, 'endless', async (request, response) => {
+      if (request.url === '/small') return void response.end()
+      for (; written < 256; written++) {
+        isBlocked = !response.write(piece)
+        if (isBlocked) await once(response, 'drain')
+      }
+      response.end('END')
+    })
+    await web.serve(shop([task]))
+    const client = new RawClient(t, web.ports.http).send(get())
+    client.socket.pause().removeAllListeners('data')
+    let seen = -1
+    await until('the task stands still', async () => {
+      const isSame = seen === written && isBlocked
+      seen = written
+      for (let count = 0; count < 20; count++) await web.ask('http://shop.test/small')
+      return isSame
+    })
+    t.ok(written < 64, `${written} MB were accepted`)
+    client.socket.resume()
+    await until('all is taken', () => written === 256)
+  },
+)
 
-t.test('answers of all kinds reach old and new clients', async (t) => {
+t.test('responses of all kinds reach HTTP/1.0 and HTTP/1.1 clients', async (t) => {
   const web = await openWeb(t)
   const answers: Readonly<Record<string, string>> = {
     '/chunks':
@@ -360,14 +389,14 @@ t.test('answers of all kinds reach old and new clients', async (t) => {
     (await heard(get('/head', last).replace('GET', 'HEAD'))).text,
     /Content-Length: 9\r\n.*\r\n\r\n$/,
   )
-  t.ok((await heard(get('/short'))).isBroken, 'half an answer does not look like a whole one')
+  t.ok((await heard(get('/short'))).isBroken, 'a truncated response does not look complete')
   t.same((await heard(get('/extra') + get('/extra', last))).statuses, [200, 200])
   for (const path of ['/two', '/switch', '/ssh', '/nothing']) {
     t.same((await heard(get(path, last))).statuses, [502], path)
   }
 })
 
-t.test('a body waits for 100 Continue, and an early answer is not lost', async (t) => {
+t.test('a body waits for 100 Continue, and an early response is not lost', async (t) => {
   const web = await openWeb(t)
   const server = createHttpServer((request, response) => {
     if (request.url === '/large') response.writeHead(413, { connection: 'close' }).end()
@@ -382,7 +411,7 @@ t.test('a body waits for 100 Continue, and an early answer is not lost', async (
   t.same(client.statuses, [100, 200, 413])
 })
 
-t.test('a WebSocket is carried, and never a switch to h2c', async (t) => {
+t.test('a WebSocket upgrade is forwarded, but an h2c upgrade is not', async (t) => {
   const web = await openWeb(t)
   const server = createHttpServer((request, response) =>
     response.end(`plain ${request.headers.upgrade}`),
@@ -403,7 +432,7 @@ t.test('a WebSocket is carried, and never a switch to h2c', async (t) => {
     .hear(/Upgrade: websocket\r\nConnection: Upgrade\r\n\r\nhello early$/)
   await client.send(' GET / HTTP/1.1').hear(/early GET \/ HTTP\/1.1$/)
   client.socket.end(' last')
-  t.match((await client.ended()).text, / last$/, 'an end goes through as one')
+  t.match((await client.ended()).text, / last$/, 'a half-close is forwarded')
   t.notOk(client.isBroken)
 
   const h2c = 'Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AA\r\n'
@@ -414,11 +443,11 @@ t.test('a WebSocket is carried, and never a switch to h2c', async (t) => {
   t.same(
     (await refused.hear(/ 404 /)).statuses,
     [403, 404],
-    'what follows a refused switch is routed',
+    'a request after a rejected upgrade is routed normally',
   )
 })
 
-t.test('HTTP/2 goes to tasks of HTTP/1.1, of h2c with trailers, and of HTTPS', async (t) => {
+t.test('HTTP/2 requests reach tasks that use HTTP/1.1, h2c with trailers, or HTTPS', async (t) => {
   const web = await openWeb(t)
   const grpc = createHttp2Server().on('stream', (stream, headers) => {
     stream.respond({ ':status': 200, te: undefined, 'x-te': headers.te }, { waitForTrailers: true })
@@ -462,7 +491,11 @@ t.test('HTTP/2 goes to tasks of HTTP/1.1, of h2c with trailers, and of HTTPS', a
   const call = session.request({ ':path': '/grpc/Chat', ':method': 'POST', te: 'trailers' })
   const [response, trailers] = [once(call, 'response'), once(call, 'trailers')]
   call.write('ping')
-  t.equal(String((await once(call, 'data'))[0]), 'ping', 'an answer begins before the request ends')
+  t.equal(
+    String((await once(call, 'data'))[0]),
+    'ping',
+    'the response starts before the request ends',
+  )
   call.end()
   t.match(
     [(await response)[0], (await trailers)[0]],
@@ -487,7 +520,7 @@ t.test('HTTP/2 goes to tasks of HTTP/1.1, of h2c with trailers, and of HTTPS', a
   t.equal(stdout, 'secure shop.test 2')
 })
 
-t.test('a password guards its path, however that is spelt', async (t) => {
+t.test('a password protects its path however the path is encoded', async (t) => {
   const web = await openWeb(t)
   const hash = `{SHA}${createHash('sha1').update('secret').digest('base64')}`
   const basicAuth = { realm: 'the "shop"', users: [`ann:${hash}`], isRemoved: true }
@@ -523,83 +556,89 @@ t.test('a password guards its path, however that is spelt', async (t) => {
   t.equal((await web.ask('https://shop.test/Open//a%2Fb;c')).status, 200)
 })
 
-t.test('other names go to the service that publishes the port, untouched', async (t) => {
-  const web = await openWeb(t)
-  const { chain: cert, key } = certificateOf('theirs.test')
-  const clear = await asTask(
-    t,
-    'clear',
-    createServer((socket) => socket.pipe(socket)),
-  )
-  const secure = await asTask(
-    t,
-    'secure',
-    createHttpsServer({ cert, key }, (_, response) => response.end('theirs')),
-  )
-  const rows = [
-    { port: web.ports.http, protocol: 'tcp', serviceName: 'proxy', backends: [clear] },
-    { port: web.ports.https, protocol: 'tcp', serviceName: 'proxy', backends: [secure] },
-  ] as const
-  web.ingress.setTable(rows)
-  const before = await new RawClient(t, web.ports.http).send('before').hear(/before/)
-  await web.serve(shop([await echoTask(t, 'ours')]))
-  for (const scheme of ['http', 'https'])
-    t.equal(echoOf(await web.ask(`${scheme}://shop.test/`)).task, 'ours')
-  t.equal((await web.ask('https://theirs.test/')).text, 'theirs')
-  for (const text of [
-    'GET / HTTP/1.1\r\nhost:theirs.test\r\n\r\n',
-    'GET / HTTP/1.0\r\n\r\n',
-    'SSH-2.0-x\r\n',
-    '\x01',
-  ]) {
-    const client = new RawClient(t, web.ports.http).send(text)
-    await until('it comes back', () => client.text.length >= text.length)
-    t.equal(client.text, text)
-  }
-  t.equal((await web.ask('https://theirs.test/', { servername: 'shop.test' })).status, 421)
-  await before.send(' and after').hear(/before and after/)
+t.test(
+  'requests for other names pass unmodified to the service that publishes the port',
+  async (t) => {
+    const web = await openWeb(t)
+    const { chain: cert, key } = certificateOf('theirs.test')
+    const clear = await asTask(
+      t,
+      'clear',
+      createServer((socket) => socket.pipe(socket)),
+    )
+    const secure = await asTask(
+      t,
+      'secure',
+      createHttpsServer({ cert, key }, (_, response) => response.end('theirs')),
+    )
+    const rows = [
+      { port: web.ports.http, protocol: 'tcp', serviceName: 'proxy', backends: [clear] },
+      { port: web.ports.https, protocol: 'tcp', serviceName: 'proxy', backends: [secure] },
+    ] as const
+    web.ingress.setTable(rows)
+    const before = await new RawClient(t, web.ports.http).send('before').hear(/before/)
+    await web.serve(shop([await echoTask(t, 'ours')]))
+    for (const scheme of ['http', 'https'])
+      t.equal(echoOf(await web.ask(`${scheme}://shop.test/`)).task, 'ours')
+    t.equal((await web.ask('https://theirs.test/')).text, 'theirs')
+    for (const text of [
+      'GET / HTTP/1.1\r\nhost:theirs.test\r\n\r\n',
+      'GET / HTTP/1.0\r\n\r\n',
+      'SSH-2.0-x\r\n',
+      '\x01',
+    ]) {
+      const client = new RawClient(t, web.ports.http).send(text)
+      await until('it comes back', () => client.text.length >= text.length)
+      t.equal(client.text, text)
+    }
+    t.equal((await web.ask('https://theirs.test/', { servername: 'shop.test' })).status, 421)
+    await before.send(' and after').hear(/before and after/)
 
-  web.ingress.setHosts(emptyHostTable)
-  await until('all go there again', async () => {
-    const client = await new RawClient(t, web.ports.http)
-      .send(get())
-      .hear(/HTTP/)
-      .catch(() => undefined)
-    return client?.text === get()
-  })
-})
+    web.ingress.setHosts(emptyHostTable)
+    await until('all go there again', async () => {
+      const client = await new RawClient(t, web.ports.http)
+        .send(get())
+        .hear(/HTTP/)
+        .catch(() => undefined)
+      return client?.text === get()
+    })
+  },
+)
 
-t.test('without a name there is no thread, no port and no descriptor', async (t) => {
-  const web = await openWeb(t)
-  let finish = (): void => undefined
-  const task = await httpTask(t, 'slow', (request, response) => {
-    if (request.url === '/') response.end()
-    else finish = () => response.end('late')
-  })
-  const counts = (): string =>
-    ['task', 'fd'].map((what) => readdirSync(`/proc/self/${what}`).length).join()
-  const sum = (text: string): number => text.split(',').reduce((all, one) => all + Number(one), 0)
-  const before = counts()
-  await web.serve(shop([task]))
-  await web.ask('https://shop.test/', { agent: new SecureAgent({ keepAlive: true }) })
-  const first = finish
-  const late = web.ask('http://shop.test/late', { agent: new Agent({ keepAlive: true }) })
-  await until('the task has it', () => finish !== first)
-  web.ingress.setHosts(emptyHostTable)
-  await until('the port is closed', () =>
-    web.ask('http://shop.test/').then(
-      () => false,
-      () => true,
-    ),
-  )
-  finish()
-  t.equal((await late).text, 'late', 'a request under way ends')
-  await until(`threads and descriptors are ${before} again`, () => sum(counts()) <= sum(before))
-  await web.serve(shop([task]))
-  t.equal((await web.ask('https://shop.test/')).status, 200)
-})
+t.test(
+  'the web thread, its ports and its descriptors are released when no host name remains',
+  async (t) => {
+    const web = await openWeb(t)
+    let finish = (): void => undefined
+    const task = await httpTask(t, 'slow', (request, response) => {
+      if (request.url === '/') response.end()
+      else finish = () => response.end('late')
+    })
+    const counts = (): string =>
+      ['task', 'fd'].map((what) => readdirSync(`/proc/self/${what}`).length).join()
+    const sum = (text: string): number => text.split(',').reduce((all, one) => all + Number(one), 0)
+    const before = counts()
+    await web.serve(shop([task]))
+    await web.ask('https://shop.test/', { agent: new SecureAgent({ keepAlive: true }) })
+    const first = finish
+    const late = web.ask('http://shop.test/late', { agent: new Agent({ keepAlive: true }) })
+    await until('the task has it', () => finish !== first)
+    web.ingress.setHosts(emptyHostTable)
+    await until('the port is closed', () =>
+      web.ask('http://shop.test/').then(
+        () => false,
+        () => true,
+      ),
+    )
+    finish()
+    t.equal((await late).text, 'late', 'a request in progress finishes')
+    await until(`threads and descriptors are ${before} again`, () => sum(counts()) <= sum(before))
+    await web.serve(shop([task]))
+    t.equal((await web.ask('https://shop.test/')).status, 200)
+  },
+)
 
-t.test('a port that another program has is named, and taken when it is free', async (t) => {
+t.test('a port that another program uses is reported, and is bound once it is free', async (t) => {
   const web = await openWeb(t)
   const other = createServer().listen(web.ports.http, '::')
   await once(other, 'listening')

@@ -45,7 +45,7 @@ async function awaitPages(place: number, pages: readonly string[]): Promise<void
   const words = ['--cacert', root, '--resolve', `shop.lan:443:${address}`, 'https://shop.lan/']
   const seen = new Set<string>()
   const describe = (): string => [...seen].join('\n')
-  await waitFor({ what: `${pages} by n${place + 1}`, timeoutMs: 90_000, describe }, async () => {
+  await waitFor({ what: `${pages} from n${place + 1}`, timeoutMs: 90_000, describe }, async () => {
     const { stdout, stderr } = await cluster.lab.host(3).run(['curl', '-sS', '-m', '15', ...words])
     seen.add((stdout + stderr).trim())
     return pages.every((page) => seen.has(page))
@@ -70,7 +70,7 @@ async function checkClosed(t: Test, place: number): Promise<void> {
     const asked = await cluster.lab
       .host(3)
       .run(['curl', '-s', '-m', '15', `http://${address}:${port}`])
-    t.equal(asked.code, 7, `nobody listens on ${port}`)
+    t.equal(asked.code, 7, `port ${port} is closed`)
   }
 }
 
@@ -82,26 +82,29 @@ function run(...addresses: readonly string[]): Promise<string> {
   return change('--args', `-c "${serving(...addresses)}"`)
 }
 
-await t.test('a label on a service that runs leads to its tasks, and restarts none', async (t) => {
-  await cluster.must(0, 'network', 'create', '--driver', 'overlay', 'back')
-  await cluster.must(
-    ...[0, 'service', 'create', '--detach', '--name', 'shop', '--mode', 'global'],
-    ...['--network', 'back', '--env', 'NODE={{.Node.Hostname}}', '--entrypoint', 'sh'],
-    ...['--update-parallelism', '0', shell, '-c', serving('3000', '127.0.0.1:9229')],
-  )
-  await cluster.awaitRunning('shop', 3)
-  const containers = (): Promise<unknown> =>
-    Promise.all([0, 1, 2].map((at) => cluster.containers(at)))
-  const before = await containers()
-  await change('--label-add', 'skep.host=shop.lan')
-  await awaitListed(/shop:3000 +of this cluster/)
-  writeFileSync(root, await cluster.must(0, 'host', 'ca'))
-  await awaitListed(/tasks of shop on n3 get no requests for shop.lan: upgrade the agent there/)
-  for (const place of [0, 1]) await awaitPages(place, ['n1 3000', 'n2 3000'])
-  t.same(await containers(), before)
-})
+await t.test(
+  'adding a label to a running service routes to its tasks without restarting them',
+  async (t) => {
+    await cluster.must(0, 'network', 'create', '--driver', 'overlay', 'back')
+    await cluster.must(
+      ...[0, 'service', 'create', '--detach', '--name', 'shop', '--mode', 'global'],
+      ...['--network', 'back', '--env', 'NODE={{.Node.Hostname}}', '--entrypoint', 'sh'],
+      ...['--update-parallelism', '0', shell, '-c', serving('3000', '127.0.0.1:9229')],
+    )
+    await cluster.awaitRunning('shop', 3)
+    const containers = (): Promise<unknown> =>
+      Promise.all([0, 1, 2].map((at) => cluster.containers(at)))
+    const before = await containers()
+    await change('--label-add', 'skep.host=shop.lan')
+    await awaitListed(/shop:3000 +of this cluster/)
+    writeFileSync(root, await cluster.must(0, 'host', 'ca'))
+    await awaitListed(/tasks of shop on n3 get no requests for shop.lan: upgrade the agent there/)
+    for (const place of [0, 1]) await awaitPages(place, ['n1 3000', 'n2 3000'])
+    t.same(await containers(), before)
+  },
+)
 
-await t.test('the released agent answers once it is upgraded', async (t) => {
+await t.test('a node with the released agent serves the name once it is upgraded', async (t) => {
   const before = await cluster.containers(2)
   await cluster.put(2, 'present')
   await awaitPages(2, ['n1 3000', 'n3 3000'])
@@ -109,7 +112,7 @@ await t.test('the released agent answers once it is upgraded', async (t) => {
   t.same(await cluster.containers(2), before)
 })
 
-await t.test('where it is not clear what a version listens on, that is said', async (t) => {
+await t.test('a warning is shown if the port of a service cannot be determined', async (t) => {
   await run('127.0.0.1:3000')
   await awaitListed(/shop listens on 3000 only at localhost/)
   await run('3000', '9229')
@@ -119,31 +122,47 @@ await t.test('where it is not clear what a version listens on, that is said', as
   t.match(await cluster.cli(0, 'host', 'ls'), { stdout: /shop:8080/, stderr: /^$/ })
 })
 
-await t.test('a locked manager leaves the name to the others, and says so', async (t) => {
-  await cluster.must(0, 'swarm', 'update', '--autolock=true')
-  const key = await cluster.must(0, 'swarm', 'unlock-key', '-q')
-  await cluster.put(0, 'present')
-  const { stdout, stderr } = await cluster.cli(0, 'info')
-  t.match(stdout + stderr, 'is locked, and serves no HTTPS for shop.lan')
-  await checkClosed(t, 0)
-  await awaitPages(1, ['n2 8080'])
-  t.match(await cluster.agent(0).cliWith(key, 'swarm', 'unlock'), { code: 0 })
-  await awaitPages(0, ['n1 8080'])
-})
+await t.test(
+  'a locked manager reports that it does not serve the name, and other nodes keep serving it',
+  async (t) => {
+    await cluster.must(0, 'swarm', 'update', '--autolock=true')
+    const key = await cluster.must(0, 'swarm', 'unlock-key', '-q')
+    await cluster.put(0, 'present')
+    const { stdout, stderr } = await cluster.cli(0, 'info')
+    t.match(stdout + stderr, 'is locked, and serves no HTTPS for shop.lan')
+    await checkClosed(t, 0)
+    await awaitPages(1, ['n2 8080'])
+    t.match(await cluster.agent(0).cliWith(key, 'swarm', 'unlock'), { code: 0 })
+    await awaitPages(0, ['n1 8080'])
+  },
+)
 
-await t.test('after a power cut a node serves from its disk, with no manager', async (t) => {
-  // An agent writes all of its state to disk before it exits.
-  await cluster.agent(1).stop()
-  await cluster.agent(0).stop()
-  await cluster.lab.host(1).powerOff()
-  await cluster.lab.host(1).powerOn()
-  await cluster.agent(1).start()
-  await awaitPages(1, ['n2 8080'])
-  const grep = ['grep', '-r', '-l', 'PRIVATE KEY', join(cluster.agent(1).stateDirectory, 'worker')]
-  t.match(await cluster.lab.host(1).run(grep), { code: 1 }, 'the key lies there sealed')
-})
+await t.test(
+  'after a power loss, a node serves the name from its disk without a manager',
+  async (t) => {
+    // An agent writes all of its state to disk before it exits.
+    await cluster.agent(1).stop()
+    await cluster.agent(0).stop()
+    await cluster.lab.host(1).powerOff()
+    await cluster.lab.host(1).powerOn()
+    await cluster.agent(1).start()
+    await awaitPages(1, ['n2 8080'])
+    const grep = [
+      'grep',
+      '-r',
+      '-l',
+      'PRIVATE KEY',
+      join(cluster.agent(1).stateDirectory, 'worker'),
+    ]
+    t.match(
+      await cluster.lab.host(1).run(grep),
+      { code: 1 },
+      'the private key is encrypted on disk',
+    )
+  },
+)
 
-await t.test('a node that leaves serves no more', async (t) => {
+await t.test('a node that leaves the cluster stops serving', async (t) => {
   await cluster.must(1, 'swarm', 'leave')
   await checkClosed(t, 1)
 })

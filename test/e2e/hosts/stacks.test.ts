@@ -48,7 +48,7 @@ async function hosts(): Promise<readonly string[]> {
   return services.map(({ Name, Labels }) => `${Name} ${Labels['skep.host'] ?? '-'}`)
 }
 
-await t.test('a name that is taken is refused before anything is made', async (t) => {
+await t.test('a host name that is in use is rejected before any object is created', async (t) => {
   t.match(await deploy('shop', { a: 'a.lan,both.lan', b: 'b.lan' }), { code: 0 })
   const missing = { 'skep.host': 'z.lan', 'skep.host.https': 'secret:none' }
   const refused = await deploy('other', { w: 'w.lan', x: 'A.lan:81', y: 'w.lan/', z: missing })
@@ -60,7 +60,7 @@ await t.test('a name that is taken is refused before anything is made', async (t
   t.same(await hosts(), ['shop_a a.lan,both.lan', 'shop_b b.lan'])
 })
 
-await t.test('two services exchange their names in one deployment', async (t) => {
+await t.test('two services can swap their host names in one deployment', async (t) => {
   const b = { 'skep.host': 'a.lan', 'skep.host.https': 'off' }
   const moved = await deploy('shop', { a: 'b.lan,both.lan', b })
   t.match(moved, { code: 0, stdout: /Moving host b.lan\/ from service shop_b to shop_a/ })
@@ -70,7 +70,7 @@ await t.test('two services exchange their names in one deployment', async (t) =>
 })
 
 await t.test(
-  'a service that the file has no more keeps its name, unless it is pruned',
+  'a service that was removed from the file keeps its host name unless it is pruned',
   async (t) => {
     t.match(await deploy('shop', { c: 'a.lan' }), { code: 1, stderr: /belongs to service shop_a/ })
     t.match(await deploy('shop', { c: 'a.lan' }, { flags: ['--prune'] }), { code: 0 })
@@ -78,16 +78,19 @@ await t.test(
   },
 )
 
-await t.test('the secret of a certificate is made, and kept in its newest version', async (t) => {
-  const services = { c: { 'skep.host': 'a.lan', 'skep.host.https': 'secret:tls' } }
-  const inFull = { c: { ...services.c, 'skep.host.https': 'secret:shop_tls' } }
-  t.match(await deploy('shop', inFull, { secret: 'first' }), { code: 0 })
-  t.match(await deploy('shop', services, { secret: 'second' }), { code: 0 })
-  t.match(await list('/services'), [{ Labels: { 'skep.host.https': 'secret:shop_tls' } }])
-  const secrets = (await list('/secrets')).map(({ Name }) => Name)
-  t.match(secrets.join(), /^shop_tls\.[0-9a-f]{10}$/)
-  t.match(await agent.cli('secret', 'rm', ...secrets), { code: 1, stderr: /in use by .* shop_c/ })
-  t.match(await deploy('shop', services, { secret: 'second' }), { code: 0 })
-  await agent.mustCli('stack', 'rm', 'shop')
-  t.same(await list('/secrets'), [])
-})
+await t.test(
+  'the secret of a certificate is created, and only its newest version is kept',
+  async (t) => {
+    const services = { c: { 'skep.host': 'a.lan', 'skep.host.https': 'secret:tls' } }
+    const inFull = { c: { ...services.c, 'skep.host.https': 'secret:shop_tls' } }
+    t.match(await deploy('shop', inFull, { secret: 'first' }), { code: 0 })
+    t.match(await deploy('shop', services, { secret: 'second' }), { code: 0 })
+    t.match(await list('/services'), [{ Labels: { 'skep.host.https': 'secret:shop_tls' } }])
+    const secrets = (await list('/secrets')).map(({ Name }) => Name)
+    t.match(secrets.join(), /^shop_tls\.[0-9a-f]{10}$/)
+    t.match(await agent.cli('secret', 'rm', ...secrets), { code: 1, stderr: /in use by .* shop_c/ })
+    t.match(await deploy('shop', services, { secret: 'second' }), { code: 0 })
+    await agent.mustCli('stack', 'rm', 'shop')
+    t.same(await list('/secrets'), [])
+  },
+)

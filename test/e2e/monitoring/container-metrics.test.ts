@@ -53,14 +53,14 @@ function checkBurnt(
   t.ok(Written === undefined || Written >= 48 * megabyte, `written: ${Written}`)
 }
 
-await t.test("with Docker they are what Docker's stats say", async (t) => {
+await t.test('with Docker, the metrics match those of docker stats', async (t) => {
   const lab = await openLab({ hosts: 1, isolation: 'network' })
   t.teardown(() => lab.close())
   const engine = await startEngine(lab.host(0))
   await importImage(engine, shellImage())
   const docker = (...words: readonly string[]) => mustDocker({ host: engine.url }, ...words)
   const id = await docker('run', '--detach', 'skep/shell:1', 'sh', '-c', burn)
-  await waitFor({ what: 'end of the burning', timeoutMs: 120_000, everyMs: 300 }, async () =>
+  await waitFor({ what: 'end of the workload', timeoutMs: 120_000, everyMs: 300 }, async () =>
     (await docker('logs', id)).includes('burnt'),
   )
   const container = { id, pid: Number(await docker('inspect', '--format', '{{.State.Pid}}', id)) }
@@ -87,7 +87,7 @@ await t.test("with Docker they are what Docker's stats say", async (t) => {
   }
   t.ok(theirs.Sent > 50_000)
   await docker('rm', '--force', id)
-  t.equal(new Kernel().findSources(container), undefined, 'of one that is gone there is nothing')
+  t.equal(new Kernel().findSources(container), undefined, 'a removed container has no metrics')
 })
 
 leaveNetwork()
@@ -98,13 +98,13 @@ async function burnWithoutDocker(t: Test, options: TestOptions): Promise<Amounts
   const task = script(burn)
   await host.executor.prepare(task, soon())
   const { container } = await host.executor.start(task, soon())
-  await waitFor({ what: 'end of the burning', timeoutMs: 120_000, everyMs: 200 }, async () =>
+  await waitFor({ what: 'end of the workload', timeoutMs: 120_000, everyMs: 200 }, async () =>
     (await outputOf(host.executor, task)).includes('burnt'),
   )
   return read(container)
 }
 
-await t.test('without Docker', async (t) => {
+await t.test('without Docker, the metrics match the workload', async (t) => {
   const amounts = await burnWithoutDocker(t, {})
   checkBurnt(t, amounts, { hasMemory: true })
   t.type(amounts.Sent, 'number')
@@ -113,8 +113,12 @@ await t.test('without Docker', async (t) => {
 const [unified = '', root = ''] =
   /^\S+ (\S+) cgroup2 .*$/m.exec(readFileSync('/proc/mounts', 'utf8')) ?? []
 
-await t.test('in cgroups of version 2', { skip: unified === '' && 'no cgroup2' }, async (t) => {
-  const amounts = await burnWithoutDocker(t, { cgroups: present(cgroupsIn(unified), 'cgroups') })
-  const hasMemory = readFileSync(`${root}/cgroup.controllers`, 'utf8').includes('memory')
-  checkBurnt(t, amounts, { hasMemory })
-})
+await t.test(
+  'with cgroup v2, the metrics match the workload',
+  { skip: unified === '' && 'no cgroup2' },
+  async (t) => {
+    const amounts = await burnWithoutDocker(t, { cgroups: present(cgroupsIn(unified), 'cgroups') })
+    const hasMemory = readFileSync(`${root}/cgroup.controllers`, 'utf8').includes('memory')
+    checkBurnt(t, amounts, { hasMemory })
+  },
+)

@@ -69,14 +69,14 @@ const serviceIn = ({ Services }: UsageSnapshot, name: string) =>
 const create = (name: string, ...words: readonly string[]): Promise<string> =>
   manager.mustCli('service', 'create', '--detach', '--no-resolve-image', '--name', name, ...words)
 
-t.test('outside a cluster there are none', async (t) => {
+t.test('a node outside a cluster has no metrics', async (t) => {
   t.match(await manager.request({ path: '/skep/figures' }), {
     status: 503,
     body: /swarm init/,
   })
 })
 
-t.test('nodes without containers have figures of now, and no history', async (t) => {
+t.test('nodes without containers have current metrics but no history', async (t) => {
   await manager.mustCli('swarm', 'init')
   await worker.mustCli('join', await token())
   const { Nodes, Services, Missed, EveryMs } = await get<UsageSnapshot>('')
@@ -94,7 +94,7 @@ const burn = `trap 'exit 0' TERM
   (while read ns rest </proc/self/schedstat; [ $ns -lt 1000000000 ]; do :; done)
   dd if=/dev/zero of=/dev/shm/held bs=1M count=20; printf '\\033[31mburnt\\033]0;title\\007\\n'; sleep 1000 & wait`
 
-t.test('tasks that take the place of others are in the figures', async (t) => {
+t.test('replacement tasks appear in the metrics', async (t) => {
   await create('burner', '--mode', 'global', 'skep/shell:1', 'sh', '-c', burn)
   const haveBurnt = (usage: UsageSnapshot): boolean =>
     (serviceIn(usage, 'burner')?.Memory ?? 0) > 40 * 2 ** 20
@@ -128,7 +128,7 @@ t.test('tasks that take the place of others are in the figures', async (t) => {
 })
 
 t.test(
-  'a service is the sum of its tasks on all nodes, which come if they are asked for',
+  'service metrics are the sum over all tasks, and tasks are listed only on request',
   async (t) => {
     const usage = await awaitUsage(
       'service=burner',
@@ -140,14 +140,14 @@ t.test(
     t.equal(
       serviceIn(usage, 'plain')?.Sent,
       undefined,
-      "the host's network is counted for the node alone",
+      'traffic on the host network is counted only for the node',
     )
     t.same((await get<UsageSnapshot>('')).Tasks, [])
   },
 )
 
 t.test(
-  'connections and bytes count where the task runs, by whichever node they come',
+  'connections and bytes are counted where the task runs, whichever node accepts them',
   async (t) => {
     let isSeen = false
     const seen = awaitUsage('', (usage) => {
@@ -156,7 +156,7 @@ t.test(
     }).finally(() => {
       isSeen = true
     })
-    await waitFor({ what: 'connections in the figures', timeoutMs, everyMs: 300 }, async () => {
+    await waitFor({ what: 'connections in the metrics', timeoutMs, everyMs: 300 }, async () => {
       await lab.host(0).fetch(`http://${lab.host(0).address}/`)
       return isSeen
     })
@@ -164,7 +164,7 @@ t.test(
   },
 )
 
-t.test('a worker tells of itself alone', async (t) => {
+t.test('a worker reports only its own metrics', async (t) => {
   const usage = await get<UsageSnapshot>('service=web', worker)
   t.match(usage, {
     IsAlone: true,
@@ -175,7 +175,7 @@ t.test('a worker tells of itself alone', async (t) => {
   t.match(other, { status: 404, body: /knows of itself alone/ })
 })
 
-t.test('what is asked wrongly is refused', async (t) => {
+t.test('invalid queries are rejected', async (t) => {
   const wrong = [
     ['follow=perhaps', 400, /invalid value for follow: perhaps/],
     ['service=nobody', 404, /service nobody not found/],
@@ -212,37 +212,44 @@ t.test('without a terminal top prints once', async (t) => {
   t.match(formatted, /^burner 2\/2 4\d MB$/)
 })
 
-t.test('in a terminal top follows keys and sizes, and gives it back as it was', async (t) => {
-  const shows = async (pattern: RegExp): Promise<string> => {
-    const look = () => tmux('capture-pane', '-p')
-    return waitFor(
-      { what: `screen with ${pattern}`, timeoutMs, everyMs: 100, describe: look },
-      async () => {
-        const screen = await look()
-        return pattern.test(screen) && screen
-      },
+t.test(
+  'in a terminal, top handles keys and resizing, and restores the terminal on exit',
+  async (t) => {
+    const shows = async (pattern: RegExp): Promise<string> => {
+      const look = () => tmux('capture-pane', '-p')
+      return waitFor(
+        { what: `screen with ${pattern}`, timeoutMs, everyMs: 100, describe: look },
+        async () => {
+          const screen = await look()
+          return pattern.test(screen) && screen
+        },
+      )
+    }
+    const top = [...agentCommand(), '--host', manager.url, 'top'].join(' ')
+    const line = `echo before; was=$(stty -g); ${top}; echo "ended $?"; [ $was = $(stty -g) ] && echo same; sleep 600`
+    await tmux('new-session', '-d', '-x', '100', '-y', '20', 'sh', '-c', line)
+    t.match(await shows(/burner +2\/2 +\d+% +4\d MB/), 'q quit   s sort   Enter logs   / filter')
+    await tmux('resize-window', '-x', '42', '-y', '12')
+    await shows(/^NODE +STATUS +CPU +MEMORY$/m)
+    await tmux('send-keys', '/', 'b', 'u', 'Enter')
+    t.notMatch(await shows(/\/ filter:/), /^web/m)
+    await tmux('send-keys', 'Enter')
+    await shows(/^Logs of burner.*\| burnt/s)
+    t.notMatch(
+      await tmux('display', '-p', '#{pane_title}'),
+      /title/,
+      'escape sequences in logs are not interpreted',
     )
-  }
-  const top = [...agentCommand(), '--host', manager.url, 'top'].join(' ')
-  const line = `echo before; was=$(stty -g); ${top}; echo "ended $?"; [ $was = $(stty -g) ] && echo same; sleep 600`
-  await tmux('new-session', '-d', '-x', '100', '-y', '20', 'sh', '-c', line)
-  t.match(await shows(/burner +2\/2 +\d+% +4\d MB/), 'q quit   s sort   Enter logs   / filter')
-  await tmux('resize-window', '-x', '42', '-y', '12')
-  await shows(/^NODE +STATUS +CPU +MEMORY$/m)
-  await tmux('send-keys', '/', 'b', 'u', 'Enter')
-  t.notMatch(await shows(/\/ filter:/), /^web/m)
-  await tmux('send-keys', 'Enter')
-  await shows(/^Logs of burner.*\| burnt/s)
-  t.notMatch(await tmux('display', '-p', '#{pane_title}'), /title/, 'a log line is text')
-  await tmux('send-keys', 'q')
-  await shows(/^SERVICE/m)
-  await tmux('send-keys', 'C-c')
-  t.match(await shows(/ended \d+\n./), /^before\nended 0\nsame\n/)
-  t.equal(await tmux('display', '-p', '#{alternate_on} #{cursor_flag} #{wrap_flag}'), '0 1 1\n')
-})
+    await tmux('send-keys', 'q')
+    await shows(/^SERVICE/m)
+    await tmux('send-keys', 'C-c')
+    t.match(await shows(/ended \d+\n./), /^before\nended 0\nsame\n/)
+    t.equal(await tmux('display', '-p', '#{alternate_on} #{cursor_flag} #{wrap_flag}'), '0 1 1\n')
+  },
+)
 
 t.test(
-  'a node of the release is named, and the others are shown',
+  'a node with the released agent is reported as missing, and the other nodes are shown',
   { skip: lack ?? false },
   async (t) => {
     const command = await releasedCommand(join(lab.directory, 'released'))
@@ -274,7 +281,7 @@ t.test(
   },
 )
 
-t.test('a node that is cut off is named until it is back', async (t) => {
+t.test('a disconnected node is reported as missing until it reconnects', async (t) => {
   lab.host(1).cut()
   const lost = await awaitUsage('', ({ Missed }) => Missed[0]?.Reason === 'the node is down')
   t.match(lost, { Nodes: { length: 1 }, Missed: [{ Name: 'n2' }] })
@@ -289,7 +296,7 @@ t.test('a node that is cut off is named until it is back', async (t) => {
 })
 
 t.test(
-  'on a metered link they come each ten seconds, and a node that is silent is not waited for',
+  'on a metered link, metrics arrive every ten seconds and an unresponsive node is skipped',
   async (t) => {
     await manager.mustCli('swarm', 'update', '--link', 'metered')
     await awaitUsage('', ({ EveryMs }) => EveryMs === 10_000)
@@ -301,7 +308,7 @@ t.test(
   },
 )
 
-t.test('the history has what tasks have used that are long gone', async (t) => {
+t.test('the history includes the usage of tasks that no longer exist', async (t) => {
   const sum = (points: Points = []): number =>
     points.reduce<number>((all, one) => all + (one ?? 0), 0)
   const {
@@ -310,7 +317,11 @@ t.test('the history has what tasks have used that are long gone', async (t) => {
     SinceMs = 0,
     AtMs,
   } = await waitFor(
-    { what: 'history with the four seconds of four tasks', timeoutMs: 240_000, everyMs: 1_000 },
+    {
+      what: 'history with four seconds of CPU time from four tasks',
+      timeoutMs: 240_000,
+      everyMs: 1_000,
+    },
     async () => {
       const history = await get<History>('history=true&service=burner')
       const areBothIn = history.Day.Memory?.some((bytes) => (bytes ?? 0) > 40 * 2 ** 20)

@@ -23,7 +23,7 @@ await cluster.must(0, 'node', 'update', '--availability', 'drain', idOf(idle))
 
 const pattern = /^version (\d\.\d) on [0-9a-f]{12} for \[?([0-9a-f.:]+)\]?\.$/
 
-t.test('a browser sees the page on every node, through a rolling update', async (t) => {
+t.test('a browser loads the page from every node throughout a rolling update', async (t) => {
   await cluster.must(
     ...([0, 'service', 'create', '--detach', '--name', 'web-fe', '-p', '8080:8080'] as const),
     ...['--replicas', '5', 'skep/visit:1.0'],
@@ -70,7 +70,7 @@ t.test('a browser sees the page on every node, through a rolling update', async 
   await cluster.must(0, 'service', 'rm', 'web-fe')
 })
 
-t.test('in mode host a port answers where a task runs, and nowhere else', async (t) => {
+t.test('a host-mode port responds only on nodes that run a task', async (t) => {
   await cluster.must(0, 'network', 'create', '--driver', 'overlay', 'uber-net')
   await cluster.must(
     ...([0, 'service', 'create', '--detach', '--name', 'uber-svc', '--network'] as const),
@@ -93,7 +93,11 @@ t.test('in mode host a port answers where a task runs, and nowhere else', async 
     })
   await shows('version 1.0')
   const waiting = await cluster.must(0, 'service', 'ps', '--no-trunc', 'uber-svc')
-  t.match(waiting, /Pending .*(host-mode port|8080)/, 'the other eight say what they wait for')
+  t.match(
+    waiting,
+    /Pending .*(host-mode port|8080)/,
+    'the other eight tasks show why they are pending',
+  )
   await cluster.must(
     ...([0, 'service', 'update', '--detach', '--image', 'skep/visit:2.0'] as const),
     ...['--update-parallelism', '2', '--update-delay', '1s', 'uber-svc'],

@@ -74,25 +74,44 @@ async function whoByUdp(address: string, port: number): Promise<string> {
   })
 }
 
-t.test("a task on the engine's own network sees who asks, by every node", async (t) => {
-  await createWho('who', worker, '-p', '8080:8080', '-p', '5353:5353/udp')
-  for (const { address, name } of lab.hosts) {
-    t.equal(await who(`http://${address}:8080/`), `${outside}\n`, `TCP by ${name}`)
-    t.equal(await whoByUdp(address, 5353), outside, `UDP by ${name}`)
-  }
-  const own = lab.host(worker)
-  const onWorker: Runner = (...command) => own.run(command)
-  t.equal(await who(`http://${own.address}:8080/`, onWorker), `${own.address}\n`, 'the node itself')
-  t.match(await who('http://127.0.0.1:8080/', onWorker), /^172\./, 'loopback: the bridge asks')
-  const other = lab.host(manager)
-  const onManager: Runner = (...command) => other.run(command)
-  t.equal(await who(`http://${own.address}:8080/`, onManager), `${other.address}\n`, 'a neighbour')
-})
+t.test(
+  "a task on Docker's default network sees the client's address through every node",
+  async (t) => {
+    await createWho('who', worker, '-p', '8080:8080', '-p', '5353:5353/udp')
+    for (const { address, name } of lab.hosts) {
+      t.equal(await who(`http://${address}:8080/`), `${outside}\n`, `TCP through ${name}`)
+      t.equal(await whoByUdp(address, 5353), outside, `UDP through ${name}`)
+    }
+    const own = lab.host(worker)
+    const onWorker: Runner = (...command) => own.run(command)
+    t.equal(
+      await who(`http://${own.address}:8080/`, onWorker),
+      `${own.address}\n`,
+      'the client is the node itself',
+    )
+    t.match(
+      await who('http://127.0.0.1:8080/', onWorker),
+      /^172\./,
+      "a loopback client appears with the bridge's address",
+    )
+    const other = lab.host(manager)
+    const onManager: Runner = (...command) => other.run(command)
+    t.equal(
+      await who(`http://${own.address}:8080/`, onManager),
+      `${other.address}\n`,
+      'a neighbour',
+    )
+  },
+)
 
-t.test('rules that another program has removed are written again', async (t) => {
+t.test('rules that another program has removed are restored', async (t) => {
   const host = lab.host(worker)
   const rule = (await host.run(['ip', '-details', 'rule', 'show', 'table', '21323'])).stdout
-  t.match(rule, /iif docker0 .*proto kernel/, 'systemd-networkd leaves it alone')
+  t.match(
+    rule,
+    /iif docker0 .*proto kernel/,
+    'the rule is marked so that systemd-networkd keeps it',
+  )
   await host.run(['ip', 'rule', 'delete', 'table', '21323'])
   await host.run(['nft', 'delete', 'table', 'inet', 'skep-ingress'])
   t.equal(await whoByUdp(host.address, 5353), outside)
@@ -116,8 +135,8 @@ async function advertisedRoute(place: number): Promise<string> {
   return /via \S+/.exec((await lab.host(place).run(words)).stdout)?.[0] ?? ''
 }
 
-t.test('a task on overlay networks sees who asks, by IPv4 and IPv6', async (t) => {
-  const route = await waitFor({ what: 'route by advertisement', timeoutMs: 10_000 }, async () => {
+t.test("a task on overlay networks sees the client's address over IPv4 and IPv6", async (t) => {
+  const route = await waitFor({ what: 'advertised route', timeoutMs: 10_000 }, async () => {
     advertise()
     return (await advertisedRoute(worker)) || undefined
   })
@@ -127,16 +146,20 @@ t.test('a task on overlay networks sees who asks, by IPv4 and IPv6', async (t) =
   await cluster.must(manager, ...create, 'back')
   await createWho('both', worker, ...['--network', 'front', '--network', 'back', '-p', '8081:8080'])
   for (const { address, address6, name } of lab.hosts) {
-    t.equal(await who(`http://${address}:8081/`), `${outside}\n`, `IPv4 by ${name}`)
-    t.equal(await who(`http://[${address6}]:8081/`), `${outside6}\n`, `IPv6 by ${name}`)
+    t.equal(await who(`http://${address}:8081/`), `${outside}\n`, `IPv4 through ${name}`)
+    t.equal(await who(`http://[${address6}]:8081/`), `${outside6}\n`, `IPv6 through ${name}`)
   }
-  t.equal(await advertisedRoute(worker), route, "the engine's bridge has not cost the node its own")
+  t.equal(
+    await advertisedRoute(worker),
+    route,
+    "the node keeps its route after Docker's bridge is created",
+  )
   const [spot] = await spotsOf(cluster, 'both')
   const container = spot && (await inside(cluster, spot, 'ip -6 -o addr')).text
   const [address = ''] = /fd00:50::[0-9a-f]+/.exec(container ?? '') ?? []
   await onSwitch('ip', 'route', 'add', `${address}/128`, 'via', lab.host(worker).address6)
   const direct = await onSwitch('curl', '--max-time', '2', `http://[${address}]:8080/`)
-  t.equal(direct.code, 28, `nor opened it: ${address} ${direct.stderr}`)
+  t.equal(direct.code, 28, `the container is not directly reachable: ${address} ${direct.stderr}`)
   await cluster.must(
     ...([manager, 'service', 'create', '--detach', '--name', 'near'] as const),
     ...['--mode', 'global', '--network', 'back', shell],
@@ -145,44 +168,58 @@ t.test('a task on overlay networks sees who asks, by IPv4 and IPv6', async (t) =
   for (const spot of await spotsOf(cluster, 'near')) {
     const { address, name } = lab.host(spot.place)
     const asked = await inside(cluster, spot, `wget -q -O - http://${address}:8081/`)
-    t.equal(asked.code, 0, `a container of the same network is answered by ${name}: ${asked.text}`)
+    t.equal(
+      asked.code,
+      0,
+      `a container on the same network gets a response through ${name}: ${asked.text}`,
+    )
   }
 })
 
-t.test('a container on a bridge of any name is answered by the node', async (t) => {
-  // The bridge is created on the switch, where no agent has installed rules.
-  for (const words of ['link add lan7 type bridge', 'addr add 10.77.0.1/24 dev lan7']) {
-    t.equal((await onSwitch('ip', ...words.split(' '))).code, 0, words)
-  }
-  const namespace = openNamespace(`/run/netns/${lab.namespace('sw')}`)
-  t.teardown(() => closeNamespace(namespace))
-  inNamespace(namespace, () => {
-    const clients = createClientAddresses({ log: () => undefined, nowMs: () => 0, markBit: 0x4000 })
-    clients.setTargets(['10.77.0.5'])
-    t.same(clients.sourceFor('10.77.0.9', '10.77.0.5'), { hidden: 'same-network' })
-    t.same(clients.sourceFor('10.99.0.1', '10.77.0.5'), { from: '10.99.0.1' })
-    clients.setTargets([])
-  })
-  await onSwitch('ip', 'link', 'delete', 'lan7')
-})
+t.test(
+  "a client on the task's bridge is hidden behind the node's address, whatever the bridge's name",
+  async (t) => {
+    // The bridge is created on the switch, where no agent has installed rules.
+    for (const words of ['link add lan7 type bridge', 'addr add 10.77.0.1/24 dev lan7']) {
+      t.equal((await onSwitch('ip', ...words.split(' '))).code, 0, words)
+    }
+    const namespace = openNamespace(`/run/netns/${lab.namespace('sw')}`)
+    t.teardown(() => closeNamespace(namespace))
+    inNamespace(namespace, () => {
+      const clients = createClientAddresses({
+        log: () => undefined,
+        nowMs: () => 0,
+        markBit: 0x4000,
+      })
+      clients.setTargets(['10.77.0.5'])
+      t.same(clients.sourceFor('10.77.0.9', '10.77.0.5'), { hidden: 'same-network' })
+      t.same(clients.sourceFor('10.99.0.1', '10.77.0.5'), { from: '10.99.0.1' })
+      clients.setTargets([])
+    })
+    await onSwitch('ip', 'link', 'delete', 'lan7')
+  },
+)
 
-t.test('a task on an internal network sees who asks', async (t) => {
+t.test("a task on an internal network sees the client's address", async (t) => {
   await cluster.must(manager, 'network', 'create', '--driver', 'overlay', '--internal', 'inner')
   await createWho('inner', worker, '--network', 'inner', '-p', '8082:8080')
   for (const { address, name } of lab.hosts) {
-    t.equal(await who(`http://${address}:8082/`), `${outside}\n`, `by ${name}`)
+    t.equal(await who(`http://${address}:8082/`), `${outside}\n`, `through ${name}`)
   }
 })
 
-t.test('the rules outlive a kill of the agent, serve the next one, and go with it', async (t) => {
-  const [host, agent] = [lab.host(worker), cluster.agent(worker)]
-  const rules = async (): Promise<string> =>
-    (await host.run(['sh', '-c', '(ip rule; ip -6 rule; nft list tables) | sort'])).stdout
-  const before = await rules()
-  t.match(before, /lookup 21323[\s\S]*skep-ingress/)
-  await agent.restart('kill')
-  t.equal(await who(`http://${host.address}:8080/`), `${outside}\n`)
-  t.equal(await rules(), before, 'none is doubled')
-  await agent.stop()
-  t.notMatch(await rules(), /21323|skep-ingress/)
-})
+t.test(
+  'the rules survive a killed agent, work for the next agent, and are removed when it stops',
+  async (t) => {
+    const [host, agent] = [lab.host(worker), cluster.agent(worker)]
+    const rules = async (): Promise<string> =>
+      (await host.run(['sh', '-c', '(ip rule; ip -6 rule; nft list tables) | sort'])).stdout
+    const before = await rules()
+    t.match(before, /lookup 21323[\s\S]*skep-ingress/)
+    await agent.restart('kill')
+    t.equal(await who(`http://${host.address}:8080/`), `${outside}\n`)
+    t.equal(await rules(), before, 'no rule is duplicated')
+    await agent.stop()
+    t.notMatch(await rules(), /21323|skep-ingress/)
+  },
+)

@@ -58,18 +58,22 @@ async function dropped(plane: TestPlane, reason: string): Promise<number> {
   return networks.find(({ vni }) => vni === planeVni)?.dropped[reason] ?? 0
 }
 
-t.test('containers reach each other by UDP, over IPv4 and IPv6', { timeout: 60_000 }, async (t) => {
-  await waitForPaths(planes, 'udp')
-  t.match(ping(a, b.address), allArrive)
-  t.match(ping(a, c.address), allArrive)
-  t.match(ping(b, c.address6), allArrive)
-  const { peers } = await a.stats()
-  t.match(peers.find((peer) => peer.id === b.id)?.cipher, 'chacha20-poly1305')
-  t.match(peers.find((peer) => peer.id === c.id)?.cipher, 'aes-256-gcm')
-})
+t.test(
+  'containers reach each other over IPv4 and IPv6 through the UDP path',
+  { timeout: 60_000 },
+  async (t) => {
+    await waitForPaths(planes, 'udp')
+    t.match(ping(a, b.address), allArrive)
+    t.match(ping(a, c.address), allArrive)
+    t.match(ping(b, c.address6), allArrive)
+    const { peers } = await a.stats()
+    t.match(peers.find((peer) => peer.id === b.id)?.cipher, 'chacha20-poly1305')
+    t.match(peers.find((peer) => peer.id === c.id)?.cipher, 'aes-256-gcm')
+  },
+)
 
 t.test(
-  'flows with bulk take a connection beside UDP, and go on without it',
+  'bulk flows use an additional TCP connection, and continue if it is blocked',
   { timeout: 90_000 },
   async (t) => {
     const peer = async (): Promise<PeerStats | undefined> =>
@@ -88,7 +92,7 @@ t.test(
     t.match(await peer(), { path: 'udp', hasBulkPath: true })
     const all = ['INPUT', '-p', 'tcp', '-s', a.host.address, '-j', 'DROP']
     iptables(c, '-I', ...all)
-    t.match(ping(a, c.address), allArrive, 'small frames do not notice')
+    t.match(ping(a, c.address), allArrive, 'small frames are unaffected')
     const [sentWithout, receivedWithout] = await transfer(a, c, 8)
     t.same(receivedWithout, sentWithout)
     t.match(await peer(), { path: 'udp', hasBulkPath: false })
@@ -96,26 +100,22 @@ t.test(
   },
 )
 
-t.test('32 MB arrive as they were sent', { timeout: 60_000 }, async (t) => {
+t.test('a transfer of 32 MB arrives intact', { timeout: 60_000 }, async (t) => {
   const [sent, received] = await transfer(a, c, 32)
   t.same(received, sent)
 })
 
-t.test(
-  'the path takes packets of 1500 bytes, and that is found out',
-  { timeout: 60_000 },
-  async (t) => {
-    await waitFor(
-      {
-        what: 'path MTU',
-        timeoutMs: 10_000,
-        describe: async () => JSON.stringify(await a.stats()),
-      },
-      async () => (await a.stats()).peers.every((peer) => peer.pathMtu === 1500),
-    )
-    t.pass()
-  },
-)
+t.test('path MTU discovery finds an MTU of 1500 bytes', { timeout: 60_000 }, async (t) => {
+  await waitFor(
+    {
+      what: 'path MTU',
+      timeoutMs: 10_000,
+      describe: async () => JSON.stringify(await a.stats()),
+    },
+    async () => (await a.stats()).peers.every((peer) => peer.pathMtu === 1500),
+  )
+  t.pass()
+})
 
 t.test('a broadcast reaches the containers of all nodes', { timeout: 60_000 }, async (t) => {
   const received = async (plane: TestPlane): Promise<number> =>
@@ -132,36 +132,47 @@ t.test('a broadcast reaches the containers of all nodes', { timeout: 60_000 }, a
     { what: 'dropped broadcasts', timeoutMs: 5_000 },
     async () => (await dropped(a, 'flood-limited')) > 0,
   )
-  t.ok(((await a.stats()).networks[0]?.sentPackets ?? 0) < sent + 2 * 20_000, 'not all of a flood')
-})
-
-t.test('a MAC that is not in the table gets nothing', { timeout: 60_000 }, async (t) => {
-  const before = await dropped(a, 'unknown-destination')
-  const neighbor = ['neigh', 'replace', '10.0.5.200', 'lladdr', '02:42:0a:00:05:c8', 'dev', 'eth0']
-  a.run(['ip', ...neighbor])
-  t.throws(() => a.run(['busybox', 'ping', '-c', '1', '-W', '1', '10.0.5.200']))
-  t.ok((await dropped(a, 'unknown-destination')) > before)
+  t.ok(
+    ((await a.stats()).networks[0]?.sentPackets ?? 0) < sent + 2 * 20_000,
+    'a broadcast flood is rate-limited',
+  )
 })
 
 t.test(
-  'a container that uses an address or a MAC of another is not heard',
+  'frames to a MAC address that is not in the table are dropped',
   { timeout: 60_000 },
   async (t) => {
-    const spoofedAddress = await dropped(a, 'spoofed-address')
-    const spoofedMac = await dropped(a, 'spoofed-mac')
-    a.run(['ip', 'addr', 'add', '10.0.5.99/24', 'dev', 'eth0'])
-    t.throws(() => a.run(['busybox', 'ping', '-c', '1', '-W', '1', '-I', '10.0.5.99', c.address]))
-    a.run(['ip', 'addr', 'del', '10.0.5.99/24', 'dev', 'eth0'])
-    t.ok((await dropped(a, 'spoofed-address')) > spoofedAddress)
-    a.run(['ip', 'link', 'set', 'eth0', 'address', '02:42:0a:00:05:0c'])
-    t.throws(() => a.run(['busybox', 'ping', '-c', '1', '-W', '1', c.address]))
-    a.run(['ip', 'link', 'set', 'eth0', 'address', a.mac])
-    t.ok((await dropped(a, 'spoofed-mac')) > spoofedMac)
-    t.match(ping(a, c.address), allArrive)
+    const before = await dropped(a, 'unknown-destination')
+    const neighbor = [
+      'neigh',
+      'replace',
+      '10.0.5.200',
+      'lladdr',
+      '02:42:0a:00:05:c8',
+      'dev',
+      'eth0',
+    ]
+    a.run(['ip', ...neighbor])
+    t.throws(() => a.run(['busybox', 'ping', '-c', '1', '-W', '1', '10.0.5.200']))
+    t.ok((await dropped(a, 'unknown-destination')) > before)
   },
 )
 
-t.test('keys are renewed without a gap', { timeout: 60_000 }, async (t) => {
+t.test('frames with a spoofed IP or MAC address are dropped', { timeout: 60_000 }, async (t) => {
+  const spoofedAddress = await dropped(a, 'spoofed-address')
+  const spoofedMac = await dropped(a, 'spoofed-mac')
+  a.run(['ip', 'addr', 'add', '10.0.5.99/24', 'dev', 'eth0'])
+  t.throws(() => a.run(['busybox', 'ping', '-c', '1', '-W', '1', '-I', '10.0.5.99', c.address]))
+  a.run(['ip', 'addr', 'del', '10.0.5.99/24', 'dev', 'eth0'])
+  t.ok((await dropped(a, 'spoofed-address')) > spoofedAddress)
+  a.run(['ip', 'link', 'set', 'eth0', 'address', '02:42:0a:00:05:0c'])
+  t.throws(() => a.run(['busybox', 'ping', '-c', '1', '-W', '1', c.address]))
+  a.run(['ip', 'link', 'set', 'eth0', 'address', a.mac])
+  t.ok((await dropped(a, 'spoofed-mac')) > spoofedMac)
+  t.match(ping(a, c.address), allArrive)
+})
+
+t.test('keys are renewed without packet loss', { timeout: 60_000 }, async (t) => {
   const before = (await a.stats()).peers.map((peer) => peer.handshakes)
   t.match(ping(a, b.address, 60), allArrive)
   const after = (await a.stats()).peers.map((peer) => peer.handshakes)
@@ -169,7 +180,7 @@ t.test('keys are renewed without a gap', { timeout: 60_000 }, async (t) => {
 })
 
 t.test(
-  'where UDP is blocked a TCP connection is taken, and left when UDP passes again',
+  'traffic falls back to TCP while UDP is blocked, and returns to UDP afterwards',
   { timeout: 60_000 },
   async (t) => {
     for (const way of ['INPUT', 'OUTPUT']) iptables(b, '-I', way, '-p', 'udp', '-j', 'DROP')
@@ -185,7 +196,7 @@ t.test(
 )
 
 t.test(
-  'two that cannot reach each other are relayed by a manager',
+  'a manager relays traffic between two nodes that cannot reach each other',
   { timeout: 60_000 },
   async (t) => {
     iptables(b, '-I', 'INPUT', '-s', a.host.address, '-j', 'DROP')
@@ -200,7 +211,7 @@ t.test(
   },
 )
 
-t.test('a node that changes its address is followed', { timeout: 60_000 }, async (t) => {
+t.test('peers follow a node that changes its address', { timeout: 60_000 }, async (t) => {
   const { namespace } = b.host
   const ip = (...words: readonly string[]): void =>
     void spawnSync('ip', ['-n', namespace, ...words])
@@ -216,7 +227,7 @@ t.test('a node that changes its address is followed', { timeout: 60_000 }, async
 })
 
 t.test(
-  'a plane that was killed and started again is heard soon, now over IPv6',
+  'a data plane that is killed and restarted reconnects quickly over IPv6',
   { timeout: 60_000 },
   async (t) => {
     c.kill()
@@ -236,7 +247,7 @@ t.test(
     )
     t.comment(`after ${Math.round(performance.now() - started)} ms`)
     // On a busy machine, the first ping may have used TCP.
-    await waitFor({ what: 'IPv6 by UDP', timeoutMs: 5_000 }, async () =>
+    await waitFor({ what: 'UDP path over IPv6', timeoutMs: 5_000 }, async () =>
       (await c.stats()).peers.some(
         ({ id, address }) => id === a.id && address === '[fd99::11]:4789',
       ),
@@ -247,7 +258,7 @@ t.test(
   },
 )
 
-t.test('a node that was removed is cut off at once', { timeout: 60_000 }, async (t) => {
+t.test('a removed node is disconnected immediately', { timeout: 60_000 }, async (t) => {
   const nodes = planes.filter((plane) => plane !== b).map((plane) => plane.node)
   await a.order({ type: 'nodes', nodes })
   t.throws(() => a.run(['busybox', 'ping', '-c', '1', '-W', '1', b.address]))
@@ -258,7 +269,7 @@ t.test('a node that was removed is cut off at once', { timeout: 60_000 }, async 
   t.match(ping(a, b.address), allArrive)
 })
 
-t.test('a closed plane leaves no TAP', { timeout: 60_000 }, async (t) => {
+t.test('closing a data plane removes its TAP device', { timeout: 60_000 }, async (t) => {
   await Promise.all(planes.map((plane) => plane.close()))
   const links = spawnSync('ip', ['-n', a.host.namespace, 'link'], { encoding: 'utf8' }).stdout
   t.notMatch(links, 'st0')

@@ -117,7 +117,7 @@ function lasts(answer: Uint8Array): readonly (number | undefined)[] {
   return parseMessage(answer).answers.map(({ data }) => data[3])
 }
 
-t.test('an answer comes back with the id of the question, asked under another one', async (t) => {
+t.test('a query is forwarded with a new ID, and the response gets the original ID', async (t) => {
   const resolver = await startResolver(t, knows(7))
   const own = forwarder(t)
   for (let round = 0; round < 5; round++) {
@@ -127,35 +127,42 @@ t.test('an answer comes back with the id of the question, asked under another on
     t.same(lasts(answer), [7])
   }
   const from = resolver.asked.map((line) => line.split(' '))
-  t.equal(new Set(from.map(([, port]) => port)).size > 1, true, 'from other ports')
-  t.equal(new Set(from.map(([, , id]) => id)).size > 1, true, 'under other ids')
+  t.equal(new Set(from.map(([, port]) => port)).size > 1, true, 'the source port varies')
+  t.equal(new Set(from.map(([, , id]) => id)).size > 1, true, 'the ID varies')
   t.equal(own.asked, 0)
 })
 
-t.test('the next resolver is asked when one is silent, fails, or is not there', async (t) => {
-  const [good, silent, failing] = await Promise.all([
-    startResolver(t, knows(7)),
-    startResolver(t, isSilent),
-    startResolver(t, fails),
-  ])
-  const nobody: Resolver = { host: '127.0.0.1', port: 1 }
-  for (const first of [silent, failing, nobody]) {
+t.test(
+  'the next resolver is queried when a resolver times out, fails or is unreachable',
+  async (t) => {
+    const [good, silent, failing] = await Promise.all([
+      startResolver(t, knows(7)),
+      startResolver(t, isSilent),
+      startResolver(t, fails),
+    ])
+    const nobody: Resolver = { host: '127.0.0.1', port: 1 }
+    for (const first of [silent, failing, nobody]) {
+      const own = forwarder(t)
+      const how = { ...byUdp, resolvers: [first, good] } as const
+      t.same(lasts(await own.ask(query('a.example'), how)), [7])
+    }
     const own = forwarder(t)
-    const how = { ...byUdp, resolvers: [first, good] } as const
-    t.same(lasts(await own.ask(query('a.example'), how)), [7])
-  }
-  const own = forwarder(t)
-  const how = { ...byUdp, resolvers: [silent, good] } as const
-  await own.ask(query('a.example'), how)
-  const before = silent.asked.length
-  await own.ask(query('b.example'), how)
-  t.equal(silent.asked.length, before, 'who was silent is not asked first again')
-  const failed = await own.ask(query('a.example'), { ...byUdp, resolvers: [failing] })
-  t.equal(parseMessage(failed).rcode, rcodes.serverFailure, 'the failure, if there is nothing else')
-  t.equal(failing.asked.length, 2, 'and it is not asked twice')
-})
+    const how = { ...byUdp, resolvers: [silent, good] } as const
+    await own.ask(query('a.example'), how)
+    const before = silent.asked.length
+    await own.ask(query('b.example'), how)
+    t.equal(silent.asked.length, before, 'a resolver that timed out is not queried first again')
+    const failed = await own.ask(query('a.example'), { ...byUdp, resolvers: [failing] })
+    t.equal(
+      parseMessage(failed).rcode,
+      rcodes.serverFailure,
+      'the failure is returned if there is no other resolver',
+    )
+    t.equal(failing.asked.length, 2, 'the failing resolver is not retried')
+  },
+)
 
-t.test('a late answer of the first is as good', async (t) => {
+t.test('a late response from the first resolver is accepted', async (t) => {
   const pending: (() => void)[] = []
   const first = createSocket('udp4')
   await new Promise<void>((resolve) => first.bind(0, '127.0.0.1', resolve))
@@ -171,14 +178,14 @@ t.test('a late answer of the first is as good', async (t) => {
   t.same(lasts(await forwarder(t).ask(query('a.example'), { ...byUdp, resolvers })), [9])
 })
 
-t.test('nobody answers: the question ends in time', async (t) => {
+t.test('a query times out if no resolver responds', async (t) => {
   const silent = await startResolver(t, isSilent)
   const own = forwarder(t)
   const startedMs = performance.now()
   const asking = own.ask(query('a.example'), { ...byUdp, resolvers: [silent] })
   await t.rejects(asking, { code: 'timeout', message: /127.0.0.1.*1200 ms/ })
   t.ok(performance.now() - startedMs < 5_000)
-  t.equal(silent.asked.length, 2, 'asked twice')
+  t.equal(silent.asked.length, 2, 'the query was sent twice')
   const none = own.ask(query('a.example'), { ...byUdp, resolvers: [] })
   await t.rejects(none, { code: 'unavailable', message: /resolv.conf/ })
   const dead = own.ask(query('a'), {
@@ -188,7 +195,7 @@ t.test('nobody answers: the question ends in time', async (t) => {
   await t.rejects(dead, { code: 'unavailable', message: /connection refused/ })
 })
 
-t.test('what is no answer to the question is not taken for one', async (t) => {
+t.test('a message that does not match the query is ignored', async (t) => {
   const lies: readonly (readonly [what: string, lie: (asked: Buffer) => Uint8Array])[] = [
     ['another id', (asked) => buildMessage({ ...answerOf(asked, [6]), id: 0 }, 512)],
     ['another name', () => buildMessage(answerOf(query('b.example'), [6]), 512)],
@@ -203,7 +210,7 @@ t.test('what is no answer to the question is not taken for one', async (t) => {
   }
 })
 
-t.test('a truncated answer is asked for by TCP only for who came by TCP', async (t) => {
+t.test('a truncated response is retried over TCP only if the client used TCP', async (t) => {
   const many = Array.from({ length: 60 }, (_, index) => index)
   const resolver = await startResolver(t, (asked, transport) => [
     buildMessage(answerOf(asked, many), transport === 'udp' ? 512 : 65_535),
@@ -217,7 +224,7 @@ t.test('a truncated answer is asked for by TCP only for who came by TCP', async 
   t.ok(resolver.asked.includes('tcp'))
 })
 
-t.test('a busy container may ask for many names at once', async (t) => {
+t.test('a container can send many queries concurrently', async (t) => {
   const resolver = await startResolver(t, knows(7))
   const own = new Forwarder({ clock: systemClock })
   t.teardown(() => own.close())
@@ -227,7 +234,7 @@ t.test('a busy container may ask for many names at once', async (t) => {
   t.ok(answers.every((answer) => lasts(answer)[0] === 7))
 })
 
-t.test('who has a silent resolver takes no answers from others', async (t) => {
+t.test('a container with an unresponsive resolver does not starve other containers', async (t) => {
   const [silent, good] = await Promise.all([startResolver(t, isSilent), startResolver(t, knows(7))])
   const own = forwarder(t, { askedMax: 8, askedByOneMax: 6 })
   const ask = (asker: string): Promise<Uint8Array> =>
@@ -271,46 +278,52 @@ function tellTransport(asked: Uint8Array, { transport, address }: DnsClient): Re
   return transport === 'udp' ? answer : Promise.resolve(answer)
 }
 
-t.test('a connection carries many questions, in whatever pieces', async (t) => {
-  const port = startServer(t)
-  const socket = connect({ host: '127.0.0.1', port })
-  t.teardown(() => socket.destroy())
-  const ids = [1, 2, 3]
-  const bytes = Buffer.concat(ids.map((id) => withLength(query('a.example', id))))
-  const frames = new FrameReader()
-  const answers: DnsMessage[] = []
-  const done = new Promise<void>((resolve) => {
-    socket.on('data', (data: Buffer) => {
-      frames.push(data)
-      for (let frame = frames.next(); frame !== undefined; frame = frames.next()) {
-        answers.push(parseMessage(frame))
-      }
-      if (answers.length === ids.length) resolve()
+t.test(
+  'a TCP connection carries several queries, however they are split into packets',
+  async (t) => {
+    const port = startServer(t)
+    const socket = connect({ host: '127.0.0.1', port })
+    t.teardown(() => socket.destroy())
+    const ids = [1, 2, 3]
+    const bytes = Buffer.concat(ids.map((id) => withLength(query('a.example', id))))
+    const frames = new FrameReader()
+    const answers: DnsMessage[] = []
+    const done = new Promise<void>((resolve) => {
+      socket.on('data', (data: Buffer) => {
+        frames.push(data)
+        for (let frame = frames.next(); frame !== undefined; frame = frames.next()) {
+          answers.push(parseMessage(frame))
+        }
+        if (answers.length === ids.length) resolve()
+      })
     })
-  })
-  socket.setNoDelay(true)
-  for (let at = 0; at < bytes.length; at += 7) {
-    await new Promise((resolve) => socket.write(bytes.subarray(at, at + 7), resolve))
-  }
-  await done
-  t.same(
-    answers.map(({ id, answers }) => [id, answers[0]?.data[3]]),
-    ids.map((id) => [id, 2]),
-  )
-})
+    socket.setNoDelay(true)
+    for (let at = 0; at < bytes.length; at += 7) {
+      await new Promise((resolve) => socket.write(bytes.subarray(at, at + 7), resolve))
+    }
+    await done
+    t.same(
+      answers.map(({ id, answers }) => [id, answers[0]?.data[3]]),
+      ids.map((id) => [id, 2]),
+    )
+  },
+)
 
-t.test('who sends no question loses the connection, and others are served', async (t) => {
-  const port = startServer(t)
-  const socket = connect({ host: '127.0.0.1', port })
-  const closed = new Promise<void>((resolve) => socket.once('close', () => resolve()))
-  socket.on('error', () => undefined)
-  socket.write(withLength(Buffer.from('x')))
-  await closed
-  const resolvers = [{ host: '127.0.0.1', port }]
-  t.same(lasts(await forwarder(t).ask(query('a.example'), { ...byUdp, resolvers })), [1])
-})
+t.test(
+  'a client that sends an invalid query is disconnected, and other clients are served',
+  async (t) => {
+    const port = startServer(t)
+    const socket = connect({ host: '127.0.0.1', port })
+    const closed = new Promise<void>((resolve) => socket.once('close', () => resolve()))
+    socket.on('error', () => undefined)
+    socket.write(withLength(Buffer.from('x')))
+    await closed
+    const resolvers = [{ host: '127.0.0.1', port }]
+    t.same(lasts(await forwarder(t).ask(query('a.example'), { ...byUdp, resolvers })), [1])
+  },
+)
 
-t.test('a question that cannot be answered is no harm', async (t) => {
+t.test('a query to which no response can be sent does not harm the server', async (t) => {
   // A datagram has source port 0 if its sender expects no response or is malicious.
   const port = startServer(t)
   const raw = checked('raw socket', libc().socket(2, 3, 17))
@@ -325,30 +338,37 @@ t.test('a question that cannot be answered is no harm', async (t) => {
     t.equal(libc().send(raw, datagram, BigInt(datagram.length), 0), BigInt(datagram.length))
   }
   const resolvers = [{ host: '127.0.0.1', port }]
-  t.same(lasts(await forwarder(t).ask(asked, { ...byUdp, resolvers })), [1], 'others are served')
+  t.same(
+    lasts(await forwarder(t).ask(asked, { ...byUdp, resolvers })),
+    [1],
+    'other clients are served',
+  )
 })
 
-t.test('who asks and does not read gets no more answers than fit on the way', async (t) => {
-  let answers = 0
-  const large = buildMessage(
-    answerOf(
-      query('a.example'),
-      Array.from({ length: 250 }, () => 1),
-    ),
-    4_096,
-  )
-  const port = startServer(t, () => {
-    answers++
-    return large
-  })
-  const socket = connect({ host: '127.0.0.1', port })
-  t.teardown(() => socket.destroy())
-  socket.pause()
-  const questions = 20_000
-  socket.write(Buffer.concat(Array.from({ length: questions }, () => withLength(query('a')))))
-  for (let before = -1; before !== answers || answers === 0; ) {
-    before = answers
-    await systemClock.sleep(200)
-  }
-  t.ok(answers > 0 && answers < questions / 2, `${answers} answers to ${questions} questions`)
-})
+t.test(
+  'the server stops responding to a client that does not read once the buffers are full',
+  async (t) => {
+    let answers = 0
+    const large = buildMessage(
+      answerOf(
+        query('a.example'),
+        Array.from({ length: 250 }, () => 1),
+      ),
+      4_096,
+    )
+    const port = startServer(t, () => {
+      answers++
+      return large
+    })
+    const socket = connect({ host: '127.0.0.1', port })
+    t.teardown(() => socket.destroy())
+    socket.pause()
+    const questions = 20_000
+    socket.write(Buffer.concat(Array.from({ length: questions }, () => withLength(query('a')))))
+    for (let before = -1; before !== answers || answers === 0; ) {
+      before = answers
+      await systemClock.sleep(200)
+    }
+    t.ok(answers > 0 && answers < questions / 2, `${answers} responses to ${questions} queries`)
+  },
+)

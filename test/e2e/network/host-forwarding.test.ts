@@ -47,7 +47,7 @@ function forwards(): readonly (string | undefined)[] {
 }
 
 const awaitRoute = (): Promise<string> =>
-  waitFor({ what: 'route by advertisement', timeoutMs: 5_000, everyMs: 20 }, advertisedRoute)
+  waitFor({ what: 'advertised route', timeoutMs: 5_000, everyMs: 20 }, advertisedRoute)
 
 /** Asserts that the LAN neighbor cannot reach any of the addresses through this host. */
 async function refuses(t: Test, addresses: readonly string[]): Promise<void> {
@@ -55,7 +55,7 @@ async function refuses(t: Test, addresses: readonly string[]): Promise<void> {
   t.same(answers.join(''), '', addresses.join(' '))
 }
 
-t.test('containers come, and the host is no router for others', async (t) => {
+t.test('running containers does not turn the host into a router for other machines', async (t) => {
   t.same(forwards(), ['0', '0'])
   lan.advertise(1_800)
   const route = await awaitRoute()
@@ -75,17 +75,25 @@ t.test('containers come, and the host is no router for others', async (t) => {
   }
   await runtime.networks.ensure(six)
   t.same(forwards(), ['1', '1'])
-  t.equal(advertisedRoute(), route, 'the route that a router has told stays')
+  t.equal(advertisedRoute(), route, 'the advertised route is kept')
   lan.advertise(0)
-  await waitFor({ what: 'end of the route', timeoutMs: 5_000, everyMs: 20 }, () =>
+  await waitFor({ what: 'removal of the route', timeoutMs: 5_000, everyMs: 20 }, () =>
     advertisedRoute() === undefined ? true : undefined,
   )
   lan.advertise(1_800)
-  t.equal(await awaitRoute(), route, 'and its word still counts')
+  t.equal(await awaitRoute(), route, 'router advertisements are still accepted')
   const late = openNeighbor('eth2', 3)
   t.teardown(() => late.close())
-  t.equal(readSysctl('net/ipv6/conf/eth2/accept_ra'), '2', 'also on a link that comes later')
-  t.equal(readSysctl('net/ipv6/conf/sk-six/accept_ra'), '0', 'but no container is its router')
+  t.equal(
+    readSysctl('net/ipv6/conf/eth2/accept_ra'),
+    '2',
+    'advertisements are also accepted on a new link',
+  )
+  t.equal(
+    readSysctl('net/ipv6/conf/sk-six/accept_ra'),
+    '0',
+    'advertisements from containers are ignored',
+  )
 
   const words = 'while :; do echo honey | nc -l -p 80; done'
   const networkId = six.id as NetworkId
@@ -101,13 +109,17 @@ t.test('containers come, and the host is no router for others', async (t) => {
   )
   await executor.prepare(server, soon())
   await executor.start(server, soon())
-  await waitFor({ what: 'answer of a published port', timeoutMs: 10_000 }, async () => {
+  await waitFor({ what: 'response from a published port', timeoutMs: 10_000 }, async () => {
     return (await lan.ask('10.9.1.1', 8081)) === 'honey'
   })
   await refuses(t, ['10.77.1.9', 'fd77:1::9', '10.9.2.2', 'fd09:2::2'])
   const beside = { networks: [{ ...place, addresses: ['10.77.1.10/24', 'fd77:1::10/64'] }] }
   const client = script('nc -w 2 10.9.2.2 80; nc -w 2 10.77.1.9 80', {}, beside)
-  t.equal((await runToEnd(executor, client)).output, 'plant\nhoney\n', 'containers have that way')
+  t.equal(
+    (await runToEnd(executor, client)).output,
+    'plant\nhoney\n',
+    'containers can reach both addresses',
+  )
   // A killed agent leaves its settings in the kernel. The next agent must still know the original
   // values.
   host = host.reopen()
@@ -116,12 +128,12 @@ t.test('containers come, and the host is no router for others', async (t) => {
   await host.executor.remove(server.id, soon())
   await host.runtime.networks.remove(networkId, [])
   host.runtime.networks.rest()
-  t.same(forwards(), ['0', '0'], 'put back')
+  t.same(forwards(), ['0', '0'], 'the original settings are restored')
   t.equal(readSysctl('net/ipv6/conf/eth0/accept_ra'), '1')
   t.equal(advertisedRoute(), route)
 })
 
-t.test('a host that is a router stays one', async (t) => {
+t.test('a host that is already a router keeps routing', async (t) => {
   setSysctl('net/ipv4/ip_forward', '1')
   const host = openTestRuntime()
   t.teardown(() => host.close())
@@ -129,106 +141,120 @@ t.test('a host that is a router stays one', async (t) => {
   await host.executor.prepare(server, soon())
   const { addresses } = await host.executor.start(server, soon())
   t.equal(await lan.ask('10.9.2.2', 80), 'plant')
-  t.equal(await lan.ask(addresses[0] ?? '', 80), '', 'and no container is open to its neighbours')
+  t.equal(await lan.ask(addresses[0] ?? '', 80), '', 'neighbors cannot reach containers directly')
   await host.executor.stop(server, 0, soon())
   host.runtime.networks.rest()
   t.same(forwards(), ['1', '0'])
   t.equal(await lan.ask('10.9.2.2', 80), 'plant')
 })
 
-t.test('what other programs take from the kernel is put back, as soon as it says so', async (t) => {
-  setSysctl('net/ipv4/ip_forward', '0')
-  const host = openTestRuntime()
-  t.teardown(() => host.close())
-  const { runtime, executor } = host
-  const ports = [
-    { protocol: 'tcp', targetPort: 80, publishMode: 'host', publishedPort: 8081 },
-  ] as const
-  const server = script('while :; do echo honey | nc -l -p 80; done', {}, { ports })
-  await executor.prepare(server, soon())
-  const { addresses } = await executor.start(server, soon())
-  const honey = async (): Promise<true | undefined> =>
-    (await lan.ask('10.9.1.1', 8081)) === 'honey' || undefined
-  await waitFor({ what: 'published port', timeoutMs: 10_000 }, honey)
-  t.same(runtime.networks.repair(), [], 'nothing to mend')
-  execFileSync('nft', ['flush', 'ruleset'])
-  t.equal(await lan.ask('10.9.2.2', 80), 'plant', 'the host is open')
+t.test(
+  'network settings that other programs remove are restored when the kernel reports the change',
+  async (t) => {
+    setSysctl('net/ipv4/ip_forward', '0')
+    const host = openTestRuntime()
+    t.teardown(() => host.close())
+    const { runtime, executor } = host
+    const ports = [
+      { protocol: 'tcp', targetPort: 80, publishMode: 'host', publishedPort: 8081 },
+    ] as const
+    const server = script('while :; do echo honey | nc -l -p 80; done', {}, { ports })
+    await executor.prepare(server, soon())
+    const { addresses } = await executor.start(server, soon())
+    const honey = async (): Promise<true | undefined> =>
+      (await lan.ask('10.9.1.1', 8081)) === 'honey' || undefined
+    await waitFor({ what: 'published port', timeoutMs: 10_000 }, honey)
+    t.same(runtime.networks.repair(), [], 'nothing needs repair')
+    execFileSync('nft', ['flush', 'ruleset'])
+    t.equal(
+      await lan.ask('10.9.2.2', 80),
+      'plant',
+      'the host forwards everything without its rules',
+    )
 
-  const repaired: string[] = []
-  const stop = startRepairLoop({
-    clock: systemClock,
-    log: () => undefined,
-    watch: watchKernelChanges,
-    repairers: () => [
-      () => {
-        const found = runtime.networks.repair()
-        repaired.push(...found)
-        return found
-      },
-    ],
-  })
-  t.teardown(stop)
-  const awaitRepaired = async (...what: readonly string[]): Promise<void> => {
-    const isRepaired = (): true | undefined =>
-      what.every((each) => repaired.includes(each)) || undefined
-    await waitFor({ what: what.join(), timeoutMs: 10_000 }, isRepaired)
-    await waitFor({ what: `published port after ${what.join()}`, timeoutMs: 10_000 }, honey)
-  }
-  execFileSync('nft', ['flush', 'ruleset'])
-  setSysctl('net/ipv4/ip_forward', '0')
-  execFileSync('ip', ['address', 'flush', 'dev', 'skep0'])
-  await awaitRepaired('table skep-runtime', 'forwarding', 'bridge skep0')
-  execFileSync('nft', ['delete', 'table', 'inet', 'skep-forward'])
-  execFileSync('ip', ['link', 'delete', 'skep0'])
-  // The MTU is below 1500, as on a PPPoE link or in most clouds.
-  execFileSync('ip', ['link', 'set', 'eth0', 'mtu', '1400'])
-  execFileSync('ip', ['route', 'add', 'default', 'via', '10.9.1.2'])
-  await awaitRepaired('table skep-forward', '1 ports of bridges')
-  const client = await runToEnd(executor, script('cat /sys/class/net/eth0/mtu'))
-  t.equal(client.output, '1400\n', "no larger than the host's own way outside takes")
-  execFileSync('ip', ['route', 'delete', 'default'])
-  execFileSync('ip', ['link', 'set', 'eth0', 'mtu', '1500'])
-  // ufw runs these commands when it starts and on each reload.
-  for (const words of ['-P FORWARD DROP', '-F FORWARD']) {
-    repaired.length = 0
-    execFileSync('iptables', words.split(' '))
-    await awaitRepaired("the way through another program's firewall")
-  }
-  const shown = execFileSync('iptables', ['-S', 'FORWARD'], { encoding: 'utf8' })
-  t.match(shown, /-A FORWARD -i skep0 .*-j ACCEPT/, 'iptables can still read its table')
-  execFileSync('iptables', ['-P', 'INPUT', 'DROP'])
-  execFileSync('iptables', ['-A', 'INPUT', '-p', 'tcp', '--dport', '8080', '-j', 'ACCEPT'])
-  t.match(closedPorts([8080, 2377]), [/port 2377: .*"iptables -I INPUT -p tcp --dport 2377 /])
-  await refuses(t, ['10.9.2.2', addresses[0] ?? ''])
-  stop()
-  await executor.stop(server, 0, soon())
-  runtime.networks.rest()
-  const left = execFileSync('iptables', ['-S'], { encoding: 'utf8' })
-  t.notMatch(left, /skep/, "another program's rules are as they were")
-  execFileSync('nft', ['flush', 'ruleset'])
-})
+    const repaired: string[] = []
+    const stop = startRepairLoop({
+      clock: systemClock,
+      log: () => undefined,
+      watch: watchKernelChanges,
+      repairers: () => [
+        () => {
+          const found = runtime.networks.repair()
+          repaired.push(...found)
+          return found
+        },
+      ],
+    })
+    t.teardown(stop)
+    const awaitRepaired = async (...what: readonly string[]): Promise<void> => {
+      const isRepaired = (): true | undefined =>
+        what.every((each) => repaired.includes(each)) || undefined
+      await waitFor({ what: what.join(), timeoutMs: 10_000 }, isRepaired)
+      await waitFor({ what: `published port after ${what.join()}`, timeoutMs: 10_000 }, honey)
+    }
+    execFileSync('nft', ['flush', 'ruleset'])
+    setSysctl('net/ipv4/ip_forward', '0')
+    execFileSync('ip', ['address', 'flush', 'dev', 'skep0'])
+    await awaitRepaired('table skep-runtime', 'forwarding', 'bridge skep0')
+    execFileSync('nft', ['delete', 'table', 'inet', 'skep-forward'])
+    execFileSync('ip', ['link', 'delete', 'skep0'])
+    // The MTU is below 1500, as on a PPPoE link or in most clouds.
+    execFileSync('ip', ['link', 'set', 'eth0', 'mtu', '1400'])
+    execFileSync('ip', ['route', 'add', 'default', 'via', '10.9.1.2'])
+    await awaitRepaired('table skep-forward', '1 ports of bridges')
+    const client = await runToEnd(executor, script('cat /sys/class/net/eth0/mtu'))
+    t.equal(
+      client.output,
+      '1400\n',
+      "the container's MTU does not exceed that of the host's default route",
+    )
+    execFileSync('ip', ['route', 'delete', 'default'])
+    execFileSync('ip', ['link', 'set', 'eth0', 'mtu', '1500'])
+    // ufw runs these commands when it starts and on each reload.
+    for (const words of ['-P FORWARD DROP', '-F FORWARD']) {
+      repaired.length = 0
+      execFileSync('iptables', words.split(' '))
+      await awaitRepaired("the way through another program's firewall")
+    }
+    const shown = execFileSync('iptables', ['-S', 'FORWARD'], { encoding: 'utf8' })
+    t.match(shown, /-A FORWARD -i skep0 .*-j ACCEPT/, 'iptables can still read its table')
+    execFileSync('iptables', ['-P', 'INPUT', 'DROP'])
+    execFileSync('iptables', ['-A', 'INPUT', '-p', 'tcp', '--dport', '8080', '-j', 'ACCEPT'])
+    t.match(closedPorts([8080, 2377]), [/port 2377: .*"iptables -I INPUT -p tcp --dport 2377 /])
+    await refuses(t, ['10.9.2.2', addresses[0] ?? ''])
+    stop()
+    await executor.stop(server, 0, soon())
+    runtime.networks.rest()
+    const left = execFileSync('iptables', ['-S'], { encoding: 'utf8' })
+    t.notMatch(left, /skep/, "the other program's rules are restored")
+    execFileSync('nft', ['flush', 'ruleset'])
+  },
+)
 
-t.test("another engine's containers get out, and keep the way when ours are gone", async (t) => {
-  setSysctl('net/ipv4/ip_forward', '0')
-  const host = openTestRuntime()
-  t.teardown(() => host.close())
-  const { runtime, executor } = host
-  const task = script('sleep 60')
-  await executor.prepare(task, soon())
-  await executor.start(task, soon())
-  const other = openNeighbor('veth0', 4, 'docker0')
-  t.teardown(() => other.close())
-  other.routeByHost('10.9.2.0/24')
-  plant.routeByHost('10.9.4.0/24')
-  t.equal(await other.ask('10.9.2.2', 80), 'plant')
-  await executor.stop(task, 0, soon())
-  runtime.networks.rest()
-  t.same(forwards(), ['1', '0'])
-  t.equal(await other.ask('10.9.2.2', 80), 'plant')
-  await refuses(t, ['10.9.2.2'])
-})
+t.test(
+  "another engine's containers keep outbound access after our containers are removed",
+  async (t) => {
+    setSysctl('net/ipv4/ip_forward', '0')
+    const host = openTestRuntime()
+    t.teardown(() => host.close())
+    const { runtime, executor } = host
+    const task = script('sleep 60')
+    await executor.prepare(task, soon())
+    await executor.start(task, soon())
+    const other = openNeighbor('veth0', 4, 'docker0')
+    t.teardown(() => other.close())
+    other.routeByHost('10.9.2.0/24')
+    plant.routeByHost('10.9.4.0/24')
+    t.equal(await other.ask('10.9.2.2', 80), 'plant')
+    await executor.stop(task, 0, soon())
+    runtime.networks.rest()
+    t.same(forwards(), ['1', '0'])
+    t.equal(await other.ask('10.9.2.2', 80), 'plant')
+    await refuses(t, ['10.9.2.2'])
+  },
+)
 
-t.test('virtual machines on a bridge of the LAN reach each other, and no other link', async (t) => {
+t.test('virtual machines on a LAN bridge reach each other but no other link', async (t) => {
   setSysctl('net/ipv4/ip_forward', '0')
   const directory = mkdtempSync(join(tmpdir(), 'skep-forwarding-'))
   t.teardown(() => rmSync(directory, { recursive: true }))
@@ -273,20 +299,22 @@ esac; done
   writeFileSync(join(directory, 'firewall-cmd'), program, { mode: 0o755 })
   process.env['PATH'] = `${directory}:${path}`
   const firewalld = new Firewalld()
-  t.equal(firewalld.trust(['skep0']), true, 'it does not run')
+  t.equal(firewalld.trust(['skep0']), true, 'there is nothing to do while firewalld is not running')
   execFileSync('nft', ['add table inet firewalld; add chain inet firewalld zones'])
   const names = (): string[] =>
     [...String(execFileSync('nft', ['list', 'table', 'inet', 'firewalld'])).matchAll(/"(.+?)"/g)]
       .map(([, name = '']) => name)
       .sort()
   const awaitNames = (wanted: readonly string[]): Promise<true> =>
-    waitFor({ what: `trust in ${wanted.join()}`, timeoutMs: 10_000 }, () => {
+    waitFor({ what: `trusted interfaces ${wanted.join()}`, timeoutMs: 10_000 }, () => {
       return names().join() === wanted.join() || undefined
     })
   t.equal(firewalld.trust(['skep0']), false)
-  t.equal(firewalld.trust(['sk-1', 'skep0']), true, 'it is busy')
+  t.equal(firewalld.trust(['sk-1', 'skep0']), true, 'a change is already in progress')
   await awaitNames(['sk-1', 'skep0'])
-  await waitFor({ what: 'peace', timeoutMs: 10_000 }, () => firewalld.trust(['sk-1', 'skep0']))
+  await waitFor({ what: 'end of the change', timeoutMs: 10_000 }, () =>
+    firewalld.trust(['sk-1', 'skep0']),
+  )
   // A new agent finds the leftover interfaces by their names.
   t.equal(new Firewalld().trust([]), false)
   await awaitNames([])

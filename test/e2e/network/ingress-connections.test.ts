@@ -104,20 +104,20 @@ async function ask(t: Test, line: IngressTunnel, task: string): Promise<void> {
   line.drop(id)
 }
 
-t.test('a connection is dialed once it is wanted, and both nodes use it', async (t) => {
+t.test('a connection is dialed on demand, and both nodes use it', async (t) => {
   const cluster = makeClusterKeys()
   const [one, two] = [
     await startNode(t, cluster, { number: 1 }),
     await startNode(t, cluster, { number: 2 }),
   ]
   one.peers.setAddresses(two.id, [two.address])
-  t.equal(one.lines.tunnelTo(two.id), undefined, 'nobody waits for it')
+  t.equal(one.lines.tunnelTo(two.id), undefined, 'the caller does not wait for the connection')
   await ask(t, await tunnelTo(one, two), 'a')
   await ask(t, await tunnelTo(two, one), 'b')
   t.strictSame([two.asked, one.asked], [['a'], ['b']])
 })
 
-t.test('a node whose address nobody knows is asked to dial', async (t) => {
+t.test('a node with an unknown address is asked to dial back', async (t) => {
   const cluster = makeClusterKeys()
   const [one, hidden] = [
     await startNode(t, cluster, { number: 1 }),
@@ -130,7 +130,7 @@ t.test('a node whose address nobody knows is asked to dial', async (t) => {
   t.strictSame(hidden.asked, ['a'])
 })
 
-t.test('an older agent has no such connection, and is not asked at each client', async (t) => {
+t.test('an older agent without ingress connections is asked only once', async (t) => {
   const cluster = makeClusterKeys()
   const [one, old] = [
     await startNode(t, cluster, { number: 1 }),
@@ -154,7 +154,7 @@ t.test('an older agent has no such connection, and is not asked at each client',
   t.equal(requests, 1)
 })
 
-t.test('a connection ends when its peer is silent, or no member any more', async (t) => {
+t.test('a connection is closed when its peer stops responding or is removed', async (t) => {
   const cluster = makeClusterKeys()
   const [one, two] = [
     await startNode(t, cluster, { number: 1 }),
@@ -187,7 +187,7 @@ t.test('a node that is removed during the handshake gets no connection', async (
 })
 
 t.test(
-  'clients under an old key may end; new ones go by a connection under the new one',
+  'after a key change, existing clients may finish and new clients use a new connection',
   async (t) => {
     const cluster = makeClusterKeys()
     const [one, two] = [
@@ -207,11 +207,11 @@ t.test(
       one.clock.advance(2_000)
       await new Promise((resolve) => setImmediate(resolve))
     }
-    t.notOk(first.isUsable, 'a minute is over')
+    t.notOk(first.isUsable, 'the old connection is closed after a minute')
   },
 )
 
-t.test('a node has a few connections with us, however many it dials', async (t) => {
+t.test('only a few connections from one node are kept, however many it dials', async (t) => {
   const cluster = makeClusterKeys()
   const [one, two] = [
     await startNode(t, cluster, { number: 1 }),

@@ -32,7 +32,7 @@ function page(place: number, port = 8080): Promise<string> {
   )
 }
 
-t.test('one task, and the port answers on every node, wherever it runs', async (t) => {
+t.test('the port of a single task responds on every node, wherever the task runs', async (t) => {
   for (const place of places) {
     const name = `on-${nameOf(place)}`
     const port = 8080 + place
@@ -48,7 +48,7 @@ t.test('one task, and the port answers on every node, wherever it runs', async (
   }
 })
 
-t.test('a large body comes whole across nodes', async (t) => {
+t.test('a large body arrives intact across nodes', async (t) => {
   const script =
     'mkdir /www; dd if=/dev/urandom of=/www/body bs=1M count=24 2>/dev/null; sha256sum /www/body; exec httpd -f -p 8080 -h /www'
   await cluster.must(
@@ -56,7 +56,7 @@ t.test('a large body comes whole across nodes', async (t) => {
     ...['--constraint', `node.hostname==${nameOf(hidden)}`, shell, 'sh', '-c', script],
   )
   await cluster.awaitRunning('big', 1)
-  const sum = await waitFor({ what: 'sum in the logs', timeoutMs: 20_000 }, async () => {
+  const sum = await waitFor({ what: 'checksum in the logs', timeoutMs: 20_000 }, async () => {
     const logs = await cluster.must(manager, 'service', 'logs', '--raw', 'big')
     return /[0-9a-f]{64}/.exec(logs)?.[0]
   })
@@ -65,7 +65,7 @@ t.test('a large body comes whole across nodes', async (t) => {
     const fetched = await host.run([
       ...['sh', '-c', `curl --silent --fail http://${host.address}:9000/body | sha256sum`],
     ])
-    t.match(fetched.stdout, sum, `by ${nameOf(place)}`)
+    t.match(fetched.stdout, sum, `through ${nameOf(place)}`)
   }
 })
 
@@ -82,7 +82,7 @@ socket.send('bee', 5353, process.argv[1])
 setTimeout(() => process.exit(1), 1000)
 `
 
-t.test('datagrams cross nodes and come back', async (t) => {
+t.test('UDP datagrams and their responses are forwarded between nodes', async (t) => {
   const lend = (path: string, target = path): readonly string[] => [
     ...['--mount', `type=bind,source=${path},target=${target},readonly`],
   ]
@@ -107,7 +107,7 @@ t.test('datagrams cross nodes and come back', async (t) => {
   for (const place of places) {
     const host = cluster.lab.host(place)
     const answer = await waitFor(
-      { what: `echo by ${nameOf(place)}`, timeoutMs: 20_000 },
+      { what: `echo through ${nameOf(place)}`, timeoutMs: 20_000 },
       async () => {
         const asked = await host.run([process.execPath, '-e', askProgram, host.address])
         return asked.code === 0 ? asked.stdout.trim() : undefined
@@ -180,14 +180,14 @@ t.test('tasks move to other nodes under load, and no request is lost', async (t)
     await cluster.must(manager, 'service', 'inspect', 'web'),
   ) as readonly [{ readonly Ingress: IngressJson }]
   const [port] = Ingress.Ports ?? []
-  t.equal(Ingress.Missed, undefined, 'all nodes have answered, the hidden one too')
+  t.equal(Ingress.Missed, undefined, 'all nodes have responded, including the hidden node')
   t.equal(port?.Nodes?.length, places.length)
   t.ok((port?.Connections ?? 0) >= seen.answered, `${port?.Connections} connections counted`)
   const metrics = await cluster.agent(manager).request({ path: '/skep/metrics' })
   t.match(metrics.body, /^skep_ingress_connections_total\{service="web",port="8000",.*\} \d+$/m)
 })
 
-t.test('an agent is killed under load: only what was under way to its task is lost', async (t) => {
+t.test('killing an agent under load loses only the requests in flight to its task', async (t) => {
   await cluster.must(manager, 'node', 'update', '--availability', 'active', nameOf(worker))
   await cluster.must(
     ...([manager, 'service', 'create', '--detach', '--name', 'all', '-p', '8100:8080'] as const),
@@ -225,7 +225,7 @@ setInterval(() => {}, 1000)
 `
 
 t.test(
-  'a node is cut off: who reads from its tasks is told, and not that all has come',
+  'a client that reads from a disconnected node gets a reset instead of a normal end',
   async (t) => {
     await cluster.must(manager, 'node', 'update', '--availability', 'active', nameOf(worker))
     // The body is much larger than all buffers along the path.
@@ -251,31 +251,34 @@ t.test(
   },
 )
 
-t.test('a node dies under load: others serve, only what was under way to it is lost', async (t) => {
-  await cluster.awaitNodes((lines) => lines.every(({ status }) => status === 'Ready'))
-  await cluster.must(
-    ...([manager, 'service', 'create', '--detach', '--name', 'rest', '-p', '8200:8080'] as const),
-    ...['--mode', 'global', web1],
-  )
-  await cluster.awaitRunning('rest', places.length)
-  const url = `http://${client.address}:8200/`
-  const traffic = await startTraffic(client, { url, ratePerSecond: 60, kind: 'fresh' })
-  // A node that has just reconnected may be slow to serve its first page.
-  const names = new Set<string>()
-  await waitFor({ what: 'pages of all', timeoutMs: 20_000, everyMs: 10 }, async () => {
-    names.add(/ on (\w+)/.exec(await client.fetch(url))?.[1] ?? '')
-    return names.size === places.length
-  })
-  // The link is cut first, because the node's kernel would otherwise close its connections cleanly.
-  cluster.lab.host(worker).cut()
-  await cluster.lab.host(worker).powerOff()
-  await cluster.awaitNodes((lines) => {
-    return lines.some(({ hostname, status }) => hostname === nameOf(worker) && status === 'Down')
-  })
-  const { lost, answered, hosts, slowestMs } = await traffic.stop()
-  t.ok(lost.length < 10, `${lost.length} lost, ${answered} answered, slowest ${slowestMs} ms`)
-  const times = lost.map(({ atMs }) => atMs)
-  const seconds = lost.length === 0 ? 0 : (Math.max(...times) - Math.min(...times)) / 1_000
-  t.ok(seconds < 1, `lost within ${seconds} s: ${JSON.stringify(lost.slice(0, 10))}`)
-  t.equal(hosts.length, places.length, 'all three have answered')
-})
+t.test(
+  'when a node dies under load, other nodes take over and only requests in flight are lost',
+  async (t) => {
+    await cluster.awaitNodes((lines) => lines.every(({ status }) => status === 'Ready'))
+    await cluster.must(
+      ...([manager, 'service', 'create', '--detach', '--name', 'rest', '-p', '8200:8080'] as const),
+      ...['--mode', 'global', web1],
+    )
+    await cluster.awaitRunning('rest', places.length)
+    const url = `http://${client.address}:8200/`
+    const traffic = await startTraffic(client, { url, ratePerSecond: 60, kind: 'fresh' })
+    // A node that has just reconnected may be slow to serve its first page.
+    const names = new Set<string>()
+    await waitFor({ what: 'pages from all nodes', timeoutMs: 20_000, everyMs: 10 }, async () => {
+      names.add(/ on (\w+)/.exec(await client.fetch(url))?.[1] ?? '')
+      return names.size === places.length
+    })
+    // The link is cut first, because the node's kernel would otherwise close its connections cleanly.
+    cluster.lab.host(worker).cut()
+    await cluster.lab.host(worker).powerOff()
+    await cluster.awaitNodes((lines) => {
+      return lines.some(({ hostname, status }) => hostname === nameOf(worker) && status === 'Down')
+    })
+    const { lost, answered, hosts, slowestMs } = await traffic.stop()
+    t.ok(lost.length < 10, `${lost.length} lost, ${answered} answered, slowest ${slowestMs} ms`)
+    const times = lost.map(({ atMs }) => atMs)
+    const seconds = lost.length === 0 ? 0 : (Math.max(...times) - Math.min(...times)) / 1_000
+    t.ok(seconds < 1, `lost within ${seconds} s: ${JSON.stringify(lost.slice(0, 10))}`)
+    t.equal(hosts.length, places.length, 'all three nodes have responded')
+  },
+)

@@ -99,7 +99,7 @@ async function openPair(t: Test, limits: Partial<IngressLimits> = {}) {
   return { port, near, far, tunnels, way, sources, publish, ask, untilClosed }
 }
 
-t.test('datagrams of all sizes come back whole to their client, and are counted', async (t) => {
+t.test('datagrams of all sizes return intact to their client and are counted', async (t) => {
   const { ask, near, far, way, sources } = await openPair(t)
   const sizes = [0, 1, 1_400, 40_000, 65_507]
   const clients = [await bound(t), await bound(t)]
@@ -115,17 +115,17 @@ t.test('datagrams of all sizes come back whole to their client, and are counted'
   const counts = { connections: 2, bytesIn: bytes, bytesOut: bytes, failures: 0 }
   t.match(backendOf(near), counts)
   t.match(backendOf(far), { ...counts, carried: 2 })
-  t.equal(sources.size, 2, 'the task knows each client by one port')
-  t.equal(way.streams, 0, 'all by the tunnel')
+  t.equal(sources.size, 2, 'the task sees one source port per client')
+  t.equal(way.streams, 0, 'all datagrams used the tunnel')
 })
 
-t.test('a socket is asked once for a lone datagram, and a burst keeps its order', async (t) => {
+t.test('a single datagram needs one receive call, and a burst keeps its order', async (t) => {
   const { ask, port } = await openPair(t)
   const client = await bound(t)
   await ask(client, 'first')
   const receives = t.capture(tools.datagrams, 'receive', tools.datagrams.receive)
   await ask(client, 'lone')
-  t.equal(receives().length, 2, 'for the question, and for the answer')
+  t.equal(receives().length, 2, 'there is one call for the request and one for the response')
   const sent = Array.from({ length: 100 }, (_, index) => `${index}`)
   const answers: string[] = []
   client.on('message', (bytes) => answers.push(String(bytes)))
@@ -134,32 +134,35 @@ t.test('a socket is asked once for a lone datagram, and a burst keeps its order'
   t.same(answers, sent)
 })
 
-t.test('what a turn has brought leaves before the tunnel is read', async (t) => {
-  const { tunnels } = await openPair(t)
-  const { calls, poller } = tools
-  const pair = openSocketPair()
-  t.teardown(() => Object.values(pair).forEach(closeFd))
-  const onReady = (fd: number): void => {
-    poller.remove(fd)
-    tunnels[0].send(frame.pong, 0)
-  }
-  poller.add(pair.own, EPOLLIN, { onReady })
-  // The tunnel becomes readable first, with two pings that need a response.
-  for (let count = 0; count < 2; count++) tunnels[1].ping()
-  writeSync(pair.other, 'x')
-  const [sends, reads] = [
-    t.capture(calls, 'sendFrom', calls.sendFrom),
-    t.capture(calls, 'readTo', calls.readTo),
-  ]
-  await until('the answers', () => reads.calls.length >= 2)
-  t.same(
-    sends().map(({ args }) => (args[2] - inPlaceOverheadBytes) / frameHeaderBytes),
-    [1, 2],
-    'frames of each record: what the other has brought, then both answers',
-  )
-})
+t.test(
+  'frames from other sockets are sent before the tunnel is read in the same iteration',
+  async (t) => {
+    const { tunnels } = await openPair(t)
+    const { calls, poller } = tools
+    const pair = openSocketPair()
+    t.teardown(() => Object.values(pair).forEach(closeFd))
+    const onReady = (fd: number): void => {
+      poller.remove(fd)
+      tunnels[0].send(frame.pong, 0)
+    }
+    poller.add(pair.own, EPOLLIN, { onReady })
+    // The tunnel becomes readable first, with two pings that need a response.
+    for (let count = 0; count < 2; count++) tunnels[1].ping()
+    writeSync(pair.other, 'x')
+    const [sends, reads] = [
+      t.capture(calls, 'sendFrom', calls.sendFrom),
+      t.capture(calls, 'readTo', calls.readTo),
+    ]
+    await until('the answers', () => reads.calls.length >= 2)
+    t.same(
+      sends().map(({ args }) => (args[2] - inPlaceOverheadBytes) / frameHeaderBytes),
+      [1, 2],
+      "the first record has the other socket's frame, and the second has both responses",
+    )
+  },
+)
 
-t.test('without a tunnel they go by a stream, and so they do after its loss', async (t) => {
+t.test('datagrams use a multiplexer stream if the tunnel is missing or lost', async (t) => {
   const { ask, way, tunnels, untilClosed } = await openPair(t)
   const client = await bound(t)
   await ask(client, 'by the tunnel')
@@ -171,14 +174,14 @@ t.test('without a tunnel they go by a stream, and so they do after its loss', as
   t.equal(way.streams, 2)
 })
 
-t.test('a flow that its node gives up ends on the other node too', async (t) => {
+t.test('a flow that one node evicts is also closed on the other node', async (t) => {
   const { ask, near, far, tunnels } = await openPair(t, { udpFlowsPerPortMax: 2 })
   for (let count = 0; count < 5; count++) await ask(await bound(t), 'x')
   t.same([backendOf(near)?.connections, backendOf(far)?.connections], [2, 2])
   t.same([tunnels[0].streamCount, tunnels[1].streamCount], [2, 2])
 })
 
-t.test('a drained task ends its flows, and takes no new ones', async (t) => {
+t.test('draining a task closes its flows and rejects new flows', async (t) => {
   const { ask, port, near, far, untilClosed } = await openPair(t)
   const client = await bound(t)
   await ask(client, 'x')
@@ -190,7 +193,7 @@ t.test('a drained task ends its flows, and takes no new ones', async (t) => {
   t.equal(backendOf(near)?.bytesOut, 1)
 })
 
-t.test('a task that does not listen is a failure to the node of the client', async (t) => {
+t.test("a task that is not listening counts as a failure on the client's node", async (t) => {
   const { publish, port, near, untilClosed } = await openPair(t)
   await publish(await freePort())
   ;(await bound(t)).send('x', port, '127.0.0.1')
@@ -199,7 +202,7 @@ t.test('a task that does not listen is a failure to the node of the client', asy
   t.equal(backendOf(near)?.connectionsTotal, 1)
 })
 
-t.test('flows have a limit of their own, and leave connections theirs', async (t) => {
+t.test('flows have their own limit and do not use up the limit for connections', async (t) => {
   const { ask, tunnels, way } = await openPair(t)
   const to = { taskId: asId<TaskId>('none'), port: 1, client: { address: '10.0.0.1', port: 1 } }
   const deaf = { onFrame: () => undefined, onLost: () => undefined }

@@ -143,21 +143,21 @@ async function exchange(port: number, data: string): Promise<string> {
 
 const echo = (socket: Socket): void => void socket.pipe(socket)
 
-t.test('bytes and a half-close go through, and both nodes count them', async (t) => {
+t.test('data and a half-close are forwarded, and both nodes count the bytes', async (t) => {
   const { port, publish, near, far, rowOf, viaStreams, tunnels } = await openPair(t)
   await publish({ a: await listenOn(t, echo) })
   for (let at = 0; at < 40; at++) t.equal(await exchange(port, 'hello'), 'hello')
   const counts = { connectionsTotal: 40, bytesIn: 200, bytesOut: 200, failures: 0, connections: 0 }
   t.match(rowOf(near)?.backends[0], { ...counts, carried: 0, isHere: false })
   t.match(rowOf(far)?.backends[0], { ...counts, carried: 40, isHere: true })
-  t.strictSame(viaStreams, [], 'all by the tunnel, beyond some changes of its keys')
+  t.strictSame(viaStreams, [], 'all clients used the tunnel, across several key changes')
   t.strictSame(
     tunnels.map((tunnel) => tunnel.streamCount),
     [0, 0],
   )
 })
 
-t.test('large bodies arrive whole, both ways at once', async (t) => {
+t.test('large bodies arrive intact in both directions concurrently', async (t) => {
   const { port, publish } = await openPair(t)
   await publish({ a: await listenOn(t, echo) })
   const body = randomBytes(24 * 1024 * 1024)
@@ -168,7 +168,7 @@ t.test('large bodies arrive whole, both ways at once', async (t) => {
   t.ok(Buffer.concat(pieces).equals(body))
 })
 
-t.test('many large answers at once arrive whole', async (t) => {
+t.test('many concurrent large responses arrive intact', async (t) => {
   const { port, publish } = await openPair(t)
   const body = randomBytes(16 * 1024 * 1024)
   await publish({ a: await listenOn(t, (socket) => void socket.resume().end(body)) })
@@ -182,32 +182,35 @@ t.test('many large answers at once arrive whole', async (t) => {
   t.strictSame(await Promise.all(clients), Array(8).fill(true))
 })
 
-t.test('a client that does not read holds up nobody, and gets all in the end', async (t) => {
-  const { port, publish, tunnels } = await openPair(t)
-  const size = 32 * 1024 * 1024
-  const source = await listenOn(t, (socket) => {
-    socket.once('data', (word) => {
-      if (String(word) === 'all') socket.end(Buffer.alloc(size, 'x'))
-      else socket.end('small')
+t.test(
+  'a client that does not read blocks no other client, and eventually gets all of its data',
+  async (t) => {
+    const { port, publish, tunnels } = await openPair(t)
+    const size = 32 * 1024 * 1024
+    const source = await listenOn(t, (socket) => {
+      socket.once('data', (word) => {
+        if (String(word) === 'all') socket.end(Buffer.alloc(size, 'x'))
+        else socket.end('small')
+      })
     })
-  })
-  await publish({ a: source })
-  const slow = connect({ port, host: '127.0.0.1' })
-  slow.pause()
-  slow.write('all')
-  let heard = -1
-  await until('the tunnel stands still', () => {
-    const isSame = tunnels[0].heard === heard
-    heard = tunnels[0].heard
-    return isSame && heard > 3
-  })
-  for (let at = 0; at < 20; at++) t.equal(await exchange(port, 'one'), 'small')
-  let read = 0
-  for await (const piece of slow) read += piece.length
-  t.equal(read, size)
-})
+    await publish({ a: source })
+    const slow = connect({ port, host: '127.0.0.1' })
+    slow.pause()
+    slow.write('all')
+    let heard = -1
+    await until('the tunnel stands still', () => {
+      const isSame = tunnels[0].heard === heard
+      heard = tunnels[0].heard
+      return isSame && heard > 3
+    })
+    for (let at = 0; at < 20; at++) t.equal(await exchange(port, 'one'), 'small')
+    let read = 0
+    for await (const piece of slow) read += piece.length
+    t.equal(read, size)
+  },
+)
 
-t.test('a task that has said its last word still hears its client', async (t) => {
+t.test('a task that has half-closed still receives data from its client', async (t) => {
   const { port, publish } = await openPair(t)
   let heard = ''
   const target = await listenOn(t, (socket) => {
@@ -224,7 +227,7 @@ t.test('a task that has said its last word still hears its client', async (t) =>
   await until('the task has it', () => heard === 'and so on')
 })
 
-t.test('a reset by either side is a reset for the other', async (t) => {
+t.test('a reset from either side is forwarded as a reset', async (t) => {
   const { port, publish } = await openPair(t)
   const errors: string[] = []
   const target = await listenOn(t, (socket) => {
@@ -243,25 +246,25 @@ t.test('a reset by either side is a reset for the other', async (t) => {
   await until('the task has it', () => errors.includes('ECONNRESET'))
 })
 
-t.test('a task that refuses costs the client nothing', async (t) => {
+t.test('a client is retried on another task if a task refuses the connection', async (t) => {
   const { port, publish, near, rowOf, viaStreams } = await openPair(t)
   await publish({ dead: await freePort(), a: await listenOn(t, echo) })
   for (let at = 0; at < 6; at++) t.equal(await exchange(port, `r${at}`), `r${at}`)
   const refused = rowOf(near)?.backends.find((one) => one.taskId === 'dead')
-  t.equal(refused?.failures, 1, 'it is left aside after the first failure')
+  t.equal(refused?.failures, 1, 'the task is avoided after its first failure')
   t.equal(rowOf(near)?.totals.retries, 1, 'the refused client has tried the other task')
   t.strictSame(viaStreams, [], 'the retry has used the tunnel too')
 })
 
-t.test('a task that its node gives no connections any more is refused at once', async (t) => {
+t.test('a stream to a draining task is rejected immediately', async (t) => {
   const { port, publish, near, far, rowOf } = await openPair(t, { connectTimeoutMs: farMs })
   await publish({ a: await listenOn(t, (socket) => socket.end('a')), b: await listenOn(t, echo) })
   await far.drain(asId<TaskId>('a'), Date.now() + farMs)
-  t.equal(await exchange(port, 'x'), 'x', 'the other task answers')
+  t.equal(await exchange(port, 'x'), 'x', 'the other task responds')
   t.match(rowOf(near)?.backends[0], { taskId: 'a', failures: 1, connectionsTotal: 0 })
 })
 
-t.test('a client whose tunnel does not answer in time uses the multiplexer', async (t) => {
+t.test('a client uses the multiplexer if the tunnel does not respond in time', async (t) => {
   const limits = { connectTimeoutMs: 200, holdMs: 100 }
   const { port, publish, far, viaStreams } = await openPair(t, limits)
   await publish({ a: await listenOn(t, echo) })
@@ -270,7 +273,7 @@ t.test('a client whose tunnel does not answer in time uses the multiplexer', asy
   t.strictSame(viaStreams, ['a'])
 })
 
-t.test('a drained task ends silent clients, and none that has just spoken', async (t) => {
+t.test('a drain closes idle clients, but not a client that has just sent data', async (t) => {
   const { port, publish, far } = await openPair(t, { drainIdleMs: 200 })
   await publish({ a: await listenOn(t, echo) })
   const [silent, late] = [
@@ -291,7 +294,7 @@ t.test('a drained task ends silent clients, and none that has just spoken', asyn
   await drained
 })
 
-t.test('the first words for the task go ahead of the client', async (t) => {
+t.test("the PROXY header reaches the task before the client's data", async (t) => {
   const { port, publish } = await openPair(t)
   await publish({ a: await listenOn(t, echo) }, { proxyProtocol: 'v1' })
   t.match(await exchange(port, 'GET'), /^PROXY TCP4 127\.0\.0\.1 127\.0\.0\.1 \d+ \d+\r\nGET$/)
@@ -306,7 +309,7 @@ t.test('a PROXY header with an impossible source does not close the tunnel', asy
   t.strictSame(ends, [])
 })
 
-t.test('a tunnel that is cut resets its clients at once, on both nodes', async (t) => {
+t.test('closing a tunnel immediately resets its connections on both nodes', async (t) => {
   const { port, publish, tunnels, ends, far, rowOf } = await openPair(t)
   let isTold = false
   const target = await listenOn(t, (socket) => {
@@ -332,7 +335,7 @@ t.test('a tunnel that is cut resets its clients at once, on both nodes', async (
     isLateTold = true
   }
   tunnels[0].use(9, { onFrame: () => undefined, onRoom: () => undefined, onLost })
-  t.ok(isLateTold, 'whoever comes too late gets its onLost as well')
+  t.ok(isLateTold, 'a stream that registers after the close also gets onLost')
 })
 
 // The remaining tests use a peer that violates the protocol.
@@ -429,26 +432,26 @@ const violations: readonly {
     want: 'opens stream 1 twice',
   },
   {
-    name: "an id that is the other side's to give",
+    name: "a stream ID from the other side's range",
     records: [[frameOf(frame.open, 2, target)]],
     want: 'opens stream 2, not its own',
   },
   {
-    name: 'a client whose address is none',
+    name: 'an invalid client address',
     records: [[frameOf(frame.open, 1, Buffer.from('task 80 1.1.1.1.1.1.1.1.1.1 80'))]],
     want: 'an unknown form',
   },
 ]
 
 for (const { name, records, want } of violations) {
-  t.test(`the tunnel ends at ${name}`, async (t) => {
+  t.test(`the tunnel closes when it receives ${name}`, async (t) => {
     const rogue = await openRogue(t)
     for (const frames of records) rogue.send(...frames)
     t.match(await rogue.end(), { code: 'bad-request', message: want })
   })
 }
 
-t.test('the tunnel ends at a record that is too long, changed or sent again', async (t) => {
+t.test('the tunnel closes when a record is too long or cannot be decrypted', async (t) => {
   const long = await openRogue(t)
   long.sendRaw(Buffer.from([0, 1, 0, 1]))
   t.match(await long.end(), { message: 'a record of 65537 bytes' })
@@ -457,7 +460,7 @@ t.test('the tunnel ends at a record that is too long, changed or sent again', as
   t.match(await changed.end(), { message: 'does not decrypt' })
 })
 
-t.test('whatever frames come in whatever order, the node stays whole', async (t) => {
+t.test('random frames in random order do not break the node', async (t) => {
   const { port, publish, far, rowOf } = await openPair(t)
   const taskPort = await listenOn(t, echo)
   await publish({ a: taskPort })
@@ -484,7 +487,7 @@ t.test('whatever frames come in whatever order, the node stays whole', async (t)
   t.equal(await exchange(port, 'still here'), 'still here')
 })
 
-t.test('a stream that sends more than its credit ends the tunnel', async (t) => {
+t.test('a stream that exceeds its flow control credit closes the tunnel', async (t) => {
   const { port, publish, tunnels, ends } = await openPair(t)
   const deaf = await listenOn(t, (socket) => void socket.pause())
   await publish({ a: deaf })
@@ -500,20 +503,20 @@ t.test('a stream that sends more than its credit ends the tunnel', async (t) => 
   t.ok(ends.some((error) => error?.message.includes('bytes of its window')))
 })
 
-t.test('flows of datagrams are opened only to a peer whose hello says it knows them', async (t) => {
+t.test('UDP flows are opened only to a peer whose hello announces support for them', async (t) => {
   for (const [flags, want] of [
     [helloFlags.aes, false],
     [helloFlags.flows, true],
   ] as const) {
     const { tunnel, send } = await openRogue(t)
-    t.notOk(tunnel.takesFlows, 'not before it')
+    t.notOk(tunnel.takesFlows, 'flows are not used before the hello')
     send(frameOf(frame.hello, 0, Uint8Array.of(flags)))
     await until('the hello', () => tunnel.heard > 0)
     t.equal(tunnel.takesFlows, want)
   }
 })
 
-t.test('a peer gets no more flows than the limit, and streams all the same', async (t) => {
+t.test('a peer cannot open more flows than the limit, but can still open streams', async (t) => {
   const { send, opened } = await openRogue(t)
   for (let count = 0; count <= flowsMax; count++) {
     send(frameOf(frame.openFlow, 3 + 2 * count, target))
@@ -524,7 +527,7 @@ t.test('a peer gets no more flows than the limit, and streams all the same', asy
 })
 
 t.test(
-  'a flood of datagrams is lost, and neither ends the tunnel nor starves streams',
+  'a flood of datagrams is dropped without closing the tunnel or starving streams',
   async (t) => {
     const { tunnel, socket } = await openRogue(t)
     const datagram = Buffer.alloc(1_400)
@@ -536,8 +539,8 @@ t.test(
       return tunnel.isCrowded
     })
     flood()
-    t.ok(tunnel.isUsable, 'it takes new connections')
-    t.ok(tunnel.roomFor(100, true) > 0, 'and small requests')
+    t.ok(tunnel.isUsable, 'the tunnel accepts new connections')
+    t.ok(tunnel.roomFor(100, true) > 0, 'the tunnel has space for small requests')
     let hadRoom = false
     const onRoom = (): void => {
       hadRoom = true

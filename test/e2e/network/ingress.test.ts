@@ -153,7 +153,7 @@ function destroyAll(sockets: readonly Socket[]): void {
 const echo = (socket: Socket): void => void socket.pipe(socket)
 
 t.test(
-  'a change of one port, and a client of another node, leave the other ports alone',
+  'neither a change to one port nor a client from another node touches the other ports',
   async (t) => {
     const ingress = open(t)
     const target = await serve(t, echo)
@@ -180,7 +180,7 @@ t.test(
   },
 )
 
-both('bytes and a half-close go through, over IPv4 and IPv6', async (t) => {
+both('data and a half-close are forwarded over IPv4 and IPv6', async (t) => {
   const ingress = open(t)
   const port = await freePort()
   ingress.setTable([row(port, backend('a', await serve(t, echo)))])
@@ -191,7 +191,7 @@ both('bytes and a half-close go through, over IPv4 and IPv6', async (t) => {
   t.match(status?.backends[0], { connectionsTotal: 2, bytesIn: 8, bytesOut: 8, failures: 0 })
 })
 
-both('an answer after the client has ended arrives whole, and slow readers get all', async (t) => {
+both('a slow client that has half-closed receives the whole response', async (t) => {
   const ingress = open(t)
   const port = await freePort()
   const size = 8 * 1024 * 1024
@@ -211,7 +211,7 @@ both('an answer after the client has ended arrives whole, and slow readers get a
   t.equal(read, size)
 })
 
-both('a task that has said its last word still hears its client', async (t) => {
+both('a task that has half-closed still receives data from its client', async (t) => {
   const ingress = open(t)
   const port = await freePort()
   let heard = ''
@@ -230,7 +230,7 @@ both('a task that has said its last word still hears its client', async (t) => {
   await until('the task has heard it', () => heard === 'and so on')
 })
 
-both('a reset by the task is a reset for the client', async (t) => {
+both('a reset from the task is forwarded to the client', async (t) => {
   const ingress = open(t)
   const port = await freePort()
   const target = await serve(t, (socket) => socket.once('data', () => socket.resetAndDestroy()))
@@ -239,7 +239,7 @@ both('a reset by the task is a reset for the client', async (t) => {
   await t.rejects(exchange(port, 'x'), { code: 'ECONNRESET' })
 })
 
-both('a backend that refuses costs the client nothing', async (t) => {
+both('a client is retried on another backend if a backend refuses the connection', async (t) => {
   const ingress = open(t)
   const port = await freePort()
   const dead = backend('dead', await freePort())
@@ -247,11 +247,11 @@ both('a backend that refuses costs the client nothing', async (t) => {
   await listening(ingress)
   for (let at = 0; at < 6; at++) t.equal(await exchange(port, `r${at}`), `r${at}`)
   const refused = ingress.status()[0]?.backends.find((one) => one.taskId === 'dead')
-  t.equal(refused?.failures, 1, 'it is left aside after the first failure')
+  t.equal(refused?.failures, 1, 'the backend is avoided after its first failure')
   t.equal(ingress.status()[0]?.totals.retries, 1)
 })
 
-t.test('a task that takes connections and resets them is soon left aside', async (t) => {
+t.test('a task that accepts connections and resets them is soon avoided', async (t) => {
   const ingress = open(t)
   const port = await freePort()
   const breaker = await serve(t, (socket) => socket.once('data', () => socket.resetAndDestroy()))
@@ -290,7 +290,7 @@ t.test('a connection waits for a backend to appear, and is reset if none does', 
   t.equal(ingress.status()[0]?.refused, 1)
 })
 
-t.test('a port taken by another program is named, and used once it is free', async (t) => {
+t.test('a port that another program uses is reported, and is bound once it is free', async (t) => {
   const other = createServer().listen(0, '0.0.0.0')
   await once(other, 'listening')
   const { port } = other.address() as AddressInfo
@@ -303,7 +303,7 @@ t.test('a port taken by another program is named, and used once it is free', asy
   t.equal(await exchange(port, 'mine'), 'mine')
 })
 
-t.test('a removed port stops listening at once, its connections go on', async (t) => {
+t.test('a removed port stops listening immediately, but its connections stay open', async (t) => {
   const ingress = open(t)
   const port = await freePort()
   ingress.setTable([row(port, backend('a', await serve(t, echo)))])
@@ -319,7 +319,7 @@ t.test('a removed port stops listening at once, its connections go on', async (t
   socket.destroy()
 })
 
-both('clients above the limit of a port are sent away', async (t) => {
+both('clients above the connection limit of a port are rejected', async (t) => {
   const ingress = open(t, { connectionsPerPortMax: 2 })
   const port = await freePort()
   ingress.setTable([row(port, backend('a', await serve(t, echo)))])
@@ -333,7 +333,7 @@ both('clients above the limit of a port are sent away', async (t) => {
 /** A drain deadline that no test reaches, so a drain that finishes cannot have waited for it. */
 const farMs = 3_600_000
 
-both('a drained task gets no new connection, and silent ones are closed', async (t) => {
+both('a drained task gets no new connections, and its idle connections are closed', async (t) => {
   const ingress = open(t, { drainIdleMs: 200 })
   const port = await freePort()
   const [a, b] = [await serve(t, echo), await serve(t, (socket) => socket.resume().end('b'))]
@@ -344,7 +344,11 @@ both('a drained task gets no new connection, and silent ones are closed', async 
   await once(socket, 'data')
   const drained = ingress.drain(asId<TaskId>('a'), Date.now() + farMs)
   ingress.setTable([row(port, backend('a', a), backend('b', b))])
-  t.equal(await exchange(port, 'new'), 'b', 'even if a late table names the task again')
+  t.equal(
+    await exchange(port, 'new'),
+    'b',
+    'the task stays drained even if a stale table lists it again',
+  )
   await once(socket, 'end')
   await drained
   ingress.setTable([row(port, backend('a', a), backend('b', b))])
@@ -352,24 +356,27 @@ both('a drained task gets no new connection, and silent ones are closed', async 
   t.strictSame(answers, ['b', 'b', 'b'])
 })
 
-t.test('a drain takes nobody for silent whom a busy node has not heard yet', async (t) => {
-  const ingress = open(t, { drainIdleMs: 200 })
-  const port = await freePort()
-  ingress.setTable([row(port, backend('a', await serve(t, echo)))])
-  await listening(ingress)
-  const socket = connect({ port, host: '127.0.0.1' })
-  socket.write('x')
-  await once(socket, 'data')
-  const drained = ingress.drain(asId<TaskId>('a'), Date.now() + farMs)
-  socket.write('late')
-  const untilMs = Date.now() + 500
-  while (Date.now() < untilMs); // This loop blocks the ingress.
-  const [answer] = await once(socket, 'data')
-  t.equal(String(answer), 'late')
-  await drained
-})
+t.test(
+  'a drain does not treat a client as idle while a busy node has not read its data',
+  async (t) => {
+    const ingress = open(t, { drainIdleMs: 200 })
+    const port = await freePort()
+    ingress.setTable([row(port, backend('a', await serve(t, echo)))])
+    await listening(ingress)
+    const socket = connect({ port, host: '127.0.0.1' })
+    socket.write('x')
+    await once(socket, 'data')
+    const drained = ingress.drain(asId<TaskId>('a'), Date.now() + farMs)
+    socket.write('late')
+    const untilMs = Date.now() + 500
+    while (Date.now() < untilMs); // This loop blocks the ingress.
+    const [answer] = await once(socket, 'data')
+    t.equal(String(answer), 'late')
+    await drained
+  },
+)
 
-t.test('neighbours that never answer our end do not hold up a drain', async (t) => {
+t.test('a client and a task that never close their side do not delay a drain', async (t) => {
   const ingress = open(t, { drainIdleMs: 200 })
   const port = await freePort()
   const deaf = await serve(t, (socket) => {
@@ -386,7 +393,7 @@ t.test('neighbours that never answer our end do not hold up a drain', async (t) 
   await ingress.drain(asId<TaskId>('a'), Date.now() + farMs)
 })
 
-t.test('a drain ends at its deadline though a connection is busy', async (t) => {
+t.test('a drain finishes at its deadline even if a connection is busy', async (t) => {
   const ingress = open(t)
   const port = await freePort()
   ingress.setTable([row(port, backend('a', await serve(t, echo)))])
@@ -399,7 +406,7 @@ t.test('a drain ends at its deadline though a connection is busy', async (t) => 
   const startMs = Date.now()
   await ingress.drain(asId<TaskId>('a'), startMs + 300)
   t.ok(Date.now() - startMs >= 290)
-  t.notOk(socket.destroyed, 'the connection lives on, to end with its task')
+  t.notOk(socket.destroyed, 'the connection stays open until its task stops')
 })
 
 interface WebServer {
@@ -520,7 +527,7 @@ function datagramClient(t: Test): DatagramSocket {
   return client
 }
 
-both('datagrams of one client go to one task, those of another to the next', async (t) => {
+both('each UDP client stays with one task, and clients are spread across tasks', async (t) => {
   const ingress = open(t)
   const port = await freePort()
   const [a, b] = [await datagramServer(t, 'a'), await datagramServer(t, 'b')]
@@ -542,11 +549,15 @@ both('datagrams of one client go to one task, those of another to the next', asy
   t.equal(await ask(two, port, '2'), 'b:2')
   t.equal(await ask(one, port, '3'), 'a:3')
   table('b')
-  t.equal(await ask(one, port, '4'), 'b:4', 'a flow moves on when its task leaves the table')
+  t.equal(
+    await ask(one, port, '4'),
+    'b:4',
+    'a flow moves to another task when its task leaves the table',
+  )
   t.match(ingress.status()[0], { connections: 2 })
 })
 
-both('flows of datagrams are bounded: the one silent for longest makes room', async (t) => {
+both('the number of UDP flows is limited by evicting the least recently used flow', async (t) => {
   const ingress = open(t, { udpFlowsPerPortMax: 3 })
   const port = await freePort()
   const server = await datagramServer(t, 'a')
@@ -557,7 +568,7 @@ both('flows of datagrams are bounded: the one silent for longest makes room', as
   t.equal(ingress.status()[0]?.connections, 3)
 })
 
-both('a client that asked once is forgotten after 10 s, one that goes on after 60', async (t) => {
+both('a UDP flow expires after 10 s if it had one request, and otherwise after 60 s', async (t) => {
   const ingress = open(t, {}, fastClock)
   const port = await freePort()
   const server = await datagramServer(t, 'a')
@@ -576,7 +587,7 @@ both('a client that asked once is forgotten after 10 s, one that goes on after 6
   t.ok(fastClock.nowMs() - startMs >= 59_000)
 })
 
-both('a datagram that nobody listens for moves its client to another task', async (t) => {
+both('a UDP client moves to another task if its task is not listening', async (t) => {
   const ingress = open(t)
   const port = await freePort()
   const a = await datagramServer(t, 'a')
@@ -592,7 +603,7 @@ both('a datagram that nobody listens for moves its client to another task', asyn
   t.equal(await ask(client, port, 'again'), 'a:again')
 })
 
-both('tasks that the kernel has no way to are passed over, by TCP and UDP', async (t) => {
+both('tasks with unroutable addresses are skipped for TCP and UDP', async (t) => {
   const ingress = open(t)
   const port = await freePort()
   // The kernel rejects both addresses before sending anything. One is a broadcast address, and the
@@ -612,7 +623,7 @@ both('tasks that the kernel has no way to are passed over, by TCP and UDP', asyn
   for (const { backends } of ingress.status()) t.equal(backends[0]?.failures, 1)
 })
 
-both('a connection that is silent for longer than its idle time is reset', async (t) => {
+both('a connection is reset after its idle timeout', async (t) => {
   const ingress = open(t, { tcpIdleMs: 20_000 }, fastClock)
   const port = await freePort()
   ingress.setTable([row(port, backend('a', await serve(t, echo)))])
@@ -623,7 +634,7 @@ both('a connection that is silent for longer than its idle time is reset', async
 })
 
 both(
-  'a task that never answers: its clients are told, and it gets no more for a while',
+  'the clients of an unresponsive task are reset, and the task is avoided for a while',
   async (t) => {
     const ingress = open(t, {}, watchfulClock)
     const port = await freePort()
@@ -639,7 +650,7 @@ both(
     t.equal(
       first.filter((answer) => answer === 'x').length,
       12 - resets.length,
-      'others are served',
+      'the other clients are served',
     )
     t.strictSame([await ask(), await ask(), await ask(), await ask()], ['x', 'x', 'x', 'x'])
   },
@@ -661,7 +672,7 @@ async function stuckServer(t: Test): Promise<number> {
 }
 
 both(
-  'a task that takes no connection in time costs a wait, and if it is alone a reset',
+  'after a connect timeout, a client is retried on another task or reset if there is none',
   async (t) => {
     const ingress = open(t, { holdMs: 500 })
     const port = await freePort()
@@ -675,41 +686,38 @@ both(
   },
 )
 
-both(
-  'clients that dribble or fall silent take what one address may have, and no more',
-  async (t) => {
-    const ingress = open(t, {}, watchfulClock)
-    const port = await freePort()
-    const policy = { ...defaultIngressPolicy, idleTimeoutMs: 2_000, clientConnectionsMax: 20 }
-    // Like a web server, this task does not respond until the request is complete.
-    const patient = await serve(t, (socket) => {
-      let asked = ''
-      socket.on('data', (data) => {
-        asked += data
-        if (asked.endsWith('\n')) socket.end('page')
-      })
+both('slow or idle clients cannot exceed the connection limit for their address', async (t) => {
+  const ingress = open(t, {}, watchfulClock)
+  const port = await freePort()
+  const policy = { ...defaultIngressPolicy, idleTimeoutMs: 2_000, clientConnectionsMax: 20 }
+  // Like a web server, this task does not respond until the request is complete.
+  const patient = await serve(t, (socket) => {
+    let asked = ''
+    socket.on('data', (data) => {
+      asked += data
+      if (asked.endsWith('\n')) socket.end('page')
     })
-    ingress.setTable([{ ...row(port, backend('a', patient)), policy }])
-    await listening(ingress)
-    const slow = Array.from({ length: 30 }, () =>
-      connect({ port, host: '127.0.0.1', localAddress: '127.0.0.2' }),
-    )
-    t.teardown(() => destroyAll(slow))
-    const isOpen = (socket: Socket): boolean => !socket.destroyed
-    for (const socket of slow) {
-      socket.on('error', () => undefined)
-      socket.write('G')
-    }
-    await until('those above the limit are sent away', () => slow.filter(isOpen).length === 20)
-    t.equal(await exchange(port, 'GET\n'), 'page')
-    const dribblers = slow.filter(isOpen).slice(0, 10)
-    const dribble = setInterval(() => dribblers.map((socket) => socket.write('E')), 50)
-    t.teardown(() => clearInterval(dribble))
-    await until('the silent ones are sent away', () => slow.filter(isOpen).length === 10)
-    t.ok(dribblers.every(isOpen), 'who goes on is heard')
-    t.equal(await exchange(port, 'GET\n'), 'page')
-  },
-)
+  })
+  ingress.setTable([{ ...row(port, backend('a', patient)), policy }])
+  await listening(ingress)
+  const slow = Array.from({ length: 30 }, () =>
+    connect({ port, host: '127.0.0.1', localAddress: '127.0.0.2' }),
+  )
+  t.teardown(() => destroyAll(slow))
+  const isOpen = (socket: Socket): boolean => !socket.destroyed
+  for (const socket of slow) {
+    socket.on('error', () => undefined)
+    socket.write('G')
+  }
+  await until('those above the limit are sent away', () => slow.filter(isOpen).length === 20)
+  t.equal(await exchange(port, 'GET\n'), 'page')
+  const dribblers = slow.filter(isOpen).slice(0, 10)
+  const dribble = setInterval(() => dribblers.map((socket) => socket.write('E')), 50)
+  t.teardown(() => clearInterval(dribble))
+  await until('the silent ones are sent away', () => slow.filter(isOpen).length === 10)
+  t.ok(dribblers.every(isOpen), 'clients that keep sending stay connected')
+  t.equal(await exchange(port, 'GET\n'), 'page')
+})
 
 /** Sends `head` followed by "hello", and returns the response. */
 async function askBehind(port: number, head: Uint8Array): Promise<string> {
@@ -721,7 +729,7 @@ async function askBehind(port: number, head: Uint8Array): Promise<string> {
   return answer
 }
 
-both('a task may be told of its client by a PROXY header, in text or binary', async (t) => {
+both('a task can receive the client address in a text or binary PROXY header', async (t) => {
   const ingress = open(t)
   const port = await freePort()
   const target = backend('a', await serve(t, echo))
@@ -738,28 +746,35 @@ both('a task may be told of its client by a PROXY header, in text or binary', as
   }
 })
 
-both('a listed balancer says who the client is; without a header it is sent away', async (t) => {
-  const ingress = open(t)
-  const port = await freePort()
-  const policy: IngressPolicy = {
-    ...defaultIngressPolicy,
-    proxyProtocol: 'v1',
-    trustedProxies: ['127.0.0.0/8'],
-  }
-  ingress.setTable([{ ...row(port, backend('a', await serve(t, echo))), policy }])
-  await listening(ingress)
-  const pair = {
-    source: { address: '203.0.113.7', port: 4_711 },
-    destination: { address: '198.51.100.1', port: 443 },
-  }
-  for (const version of ['v1', 'v2'] as const) {
-    const answer = await askBehind(port, encodeProxyHeader(version, pair))
-    t.equal(answer, 'PROXY TCP4 203.0.113.7 198.51.100.1 4711 443\r\nhello', version)
-  }
-  await t.rejects(exchange(port, 'GET / HTTP/1.1\r\n\r\n'), { code: 'ECONNRESET' })
-  t.match(ingress.status()[0], { badHeaders: 1 })
-  t.match(await exchange(port, 'GET', '::1'), /^PROXY TCP6 ::1 ::1 \d+ \d+\r\nGET$/, 'not listed')
-})
+both(
+  'a trusted proxy supplies the client address, and is rejected without a PROXY header',
+  async (t) => {
+    const ingress = open(t)
+    const port = await freePort()
+    const policy: IngressPolicy = {
+      ...defaultIngressPolicy,
+      proxyProtocol: 'v1',
+      trustedProxies: ['127.0.0.0/8'],
+    }
+    ingress.setTable([{ ...row(port, backend('a', await serve(t, echo))), policy }])
+    await listening(ingress)
+    const pair = {
+      source: { address: '203.0.113.7', port: 4_711 },
+      destination: { address: '198.51.100.1', port: 443 },
+    }
+    for (const version of ['v1', 'v2'] as const) {
+      const answer = await askBehind(port, encodeProxyHeader(version, pair))
+      t.equal(answer, 'PROXY TCP4 203.0.113.7 198.51.100.1 4711 443\r\nhello', version)
+    }
+    await t.rejects(exchange(port, 'GET / HTTP/1.1\r\n\r\n'), { code: 'ECONNRESET' })
+    t.match(ingress.status()[0], { badHeaders: 1 })
+    t.match(
+      await exchange(port, 'GET', '::1'),
+      /^PROXY TCP6 ::1 ::1 \d+ \d+\r\nGET$/,
+      'an untrusted client needs no header',
+    )
+  },
+)
 
 /** Opens a port that trusts PROXY headers from loopback. */
 async function openBehindBalancer(
@@ -818,7 +833,7 @@ both('one client has no more connections than its service allows', async (t) => 
   t.equal(await exchange(port, 'again'), 'again')
 })
 
-both('a large stream both ways at once arrives as it was sent', async (t) => {
+both('a large bidirectional stream arrives intact', async (t) => {
   const ingress = open(t)
   const port = await freePort()
   ingress.setTable([row(port, backend('a', await serve(t, echo)))])
@@ -844,27 +859,30 @@ both('a large stream both ways at once arrives as it was sent', async (t) => {
   t.equal(read.digest('hex'), sent.digest('hex'))
 })
 
-t.test('without free descriptors clients wait, and are served when there are some', async (t) => {
-  const ingress = open(t)
-  const port = await freePort()
-  ingress.setTable([row(port, backend('a', await serve(t, echo)))])
-  await listening(ingress)
-  const client = laterClient(port)
-  // No process can be spawned without file descriptors, so the process that changes the limit is
-  // started first.
-  const limits = readFileSync('/proc/self/limits', 'utf8')
-  const before = /^Max open files\s+(\d+)/m.exec(limits)?.[1]
-  const set = (soft: string): string => `read x; prlimit --pid=${process.pid} --nofile=${soft}:`
-  const script = `${set('1')}; ${set(before ?? '1024')}`
-  const setter = spawn('bash', ['-c', script], { stdio: ['pipe', 'inherit', 'inherit'] })
-  setter.stdin.write('\n')
-  await until('there are no descriptors', () => !canOpen())
-  client.ask()
-  await until('it says so', () => /descriptors/.test(ingress.status()[0]?.reason ?? ''))
-  setter.stdin.end('\n')
-  t.equal(await client.answer, 'hello')
-  t.equal(ingress.status()[0]?.reason, undefined)
-})
+t.test(
+  'clients wait while there are no free file descriptors, and are served afterwards',
+  async (t) => {
+    const ingress = open(t)
+    const port = await freePort()
+    ingress.setTable([row(port, backend('a', await serve(t, echo)))])
+    await listening(ingress)
+    const client = laterClient(port)
+    // No process can be spawned without file descriptors, so the process that changes the limit is
+    // started first.
+    const limits = readFileSync('/proc/self/limits', 'utf8')
+    const before = /^Max open files\s+(\d+)/m.exec(limits)?.[1]
+    const set = (soft: string): string => `read x; prlimit --pid=${process.pid} --nofile=${soft}:`
+    const script = `${set('1')}; ${set(before ?? '1024')}`
+    const setter = spawn('bash', ['-c', script], { stdio: ['pipe', 'inherit', 'inherit'] })
+    setter.stdin.write('\n')
+    await until('there are no descriptors', () => !canOpen())
+    client.ask()
+    await until('it says so', () => /descriptors/.test(ingress.status()[0]?.reason ?? ''))
+    setter.stdin.end('\n')
+    t.equal(await client.answer, 'hello')
+    t.equal(ingress.status()[0]?.reason, undefined)
+  },
+)
 
 function canOpen(): boolean {
   try {
@@ -893,7 +911,7 @@ function laterClient(port: number): {
   return { ask: () => void child.stdin.end('go\n'), answer }
 }
 
-both('clients and tasks that break off leave nothing behind', async (t) => {
+both('aborted connections leak no resources', async (t) => {
   const ingress = open(t)
   const port = await freePort()
   const talker = await serve(t, (socket) => {
@@ -922,7 +940,7 @@ both('clients and tasks that break off leave nothing behind', async (t) => {
   await until('no descriptor is left', () => readdirSync('/proc/self/fd').length <= before)
 })
 
-both('when a port is full, clients that have never spoken make room', async (t) => {
+both('when a port is full, clients that have sent no data are evicted', async (t) => {
   const ingress = open(t, { connectionsPerPortMax: 3 }, fastClock)
   const port = await freePort()
   ingress.setTable([row(port, backend('a', await serve(t, echo)))])
@@ -939,10 +957,14 @@ both('when a port is full, clients that have never spoken make room', async (t) 
   })
   t.equal(answer, 'hello')
   talker.write('y')
-  t.equal(String((await once(talker, 'data'))[0]), 'y', 'who has spoken stays')
+  t.equal(
+    String((await once(talker, 'data'))[0]),
+    'y',
+    'a client that has sent data stays connected',
+  )
 })
 
-t.test('datagrams from another node end when their task leaves the table', async (t) => {
+t.test('a UDP flow from another node is closed when its task leaves the table', async (t) => {
   const ingress = open(t)
   const task = backend('a', await freePort())
   const udp = { ...row(await freePort(), task), protocol: 'udp' } as const

@@ -218,7 +218,7 @@ t.teardown(() => services.close())
 services.setState(stateOf(tasks.map((host) => endpoint(host))))
 await services.attach(askersPlace)
 
-t.test('a container asks its usual resolver, and is told of its networks', async (t) => {
+t.test('a container resolves the names on its networks through its usual resolver', async (t) => {
   const rows: readonly (readonly [what: string, got: string, want: string])[] = [
     ['a service', await lookUp('web', { type: 'a' }), vip],
     ['in IPv6', await lookUp('web', { type: 'aaaa' }), vip6],
@@ -234,13 +234,13 @@ t.test('a container asks its usual resolver, and is told of its networks', async
   for (const [what, got, want] of rows) t.equal(got, want, what)
 })
 
-t.test('it may ask by TCP, and be a name server itself', async (t) => {
+t.test('a container can query over TCP and can run its own DNS server', async (t) => {
   // A DNS header followed by one question: "web", type A, class IN.
   const query = '12340100000100000000000003776562 0000010001'.replace(' ', '')
   const bytes = `0015${query}`.replaceAll(/../g, (pair) => `\\x${pair}`)
   const command = `busybox printf '${bytes}' | busybox nc -w 1 127.0.0.11 53 | od -An -v -tx1`
   const { stdout } = await asker.run(['sh', '-c', command])
-  t.match(stdout.replaceAll(/\s/g, ''), /0004(0a6300c8)$/, 'the VIP by TCP')
+  t.match(stdout.replaceAll(/\s/g, ''), /0004(0a6300c8)$/, 'the VIP is returned over TCP')
   // The agent's DNS server leaves port 53 free for both UDP and TCP.
   const fds = inside(asker, () => [
     openUdpSocket({ host: '0.0.0.0', port: 53 }),
@@ -250,7 +250,7 @@ t.test('it may ask by TCP, and be a name server itself', async (t) => {
   for (const fd of fds) closeFd(fd)
 })
 
-t.test('a task that comes or goes is in the next answer', async (t) => {
+t.test('the next DNS response reflects an added or removed task', async (t) => {
   services.setState(stateOf([endpoint(n2)]))
   t.equal(await lookUp('tasks.web', { type: 'a' }), n2.address)
   services.setState(stateOf([endpoint(n2, { isServing: false }), endpoint(n3)]))
@@ -258,21 +258,25 @@ t.test('a task that comes or goes is in the next answer', async (t) => {
   services.setState(stateOf(tasks.map((host) => endpoint(host))))
 })
 
-t.test('connections to a VIP go to all tasks, and the caller may be one of them', async (t) => {
+t.test('connections to a VIP reach all tasks, including the caller', async (t) => {
   services.setState(stateOf([asker, ...tasks].map((host) => endpoint(host))))
   for (const address of [vip, vip6]) {
     const client = new Client('tcp', address)
-    await waitFor({ what: 'answers from four', timeoutMs: 15_000 }, () => {
+    await waitFor({ what: 'responses from four tasks', timeoutMs: 15_000 }, () => {
       const names = new Set(client.lines.map(({ name }) => name))
       return names.size === 4
     })
     const { names, errors } = await client.stop()
     t.same(errors, [], `${address}: no error`)
-    t.same(Object.keys(names).sort(), ['n1', 'n2', 'n3', 'n4'], `${address}: all four`)
+    t.same(
+      Object.keys(names).sort(),
+      ['n1', 'n2', 'n3', 'n4'],
+      `${address}: all four tasks responded`,
+    )
   }
 })
 
-t.test('tasks come and go under load, and no connection is lost', async (t) => {
+t.test('no connection is lost while tasks are added and removed under load', async (t) => {
   services.setState(stateOf(tasks.map((host) => endpoint(host))))
   const client = new Client('tcp', vip)
   await client.heard()
@@ -290,30 +294,33 @@ t.test('tasks come and go under load, and no connection is lost', async (t) => {
   t.ok(sent > 20)
 })
 
-t.test('a connection lives on while its task does, and is reset when that is gone', async (t) => {
-  services.setState(stateOf([endpoint(n2)]))
-  const client = new Client('held', vip)
-  await client.heard()
-  services.setState(stateOf([endpoint(n2, { isServing: false }), endpoint(n3)]))
-  const before = client.lines.length
-  await systemClock.sleep(300)
-  t.equal(client.lines.length, before, 'nothing happens to it while the task stops')
-  // A dead container sends nothing, not even a reset.
-  n2.cut()
-  const goneMs = Date.now()
-  services.setState(stateOf([endpoint(n3)]))
-  const { atMs = Number.POSITIVE_INFINITY } = await waitFor(
-    { what: 'end of the connection', timeoutMs: 10_000 },
-    () => client.lines.find(({ error }) => error !== undefined),
-  )
-  t.ok(atMs - goneMs < 1_000, `reset after ${atMs - goneMs} ms`)
-  const { names, errors } = await client.stop()
-  t.same(Object.keys(names), ['n2'])
-  t.match(errors, [/ECONNRESET|EPIPE/])
-  n2.repair()
-})
+t.test(
+  'a connection stays open while its task exists, and is reset when the task is removed',
+  async (t) => {
+    services.setState(stateOf([endpoint(n2)]))
+    const client = new Client('held', vip)
+    await client.heard()
+    services.setState(stateOf([endpoint(n2, { isServing: false }), endpoint(n3)]))
+    const before = client.lines.length
+    await systemClock.sleep(300)
+    t.equal(client.lines.length, before, 'the connection is unaffected while the task stops')
+    // A dead container sends nothing, not even a reset.
+    n2.cut()
+    const goneMs = Date.now()
+    services.setState(stateOf([endpoint(n3)]))
+    const { atMs = Number.POSITIVE_INFINITY } = await waitFor(
+      { what: 'end of the connection', timeoutMs: 10_000 },
+      () => client.lines.find(({ error }) => error !== undefined),
+    )
+    t.ok(atMs - goneMs < 1_000, `reset after ${atMs - goneMs} ms`)
+    const { names, errors } = await client.stop()
+    t.same(Object.keys(names), ['n2'])
+    t.match(errors, [/ECONNRESET|EPIPE/])
+    n2.repair()
+  },
+)
 
-t.test('a UDP client that never pauses is with a living task within a second', async (t) => {
+t.test('a continuously sending UDP client moves to a live task within a second', async (t) => {
   services.setState(stateOf([n2, n3, n4].map((host) => endpoint(host))))
   const client = new Client('udp', vip)
   const { name } = await client.heard()
@@ -322,7 +329,7 @@ t.test('a UDP client that never pauses is with a living task within a second', a
   const goneMs = Date.now()
   services.setState(stateOf(tasks.filter((each) => each !== host).map((each) => endpoint(each))))
   const { atMs = Number.POSITIVE_INFINITY, name: other } = await client.heard(name)
-  t.ok(atMs - goneMs < 1_000, `${other} answers after ${atMs - goneMs} ms`)
+  t.ok(atMs - goneMs < 1_000, `${other} responds after ${atMs - goneMs} ms`)
   host.repair()
   const stopping = tasks.find((each) => each.name === other) ?? n3
   const rest = tasks.filter((each) => each !== host && each !== stopping)
@@ -330,29 +337,32 @@ t.test('a UDP client that never pauses is with a living task within a second', a
   const next = rest.map((each) => endpoint(each))
   services.setState(stateOf([endpoint(stopping, { isServing: false }), ...next]))
   const third = await client.heard(name, other)
-  t.ok((third.atMs ?? 0) - stoppedMs < 1_000, `${third.name} instead of one that stops`)
+  t.ok((third.atMs ?? 0) - stoppedMs < 1_000, `${third.name} replaces the stopping task`)
   await client.stop()
 })
 
-t.test('without tasks a VIP refuses at once, and serves again with the first', async (t) => {
-  services.setState(stateOf([]))
-  for (const address of [vip, `[${vip6}]`]) {
-    const startedMs = Date.now()
-    const { code } = await asker.run(['curl', '--max-time', '5', `http://${address}:${port}/`])
-    t.equal(code, 7, 'curl: could not connect')
-    t.ok(Date.now() - startedMs < 2_000, `${address} after ${Date.now() - startedMs} ms`)
-  }
-  t.equal(await lookUp('web', { type: 'a' }), vip, 'the name is still known')
-  t.equal(await lookUp('tasks.web', { type: 'a' }), 'nothing')
-  const client = new Client('udp', vip)
-  await systemClock.sleep(300)
-  services.setState(stateOf([endpoint(n3)]))
-  const { name } = await client.heard()
-  t.equal(name, 'n3', 'also for who has been asking all the time')
-  await client.stop()
-})
+t.test(
+  'a VIP without tasks refuses connections immediately, and recovers with the first task',
+  async (t) => {
+    services.setState(stateOf([]))
+    for (const address of [vip, `[${vip6}]`]) {
+      const startedMs = Date.now()
+      const { code } = await asker.run(['curl', '--max-time', '5', `http://${address}:${port}/`])
+      t.equal(code, 7, 'curl: could not connect')
+      t.ok(Date.now() - startedMs < 2_000, `${address} after ${Date.now() - startedMs} ms`)
+    }
+    t.equal(await lookUp('web', { type: 'a' }), vip, 'the name is still known')
+    t.equal(await lookUp('tasks.web', { type: 'a' }), 'nothing')
+    const client = new Client('udp', vip)
+    await systemClock.sleep(300)
+    services.setState(stateOf([endpoint(n3)]))
+    const { name } = await client.heard()
+    t.equal(name, 'n3', 'a client that kept sending is served too')
+    await client.stop()
+  },
+)
 
-t.test('another agent takes over what the first has left, flows too', async (t) => {
+t.test('a new agent takes over the rules and flows of the previous agent', async (t) => {
   services.setState(stateOf([endpoint(n2), endpoint(n3)]))
   const [kept, lost] = [new Client('held', vip), new Client('udp', vip)]
   const [{ name }] = await Promise.all([kept.heard(), lost.heard()])
@@ -367,8 +377,8 @@ t.test('another agent takes over what the first has left, flows too', async (t) 
   const stray = (): boolean =>
     inside(asker, () => listFlows({ originalDestination: vip, replySource: gone.address })).length >
     0
-  t.notOk(stray(), 'no flow leads to who went while no agent was there')
-  t.same((await kept.stop()).errors, [], 'and the others went on')
+  t.notOk(stray(), 'no flow points to a task that was removed while no agent ran')
+  t.same((await kept.stop()).errors, [], 'the other flows were not interrupted')
   await lost.stop()
   second.detach(askersPlace.taskId)
   const nftables = inside(asker, () => new Nftables())
@@ -376,111 +386,126 @@ t.test('another agent takes over what the first has left, flows too', async (t) 
   nftables.close()
 })
 
-t.test('where nftables refuses, services are answered by their tasks', async (t) => {
-  await installMissing((line) => t.comment(line), [{ program: 'nft', debianPackage: 'nftables' }])
-  // Another process owns tables with the same names, so the agent cannot change them.
-  const [enter = '', ...words] = asker.enter
-  const owner = spawn(enter, [...words, 'nft', '-i'], { stdio: ['pipe', 'ignore', 'inherit'] })
-  t.teardown(() => owner.kill('SIGKILL'))
-  for (const table of ['ip skep', 'ip skep-dns']) {
-    owner.stdin.write(`add table ${table} { flags owner; }\n`)
+t.test(
+  'if nftables rejects the rules, a service name resolves to the addresses of its tasks',
+  async (t) => {
+    await installMissing((line) => t.comment(line), [{ program: 'nft', debianPackage: 'nftables' }])
+    // Another process owns tables with the same names, so the agent cannot change them.
+    const [enter = '', ...words] = asker.enter
+    const owner = spawn(enter, [...words, 'nft', '-i'], { stdio: ['pipe', 'ignore', 'inherit'] })
+    t.teardown(() => owner.kill('SIGKILL'))
+    for (const table of ['ip skep', 'ip skep-dns']) {
+      owner.stdin.write(`add table ${table} { flags owner; }\n`)
+    }
+    await waitFor({ what: 'tables of the other process', timeoutMs: 5_000 }, async () =>
+      /skep-dns/.test((await asker.run(['nft', 'list', 'tables'])).stdout),
+    )
+    logged.length = 0
+    const own = startServices()
+    t.teardown(() => own.close())
+    own.setState(stateOf([endpoint(n2), endpoint(n3)]))
+    await own.attach(askersPlace)
+    t.same(
+      logged.map(({ event, fields }) => [event, fields['what']]),
+      [
+        ['names.refused', 'redirect'],
+        ['names.refused', 'maps'],
+      ],
+    )
+    const ask = (): Promise<string> => lookUp('web', { type: 'a', server: '127.0.0.53' })
+    t.equal(
+      await ask(),
+      '10.99.0.12 10.99.0.13',
+      'DNS is served directly on port 53, without a redirect',
+    )
+    const ended = new Promise((resolve) => owner.once('close', resolve))
+    owner.kill('SIGKILL')
+    await ended
+    own.setState(stateOf([endpoint(n2), endpoint(n3)]))
+    t.equal(await ask(), vip, 'the VIP is returned once the conflict is gone')
+    own.detach(askersPlace.taskId)
+  },
+)
+
+t.test('an unreachable resolver causes an immediate failure, and DNS keeps working', async (t) => {
+  const world = startResolver(n2)
+  t.equal((await n2.run(['ip', 'route', 'del', 'default'])).code, 0)
+  const node = startNode(n2, ['192.0.2.1'])
+  const ask = async (why: string): Promise<void> => {
+    const startedMs = Date.now()
+    t.equal(await lookUp('nosuchname'), 'SERVFAIL', why)
+    // A query that waited for a timeout would take at least 3.9 s.
+    t.ok(Date.now() - startedMs < 3_000, `after ${Date.now() - startedMs} ms`)
+    await waitFor({ what: `${why} in the log`, timeoutMs: 5_000 }, () => node.log().includes(why))
   }
-  await waitFor({ what: 'tables of another', timeoutMs: 5_000 }, async () =>
-    /skep-dns/.test((await asker.run(['nft', 'list', 'tables'])).stdout),
-  )
-  logged.length = 0
-  const own = startServices()
-  t.teardown(() => own.close())
-  own.setState(stateOf([endpoint(n2), endpoint(n3)]))
-  await own.attach(askersPlace)
-  t.same(
-    logged.map(({ event, fields }) => [event, fields['what']]),
-    [
-      ['names.refused', 'redirect'],
-      ['names.refused', 'maps'],
-    ],
-  )
-  const ask = (): Promise<string> => lookUp('web', { type: 'a', server: '127.0.0.53' })
-  t.equal(await ask(), '10.99.0.12 10.99.0.13', 'on port 53 itself, without a redirect')
-  const ended = new Promise((resolve) => owner.once('close', resolve))
-  owner.kill('SIGKILL')
-  await ended
-  own.setState(stateOf([endpoint(n2), endpoint(n3)]))
-  t.equal(await ask(), vip, 'and with the VIP when nobody is in the way')
-  own.detach(askersPlace.taskId)
+  await node.order({ attach: askersPlace })
+  await ask('no answer from 192.0.2.1: UDP to 192.0.2.1 port 53: no route leads there')
+  // A container's own resolvers are queried from the container's namespace.
+  const routes = { unreachable: 'EHOSTUNREACH', prohibit: 'EACCES', blackhole: 'EINVAL' }
+  for (const [index, [route, error]] of Object.entries(routes).entries()) {
+    const resolver = `192.0.2.${index + 2}`
+    t.equal((await asker.run(['ip', 'route', 'add', route, resolver])).code, 0)
+    await node.order({ attach: { ...askersPlace, resolvers: [resolver] } })
+    await ask(`UDP to ${resolver} port 53: ${systemWords(error)}`)
+  }
+  const drop = ['--protocol', 'udp', '--destination', '127.0.0.8', '--jump', 'DROP']
+  t.equal((await asker.run(['iptables', '--wait', '--insert', 'OUTPUT', ...drop])).code, 0)
+  const others = { '127.0.0.7': 'ECONNREFUSED', '127.0.0.8': 'EPERM', 'fe80::1%gone': 'EINVAL' }
+  for (const [resolver, error] of Object.entries(others)) {
+    await node.order({ attach: { ...askersPlace, resolvers: [resolver] } })
+    await ask(systemWords(error) ?? error)
+  }
+  node.setResolvers(['192.0.2.1', '127.0.0.9'])
+  await node.order({ attach: askersPlace })
+  await waitFor({ what: 'response from the reachable resolver', timeoutMs: 5_000 }, async () => {
+    const found = await lookUp('www.example.org', { type: 'a' })
+    return found === '192.0.2.7'
+  })
+  t.ok(world.asked.includes('www.example.org'))
+  await node.order({ detach: askersPlace.taskId })
 })
 
 t.test(
-  'a resolver that cannot be reached: the answer comes at once, and all goes on',
+  'DNS keeps working without free file descriptors, and new containers are attached later',
   async (t) => {
-    const world = startResolver(n2)
-    t.equal((await n2.run(['ip', 'route', 'del', 'default'])).code, 0)
-    const node = startNode(n2, ['192.0.2.1'])
-    const ask = async (why: string): Promise<void> => {
-      const startedMs = Date.now()
-      t.equal(await lookUp('nosuchname'), 'SERVFAIL', why)
-      // A query that waited for a timeout would take at least 3.9 s.
-      t.ok(Date.now() - startedMs < 3_000, `after ${Date.now() - startedMs} ms`)
-      await waitFor({ what: `${why} in the log`, timeoutMs: 5_000 }, () => node.log().includes(why))
+    const node = startNode(n2)
+    const tell = async (hosts: readonly Host[]): Promise<void> => {
+      const [state] = stateOf(hosts.map((host) => endpoint(host))).networks.values()
+      if (state === undefined) throw new Error('there is one network')
+      const whole = { id: front, isComplete: true, removedEndpoints: [], removedServices: [] }
+      const endpoints = [...state.endpoints.values()]
+      const services = [...state.services.values()]
+      await node.order({ networks: [{ ...whole, network: state.network, endpoints, services }] })
     }
+    const limit = async (descriptors: number): Promise<void> => {
+      const { code } = await n2.run(['prlimit', `--pid=${node.pid}`, `--nofile=${descriptors}:`])
+      t.equal(code, 0)
+    }
+    await tell([n3, n4])
     await node.order({ attach: askersPlace })
-    await ask('no answer from 192.0.2.1: UDP to 192.0.2.1 port 53: no route leads there')
-    // A container's own resolvers are queried from the container's namespace.
-    const routes = { unreachable: 'EHOSTUNREACH', prohibit: 'EACCES', blackhole: 'EINVAL' }
-    for (const [index, [route, error]] of Object.entries(routes).entries()) {
-      const resolver = `192.0.2.${index + 2}`
-      t.equal((await asker.run(['ip', 'route', 'add', route, resolver])).code, 0)
-      await node.order({ attach: { ...askersPlace, resolvers: [resolver] } })
-      await ask(`UDP to ${resolver} port 53: ${systemWords(error)}`)
-    }
-    const drop = ['--protocol', 'udp', '--destination', '127.0.0.8', '--jump', 'DROP']
-    t.equal((await asker.run(['iptables', '--wait', '--insert', 'OUTPUT', ...drop])).code, 0)
-    const others = { '127.0.0.7': 'ECONNREFUSED', '127.0.0.8': 'EPERM', 'fe80::1%gone': 'EINVAL' }
-    for (const [resolver, error] of Object.entries(others)) {
-      await node.order({ attach: { ...askersPlace, resolvers: [resolver] } })
-      await ask(systemWords(error) ?? error)
-    }
-    node.setResolvers(['192.0.2.1', '127.0.0.9'])
-    await node.order({ attach: askersPlace })
-    await waitFor({ what: 'answer of one that is there', timeoutMs: 5_000 }, async () => {
-      const found = await lookUp('www.example.org', { type: 'a' })
-      return found === '192.0.2.7'
+    await limit(3)
+    await tell([n3])
+    t.equal(
+      await lookUp('tasks.web', { type: 'a' }),
+      n3.address,
+      'an attached container is still served',
+    )
+    t.notMatch(
+      node.log(),
+      /names.refused/,
+      'flows to removed tasks are deleted through a socket that is already open',
+    )
+    await t.rejects(node.order({ attach: askersPlace }), /too many open files/)
+    await limit(1_024)
+    await waitFor({ what: 'names of the container', timeoutMs: 10_000 }, async () => {
+      const found = await lookUp('web', { type: 'a' })
+      return found === vip
     })
-    t.ok(world.asked.includes('www.example.org'))
     await node.order({ detach: askersPlace.taskId })
   },
 )
 
-t.test('without free descriptors names go on, and new containers get theirs later', async (t) => {
-  const node = startNode(n2)
-  const tell = async (hosts: readonly Host[]): Promise<void> => {
-    const [state] = stateOf(hosts.map((host) => endpoint(host))).networks.values()
-    if (state === undefined) throw new Error('there is one network')
-    const whole = { id: front, isComplete: true, removedEndpoints: [], removedServices: [] }
-    const endpoints = [...state.endpoints.values()]
-    const services = [...state.services.values()]
-    await node.order({ networks: [{ ...whole, network: state.network, endpoints, services }] })
-  }
-  const limit = async (descriptors: number): Promise<void> => {
-    const { code } = await n2.run(['prlimit', `--pid=${node.pid}`, `--nofile=${descriptors}:`])
-    t.equal(code, 0)
-  }
-  await tell([n3, n4])
-  await node.order({ attach: askersPlace })
-  await limit(3)
-  await tell([n3])
-  t.equal(await lookUp('tasks.web', { type: 'a' }), n3.address, 'what is attached is served')
-  t.notMatch(node.log(), /names.refused/, 'flows to who has gone are forgotten by an open socket')
-  await t.rejects(node.order({ attach: askersPlace }), /too many open files/)
-  await limit(1_024)
-  await waitFor({ what: 'names of the container', timeoutMs: 10_000 }, async () => {
-    const found = await lookUp('web', { type: 'a' })
-    return found === vip
-  })
-  await node.order({ detach: askersPlace.taskId })
-})
-
-t.test('nothing leaks in 200 rounds', async (t) => {
+t.test('attaching and detaching 200 times leaks no file descriptor', async (t) => {
   const own = startServices()
   own.setState(stateOf([endpoint(n2)]))
   const netns = join(lab.directory, 'netns')
@@ -504,7 +529,7 @@ t.test('nothing leaks in 200 rounds', async (t) => {
 })
 
 t.test(
-  'beside a real engine: its resolver asks the gateway, and then ours comes first',
+  "Docker's resolver forwards to the gateway until our resolver is attached and takes priority",
   async (t) => {
     const engine = await startEngine(n4)
     t.teardown(() => engine.stop())
@@ -547,9 +572,13 @@ t.test(
       /^Address(?: 1)?: (10\.\S+|192\.\S+)$/m.exec(
         await inside('nslookup', '-type=a', name),
       )?.[1] ?? 'none'
-    t.equal(await addressOf('shop.1.x'), '10.97.5.11', 'a task, before anything stands inside')
+    t.equal(
+      await addressOf('shop.1.x'),
+      '10.97.5.11',
+      'a task name resolves before the container is attached',
+    )
     const startedMs = Date.now()
-    t.equal(await addressOf('shop.front.'), '10.97.5.11', 'a service by its tasks')
+    t.equal(await addressOf('shop.front.'), '10.97.5.11', 'a service name resolves to its tasks')
     const heldMs = Date.now() - startedMs
     const rules = await enginesRules()
     async function enginesRules(): Promise<string> {
@@ -562,24 +591,40 @@ t.test(
     const attach = { taskId: 'asker', netns: `/proc/${pid}/ns/net`, networks: [front] }
     await node.order({ attach })
     t.comment(`the service's name was held for ${heldMs} ms before`)
-    t.equal(await addressOf('shop'), '10.97.5.200', "the VIP, though the engine knows a 'shop' too")
-    t.equal(await addressOf('www.example.org'), '192.0.2.7', 'the world, by the host')
+    t.equal(
+      await addressOf('shop'),
+      '10.97.5.200',
+      "the VIP is returned, although Docker also knows the name 'shop'",
+    )
+    t.equal(
+      await addressOf('www.example.org'),
+      '192.0.2.7',
+      'external names are resolved through the host',
+    )
     t.match(await inside('nslookup', '-type=a', 'nosuch'), /NXDOMAIN/)
     // BusyBox nslookup looks up short names only in the search domain.
-    t.ok(world.asked.includes('nosuch.corp.example'), 'as it was asked')
-    t.equal(await enginesRules(), rules, "the engine's rules are as they were")
+    t.ok(world.asked.includes('nosuch.corp.example'), 'the query is forwarded unchanged')
+    t.equal(await enginesRules(), rules, "Docker's rules are unchanged")
     await mustDocker(at, 'network', 'create', '--subnet', '10.97.6.0/24', 'side')
     await mustDocker(at, 'network', 'connect', 'side', 'asker')
     const sideDb = ['--network', 'side', '--ip', '10.97.6.20', 'skep/shell:1']
     await mustDocker(at, 'run', '--detach', '--name', 'side.db', ...sideDb)
-    t.equal(await addressOf('side.db'), 'none', "a name of the engine's own network is hidden")
+    t.equal(await addressOf('side.db'), 'none', 'a name on a local Docker network is hidden')
     await node.order({ attach: { ...attach, hasEngineNames: true } })
-    t.equal(await addressOf('side.db'), '10.97.6.20', 'and is not, if we are told of it')
+    t.equal(await addressOf('side.db'), '10.97.6.20', 'the name resolves with hasEngineNames')
     world.asked.length = 0
-    t.equal(await addressOf('www.example.org'), '192.0.2.7', 'nor is the world, by the engine')
-    t.same(world.asked, ['www.example.org'], 'and that is asked once')
+    t.equal(
+      await addressOf('www.example.org'),
+      '192.0.2.7',
+      'external names are resolved through Docker',
+    )
+    t.same(world.asked, ['www.example.org'], "the host's resolver is queried once")
     await node.order({ detach: 'asker' })
-    t.equal(await addressOf('shop'), '10.97.5.11', 'and work again: a container of that name')
+    t.equal(
+      await addressOf('shop'),
+      '10.97.5.11',
+      "after the detach, Docker's resolver returns its container of that name",
+    )
   },
 )
 

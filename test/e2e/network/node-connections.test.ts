@@ -114,7 +114,7 @@ async function startNode(
   return { peers, id: more.identity?.().nodeId ?? identity.nodeId, address, ...kept }
 }
 
-t.test('two nodes ask, answer, note and stream', async (t) => {
+t.test('two nodes exchange requests, responses, messages and streams', async (t) => {
   const cluster = makeClusterKeys()
   const [one, two] = [
     await startNode(t, cluster, { number: 1 }),
@@ -148,7 +148,7 @@ t.test('two nodes ask, answer, note and stream', async (t) => {
   t.same([one.ups, one.downs], [['2.1'], ['2']])
 })
 
-t.test('a node that is asked to dial back is reached, however late its hello comes', async (t) => {
+t.test('a node that is asked to dial back is reached even if its hello is delayed', async (t) => {
   const cluster = makeClusterKeys()
   const start = async (number: number) => {
     const handlers = handlersOf({ messages: [] })
@@ -203,7 +203,7 @@ async function closedPort(): Promise<Address> {
   return { host: '127.0.0.1', port }
 }
 
-t.test('a newcomer joins with its token, at whichever of the addresses answers', async (t) => {
+t.test('a new node joins with its token through whichever address responds', async (t) => {
   const cluster = makeClusterKeys()
   const host = await startNode(t, cluster, { number: 1 })
   const newcomer = await startNode(t, makeClusterKeys('none'), { number: 5, isDeaf: true })
@@ -243,7 +243,7 @@ t.test('a newcomer joins with its token, at whichever of the addresses answers',
   )
 })
 
-t.test("a newcomer's call takes four writes of each side", async (t) => {
+t.test('a join request takes four writes on each side', async (t) => {
   const cluster = makeClusterKeys()
   const host = await startNode(t, cluster, { number: 1 })
   const newcomer = await startNode(t, makeClusterKeys('none'), { number: 5, isDeaf: true })
@@ -270,7 +270,7 @@ t.test("a newcomer's call takes four writes of each side", async (t) => {
   t.equal(calls.filter(({ args: [data] }) => typeof data !== 'string').length, 8)
 })
 
-t.test('a newcomer learns that its request has left, when the answer is lost', async (t) => {
+t.test('a joining node learns that its request was sent when the response is lost', async (t) => {
   const cluster = makeClusterKeys()
   const host = await startNode(t, cluster, { number: 1 })
   const newcomer = await startNode(t, makeClusterKeys('none'), { number: 5, isDeaf: true })
@@ -289,7 +289,7 @@ t.test('a newcomer learns that its request has left, when the answer is lost', a
   t.match(error, { name: 'CodedError', detail: { isLost: true } })
 })
 
-t.test('a probe says whether anybody listens there', async (t) => {
+t.test('a probe reports whether an address accepts connections', async (t) => {
   const host = await startNode(t, makeClusterKeys(), { number: 1 })
   await host.peers.probe(host.address, timeoutMs)
   const nobody = await closedPort()
@@ -299,7 +299,7 @@ t.test('a probe says whether anybody listens there', async (t) => {
   })
 })
 
-t.test('an address where nobody answers is given up in time', async (t) => {
+t.test('a call to an unresponsive address times out', async (t) => {
   const cluster = makeClusterKeys()
   const silent = createServer(() => {}).listen(0, '127.0.0.1')
   await once(silent, 'listening')
@@ -317,15 +317,15 @@ t.test('an address where nobody answers is given up in time', async (t) => {
   })
 })
 
-t.test('a node that has dialed is asked to dial again, not dialed itself', async (t) => {
+t.test('a node that dialed us is asked to dial again instead of being dialed', async (t) => {
   const cluster = makeClusterKeys()
   const manager = await startNode(t, cluster, { number: 1 })
   const hidden = await startNode(t, cluster, { number: 2 })
   manager.peers.setAddresses(hidden.id, [await closedPort()])
-  t.ok(manager.peers.isStreamable(hidden.id), 'its address may be good')
+  t.ok(manager.peers.isStreamable(hidden.id), 'the known address is assumed to work')
   hidden.peers.setAddresses(manager.id, [manager.address])
   await hidden.peers.request(manager.id, 'echo', 1, { timeoutMs })
-  t.notOk(manager.peers.isStreamable(hidden.id), 'it dials, so perhaps it cannot be dialed')
+  t.notOk(manager.peers.isStreamable(hidden.id), 'a node that dials us may not accept connections')
   const stream = await hidden.peers.openStream(manager.id, 'count', {})
   stream.end()
   await waitFor({ what: 'a connection for streams', timeoutMs }, () =>
@@ -333,7 +333,7 @@ t.test('a node that has dialed is asked to dial again, not dialed itself', async
   )
 })
 
-t.test('a worker may not send what is for managers', async (t) => {
+t.test('a worker may not send requests that are reserved for managers', async (t) => {
   const cluster = makeClusterKeys()
   const host = await startNode(t, cluster, { number: 1 })
   const worker = cluster.identity(2, { role: 'worker' })
@@ -346,7 +346,7 @@ t.test('a worker may not send what is for managers', async (t) => {
   })
 })
 
-t.test('a removed node loses its connections and does not get back', async (t) => {
+t.test('a removed node loses its connections and cannot reconnect', async (t) => {
   const cluster = makeClusterKeys()
   const host = await startNode(t, cluster, { number: 1 })
   const other = await startNode(t, cluster, { number: 2, isDeaf: true })
@@ -392,13 +392,16 @@ for (const side of ['dials', 'is dialed'] as const) {
     return { behind, other, echo: from.peers.request(to.id, 'echo', 1, { timeoutMs }) }
   }
 
-  t.test(`a table that comes while a node ${side} makes a newcomer a manager`, async (t) => {
-    const { behind, other, echo } = await meet(t, { before: 'newcomer', after: 'manager' })
-    await echo
-    t.equal(await other.peers.request(behind.id, 'for-managers', 1, { timeoutMs }), 'done')
-  })
+  t.test(
+    `a member table that arrives while a node ${side} turns a newcomer into a manager`,
+    async (t) => {
+      const { behind, other, echo } = await meet(t, { before: 'newcomer', after: 'manager' })
+      await echo
+      t.equal(await other.peers.request(behind.id, 'for-managers', 1, { timeoutMs }), 'done')
+    },
+  )
 
-  t.test(`a table that comes while a node ${side} keeps a removed one out`, async (t) => {
+  t.test(`a member table that arrives while a node ${side} keeps a removed node out`, async (t) => {
     const { behind, echo } = await meet(t, { before: 'manager', after: undefined })
     await t.rejects(echo, { message: /no longer a member/ })
     t.same(behind.ups, [])
@@ -407,8 +410,8 @@ for (const side of ['dials', 'is dialed'] as const) {
 
 for (const isRedialed of [true, false]) {
   const how = isRedialed
-    ? 'and dials anew: nobody goes down'
-    : 'and its old connection ends by itself'
+    ? 'and redials without either node going down'
+    : 'and its old connection closes automatically'
   t.test(`a node changes its key while it is connected, ${how}`, async (t) => {
     const cluster = makeClusterKeys()
     const [before, after] = [cluster.identity(2), cluster.identity(2)]
@@ -438,11 +441,11 @@ for (const isRedialed of [true, false]) {
     t.equal(
       await other.peers.request(host.id, 'echo', 1, { timeoutMs }),
       1,
-      'the old connection serves on',
+      'the old connection keeps working',
     )
     present = after
     if (isRedialed) other.peers.redial()
-    await waitFor({ what: 'a connection under the new key', timeoutMs }, async () => {
+    await waitFor({ what: 'a connection with the new key', timeoutMs }, async () => {
       await other.peers.request(host.id, 'echo', 2, { timeoutMs })
       return isEqual(keyThere() ?? before.keys.publicKey, after.keys.publicKey)
     })
@@ -454,7 +457,7 @@ for (const isRedialed of [true, false]) {
   })
 }
 
-t.test('two that dial each other at once end up with one connection', async (t) => {
+t.test('two nodes that dial each other simultaneously end up with one connection', async (t) => {
   for (let round = 0; round < 5; round++) {
     const cluster = makeClusterKeys()
     const one = await startNode(t, cluster, { number: 1 })
@@ -481,7 +484,7 @@ t.test('two that dial each other at once end up with one connection', async (t) 
   }
 })
 
-t.test('one-way messages wait for a peer that is away, within bounds', async (t) => {
+t.test('a limited number of one-way messages is queued for an unreachable peer', async (t) => {
   const cluster = makeClusterKeys()
   const address = await closedPort()
   const one = await startNode(t, cluster, { number: 1, isDeaf: true })
@@ -498,7 +501,7 @@ t.test('one-way messages wait for a peer that is away, within bounds', async (t)
   t.equal(one.peers.counts()['messagesDropped'], 976)
 })
 
-t.test('a peer that starts again takes the place of its earlier self', async (t) => {
+t.test('a restarted peer replaces its earlier incarnation', async (t) => {
   const cluster = makeClusterKeys()
   const host = await startNode(t, cluster, { number: 1 })
   const keys = makeExchangeKeys()
@@ -516,8 +519,11 @@ t.test('a peer that starts again takes the place of its earlier self', async (t)
   t.equal(host.peers.peer(second.id)?.incarnation, '2.2')
   // The earlier incarnation is still running, as if its state directory had been copied. Each of
   // its attempts to reconnect is rejected with that reason.
-  await waitFor({ what: 'the end of the first', timeoutMs }, () => first.downs.length > 0)
-  await waitFor({ what: 'the refusal of the earlier start', timeoutMs }, async () => {
+  await waitFor(
+    { what: 'disconnection of the first incarnation', timeoutMs },
+    () => first.downs.length > 0,
+  )
+  await waitFor({ what: 'rejection of the first incarnation', timeoutMs }, async () => {
     const asked = first.peers.request(host.id, 'echo', 1, { timeoutMs })
     const error: unknown = await asked.catch((error: unknown) => error)
     return error instanceof CodedError && /runs twice/.test(error.message)
@@ -526,26 +532,29 @@ t.test('a peer that starts again takes the place of its earlier self', async (t)
   t.equal(await second.peers.request(host.id, 'echo', 3, { timeoutMs }), 3)
   await second.peers.close()
   await waitFor(
-    { what: 'the first, let in again', timeoutMs },
+    { what: 'reconnection of the first incarnation', timeoutMs },
     async () => (await first.peers.request(host.id, 'echo', 'back', { timeoutMs })) === 'back',
   )
 })
 
-t.test('the cluster key changes while a node is away, and it follows', async (t) => {
-  const cluster = makeClusterKeys()
-  const next = makeClusterKeys()
-  const renewed: Identity = {
-    ...next.identity(1),
-    successions: [signSuccession(cluster.key.privateKey, next.key.publicKey)],
-  }
-  const trust = { ...next.trust, clusterKeys: () => [next.key.publicKey, cluster.key.publicKey] }
-  const host = await startNode(t, cluster, { number: 1, identity: () => renewed, trust })
-  const other = await startNode(t, cluster, { number: 2, isDeaf: true })
-  other.peers.setAddresses(host.id, [host.address])
-  t.equal(await other.peers.request(host.id, 'echo', 1, { timeoutMs }), 1)
-})
+t.test(
+  'a node follows a change of the cluster key that happened while it was offline',
+  async (t) => {
+    const cluster = makeClusterKeys()
+    const next = makeClusterKeys()
+    const renewed: Identity = {
+      ...next.identity(1),
+      successions: [signSuccession(cluster.key.privateKey, next.key.publicKey)],
+    }
+    const trust = { ...next.trust, clusterKeys: () => [next.key.publicKey, cluster.key.publicKey] }
+    const host = await startNode(t, cluster, { number: 1, identity: () => renewed, trust })
+    const other = await startNode(t, cluster, { number: 2, isDeaf: true })
+    other.peers.setAddresses(host.id, [host.address])
+    t.equal(await other.peers.request(host.id, 'echo', 1, { timeoutMs }), 1)
+  },
+)
 
-t.test('a thousand silent connections do not keep a member out', async (t) => {
+t.test('1,000 idle connections do not prevent a member from connecting', async (t) => {
   const cluster = makeClusterKeys()
   const host = await startNode(t, cluster, { number: 1 })
   const strangers: Socket[] = []
@@ -559,7 +568,7 @@ t.test('a thousand silent connections do not keep a member out', async (t) => {
   }
   await waitFor({ what: '1,000 connections', timeoutMs: 20_000 }, () => connected === 1_000)
   await waitFor(
-    { what: 'as many handshakes as may be pending', timeoutMs },
+    { what: 'the maximum number of pending handshakes', timeoutMs },
     () => host.peers.counts()['halfOpen'] === 512,
   )
   const other = await startNode(t, cluster, { number: 2, isDeaf: true })
@@ -567,7 +576,7 @@ t.test('a thousand silent connections do not keep a member out', async (t) => {
   t.equal(await other.peers.request(host.id, 'echo', 1, { timeoutMs }), 1)
   t.ok((host.peers.counts()['evicted'] ?? 0) >= 488)
   await waitFor(
-    { what: 'the end of them', timeoutMs: 10_000 },
+    { what: 'expiry of the pending handshakes', timeoutMs: 10_000 },
     () => host.peers.counts()['halfOpen'] === 0,
   )
 })
@@ -579,7 +588,7 @@ const hasty = {
   after: (ms: number, callback: () => void) => systemClock.after(ms / 20, callback),
 }
 
-t.test('a peer that falls silent is given up after 12 s, and found again', async (t) => {
+t.test('an unresponsive peer is marked as down after 12 s, and reconnects later', async (t) => {
   const cluster = makeClusterKeys()
   const host = await startNode(t, cluster, { number: 1, clock: hasty })
   const cable = createServer((near) => {
@@ -610,18 +619,18 @@ t.test('a peer that falls silent is given up after 12 s, and found again', async
   t.same([host.downs, other.downs], [[], []])
   isCut = true
   await waitFor(
-    { what: 'both to notice', timeoutMs },
+    { what: 'both nodes to notice the loss', timeoutMs },
     () => host.downs.length + other.downs.length === 2,
   )
   t.match(other.logged.join(), /peer.down.*nothing received for 12 s/)
   isCut = false
   await waitFor(
-    { what: 'the way back', timeoutMs },
+    { what: 'reconnection', timeoutMs },
     async () => (await other.peers.request(host.id, 'echo', 2, { timeoutMs: 20_000 })) === 2,
   )
 })
 
-t.test('the end of an idle bulk connection holds up no message', async (t) => {
+t.test('closing an idle bulk connection does not delay messages', async (t) => {
   const cluster = makeClusterKeys()
   const host = await startNode(t, cluster, { number: 1, clock: hasty })
   const other = await startNode(t, cluster, { number: 2, isDeaf: true, clock: hasty })
@@ -633,7 +642,7 @@ t.test('the end of an idle bulk connection holds up no message', async (t) => {
     () => host.peers.counts()['connections'] === 2,
   )
   await waitFor(
-    { what: 'the end of the idle one', timeoutMs },
+    { what: 'closing of the idle connection', timeoutMs },
     () => host.peers.counts()['connections'] === 1,
   )
   // A stuck message would be sent only with the next ping, 200 ms later.
@@ -646,7 +655,7 @@ t.test('the end of an idle bulk connection holds up no message', async (t) => {
   t.ok(systemClock.steadyMs() - beganMs < 1_500)
 })
 
-t.test('large messages take another connection than small ones, and none overtakes', async (t) => {
+t.test('large and small messages use different connections but stay in order', async (t) => {
   const cluster = makeClusterKeys()
   const host = await startNode(t, cluster, { number: 1, bulkRoundTripMs: 0 })
   const other = await startNode(t, cluster, { number: 2, isDeaf: true, bulkRoundTripMs: 0 })
@@ -682,7 +691,7 @@ t.test('large messages take another connection than small ones, and none overtak
   t.equal(host.peers.counts()['connections'], 2)
 })
 
-t.test('an address in use is named', async (t) => {
+t.test('the error for an address in use names the address and the process', async (t) => {
   const cluster = makeClusterKeys()
   const host = await startNode(t, cluster, { number: 1 })
   const other = await startNode(t, cluster, { number: 2, isDeaf: true })

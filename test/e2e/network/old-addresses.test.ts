@@ -75,24 +75,26 @@ async function unheard(act: (id: string, address: string) => Promise<void>): Pro
 
 /** Starts unrelated containers until one of them gets the address. */
 async function giveAway(address: string): Promise<void> {
-  await waitFor({ what: `a stranger at ${address}`, timeoutMs: 60_000 }, async () => {
+  await waitFor({ what: `an unrelated container at ${address}`, timeoutMs: 60_000 }, async () => {
     const id = await docker('run', '--detach', '--stop-timeout', '1', web2)
     return (await addressOf(id)) === address
   })
   await awaitPage(address, '2.0')
 }
 
-t.test('a task serves without its engine, and no stranger does after the restart', (t) =>
-  unheard(async (_id, address) => {
-    await engine.kill()
-    t.match(await pageOf(host.address), 'version 1.0')
-    await engine.start()
-    await giveAway(address)
-    t.equal(await pageOf(host.address), '')
-  }),
+t.test(
+  'a task serves while the engine is down, and no other container gets its traffic afterwards',
+  (t) =>
+    unheard(async (_id, address) => {
+      await engine.kill()
+      t.match(await pageOf(host.address), 'version 1.0')
+      await engine.start()
+      await giveAway(address)
+      t.equal(await pageOf(host.address), '')
+    }),
 )
 
-t.test('no stranger is reached while the news of an end is late', (t) =>
+t.test('no other container gets traffic while the exit event is delayed', (t) =>
   unheard(async (id, address) => {
     await docker('kill', id)
     await giveAway(address)
@@ -100,7 +102,7 @@ t.test('no stranger is reached while the news of an end is late', (t) =>
   }),
 )
 
-t.test('a container that somebody starts again is reached at its new address', (t) =>
+t.test('a manually restarted container is reached at its new address', (t) =>
   unheard(async (id, address) => {
     await docker('kill', id)
     await giveAway(address)
@@ -109,7 +111,7 @@ t.test('a container that somebody starts again is reached at its new address', (
   }),
 )
 
-t.test('a task serves on when the agent knows that its engine is away', async (t) => {
+t.test('a task keeps serving after the agent detects that the engine is down', async (t) => {
   const from = agent.log().length
   await engine.kill()
   await waitFor({ what: 'loss', timeoutMs: 30_000 }, () =>

@@ -40,7 +40,7 @@ const inputs: readonly (readonly [string, readonly number[]])[] = [
   ['iptables -A INPUT -p tcp --dport 22 -j ACCEPT; iptables -A INPUT -j REJECT', [22]],
 ]
 
-t.test('all ports are named as closed but those that a rule lets in', async (t) => {
+t.test('every port is reported as closed unless a rule accepts it', async (t) => {
   for (const [rules, open] of inputs) {
     inNewNamespace(() => {
       shell(rules)
@@ -61,7 +61,7 @@ const forwards: readonly (readonly [string, boolean])[] = [
   [nft('forward', 'tcp dport 25 reject'), false],
 ]
 
-t.test('containers are let through each chain that refuses all others', async (t) => {
+t.test('container traffic is allowed in each chain that rejects traffic by default', async (t) => {
   for (const [rules, isStrict] of forwards) {
     inNewNamespace(() => {
       const before = shell(`${rules}; nft list ruleset 2>&1`)
@@ -72,7 +72,7 @@ t.test('containers are let through each chain that refuses all others', async (t
         rules,
       )
       acceptForwarded([])
-      t.equal(shell('nft list ruleset 2>&1'), before, 'and it is left as it was')
+      t.equal(shell('nft list ruleset 2>&1'), before, 'the ruleset is restored')
     })
   }
 })

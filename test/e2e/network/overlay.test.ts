@@ -56,7 +56,7 @@ function addressOf(spot: Spot): string {
   return spot.addresses[network] ?? ''
 }
 
-t.test('every container has an address of its own, on all four nodes', async (t) => {
+t.test('the containers run on all four nodes, and each has a unique address', async (t) => {
   t.equal(new Set(spots.map(({ place }) => place)).size, 4)
   t.equal(new Set(spots.map(addressOf)).size, replicas)
   const listed = await cluster.must(
@@ -67,10 +67,10 @@ t.test('every container has an address of its own, on all four nodes', async (t)
     '{{.Name}} {{.Driver}} {{.Scope}}',
   )
   const lines = listed.split('\n').filter((line) => line.startsWith(network))
-  t.strictSame(lines, [`${network} overlay swarm`], 'the helpers are not seen')
+  t.strictSame(lines, [`${network} overlay swarm`], 'internal helper networks are hidden')
 })
 
-t.test('each pings one of each other node by address', async (t) => {
+t.test('a container on each node can ping a container on every other node', async (t) => {
   const rows = ones.map(async (from) => {
     const pings = ones.map(
       (to) => `ping -c 1 -w 5 -q ${addressOf(to)} >/dev/null || echo ${to.name}`,
@@ -80,7 +80,7 @@ t.test('each pings one of each other node by address', async (t) => {
   await Promise.all(rows)
 })
 
-t.test('names lead to the VIP, to the tasks and to one task', async (t) => {
+t.test('DNS names resolve to the VIP, to all tasks and to a single task', async (t) => {
   const all = spots.map(addressOf).sort()
   for (const from of ones) {
     const [vip, ...more] = await lookup(cluster, from, service)
@@ -91,33 +91,36 @@ t.test('names lead to the VIP, to the tasks and to one task', async (t) => {
   }
 })
 
-t.test('the VIP serves pages from all of them', async (t) => {
+t.test('the VIP balances requests across the tasks', async (t) => {
   const from = first(ones)
   const [vip = ''] = await lookup(cluster, from, service)
   const seen = await runFlow(cluster, from, ['get', vip, 8080, 60])
   const pages = Object.keys(seen).filter((page) => page.startsWith('version 1.0 on '))
-  t.strictSame(pages, Object.keys(seen), 'none was lost')
-  t.ok(pages.length >= 8, `${pages.length} of ${replicas} have answered`)
+  t.strictSame(pages, Object.keys(seen), 'no request was lost')
+  t.ok(pages.length >= 8, `${pages.length} of ${replicas} tasks have responded`)
 })
 
-t.test('64 MB arrive whole, UDP comes back, and nothing can be read between', async (t) => {
-  const [near, , , far] = ones
-  if (near === undefined || far === undefined) return
-  const capture = await startCapture(cluster, ['can-you-read-this'])
-  const server = await startFlow(cluster, far, ['serve', 9000])
-  const sent = await runFlow(cluster, near, ['send', addressOf(far), 9000, 64 * megabyte])
-  t.ok(sent['sent'] === sent['received'], JSON.stringify(sent))
-  const udp = await runFlow(cluster, near, ['udp', addressOf(far), 9000, 200])
-  t.strictSame(udp, { sent: 200, answered: 200 })
-  await server.stop()
-  const seen = await capture.stop()
-  // The capture sees only part of the traffic, because the kernel drops packets that it cannot read
-  // fast enough.
-  t.ok(Number(seen['bytes']) > 8 * megabyte, `the wiretap saw ${seen['bytes']} bytes`)
-  t.strictSame(seen['readable'], {})
-})
+t.test(
+  '64 MB arrive intact, UDP is echoed, and the traffic between nodes is encrypted',
+  async (t) => {
+    const [near, , , far] = ones
+    if (near === undefined || far === undefined) return
+    const capture = await startCapture(cluster, ['can-you-read-this'])
+    const server = await startFlow(cluster, far, ['serve', 9000])
+    const sent = await runFlow(cluster, near, ['send', addressOf(far), 9000, 64 * megabyte])
+    t.ok(sent['sent'] === sent['received'], JSON.stringify(sent))
+    const udp = await runFlow(cluster, near, ['udp', addressOf(far), 9000, 200])
+    t.strictSame(udp, { sent: 200, answered: 200 })
+    await server.stop()
+    const seen = await capture.stop()
+    // The capture sees only part of the traffic, because the kernel drops packets that it cannot read
+    // fast enough.
+    t.ok(Number(seen['bytes']) > 8 * megabyte, `the capture saw ${seen['bytes']} bytes`)
+    t.strictSame(seen['readable'], {})
+  },
+)
 
-t.test('frames travel by the port that the cluster was given for them', async (t) => {
+t.test('frames use the configured data path port', async (t) => {
   for (const host of cluster.lab.hosts) {
     const ports = (await host.run(['ss', '-Hlun'])).stdout
     t.match(ports, new RegExp(`:${dataPort}\\b`), host.name)
@@ -125,7 +128,7 @@ t.test('frames travel by the port that the cluster was given for them', async (t
   }
 })
 
-t.test('a new task is in the names within a second', async (t) => {
+t.test('a new task appears in DNS within a second', async (t) => {
   const asker = first(ones)
   await cluster.must(0, 'service', 'scale', '--detach', `${service}=${replicas + 1}`)
   await cluster.awaitRunning(service, replicas + 1)
@@ -133,23 +136,26 @@ t.test('a new task is in the names within a second', async (t) => {
     return (await lookup(cluster, asker, `tasks.${service}`)).length === replicas + 1
   })
   await cluster.must(0, 'service', 'scale', '--detach', `${service}=${replicas}`)
-  t.pass('it is there')
+  t.pass('the new task is in DNS')
 })
 
-t.test('members that must meet to become healthy find each other by their own name', async (t) => {
-  const meet = 'until [ $(nslookup -type=a db | grep -c "^Address: ") -ge 3 ]; do sleep 1; done'
-  await cluster.must(
-    0,
-    ...['service', 'create', '--detach', '--name', 'db', '--replicas', '3', '--network', network],
-    ...['--label', 'skep.dns=all', '--health-cmd', 'test -f /joined', '--health-interval', '1s'],
-    ...['--health-retries', '60', web1, 'sh', '-c', `${meet}; touch /joined; exec sleep 1d`],
-  )
-  await cluster.awaitRunning('db', 3)
-  await cluster.must(0, 'service', 'rm', 'db')
-  t.pass('all are healthy')
-})
+t.test(
+  'tasks that need each other to become healthy can resolve their own service name',
+  async (t) => {
+    const meet = 'until [ $(nslookup -type=a db | grep -c "^Address: ") -ge 3 ]; do sleep 1; done'
+    await cluster.must(
+      0,
+      ...['service', 'create', '--detach', '--name', 'db', '--replicas', '3', '--network', network],
+      ...['--label', 'skep.dns=all', '--health-cmd', 'test -f /joined', '--health-interval', '1s'],
+      ...['--health-retries', '60', web1, 'sh', '-c', `${meet}; touch /joined; exec sleep 1d`],
+    )
+    await cluster.awaitRunning('db', 3)
+    await cluster.must(0, 'service', 'rm', 'db')
+    t.pass('all tasks are healthy')
+  },
+)
 
-t.test('flows go on when the agent is killed and started again', async (t) => {
+t.test('flows survive when the agent is killed and restarted', async (t) => {
   const [, near, , far] = ones
   if (near === undefined || far === undefined) return
   const neighbour = first(spots.filter((spot) => spot.place === near.place && spot !== near))
@@ -163,7 +169,11 @@ t.test('flows go on when the agent is killed and started again', async (t) => {
   const startedMs = performance.now()
   await cluster.agent(near.place).kill()
   const toNeighbour = `ping -c 1 -w 5 -q ${addressOf(neighbour)} >/dev/null && echo ok`
-  t.equal((await inside(cluster, near, toNeighbour)).text, 'ok', 'no agent is needed on one node')
+  t.equal(
+    (await inside(cluster, near, toNeighbour)).text,
+    'ok',
+    'traffic within a node needs no agent',
+  )
   await cluster.agent(near.place).start()
   const awayMs = performance.now() - startedMs
   await waitFor({ what: 'ping after the restart', timeoutMs: 20_000 }, async () => {
@@ -180,7 +190,7 @@ t.test('flows go on when the agent is killed and started again', async (t) => {
 })
 
 t.test(
-  'flows go on while the engine is killed, and back again it adds to the network',
+  'flows survive when the engine is killed, and new containers join after its restart',
   async (t) => {
     const [, near, , far] = ones
     if (near === undefined || far === undefined) return
@@ -204,7 +214,7 @@ t.test(
   },
 )
 
-t.test('a plain container joins an attachable network, and others cannot be joined', async (t) => {
+t.test('a standalone container can join a network only if the network is attachable', async (t) => {
   const call = { host: cluster.agent(3).url }
   const refused = await docker(call, 'run', '--rm', '--network', network, web1, 'true')
   t.equal(refused.code, 125)
@@ -238,7 +248,7 @@ t.test('a plain container joins an attachable network, and others cannot be join
   })
 })
 
-t.test('a node that is removed is cut off within a second', async (t) => {
+t.test('a removed node is disconnected within a second', async (t) => {
   const [near, , , far] = ones
   if (near === undefined || far === undefined) return
   const server = await startFlow(cluster, near, ['serve', 9002])
@@ -246,19 +256,22 @@ t.test('a node that is removed is cut off within a second', async (t) => {
   const { id } = (await cluster.nodes()).find(({ hostname }) => hostname === 'n4') ?? { id: '' }
   await cluster.must(0, 'node', 'rm', '--force', id)
   const capture = `ping -c 1 -w 1 -q ${addressOf(far)} >/dev/null && echo reached`
-  await waitFor({ what: 'end of the way to it', timeoutMs: 2_000 }, async () => {
-    return (await inside(cluster, near, capture)).text === ''
-  })
+  await waitFor(
+    { what: 'loss of connectivity to the removed node', timeoutMs: 2_000 },
+    async () => {
+      return (await inside(cluster, near, capture)).text === ''
+    },
+  )
   await flow.stop()
   await server.stop()
-  t.pass('nothing goes through')
+  t.pass('the removed node is unreachable')
 })
 
-t.test('nothing is left on a node when the last task has gone', async (t) => {
+t.test('no links or networks remain on a node after its last task is removed', async (t) => {
   await cluster.must(0, 'service', 'rm', service)
   for (const place of [0, 1, 2]) {
     const host = cluster.lab.host(place)
-    await waitFor({ what: `end of the links on ${host.name}`, timeoutMs: 60_000 }, async () => {
+    await waitFor({ what: `removal of the links on ${host.name}`, timeoutMs: 60_000 }, async () => {
       const links = (await host.run(['ip', '-brief', 'link'])).stdout
       return !/\bs[kt]-/.test(links)
     })

@@ -10,37 +10,40 @@ import { closeFd } from '../../../net/native/ffi.ts'
 
 const pauseMs = 50
 
-t.test('what comes in a pause is served after it, and an empty pause is the last', async (t) => {
-  let turns = 0
-  const pauseAfterTurn = (): number => {
-    turns++
-    return pauseMs * 1_000
-  }
-  const poller = new Poller({ note: () => undefined, pauseAfterTurn })
-  const calls = new SocketCalls()
-  const pair = openSocketPair()
-  // The timer is needed because the poller does not keep the process alive, and promise callbacks
-  // run only after one of Node's own events.
-  const alive = setInterval(() => undefined, 1)
-  t.teardown(() => {
-    clearInterval(alive)
-    for (const fd of Object.values(pair)) closeFd(fd)
-  })
-  let onServed = (_atMs: number): void => undefined
-  const onReady = (fd: number): void => {
-    calls.read(fd)
-    onServed(performance.now())
-  }
-  poller.add(pair.own, EPOLLIN, { onReady })
-  const serve = (): Promise<number> =>
-    new Promise((resolve) => {
-      onServed = resolve
-      writeSync(pair.other, 'x')
+t.test(
+  'an event during a pause is handled after the pause, and pausing stops when no event arrives',
+  async (t) => {
+    let turns = 0
+    const pauseAfterTurn = (): number => {
+      turns++
+      return pauseMs * 1_000
+    }
+    const poller = new Poller({ note: () => undefined, pauseAfterTurn })
+    const calls = new SocketCalls()
+    const pair = openSocketPair()
+    // The timer is needed because the poller does not keep the process alive, and promise callbacks
+    // run only after one of Node's own events.
+    const alive = setInterval(() => undefined, 1)
+    t.teardown(() => {
+      clearInterval(alive)
+      for (const fd of Object.values(pair)) closeFd(fd)
     })
-  const [firstMs, secondMs] = [await serve(), await serve()]
-  t.ok(secondMs - firstMs >= pauseMs - 1, 'never earlier, however slow the machine is')
-  await new Promise((resolve) => setTimeout(resolve, 3 * pauseMs))
-  t.equal(turns, 2)
-  await serve()
-  t.equal(turns, 3, 'the descriptors wake it again')
-})
+    let onServed = (_atMs: number): void => undefined
+    const onReady = (fd: number): void => {
+      calls.read(fd)
+      onServed(performance.now())
+    }
+    poller.add(pair.own, EPOLLIN, { onReady })
+    const serve = (): Promise<number> =>
+      new Promise((resolve) => {
+        onServed = resolve
+        writeSync(pair.other, 'x')
+      })
+    const [firstMs, secondMs] = [await serve(), await serve()]
+    t.ok(secondMs - firstMs >= pauseMs - 1, 'the event is never handled before the pause ends')
+    await new Promise((resolve) => setTimeout(resolve, 3 * pauseMs))
+    t.equal(turns, 2)
+    await serve()
+    t.equal(turns, 3, 'a ready descriptor wakes the poller again')
+  },
+)

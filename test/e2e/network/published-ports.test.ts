@@ -46,36 +46,43 @@ async function udp(port: number): Promise<string> {
   return ended.stdout.trim()
 }
 
-t.test('one service publishes several ports, TCP and UDP, and one that was picked', async (t) => {
-  writeFileSync(join(host.directory, 'echo.cjs'), echoProgram)
-  const script = 'echo page > /www/index.html; httpd -p 8080 -h /www; exec /lent/node /echo.cjs'
-  await node.create(
-    ...(['many', '-p', '8080:8080', '-p', '5353:5353/udp', '-p', '8080'] as const),
-    ...['-p', 'published=9001,target=8080', '--replicas', '2'],
-    ...['--mount', lend(dirname(process.execPath), '/lent'), '--mount', lend('/usr')],
-    ...['--mount', lend('/lib'), '--mount', lend('/lib64')],
-    ...['--mount', lend(join(host.directory, 'echo.cjs'), '/echo.cjs')],
-    ...[shell, 'sh', '-c', script],
-  )
-  await node.awaitRunning('many', { count: 2 })
-  for (const port of [8080, 9001, 30000]) t.equal(await answers(port), 'page\n', `port ${port}`)
-  const seen = new Set<string>()
-  await waitFor({ what: 'answers of both tasks over UDP', timeoutMs: 20_000 }, async () => {
-    seen.add(await udp(5353))
-    return seen.size === 2
-  })
-  for (const answer of seen) t.match(answer, /^[0-9a-f]{12} bee$/)
-  t.equal(
-    await node.must('service', 'ls', '--format', '{{.Ports}}'),
-    '*:8080->8080/tcp, *:9001->8080/tcp, *:30000->8080/tcp, *:5353->5353/udp',
-  )
-  t.equal(await host.fetch('http://127.0.0.1:8080/'), 'page\n', 'on loopback too')
-  t.equal(await client.fetch(`http://[${host.address6}]:8080/`), 'page\n', 'and over IPv6')
-  await node.remove('many')
-  for (const port of [8080, 9001, 30000]) await refuses(port)
-})
+t.test(
+  'a service publishes TCP and UDP ports, including an automatically assigned port',
+  async (t) => {
+    writeFileSync(join(host.directory, 'echo.cjs'), echoProgram)
+    const script = 'echo page > /www/index.html; httpd -p 8080 -h /www; exec /lent/node /echo.cjs'
+    await node.create(
+      ...(['many', '-p', '8080:8080', '-p', '5353:5353/udp', '-p', '8080'] as const),
+      ...['-p', 'published=9001,target=8080', '--replicas', '2'],
+      ...['--mount', lend(dirname(process.execPath), '/lent'), '--mount', lend('/usr')],
+      ...['--mount', lend('/lib'), '--mount', lend('/lib64')],
+      ...['--mount', lend(join(host.directory, 'echo.cjs'), '/echo.cjs')],
+      ...[shell, 'sh', '-c', script],
+    )
+    await node.awaitRunning('many', { count: 2 })
+    for (const port of [8080, 9001, 30000]) t.equal(await answers(port), 'page\n', `port ${port}`)
+    const seen = new Set<string>()
+    await waitFor({ what: 'UDP responses from both tasks', timeoutMs: 20_000 }, async () => {
+      seen.add(await udp(5353))
+      return seen.size === 2
+    })
+    for (const answer of seen) t.match(answer, /^[0-9a-f]{12} bee$/)
+    t.equal(
+      await node.must('service', 'ls', '--format', '{{.Ports}}'),
+      '*:8080->8080/tcp, *:9001->8080/tcp, *:30000->8080/tcp, *:5353->5353/udp',
+    )
+    t.equal(await host.fetch('http://127.0.0.1:8080/'), 'page\n', 'the port works on loopback')
+    t.equal(
+      await client.fetch(`http://[${host.address6}]:8080/`),
+      'page\n',
+      'the port works over IPv6',
+    )
+    await node.remove('many')
+    for (const port of [8080, 9001, 30000]) await refuses(port)
+  },
+)
 
-t.test('ports come and go without a restart of the tasks', async (t) => {
+t.test('ports are added and removed without restarting the tasks', async (t) => {
   await node.create('web', '--replicas', '2', '-p', '8080:8080', web1)
   const before = (await node.awaitRunning('web', { count: 2 })).map((task) => task.ID)
   const update = (...flags: string[]): Promise<string> =>
@@ -93,12 +100,12 @@ t.test('ports come and go without a restart of the tasks', async (t) => {
   t.same(
     (await node.running('web')).map((task) => task.ID),
     before,
-    'they are the same tasks',
+    'the tasks were not replaced',
   )
   await node.remove('web')
 })
 
-t.test("a port in mode host is the container's own", async (t) => {
+t.test('a host-mode port is published by the container itself', async (t) => {
   await node.create('own', '-p', 'mode=host,published=8090,target=8080', web1)
   const [task] = await node.awaitRunning('own', { count: 1 })
   t.match(await answers(8090), 'version 1.0')
@@ -108,7 +115,7 @@ t.test("a port in mode host is the container's own", async (t) => {
   await node.remove('own')
 })
 
-t.test('a port that another program has is reported, and taken over when it is free', async (t) => {
+t.test('a port that another program uses is reported, and is bound once it is free', async (t) => {
   const other = host.start('other', [
     process.execPath,
     '-e',
@@ -117,7 +124,7 @@ t.test('a port that another program has is reported, and taken over when it is f
   t.equal(await answers(8070), 'other')
   await node.create('late', '-p', '8070:8080', web1)
   await node.awaitRunning('late', { count: 1 })
-  await waitFor({ what: 'word of it in the log', timeoutMs: 10_000 }, () =>
+  await waitFor({ what: 'warning in the log', timeoutMs: 10_000 }, () =>
     /WARN .*8070/.test(node.agent.log()),
   )
   t.equal(await answers(8070), 'other')
@@ -132,7 +139,7 @@ t.test('a port that another program has is reported, and taken over when it is f
   await node.remove('late')
 })
 
-t.test('a slow request is finished when its task goes', async (t) => {
+t.test('a slow request finishes when its task is replaced', async (t) => {
   const script =
     'mkdir -p /www/cgi-bin; printf \'#!/bin/sh\\nsleep 3\\nprintf "Content-Type: text/plain\\\\r\\\\n\\\\r\\\\n$A done"\\n\' > /www/cgi-bin/slow; chmod +x /www/cgi-bin/slow; ' +
     "httpd -f -p 8080 -h /www & trap 'exit 0' TERM; wait"
@@ -141,14 +148,14 @@ t.test('a slow request is finished when its task goes', async (t) => {
     ...[shell, 'sh', '-c', script],
   )
   await node.awaitRunning('slow', { count: 2 })
-  await waitFor({ what: 'answer on 8060', timeoutMs: 10_000 }, async () => {
+  await waitFor({ what: 'response on port 8060', timeoutMs: 10_000 }, async () => {
     const head = await client.run(['curl', '--silent', '--max-time', '2', at(8060)])
     return head.code === 0
   })
   const ask = (): Promise<string> => client.fetch(at(8060, '/cgi-bin/slow'), 15_000)
   const asked = Promise.all([ask(), ask(), ask(), ask()])
   asked.catch(() => undefined) // It is awaited below.
-  await waitFor({ what: 'requests under way', timeoutMs: 30_000, everyMs: 20 }, async () => {
+  await waitFor({ what: 'requests in progress', timeoutMs: 30_000, everyMs: 20 }, async () => {
     const text = await Promise.all(
       (await node.running('slow')).map((task) =>
         node.engineMust('top', task.Status.ContainerStatus?.ContainerID ?? '', '-o', 'pid,args'),
@@ -160,9 +167,9 @@ t.test('a slow request is finished when its task goes', async (t) => {
     ...['service', 'update', '--detach', '--env-add', 'A=new', '--update-parallelism', '0'],
     'slow',
   )
-  t.same(await asked, Array(4).fill('old done'), 'all four have their answers')
+  t.same(await asked, Array(4).fill('old done'), 'all four requests got their responses')
   await node.awaitRunning('slow', { count: 2 })
-  await waitFor({ what: 'answer of a new task', timeoutMs: 20_000 }, async () => {
+  await waitFor({ what: 'response from a new task', timeoutMs: 20_000 }, async () => {
     return (await client.fetch(at(8060, '/cgi-bin/slow'), 10_000)) === 'new done'
   })
   await node.remove('slow')
@@ -186,24 +193,27 @@ const more = () => {
 more()
 `
 
-t.test('a flood of half-open connections is bounded, and others are served in it', async (t) => {
-  await node.create('calm', '-p', '8080:8080', web1)
-  await node.awaitRunning('calm', { count: 1 })
-  await answers(8080)
-  const nobody = host.address.replace(/\d+$/, '99')
-  const lost = ['lladdr', '02:00:00:00:00:99', 'dev', 'eth0']
-  await host.run(['ip', 'neigh', 'replace', nobody, ...lost])
-  await client.run(['ip', 'address', 'add', `${nobody}/32`, 'dev', 'lo'])
-  const flood = [process.execPath, '-e', floodProgram, host.address, nobody, '8000']
-  t.equal((await client.run(flood, 30_000)).code, 0)
-  const listed = await host.run(['ss', '-Htn', 'state', 'syn-recv'])
-  const halfOpen = listed.stdout.trim().split('\n').length
-  t.ok(halfOpen > 1_000 && halfOpen <= 4_100, `${halfOpen} of 8000 are kept`)
-  for (let count = 0; count < 10; count++) t.match(await client.fetch(at(8080)), 'version 1.0')
-  await node.remove('calm')
-})
+t.test(
+  'the number of half-open connections is limited, and other clients are served during a flood',
+  async (t) => {
+    await node.create('calm', '-p', '8080:8080', web1)
+    await node.awaitRunning('calm', { count: 1 })
+    await answers(8080)
+    const nobody = host.address.replace(/\d+$/, '99')
+    const lost = ['lladdr', '02:00:00:00:00:99', 'dev', 'eth0']
+    await host.run(['ip', 'neigh', 'replace', nobody, ...lost])
+    await client.run(['ip', 'address', 'add', `${nobody}/32`, 'dev', 'lo'])
+    const flood = [process.execPath, '-e', floodProgram, host.address, nobody, '8000']
+    t.equal((await client.run(flood, 30_000)).code, 0)
+    const listed = await host.run(['ss', '-Htn', 'state', 'syn-recv'])
+    const halfOpen = listed.stdout.trim().split('\n').length
+    t.ok(halfOpen > 1_000 && halfOpen <= 4_100, `${halfOpen} of 8000 are kept`)
+    for (let count = 0; count < 10; count++) t.match(await client.fetch(at(8080)), 'version 1.0')
+    await node.remove('calm')
+  },
+)
 
-t.test('the engine and its own containers keep their ports', async (t) => {
+t.test("Docker's standalone containers keep their published ports", async (t) => {
   const id = await node.must('run', '--detach', '--publish', '8050:8080', web1)
   t.match(await answers(8050), 'version 1.0')
   const refused = await request({

@@ -7,7 +7,7 @@ import t from 'tap'
 import { systemClock } from '../../../agent/base/clock.ts'
 import { dial, roundTripMs } from '../../../net/cluster/tcp.ts'
 
-t.test('the kernel takes little of what the other side does not read', async (t) => {
+t.test('the kernel buffers little data when the peer does not read', async (t) => {
   const accepted: Socket[] = []
   const server = createServer({ pauseOnConnect: true }, (socket) => accepted.push(socket))
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
@@ -33,6 +33,6 @@ t.test('the kernel takes little of what the other side does not read', async (t)
     await systemClock.sleep(200)
   }
   t.comment(`the kernel holds ${before} bytes`)
-  t.ok(before < 512 * 1024, 'some that are on their way, and no more')
-  t.ok(socket.writableLength > 2 ** 20, 'the rest waits here')
+  t.ok(before < 512 * 1024, 'the kernel holds little more than the data in flight')
+  t.ok(socket.writableLength > 2 ** 20, 'the rest is queued in the process')
 })

@@ -14,7 +14,7 @@ import { emptyOverlay } from '../../../core/dispatch/overlay.ts'
 import { noSites, sitesOf } from '../../../core/dispatch/sites.ts'
 import { makeTask } from '../../agent/containers/task.ts'
 
-t.test('locked, opened and locked again, it still knows the whole tasks', async (t) => {
+t.test('complete tasks are restored after autolock is disabled and enabled again', async (t) => {
   const root = mkdtempSync(join(tmpdir(), 'skep-lock-'))
   let isLocked = true
   const open = (): LockingStore =>
@@ -49,7 +49,7 @@ t.test('locked, opened and locked again, it still knows the whole tasks', async 
 })
 
 t.test(
-  'while it locks, the keys of host names are neither on the disk nor in memory',
+  'with autolock, the TLS keys of host names are stored neither on disk nor on the tmpfs',
   async (t) => {
     const root = mkdtempSync(join(tmpdir(), 'skep-lock-'))
     const memoryDirectory = join(root, 'run/memory')

@@ -77,7 +77,7 @@ function writeAlways(client: MemberClient): { readonly stop: () => Promise<numbe
 
 /** Waits until all members have committed the same entries. */
 async function untilAlike(client: MemberClient): Promise<readonly MemberStatus[]> {
-  return waitFor({ what: 'members that are alike', timeoutMs }, async () => {
+  return waitFor({ what: 'members with the same committed entries', timeoutMs }, async () => {
     const all = await statuses(client)
     const [first] = all
     const isAlike = all.every((each) => {
@@ -87,7 +87,7 @@ async function untilAlike(client: MemberClient): Promise<readonly MemberStatus[]
   })
 }
 
-t.test('a follower whose disk stalls for 3 s changes nothing', async (t) => {
+t.test('a follower whose disk stalls for 3 s does not affect the cluster', async (t) => {
   const client = await open(t)
   const leader = await client.leader()
   const follower = client.members.find((member) => member !== leader) as MemberProcess
@@ -104,7 +104,7 @@ t.test('a follower whose disk stalls for 3 s changes nothing', async (t) => {
   t.equal(countOf(after, 'raft.transfer-started'), 0)
 })
 
-t.test('a leader whose disk stalls for 3 s hands over once, in good order', async (t) => {
+t.test('a leader whose disk stalls for 3 s transfers leadership exactly once', async (t) => {
   const client = await open(t)
   const leader = await client.leader()
   const before = await statuses(client)
@@ -121,13 +121,13 @@ t.test('a leader whose disk stalls for 3 s hands over once, in good order', asyn
   )
   t.comment(`${times.length} writes, the longest pause ${gapMs.toFixed()} ms`)
   const after = await untilAlike(client)
-  t.equal(countOf(after, 'raft.transfer-started'), 1, 'one transfer')
+  t.equal(countOf(after, 'raft.transfer-started'), 1, 'there was one transfer')
   t.equal(countOf(after, 'raft.transfer-failed'), 0)
-  t.equal(termOf(after), termOf(before) + 1, 'one term more')
+  t.equal(termOf(after), termOf(before) + 1, 'the term increased by one')
   t.not(await client.leader(), leader)
-  t.ok(gapMs < stallMs, 'writes went on before the disk did')
+  t.ok(gapMs < stallMs, 'writes resumed before the disk recovered')
   const campaigns = countOf(after, 'raft.campaign') - countOf(before, 'raft.campaign')
-  t.equal(campaigns, 1, 'one campaign, that of the transfer')
+  t.equal(campaigns, 1, 'the only campaign was that of the transfer')
 })
 
 /** Mounts a separate 48 MB disk for each member, so that the disks can really fill up. */
@@ -160,54 +160,60 @@ function makeRoom(root: string, { number }: MemberProcess): void {
   rmSync(`${root}/${number}/ballast`, { force: true })
 }
 
-t.test('a leader whose disk is full hands over, can be read, and recovers', async (t) => {
-  const root = smallDisks(t)
-  const client = await open(t, root)
-  const leader = await client.leader()
-  const before = await statuses(client)
-  fill(root, leader)
-  let written = 0
-  const write = async (): Promise<void> => {
-    const to = await client.leader()
-    try {
-      await client.submit(to, configCommand(`f${written}`, new Uint8Array(200_000).fill(1)))
-      written++
-    } catch (error) {
-      t.comment(`refused: ${error instanceof Error ? error.message : String(error)}`)
+t.test(
+  'a leader whose disk is full transfers leadership, stays readable and recovers',
+  async (t) => {
+    const root = smallDisks(t)
+    const client = await open(t, root)
+    const leader = await client.leader()
+    const before = await statuses(client)
+    fill(root, leader)
+    let written = 0
+    const write = async (): Promise<void> => {
+      const to = await client.leader()
+      try {
+        await client.submit(to, configCommand(`f${written}`, new Uint8Array(200_000).fill(1)))
+        written++
+      } catch (error) {
+        t.comment(`refused: ${error instanceof Error ? error.message : String(error)}`)
+      }
     }
-  }
-  // On a busy machine, the leader may change before the disk is full.
-  await waitFor({ what: 'a full disk, and a new leader', timeoutMs }, async () => {
+    // On a busy machine, the leader may change before the disk is full.
+    await waitFor({ what: 'a full disk, and a new leader', timeoutMs }, async () => {
+      await write()
+      return (await client.status(leader)).isDiskFull && (await client.leader()) !== leader
+    })
+    for (let at = 0; at < 5; at++) await write()
+    const full = await client.status(leader)
+    t.ok(full.isDiskFull, "the old leader's disk is full")
+    t.equal(full.role, 'follower')
+    // The member accepts no entry that it cannot persist, but still serves the entries that it has.
+    t.ok(full.configs > 0 && full.configs <= written, `it shows ${full.configs} of ${written}`)
+    const next = await client.leader()
+    t.equal(await client.request(next, 'test.read', 0), written)
+    const after = await statuses(client)
+    t.equal(termOf(after), termOf(before) + 1, 'the term increased by one')
+    makeRoom(root, leader)
+    await waitFor(
+      { what: 'room', timeoutMs },
+      async () => !(await client.status(leader)).isDiskFull,
+    )
+    await untilAlike(client)
+    t.equal(await client.leader(), next, 'the recovered member does not disrupt the new leader')
+    // The member has now persisted all entries. It restores them after a restart, and forms the
+    // quorum for the next write.
+    await leader.kill()
+    const again = await client.start(leader.number)
+    const third = client.members.find((member) => member !== again && member !== next)
+    await third?.kill()
     await write()
-    return (await client.status(leader)).isDiskFull && (await client.leader()) !== leader
-  })
-  for (let at = 0; at < 5; at++) await write()
-  const full = await client.status(leader)
-  t.ok(full.isDiskFull, 'its disk is full')
-  t.equal(full.role, 'follower')
-  // The member accepts no entry that it cannot persist, but still serves the entries that it has.
-  t.ok(full.configs > 0 && full.configs <= written, `it shows ${full.configs} of ${written}`)
-  const next = await client.leader()
-  t.equal(await client.request(next, 'test.read', 0), written)
-  const after = await statuses(client)
-  t.equal(termOf(after), termOf(before) + 1, 'one term more')
-  makeRoom(root, leader)
-  await waitFor({ what: 'room', timeoutMs }, async () => !(await client.status(leader)).isDiskFull)
-  await untilAlike(client)
-  t.equal(await client.leader(), next, 'and it leaves the new leader alone')
-  // The member has now persisted all entries. It restores them after a restart, and forms the
-  // quorum for the next write.
-  await leader.kill()
-  const again = await client.start(leader.number)
-  const third = client.members.find((member) => member !== again && member !== next)
-  await third?.kill()
-  await write()
-  await waitFor({ what: 'all of it', timeoutMs }, async () => {
-    return (await client.status(again)).configs === written
-  })
-})
+    await waitFor({ what: 'all configs on the restarted member', timeoutMs }, async () => {
+      return (await client.status(again)).configs === written
+    })
+  },
+)
 
-t.test('a leader that is full and alone with the other half still answers reads', async (t) => {
+t.test('the leader still serves reads when all disks are full', async (t) => {
   const root = smallDisks(t)
   const client = await open(t, root)
   await client.submit(await client.leader(), configCommand('before'))
@@ -248,78 +254,81 @@ t.test('a leader that is full and alone with the other half still answers reads'
     // The followers' disks are filled first, so that no follower can take over and no write can
     // commit.
     if ((await fillUp(others, leader)) && (await fillUp([leader], leader))) break
-    t.comment(`attempt ${attempt}: another was elected before all disks were full`)
+    t.comment(`attempt ${attempt}: the leader changed before all disks were full`)
     if (attempt === 4) throw new Error('no leader stayed until all disks were full')
     for (const member of client.members) makeRoom(root, member)
     await untilAlike(client)
   }
   const reader = await client.leader()
-  t.ok(Number(await client.request(reader, 'test.read', 0)) >= 1, 'it can be read')
+  t.ok(Number(await client.request(reader, 'test.read', 0)) >= 1, 'reads still succeed')
   // The error reports either an attempted leadership transfer or the full disk.
   await t.rejects(client.submit(reader, configCommand('late', data)), {
     code: /^(disk-full|resource-exhausted)$/,
   })
   for (const member of client.members) makeRoom(root, member)
   const done = (await Promise.all(asked)).reduce<number>((sum, each) => sum + each, 0)
-  t.comment(`${done} of ${asked.length} were carried out`)
+  t.comment(`${done} of ${asked.length} writes succeeded`)
   await waitFor({ what: 'a write', timeoutMs }, async () => {
     await client.submit(await client.leader(), configCommand('after'))
     return true
   })
   const all = await untilAlike(client)
-  t.ok((all[0]?.configs ?? 0) >= done + 2, 'nothing that was promised is lost')
+  t.ok((all[0]?.configs ?? 0) >= done + 2, 'no acknowledged write is lost')
 })
 
-t.test('answers are true while leaders die and disks fill up, refusals too', async (t) => {
-  const root = smallDisks(t)
-  const client = await open(t, root)
-  let turn = 0
-  /**
-   * Sends each operation to the next member in turn. A member that is not the leader rejects the
-   * operation.
-   */
-  const ask = async (name: string, act: Act): Promise<Answer> => {
-    const member = client.members[turn++ % client.members.length] as MemberProcess
-    if (member.isGone()) return 'untried'
-    try {
-      if (act.type !== 'read') {
-        await client.submit(member, commandOf(name, act))
-        return 'done'
+t.test(
+  'responses and rejections stay consistent while leaders die and disks fill up',
+  async (t) => {
+    const root = smallDisks(t)
+    const client = await open(t, root)
+    let turn = 0
+    /**
+     * Sends each operation to the next member in turn. A member that is not the leader rejects the
+     * operation.
+     */
+    const ask = async (name: string, act: Act): Promise<Answer> => {
+      const member = client.members[turn++ % client.members.length] as MemberProcess
+      if (member.isGone()) return 'untried'
+      try {
+        if (act.type !== 'read') {
+          await client.submit(member, commandOf(name, act))
+          return 'done'
+        }
+        const seen = (await client.request(member, 'test.config', name)) as Seen | null
+        return { seen: seen ?? undefined }
+      } catch (error) {
+        if (!(error instanceof CodedError)) throw error
+        return refusalOf(error) ?? (error.detail['isUntried'] === true ? 'untried' : undefined)
       }
-      const seen = (await client.request(member, 'test.config', name)) as Seen | null
-      return { seen: seen ?? undefined }
-    } catch (error) {
-      if (!(error instanceof CodedError)) throw error
-      return refusalOf(error) ?? (error.detail['isUntried'] === true ? 'untried' : undefined)
     }
-  }
-  const recording = recordClients(ask, 1)
-  const data = new Uint8Array(200_000).fill(1)
-  let written = 0
-  /**
-   * Fills the members' disks and writes until the members report that they are full. It then frees
-   * the space again.
-   */
-  const fillUp = async (members: readonly MemberProcess[]): Promise<void> => {
-    for (const member of members) fill(root, member)
-    await waitFor({ what: 'full disks', timeoutMs }, async () => {
-      const asked = client.submit(await client.leader(), configCommand(`big${written++}`, data))
-      await Promise.race([asked.catch(() => undefined), sleep(100)])
-      const found = await Promise.all(members.map((member) => client.status(member)))
-      return found.every(({ isDiskFull }) => isDiskFull)
-    })
-    await sleep(500)
-    for (const member of members) makeRoom(root, member)
-  }
-  await fillUp([await client.leader()])
-  const leader = await client.leader()
-  await leader.kill()
-  const next = await client.leader()
-  await client.start(leader.number)
-  await fillUp(client.members.filter((member) => member !== next))
-  const all = await recording.stop()
-  t.comment(
-    `${all.length} operations, ${all.filter(({ outcome }) => outcome === undefined).length} unknown`,
-  )
-  t.equal(findObjectAnomaly(all), undefined)
-})
+    const recording = recordClients(ask, 1)
+    const data = new Uint8Array(200_000).fill(1)
+    let written = 0
+    /**
+     * Fills the members' disks and writes until the members report that they are full. It then frees
+     * the space again.
+     */
+    const fillUp = async (members: readonly MemberProcess[]): Promise<void> => {
+      for (const member of members) fill(root, member)
+      await waitFor({ what: 'full disks', timeoutMs }, async () => {
+        const asked = client.submit(await client.leader(), configCommand(`big${written++}`, data))
+        await Promise.race([asked.catch(() => undefined), sleep(100)])
+        const found = await Promise.all(members.map((member) => client.status(member)))
+        return found.every(({ isDiskFull }) => isDiskFull)
+      })
+      await sleep(500)
+      for (const member of members) makeRoom(root, member)
+    }
+    await fillUp([await client.leader()])
+    const leader = await client.leader()
+    await leader.kill()
+    const next = await client.leader()
+    await client.start(leader.number)
+    await fillUp(client.members.filter((member) => member !== next))
+    const all = await recording.stop()
+    t.comment(
+      `${all.length} operations, ${all.filter(({ outcome }) => outcome === undefined).length} unknown`,
+    )
+    t.equal(findObjectAnomaly(all), undefined)
+  },
+)

@@ -111,24 +111,28 @@ async function untilConfigs(members: readonly Member[], count: number): Promise<
   )
 }
 
-t.test('three managers elect one, replicate, and lose their leader', async (t) => {
-  const { members } = await openTrio(t, { electionTicks: patientTicks })
-  const leader = await leaderOf(members)
-  const names = Array.from({ length: 50 }, (_, at) => `c${at}`)
-  await Promise.all(names.map((name) => leader.host.submit(configCommand(name))))
-  await untilConfigs(members, 50)
-  const others = members.filter((member) => member !== leader)
-  // Waits longer than any election timeout. No follower may start a campaign while it receives
-  // heartbeats.
-  await systemClock.sleep(2.5 * patientTicks * timingOf(undefined).tickMs)
-  for (const { events } of others) t.notOk(events.includes('raft.pre-campaign'), 'it is calm')
-  await leader.stop()
-  const next = await leaderOf(others)
-  t.not(next, leader)
-  await next.host.submit(configCommand('after'))
-  await next.host.read()
-  await untilConfigs(others, 51)
-})
+t.test(
+  'three managers elect a leader, replicate entries and survive the loss of the leader',
+  async (t) => {
+    const { members } = await openTrio(t, { electionTicks: patientTicks })
+    const leader = await leaderOf(members)
+    const names = Array.from({ length: 50 }, (_, at) => `c${at}`)
+    await Promise.all(names.map((name) => leader.host.submit(configCommand(name))))
+    await untilConfigs(members, 50)
+    const others = members.filter((member) => member !== leader)
+    // Waits longer than any election timeout. No follower may start a campaign while it receives
+    // heartbeats.
+    await systemClock.sleep(2.5 * patientTicks * timingOf(undefined).tickMs)
+    for (const { events } of others)
+      t.notOk(events.includes('raft.pre-campaign'), 'no follower has started a campaign')
+    await leader.stop()
+    const next = await leaderOf(others)
+    t.not(next, leader)
+    await next.host.submit(configCommand('after'))
+    await next.host.read()
+    await untilConfigs(others, 51)
+  },
+)
 
 /** A disk on which reading a snapshot chunk is slow. */
 const slowReader: Disk = {
@@ -144,7 +148,7 @@ const slowReader: Disk = {
   },
 }
 
-t.test('a member that was gone for long gets a snapshot in pieces', async (t) => {
+t.test('a member that was offline for a long time receives a snapshot in chunks', async (t) => {
   // Only a few appends can be queued for the offline member, so it will need the snapshot.
   const limits = { chunkBytesMax: 1_000, entriesKept: 5, inflightMessagesMax: 4 }
   const { members, start } = await openTrio(
@@ -160,20 +164,23 @@ t.test('a member that was gone for long gets a snapshot in pieces', async (t) =>
   const write = (): Promise<unknown> =>
     leader.host.submit(configCommand(`c${++count}`, new Uint8Array(200).fill(1)))
   while (count < 60) await write()
-  await waitFor({ what: 'a log without what it lacks', timeoutMs }, async () => {
-    await write()
-    // The margin covers entries that are still queued in unsent messages.
-    return leader.raft.firstIndex > gone.raft.lastIndex + 30
-  })
+  await waitFor(
+    { what: "compaction of the offline member's missing entries", timeoutMs },
+    async () => {
+      await write()
+      // The margin covers entries that are still queued in unsent messages.
+      return leader.raft.firstIndex > gone.raft.lastIndex + 30
+    },
+  )
   const heardBefore = leader.roles.length
   const number = Number(gone.id)
   const back = await start({ number, start: 2, listen: gone.address })
   await untilConfigs([...here, back], count)
-  t.ok(back.events.includes('snapshot.read'), 'it read a snapshot')
-  t.ok((leader.transport.counts()['piecesSent'] ?? 0) > 10, 'which came in pieces')
+  t.ok(back.events.includes('snapshot.read'), 'the member read a snapshot')
+  t.ok((leader.transport.counts()['piecesSent'] ?? 0) > 10, 'the snapshot was sent in chunks')
   t.same(configsOf(back), configsOf(leader))
-  t.equal(leader.roles.length, heardBefore, 'nobody doubted the leader meanwhile')
-  t.notOk(back.events.includes('raft.pre-campaign'), 'and heartbeats were not held up')
+  t.equal(leader.roles.length, heardBefore, 'the leader kept its role during the transfer')
+  t.notOk(back.events.includes('raft.pre-campaign'), 'heartbeats were not delayed')
   // The installed snapshot is on the member's disk, so the member restarts from it.
   await back.stop()
   const again = await start({ number, start: 3, listen: gone.address })
@@ -182,7 +189,7 @@ t.test('a member that was gone for long gets a snapshot in pieces', async (t) =>
   await untilConfigs([...here, again], count)
 })
 
-t.test('a member whose disk was wiped comes back as another one of the same node', async (t) => {
+t.test('a node whose disk was wiped rejoins as a new Raft member', async (t) => {
   const limits = { chunkBytesMax: 4_000, entriesKept: 5 }
   const { members, start } = await openTrio(
     t,

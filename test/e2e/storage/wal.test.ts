@@ -48,7 +48,7 @@ function withSync(sync: (file: DiskFile) => Promise<void>): Disk {
   }
 }
 
-t.test('what was saved comes back after a restart', async (t) => {
+t.test('saved state is restored after a restart', async (t) => {
   const directory = directoryOf(t)
   const wal = await reopen(directory)
   t.equal(wal.restored.hardState, undefined)
@@ -57,7 +57,7 @@ t.test('what was saved comes back after a restart', async (t) => {
     wal.save({ entries: entriesOf(1, 10) }),
     wal.save({ hardState: hardState(2, 5), entries: entriesOf(8, 12, { term: 2 }) }),
   ])
-  t.equal(wal.stats().records, 1, 'one record for all that waited')
+  t.equal(wal.stats().records, 1, 'concurrent saves share one record')
   await wal.close()
   const again = await reopen(directory)
   t.same(again.restored.hardState, hardState(2, 5))
@@ -65,7 +65,7 @@ t.test('what was saved comes back after a restart', async (t) => {
   await again.close()
 })
 
-t.test('a log of many segments is compacted, and its files are used again', async (t) => {
+t.test('a log with many segments is compacted, and its files are reused', async (t) => {
   const directory = directoryOf(t)
   const wal = await reopen(directory)
   let last = 0
@@ -93,7 +93,7 @@ t.test('a log of many segments is compacted, and its files are used again', asyn
 })
 
 t.test(
-  'old segments go exactly when nothing in them is needed, and the rest is remembered',
+  'a segment is removed exactly when none of its entries is needed, and the hard state is kept',
   async (t) => {
     const directory = directoryOf(t)
     const wal = await reopen(directory)
@@ -124,7 +124,7 @@ t.test(
 )
 
 t.test(
-  'a log that was left at the start of a segment does not write its entries again',
+  'a log that was closed at the start of a segment does not write its entries again',
   async (t) => {
     const directory = directoryOf(t)
     const wal = await reopen(directory)
@@ -142,7 +142,7 @@ t.test(
   },
 )
 
-t.test('an installed snapshot takes the place of the log', async (t) => {
+t.test('an installed snapshot replaces the log', async (t) => {
   const directory = directoryOf(t)
   const wal = await reopen(directory)
   await wal.save({ hardState: hardState(1), entries: entriesOf(1, 10) })
@@ -157,68 +157,74 @@ t.test('an installed snapshot takes the place of the log', async (t) => {
   await again.close()
 })
 
-t.test('a new data key seals all that there is, and the old one opens nothing', async (t) => {
-  const directory = directoryOf(t)
-  const wal = await reopen(directory)
-  await wal.save({ hardState: hardState(1), entries: entriesOf(1, 10) })
-  const both = [makeDataKey(), ...keys] as const
-  await wal.changeKey(both)
-  await wal.save({ entries: entriesOf(11, 12) })
-  t.same(wal.stats().keyIds, [both[0].id])
-  await wal.close()
-  await t.rejects(reopen(directory), { code: 'damaged-data', message: /data key/ })
-  const last = await reopen(directory, { keys: [both[0]] })
-  t.equal(last.restored.entries.length, 12)
-  await last.close()
-})
+t.test(
+  'changing the data key re-encrypts the whole log, so the old key can no longer read it',
+  async (t) => {
+    const directory = directoryOf(t)
+    const wal = await reopen(directory)
+    await wal.save({ hardState: hardState(1), entries: entriesOf(1, 10) })
+    const both = [makeDataKey(), ...keys] as const
+    await wal.changeKey(both)
+    await wal.save({ entries: entriesOf(11, 12) })
+    t.same(wal.stats().keyIds, [both[0].id])
+    await wal.close()
+    await t.rejects(reopen(directory), { code: 'damaged-data', message: /data key/ })
+    const last = await reopen(directory, { keys: [both[0]] })
+    t.equal(last.restored.entries.length, 12)
+    await last.close()
+  },
+)
 
-t.test('a flipped bit is named with its file and offset, or has touched nothing', async (t) => {
-  const directory = directoryOf(t)
-  const wal = await reopen(directory)
-  let last = 0
-  for (let round = 0; round < 20; round++) {
-    await wal.save({ entries: entriesOf(last + 1, last + 5, { bytes: 50_000 }) })
-    last += 5
-  }
-  await wal.save({ hardState: hardState(2), entries: entriesOf(last + 1, last + 2) })
-  const want = digestOf((await closed(wal, directory)).restored)
-  const [older = '', current = ''] = readdirSync(directory).map((name) => `${directory}/${name}`)
-  const whole = readFileSync(current)
-  const sectors = Math.floor(whole.findLastIndex((byte) => byte !== 0) / 512)
-  const places: readonly [what: string, path: string, offset: number, isRefused: boolean][] = [
-    ['checksum of the head of an older segment', older, 1, true],
-    ['generation in the head of an older segment', older, 5, true],
-    ['body of the head of an older segment', older, 20, true],
-    ['first sector of the first record', older, 512 + 5, true],
-    ['length of the first record', older, 512 + 12, true],
-    ['a sector in the middle', older, 2_000_000, true],
-    ['generation of a sector', older, 512 * 3000 + 5, true],
-    ['record number of a sector', older, 512 * 3000 + 8, true],
-    ['head of the current segment', current, 40, true],
-    ['record before the last one', current, 512 * (sectors - 1) + 100, true],
-    ['first sector of the last record', current, 512 * sectors + 14, true],
-    ['last byte of the last record', current, 512 * sectors + 511, true],
-    ['blank sectors behind the end', current, 512 * (sectors + 9) + 7, false],
-  ]
-  for (const [what, path, offset, isRefused] of places) {
-    const good = readFileSync(path)
-    const bad = Buffer.from(good)
-    bad[offset] = (bad[offset] ?? 0) ^ 0x10
-    writeFileSync(path, bad)
-    const opened = await reopen(directory).catch((error: unknown) => error)
-    if (hasCode(opened, 'damaged-data')) {
-      const sector = Math.floor(offset / 512) * 512
-      t.ok(isRefused, `${what}: refused`)
-      t.match(opened.message, `${path}: offset ${sector}: `, what)
-      t.same(readFileSync(path), bad, `${what}: nothing was changed`)
-    } else {
-      t.notOk(isRefused, `${what}: read`)
-      t.equal(digestOf((opened as Wal).restored), want)
-      await (opened as Wal).close()
+t.test(
+  'a flipped bit is reported with its file and offset, unless it affects no data',
+  async (t) => {
+    const directory = directoryOf(t)
+    const wal = await reopen(directory)
+    let last = 0
+    for (let round = 0; round < 20; round++) {
+      await wal.save({ entries: entriesOf(last + 1, last + 5, { bytes: 50_000 }) })
+      last += 5
     }
-    writeFileSync(path, good)
-  }
-})
+    await wal.save({ hardState: hardState(2), entries: entriesOf(last + 1, last + 2) })
+    const want = digestOf((await closed(wal, directory)).restored)
+    const [older = '', current = ''] = readdirSync(directory).map((name) => `${directory}/${name}`)
+    const whole = readFileSync(current)
+    const sectors = Math.floor(whole.findLastIndex((byte) => byte !== 0) / 512)
+    const places: readonly [what: string, path: string, offset: number, isRefused: boolean][] = [
+      ['checksum of the head of an older segment', older, 1, true],
+      ['generation in the head of an older segment', older, 5, true],
+      ['body of the head of an older segment', older, 20, true],
+      ['first sector of the first record', older, 512 + 5, true],
+      ['length of the first record', older, 512 + 12, true],
+      ['a sector in the middle', older, 2_000_000, true],
+      ['generation of a sector', older, 512 * 3000 + 5, true],
+      ['record number of a sector', older, 512 * 3000 + 8, true],
+      ['head of the current segment', current, 40, true],
+      ['record before the last one', current, 512 * (sectors - 1) + 100, true],
+      ['first sector of the last record', current, 512 * sectors + 14, true],
+      ['last byte of the last record', current, 512 * sectors + 511, true],
+      ['blank sectors behind the end', current, 512 * (sectors + 9) + 7, false],
+    ]
+    for (const [what, path, offset, isRefused] of places) {
+      const good = readFileSync(path)
+      const bad = Buffer.from(good)
+      bad[offset] = (bad[offset] ?? 0) ^ 0x10
+      writeFileSync(path, bad)
+      const opened = await reopen(directory).catch((error: unknown) => error)
+      if (hasCode(opened, 'damaged-data')) {
+        const sector = Math.floor(offset / 512) * 512
+        t.ok(isRefused, `${what}: the log is rejected`)
+        t.match(opened.message, `${path}: offset ${sector}: `, what)
+        t.same(readFileSync(path), bad, `${what}: nothing was changed`)
+      } else {
+        t.notOk(isRefused, `${what}: the log is readable`)
+        t.equal(digestOf((opened as Wal).restored), want)
+        await (opened as Wal).close()
+      }
+      writeFileSync(path, good)
+    }
+  },
+)
 
 async function closed(wal: Wal, directory: string): Promise<Wal> {
   await wal.close()
@@ -228,7 +234,7 @@ async function closed(wal: Wal, directory: string): Promise<Wal> {
 }
 
 t.test(
-  'a torn record is blanked out, so that its rest is never mixed with the next one',
+  'a torn record is zeroed, so that its remains cannot mix with the next record',
   async (t) => {
     const directory = directoryOf(t)
     const wal = await reopen(directory)
@@ -254,7 +260,7 @@ t.test(
   },
 )
 
-t.test('a removed segment is missed', async (t) => {
+t.test('a missing segment is detected', async (t) => {
   const directory = directoryOf(t)
   const wal = await reopen(directory)
   for (let round = 0; round < 10; round++) {
@@ -266,7 +272,7 @@ t.test('a removed segment is missed', async (t) => {
   await t.rejects(reopen(directory), { code: 'damaged-data', message: /missing/ })
 })
 
-t.test('a failed sync ends it: said once, never tried again', async (t) => {
+t.test('a failed sync is fatal, is reported once and is never retried', async (t) => {
   const directory = directoryOf(t)
   let syncs = 0
   let fatal = 0
@@ -310,11 +316,11 @@ t.test('a sync that hangs for 3 s leaves the event loop running', async (t) => {
   isStalling = false
   release()
   await Promise.all(saves)
-  t.equal(wal.stats().records, 2, 'what waited shares one record')
+  t.equal(wal.stats().records, 2, 'the queued saves share one record')
   await wal.close()
 })
 
-t.test('kill -9 of a writer loses nothing that it was told was safe', async (t) => {
+t.test('killing a writer with SIGKILL loses no acknowledged write', async (t) => {
   const directory = directoryOf(t)
   const key = Buffer.from(keys[0].key).toString('hex')
   for (let round = 0; round < 20; round++) {
@@ -338,43 +344,47 @@ t.test('kill -9 of a writer loses nothing that it was told was safe', async (t) 
     const wal = await reopen(directory)
     const { entries, compactedTo } = wal.restored
     const last = entries[entries.length - 1]?.index ?? compactedTo
-    t.ok(last >= acknowledged, `round ${round}: ${acknowledged} promised, ${last} there`)
+    t.ok(last >= acknowledged, `round ${round}: ${acknowledged} acknowledged, ${last} restored`)
     t.notMatch(digestOf(wal.restored), /CORRUPT/)
     await wal.close()
   }
 })
 
 const isRoot = process.getuid?.() === 0
-t.test('a full disk is waited for', { skip: isRoot ? false : 'mounting needs root' }, async (t) => {
-  const directory = directoryOf(t)
-  const mount = directory.replace(/\/wal$/, '')
-  execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=9m', 'tmpfs', mount])
-  t.teardown(() => execFileSync('umount', [mount]))
-  const states: boolean[] = []
-  const wal = await reopen(directory, { onSpace: (isFull) => states.push(isFull) })
-  let last = 0
-  let isDone = true
-  // Saves entries until a save stays pending because it is waiting for space.
-  while (isDone) {
-    isDone = false
-    const saving = wal.save({ entries: entriesOf(last + 1, last + 1, { bytes: 250_000 }) })
-    last++
-    await Promise.race([
-      saving.then(() => (isDone = true)),
-      until(() => wal.stats().isFull && last > 30),
-    ])
-  }
-  t.same(states, [true])
-  t.notOk(await wal.retrySpace())
-  const behind = wal.save({ hardState: hardState(5) })
-  execFileSync('mount', ['-o', 'remount,size=30m', mount])
-  t.ok(await wal.retrySpace())
-  await behind
-  t.same(states, [true, false])
-  const { restored } = await closed(wal, directory)
-  t.equal(restored.entries.length, last)
-  t.equal(restored.hardState?.term, 5)
-})
+t.test(
+  'writes wait while the disk is full',
+  { skip: isRoot ? false : 'mounting needs root' },
+  async (t) => {
+    const directory = directoryOf(t)
+    const mount = directory.replace(/\/wal$/, '')
+    execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=9m', 'tmpfs', mount])
+    t.teardown(() => execFileSync('umount', [mount]))
+    const states: boolean[] = []
+    const wal = await reopen(directory, { onSpace: (isFull) => states.push(isFull) })
+    let last = 0
+    let isDone = true
+    // Saves entries until a save stays pending because it is waiting for space.
+    while (isDone) {
+      isDone = false
+      const saving = wal.save({ entries: entriesOf(last + 1, last + 1, { bytes: 250_000 }) })
+      last++
+      await Promise.race([
+        saving.then(() => (isDone = true)),
+        until(() => wal.stats().isFull && last > 30),
+      ])
+    }
+    t.same(states, [true])
+    t.notOk(await wal.retrySpace())
+    const behind = wal.save({ hardState: hardState(5) })
+    execFileSync('mount', ['-o', 'remount,size=30m', mount])
+    t.ok(await wal.retrySpace())
+    await behind
+    t.same(states, [true, false])
+    const { restored } = await closed(wal, directory)
+    t.equal(restored.entries.length, last)
+    t.equal(restored.hardState?.term, 5)
+  },
+)
 
 async function until(condition: () => boolean): Promise<void> {
   const deadline = performance.now() + 10_000
