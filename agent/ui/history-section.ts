@@ -1,4 +1,5 @@
-// The curves of a service or of a node, with what is missing from them and since when they are kept.
+// Renders the charts of a service or node, with the time at which recording began and the nodes
+// whose data is missing.
 
 import { hourMs } from '../../core/base/time.ts'
 import { formatClock } from '../../core/status/wording.ts'
@@ -8,8 +9,8 @@ import { heading, note } from './parts.ts'
 import { type Content, h, type Tree } from './tree.ts'
 import type { View } from './view.ts'
 
-export interface ChartPlan extends Pick<Chart, 'name' | 'now' | 'format' | 'limit'> {
-  /** Undefined: no such chart. */
+export interface ChartPlan extends Pick<Chart, 'name' | 'now' | 'unit' | 'limit'> {
+  /** Selects the chart's time series. The chart is omitted if this returns undefined. */
   readonly pointsOf: (curves: UsageSeries) => Points | undefined
 }
 
@@ -24,13 +25,14 @@ export function historySection(view: View, plan: HistoryPlan): Tree {
   const content =
     history !== undefined && 'value' in history
       ? seriesOf(view, history.value, plan)
-      : [heading('The last 24 hours'), history && note(`No curves: ${history.failure}`)]
+      : [heading('Last 24 hours'), history && note(`Cannot load the charts: ${history.failure}`)]
   return h('section', { key: 'history' }, content)
 }
 
 function seriesOf(view: View, history: History, { charts, bends, aside }: HistoryPlan): Content {
   const { nowMs } = view.clock
-  // By its age: the clock of the node that answers may not be the leader's.
+  // The start of the history is converted to an age, because the clock of the responding node may
+  // differ from the leader's clock.
   const keptMs = history.SinceMs === undefined ? Infinity : history.AtMs - history.SinceMs
   const isYoung = keptMs < hourMs
   const curves = isYoung ? history.Hour : history.Day
@@ -40,23 +42,27 @@ function seriesOf(view: View, history: History, { charts, bends, aside }: Histor
       ? []
       : [chart(view, { ...rest, points, stepMs: curves.StepMs, endMs: nowMs, bends })]
   })
-  const since = Number.isFinite(keptMs) && `kept since ${formatClock(nowMs - keptMs, view.clock)}`
+  const since =
+    Number.isFinite(keptMs) && `recorded since ${formatClock(nowMs - keptMs, view.clock)}`
   return [
     heading(
-      isYoung ? 'The last hour' : 'The last 24 hours',
+      isYoung ? 'Last hour' : 'Last 24 hours',
       drawn.length > 0 && [aside, since].filter(Boolean).join(', '),
     ),
     drawn.length > 0
       ? h('div', { class: 'charts' }, drawn)
-      : note('No curves yet: they begin a minute after a container has started.'),
+      : note('No data yet. Charts appear one minute after a container starts.'),
     history.Missed.length > 0 &&
       note(
-        `Without ${history.Missed.map(({ Name, Reason }) => `${Name} (${Reason})`).join(', ')}.`,
+        `Data is missing from ${history.Missed.map(({ Name, Reason }) => `${Name} (${Reason})`).join(', ')}.`,
       ),
   ]
 }
 
-/** Those events of a service, or of a node, that may have bent its curves. */
+/**
+ * Returns chart markers for the events that may have affected the resource usage of a service or
+ * node.
+ */
 export function bendsOf({ known }: View, kind: 'service' | 'node', name: string): readonly Bend[] {
   return known.events.flatMap(({ atMs, tone, bend, [kind]: whom }) =>
     bend === undefined || whom !== name ? [] : [{ atMs, tone, text: bend }],

@@ -1,12 +1,16 @@
-// The tables of all services, the worst first, and of their published ports.
+// Renders the table of services, with the most severe status first, and the tables of published
+// ports and domains.
 
 import type { PortRow } from '../../core/status/overview.ts'
 import { formatBytes } from '../../core/status/wording.ts'
 import { spark } from './chart.ts'
+import { copyableCommand } from './copy.ts'
 import { colourOf, mark } from './marks.ts'
 import { byId, note, table, usageValue } from './parts.ts'
+import { formatPlace } from './place.ts'
 import type { ServiceStatus } from './status.ts'
 import { type Content, h } from './tree.ts'
+import { formatNextRun, scheduleOf } from './update-status.ts'
 import { answerOf, type View } from './view.ts'
 import { formatPercent, formatRate, shortImage } from './words.ts'
 
@@ -14,8 +18,8 @@ export function serviceTable(view: View): Content {
   const services = [...view.statuses.services.values()]
   if (services.length === 0)
     return note(
-      'No service yet. This makes one: ',
-      h('code', {}, 'agent service create --name NAME IMAGE'),
+      'There are no services yet. To create one, run ',
+      copyableCommand(view, 'agent service create --name NAME IMAGE'),
     )
   const usage = byId(view.known.usage?.Services)
   const trends = byId(answerOf(view.local.trends)?.Services)
@@ -25,8 +29,8 @@ export function serviceTable(view: View): Content {
   }
   return table<ServiceStatus>(
     [
-      { title: 'Service', cell: nameCell },
-      { title: 'Running', class: 'num', cell: runningCell },
+      { title: 'Service', cell: (service) => nameCell(view, service) },
+      { title: 'Running', class: 'num', cell: (service) => runningCell(view, service) },
       {
         title: 'Port',
         class: 'wide',
@@ -53,22 +57,32 @@ export function serviceTable(view: View): Content {
   )
 }
 
-function nameCell({ row, href, tone, word }: ServiceStatus): Content {
+function nameCell(view: View, { row, href, tone, word }: ServiceStatus): Content {
+  const schedule = scheduleOf(view, row.Name)
   return [
     h('a', { href }, h('b', {}, row.Name)),
     word && h('span', { class: colourOf(tone) }, ' ', mark(tone), `\u00a0${word}`),
     h('span', { class: 'sub mono' }, shortImage(row.Image)),
+    schedule &&
+      h(
+        'span',
+        { class: 'sub' },
+        h('span', { class: 'mono' }, schedule.cron),
+        ', ',
+        h('span', { class: 'phrase' }, formatNextRun(schedule, view.clock)),
+      ),
   ]
 }
 
-function runningCell({ row, tone }: ServiceStatus): Content {
+function runningCell(view: View, { row, tone }: ServiceStatus): Content {
+  if (scheduleOf(view, row.Name) !== undefined && row.Running === 0) return 'idle'
   return [
     h(
       'span',
       { class: row.Running < row.Desired && colourOf(tone) },
       `${row.Running}/${row.Desired}`,
     ),
-    row.Completed !== undefined && h('span', { class: 'sub' }, `${row.Completed} done`),
+    row.Completed !== undefined && h('span', { class: 'sub' }, `${row.Completed} completed`),
   ]
 }
 
@@ -76,7 +90,10 @@ function shortPort({ Published, IsHostMode }: PortRow): string {
   return `${IsHostMode ? 'host' : '*'}:${Published || 'any'}`
 }
 
-/** The busiest first. Undefined where no service has a port on every node. */
+/**
+ * Renders the published ports, busiest first. Returns undefined if no service has a port in the
+ * routing mesh.
+ */
 export function portTable(view: View): Content {
   const usage = byId(view.known.usage?.Services)
   const rateOf = ({ row }: ServiceStatus): number | undefined => usage.get(row.ID)?.Connections
@@ -84,7 +101,8 @@ export function portTable(view: View): Content {
     (row.Ports ?? [])
       .filter(({ IsHostMode }) => !IsHostMode)
       .map(({ Published, Protocol }) => `${Published}/${Protocol}`)
-  // By tens, or rows would change places under the finger.
+  // Rows are sorted by the order of magnitude of their rate, so that they rarely move while the
+  // user is about to click.
   const classOf = (service: ServiceStatus): number =>
     Math.floor(Math.log10(1 + (rateOf(service) ?? 0)))
   const open = [...view.statuses.services.values()].filter((service) => portsOf(service).length > 0)
@@ -92,10 +110,10 @@ export function portTable(view: View): Content {
   return table<ServiceStatus>(
     [
       {
-        title: 'On every node',
+        title: 'Port on every node',
         cell: (service) => h('span', { class: 'mono one' }, portsOf(service).join('\n')),
       },
-      { title: 'Leads to', cell: ({ row, href }) => h('a', { href }, row.Name) },
+      { title: 'Service', cell: ({ row, href }) => h('a', { href }, row.Name) },
       {
         title: 'Connections',
         class: 'num',
@@ -103,5 +121,30 @@ export function portTable(view: View): Content {
       },
     ],
     open.sort((a, b) => classOf(b) - classOf(a)),
+  )
+}
+
+/** Renders the domains with the services that they route to. Returns undefined if there are no domains. */
+export function domainTable({ statuses }: View): Content {
+  const routes = [...statuses.services.values()]
+    .flatMap(({ row, href }) =>
+      (row.Hosts ?? []).map((host) => ({
+        row: { ID: `${host} ${row.ID}` },
+        host,
+        name: row.Name,
+        href,
+      })),
+    )
+    .sort((a, b) => a.host.localeCompare(b.host, 'en'))
+  if (routes.length === 0) return undefined
+  return table<(typeof routes)[number]>(
+    [
+      {
+        title: 'Domain',
+        cell: ({ host }) => h('a', { href: formatPlace({ type: 'domains' }) }, host),
+      },
+      { title: 'Service', cell: ({ name, href }) => h('a', { href }, name) },
+    ],
+    routes,
   )
 }

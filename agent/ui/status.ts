@@ -1,15 +1,18 @@
-// Standing: how each task, service and node of an overview is doing, as a tone and a word, and which task is where.
-// The worst task gives a service its tone.
+// Derives a status, consisting of a tone and a short label, for each task, service and node of an
+// overview. It also groups the tasks by node. A service takes the tone of its most severe task.
 
 import type { ConditionKind } from '../../core/status/condition.ts'
-import type {
-  ConditionRow,
-  ConsequenceRow,
-  NodeRow,
-  Overview,
-  ServiceWithTasks,
-  TaskRow,
+import {
+  type ConditionRow,
+  type ConsequenceRow,
+  type NodeRow,
+  type Overview,
+  type ServiceWithTasks,
+  shortId,
+  type TaskRow,
 } from '../../core/status/overview.ts'
+
+import type { UsageSnapshot } from '../../core/usage/usage.ts'
 import { rankOf, type Tone } from './marks.ts'
 import { formatPlace, isPlainName } from './place.ts'
 
@@ -20,7 +23,7 @@ export interface Status {
 
 export interface TaskStatus extends Status {
   readonly row: TaskRow
-  /** "shop_web.3"; of a global service "base_dns". */
+  /** The task's name, such as "shop_web.3", or just the service name for a global service. */
   readonly name: string
   readonly service: ServiceWithTasks
 }
@@ -33,33 +36,42 @@ export interface ServiceStatus extends Status {
 
 export interface NodeStatus {
   readonly row: NodeRow
-  /** What addresses and commands call it: its name, or its id where that is odd or another node's too. */
+  /**
+   * The identifier used in URLs and commands. It is the node's name, or its ID if the name is
+   * ambiguous or contains unusual characters.
+   */
   readonly reference: string
   readonly href: string
-  /** Of the machine, whatever its tasks do. */
+  /** True for a manager that does not respond while the cluster has no leader. */
+  readonly isUnreachable: boolean
+  /** The tone of the node itself, regardless of the state of its tasks. */
   readonly tone: Tone
   readonly tasks: readonly TaskStatus[]
 }
 
 export interface Statuses {
-  /** By id; services with the worst first. */
+  /**
+   * The nodes and services, keyed by ID. Services are ordered with the most severe status first.
+   */
   readonly nodes: ReadonlyMap<string, NodeStatus>
   readonly services: ReadonlyMap<string, ServiceStatus>
-  /** Tasks without a node. */
+  /** The tasks that have not been assigned to a node. */
   readonly unplaced: readonly TaskStatus[]
 }
 
 const serviceWords: Readonly<Partial<Record<ConditionKind, string>>> = {
   'task-fails': 'keeps failing',
   update: 'update paused',
-  port: 'port not open',
-  host: 'not reached by name',
-  certificate: 'certificate wanting',
+  port: 'port unavailable',
+  host: 'domain unreachable',
+  certificate: 'certificate problem',
 }
 
 const well: Status = { tone: 'well', word: '' }
 
-export function statusesOf({ Nodes, Services, Conditions }: Overview): Statuses {
+export function statusesOf(overview: Overview, usage?: Pick<UsageSnapshot, 'Missed'>): Statuses {
+  const { Nodes, Services, Conditions } = overview
+  const unreachable = unreachableManagers(overview, usage)
   const down = new Set(Nodes.filter(({ State }) => State === 'down').map(({ ID }) => ID))
   const failing = new Set(
     Conditions.flatMap(partsOf)
@@ -94,7 +106,8 @@ export function statusesOf({ Nodes, Services, Conditions }: Overview): Statuses 
       row,
       reference,
       href,
-      tone: isMissed(row) ? 'bad' : tone,
+      isUnreachable: unreachable.has(row.ID),
+      tone: isMissed(row) || unreachable.has(row.ID) ? 'bad' : tone,
       tasks: byNode.get(row.ID) ?? [],
     }
   })
@@ -105,7 +118,10 @@ export function statusesOf({ Nodes, Services, Conditions }: Overview): Statuses 
   }
 }
 
-/** Down, and nobody has meant it so. */
+/**
+ * Reports whether a node is down unexpectedly, meaning that it was not drained and has not left the
+ * cluster.
+ */
 function isMissed({ State, Availability, HasLeft }: NodeRow): boolean {
   return State === 'down' && Availability !== 'drain' && HasLeft !== true
 }
@@ -120,8 +136,11 @@ function taskStatus(
   if (State === 'failed' || State === 'rejected' || State === 'orphaned')
     return { tone: 'bad', word: State }
   if (error === undefined) return { tone: 'move', word: State }
-  // Between two tries it waits too, but not for anything that would help.
-  return { tone: keepsFailing && NodeID !== '' ? 'bad' : 'wait', word: State }
+  // A task in a crash loop also waits between restarts, but it counts as failed because waiting
+  // will not fix it.
+  return keepsFailing && NodeID !== ''
+    ? { tone: 'bad', word: 'restarting' }
+    : { tone: 'wait', word: State }
 }
 
 function serviceStatus(
@@ -140,9 +159,9 @@ function serviceStatus(
   const seen: readonly (Status | false | undefined)[] = [
     failed && {
       tone: 'bad',
-      word: failed.word === 'node is down' ? 'on a node that is down' : 'has failed',
+      word: failed.word === 'node is down' ? 'on a node that is down' : 'failed',
     },
-    waiting && { tone: 'wait', word: waiting.row.NodeID === '' ? 'waits for a node' : 'waits' },
+    waiting && { tone: 'wait', word: waiting.row.NodeID === '' ? 'waiting for a node' : 'waiting' },
     state === 'updating' && { tone: 'move', word: 'updating' },
     state === 'rollback_started' && { tone: 'move', word: 'rolling back' },
     has('move') && { tone: 'move', word: 'starting' },
@@ -150,12 +169,12 @@ function serviceStatus(
   return worstFirst([...told, ...seen.filter((each) => typeof each === 'object')])[0] ?? well
 }
 
-/** The cause, and what follows from it. */
+/** Returns a condition followed by its consequences. */
 export function partsOf(condition: ConditionRow): readonly ConsequenceRow[] {
   return [condition, ...condition.Follows]
 }
 
-/** Those of one tone keep their order. */
+/** Sorts items with the most severe tone first. Items with the same tone keep their order. */
 export function worstFirst<T extends { readonly tone: Tone }>(all: readonly T[]): readonly T[] {
   const byTone = [...Map.groupBy(all, ({ tone }) => tone)]
   return byTone.sort(([a], [b]) => rankOf(a) - rankOf(b)).flatMap(([, some]) => some)
@@ -167,4 +186,26 @@ export function findService({ services }: Statuses, name: string): ServiceStatus
 
 export function findNode({ nodes }: Statuses, reference: string): NodeStatus | undefined {
   return nodes.get(reference) ?? [...nodes.values()].find(({ row }) => row.Name === reference)
+}
+
+/**
+ * Returns the IDs of the managers that do not respond while there is no leader. Only a leader can mark
+ * a node as down, so these managers may still be listed as ready.
+ */
+function unreachableManagers(
+  { Cluster, Nodes, Conditions }: Overview,
+  usage: Pick<UsageSnapshot, 'Missed'> | undefined,
+): ReadonlySet<string> {
+  if (Cluster.IsStale !== true) return new Set()
+  const reported = Conditions.flatMap(partsOf).filter(({ Kind }) => Kind === 'managers')
+  const silent = new Set([
+    ...reported.map(({ NodeID }) => NodeID),
+    ...(usage?.Missed ?? []).map(({ ID }) => shortId(ID)),
+  ])
+  const others = Nodes.filter(({ Role, Name }) => Role !== 'worker' && Name !== Cluster.AnsweredBy)
+  return new Set(
+    others
+      .filter(({ ID, State }) => State !== 'down' && (State !== 'ready' || silent.has(ID)))
+      .map(({ ID }) => ID),
+  )
 }

@@ -1,9 +1,10 @@
-// Message: the words of an alert. What has begun is said as `agent status` says it; the rest is said here.
+// Builds the text of alerts. A firing alert uses the sentences of `agent status`, and the other
+// texts are defined here.
 //
-//   edge-3 is down since 02:58. shop_report.1 waits for it: no node meets node.labels.printer==yes
-//   edge-3 is back after 31 min
-//   edge-3 comes and goes
-//   edge-3 was down from 02:10 to 02:31 (not told before: no name server answers)
+//   edge-3 has been down since 02:58. shop_report.1 is pending until edge-3 returns.
+//   edge-3 is up again after 31 min.
+//   edge-3 is flapping (failing and recovering repeatedly).
+//   edge-3 was down from 02:10 to 02:31. (This alert was delayed: REASON.)
 
 import { present } from '../base/assert.ts'
 import type { SecretId } from '../base/id.ts'
@@ -17,35 +18,40 @@ import { formatAge, formatClock, formatHeadline } from '../status/wording.ts'
 import type { View } from '../store/view.ts'
 import { ruleOf } from './rules.ts'
 
-/** Who speaks, and when. */
+/** Identifies the sender of a message and its current time. */
 export interface Sender {
-  /** No other sender has it. */
+  /** An ID that is unique among senders. */
   readonly id: string
   readonly cluster: string
   readonly nowMs: number
   readonly utcOffsetMs: number
 }
 
-/** Of one condition, so that the first of a message always fits with the reason of its being late. */
+/**
+ * The size limit for one condition. It ensures that the first condition of a message fits together
+ * with the reason for a delay.
+ */
 const sentencesBytesMax = 900
 const commandBytesMax = 300
 const titleCharactersMax = 200
-/** A message that is later than this says why. */
+/** A message that is delayed by more than this includes the reason for the delay. */
 const lateMs = minuteMs
 
-/** A condition with what follows from it, and below that the command that helps. */
-export function textOf({ message, follows, command }: Condition): string {
-  const sentences = [message, ...follows.map((each) => each.message)]
+/** Formats a condition with its consequences, followed by the suggested command on a new line. */
+export function textOf({ message, follows, help, command }: Condition): string {
+  // A command needs the advice that explains it.
+  const advice = command === undefined || help === undefined ? [] : [help]
+  const sentences = [message, ...follows.map((each) => each.message), ...advice]
   const text = joinWithin(
     sentences.map((each) => shownText(each, sentencesBytesMax)),
-    { separator: '. ', bytesMax: sentencesBytesMax },
+    { separator: ' ', bytesMax: sentencesBytesMax },
   )
-  // Half a command would be worse than none.
+  // A command that is too long is omitted, because a truncated command could do harm.
   const isWhole = command !== undefined && encodeText(command).length <= commandBytesMax
   return isWhole ? `${text}\n${shownText(command, commandBytesMax)}` : text
 }
 
-/** The message of alerts that have one turn, for one target. */
+/** Builds the message to one target for alerts that share a turn. */
 export function messageOf(
   alerts: readonly Alert[],
   options: {
@@ -63,7 +69,7 @@ export function messageOf(
     const isLate = lateReason !== undefined && (isMissed || sender.nowMs - alert.turnMs > lateMs)
     return {
       title,
-      text: isLate ? text.replace(/$/m, () => ` (not told before: ${lateReason})`) : text,
+      text: isLate ? text.replace(/$/m, () => ` (This alert was delayed: ${lateReason}.)`) : text,
     }
   })
   const state = first.state === 'over' ? 'over' : 'begun'
@@ -79,7 +85,7 @@ export function messageOf(
   }
 }
 
-/** All that is wrong now, or that nothing is: for who tries a target. */
+/** Builds a test alert that lists the current problems, or states that there are none. */
 export function statusMessage({ conditions, moreCount }: Conditions, sender: Sender): AlertMessage {
   const headline = formatHeadline(conditions.length + moreCount)
   const [first] = conditions
@@ -103,14 +109,17 @@ function wordsOf(alert: Alert, view: Pick<View, 'get'>): Words {
   const { state, subject, sinceMs, goneAtMs = alert.turnMs } = alert
   if (state === 'begun') return alert
   if (state === 'flapping') {
-    const title = `${subject} comes and goes`
+    const title = `${subject} is flapping (failing and recovering repeatedly)`
     return { title, text: `${title}. ${alert.text}` }
   }
   const title = `${subject} ${endWords(alert, view)}`
-  return { title, text: `${title} after ${formatAge(goneAtMs - sinceMs)}` }
+  return { title, text: `${title} after ${formatAge(goneAtMs - sinceMs)}.` }
 }
 
-/** A condition also ends when people give up what it is about: then nothing is back. */
+/**
+ * Describes how a condition ended. If the user removed or drained the affected object, the text
+ * must not claim a recovery.
+ */
 function endWords({ kind, nodeId, serviceId }: Alert, view: Pick<View, 'get'>): string {
   if (serviceId !== undefined) {
     if (view.get('service', serviceId) === undefined) return 'was removed'
@@ -119,14 +128,14 @@ function endWords({ kind, nodeId, serviceId }: Alert, view: Pick<View, 'get'>): 
     if (node === undefined || hasLeft(node)) return 'was removed'
     if (node.status.state === 'down' && node.spec.availability === 'drain') return 'was drained'
   }
-  return ruleOf(kind)?.over ?? 'is well again'
+  return ruleOf(kind)?.over ?? 'has recovered'
 }
 
 function missedWords(alert: Alert, sender: Sender): Words {
   const { subject, kind, sinceMs, goneAtMs = alert.turnMs } = alert
-  const title = `${subject} ${ruleOf(kind)?.was ?? 'was in trouble'}`
+  const title = `${subject} ${ruleOf(kind)?.was ?? 'had a problem'}`
   const [from, to] = [sinceMs, goneAtMs].map((atMs) => formatClock(atMs, sender))
-  return { title, text: `${title} from ${from} to ${to}` }
+  return { title, text: `${title} from ${from} to ${to}.` }
 }
 
 function titleAndText(said: readonly Words[]): Words {
@@ -138,7 +147,10 @@ function titleAndText(said: readonly Words[]): Words {
   }
 }
 
-/** As many as fit, and a count of the others. The first is cut if it must be. */
+/**
+ * Joins as many texts as fit, and appends a count of the rest. The first text is truncated if
+ * necessary.
+ */
 function joinWithin(
   [first = '', ...rest]: readonly string[],
   options: { readonly separator: string; readonly bytesMax: number; readonly moreCount?: number },

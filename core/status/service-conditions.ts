@@ -1,5 +1,6 @@
-// Service conditions: tasks that fail or wait, and updates that have paused. Fifty replicas with the same bad image are
-// one thing that is wrong: the first speaks for all, and the others are counted.
+// Finds tasks that are failing or waiting, and updates that are paused. Fifty replicas with the
+// same bad image count as one problem, so the first task is described and the others are only
+// counted.
 
 import { limits } from '../base/limits.ts'
 import { shownText } from '../base/text.ts'
@@ -11,6 +12,7 @@ import type { Service } from '../object/service.ts'
 import { isUp, type Task, type TaskState } from '../object/task.ts'
 import { usageOf } from '../schedule/node-usage.ts'
 import { mayHave } from '../schedule/ranking.ts'
+import { explainVolumes } from '../schedule/volume-waits.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import type { View } from '../store/view.ts'
 import type { Circumstances, Consequence, Found } from './condition.ts'
@@ -24,9 +26,12 @@ import {
   shortName,
   waitOf,
 } from './task-words.ts'
-import { formatCount } from './wording.ts'
+import { asSentence, formatCount } from './wording.ts'
 
-/** One or two failures are what restarts are for. */
+/**
+ * The number of consecutive failures that is reported. Restarts are expected to handle one or two
+ * failures.
+ */
 const failuresMin = 3
 const ownEnds: readonly TaskState[] = ['failed', 'rejected', 'complete']
 
@@ -49,7 +54,10 @@ export function findServiceConditions(view: View, { nowMs }: Circumstances): rea
   })
 }
 
-/** The slots that are to be filled now: of a job those of its present run, of a global service nodes that may have it. */
+/**
+ * Returns the slots that should currently be filled. For a job these belong to its current run, and
+ * for a global service to its eligible nodes.
+ */
 export function presentSlots(view: View, service: Service): readonly TaskSlot[] {
   const { job, spec } = service
   const tasks = view.tasksOfService(service.id)
@@ -62,17 +70,28 @@ export function presentSlots(view: View, service: Service): readonly TaskSlot[] 
   })
 }
 
-/** In how many of these slots the newest spec runs. */
+/** Counts the slots in which a task with the newest spec is running. */
 export function countNew(service: Service, slots: readonly TaskSlot[]): number {
   return slots.filter(({ active }) => active.some((task) => isUp(task) && !isDirty(service, task)))
     .length
+}
+
+/** Counts the slots whose latest task has the newest spec, whether or not that task is running. */
+export function countUpdated(service: Service, slots: readonly TaskSlot[]): number {
+  return slots.filter(({ active, tasks }) => {
+    const latest = active.at(-1) ?? tasks.at(-1)
+    return latest !== undefined && !isDirty(service, latest)
+  }).length
 }
 
 function updatePaused(service: Service, slots: readonly TaskSlot[]): readonly Found[] {
   const { id, spec, updateStatus: status, previousSpec } = service
   if (status?.state !== 'paused' && status?.state !== 'rollback_paused') return []
   const isBack = status.state === 'rollback_paused'
-  const progress = `${countNew(service, slots)} of ${slots.length} tasks are ${isBack ? 'back' : 'new'}`
+  const runningCount = countNew(service, slots)
+  const updatedCount = countUpdated(service, slots)
+  const progress = `${updatedCount} of ${formatCount(slots.length, 'task')} ${updatedCount === 1 ? 'was' : 'were'} ${isBack ? 'rolled back' : 'updated'}`
+  const running = updatedCount === 0 ? '' : ` (${runningCount} running)`
   const mayGoBack = !isBack && status.isWaiting !== true && previousSpec !== undefined
   return [
     {
@@ -81,7 +100,7 @@ function updatePaused(service: Service, slots: readonly TaskSlot[]): readonly Fo
       subject: spec.name,
       serviceId: id,
       title: `${spec.name}: ${isBack ? 'rollback' : 'update'} paused`,
-      message: `${spec.name}: ${oneLine(status.message)}, ${progress}`,
+      message: `${spec.name}: ${asSentence(oneLine(status.message))} ${progress}${running}.`,
       sinceMs: service.updatedAtMs,
       isUrgent: false,
       follows: [],
@@ -91,18 +110,21 @@ function updatePaused(service: Service, slots: readonly TaskSlot[]): readonly Fo
 }
 
 interface Failure {
-  /** The newest of its slot. */
+  /** The newest task of the slot. */
   readonly task: Task
-  /** The last that has ended, unless the cluster keeps no history. */
+  /** The last task that exited. It is undefined if the cluster keeps no task history. */
   readonly ended: Task | undefined
-  /** In a row; undefined: it is not restarted. */
+  /** The number of consecutive failures, or undefined if the task will not be restarted. */
   readonly count: number | undefined
   readonly sinceMs: number
-  /** An older version serves meanwhile. */
+  /** True if a task of an older version is still serving in the slot. */
   readonly isCovered: boolean
 }
 
-/** A task that has failed often is failing until it has run for as long as the restart policy wants it to. */
+/**
+ * Returns the failure of a slot, if any. A task that has failed repeatedly counts as failing until
+ * it has run for `stableMs`.
+ */
 function failureIn({ tasks, active }: TaskSlot, nowMs: number): Failure | undefined {
   const task = active.at(-1) ?? tasks.at(-1)
   if (task === undefined || tasks.some(hasCompleted)) return undefined
@@ -116,7 +138,7 @@ function failureIn({ tasks, active }: TaskSlot, nowMs: number): Failure | undefi
   if (count < failuresMin) return undefined
   if (state === 'running' && nowMs - runningSinceMs >= stableMs) return undefined
   const ended = tasks[tasks.indexOf(task) - 1]
-  // One that is moved takes its slot's count along, however long ago that was.
+  // A task that was moved inherits the failure count of its slot, however old those failures are.
   if (ended !== undefined && !ownEnds.includes(ended.status.state)) return undefined
   const isCovered = active.some((other) => other !== task && isUp(other))
   return { task, ended, count, sinceMs: failingSinceMs ?? task.createdAtMs, isCovered }
@@ -128,7 +150,7 @@ function tasksFail(view: View, service: Service, failures: readonly Failure[]): 
   const { task, ended, count } = first
   const subject = shortName(task)
   const name = `${subject}${placeOf(view, task)}`
-  const how = count === undefined ? 'and is not restarted' : `${count} times`
+  const how = count === undefined ? 'and will not be restarted' : `${count} times`
   const why = ended === undefined ? '' : `: ${oneLine(failureReason(ended))}`
   const head = {
     id: `task-fails:${service.id}`,
@@ -143,7 +165,7 @@ function tasksFail(view: View, service: Service, failures: readonly Failure[]): 
       title: `${name} ${count === undefined ? 'has failed' : 'keeps failing'}`,
       sinceMs: failures.reduce((oldest, { sinceMs }) => Math.min(oldest, sinceMs), Infinity),
       isUrgent: failures.some(({ isCovered }) => !isCovered),
-      follows: others(head, { service, count: failures.length - 1, verb: 'fail' }),
+      follows: others(head, { service, count: failures.length - 1, state: 'failing' }),
       command: remedyOf(service, ended),
       causeIds: isDirty(service, task) ? [] : [`update:${service.id}`],
     },
@@ -156,7 +178,7 @@ function remedyOf({ spec: { name } }: Service, ended: Task | undefined): string 
     return `agent service update --limit-memory ${Math.ceil(limitBytes / 2 ** 19)}M ${name}`
   }
   if (ended?.status.state === 'orphaned') return `agent service update --force ${name}`
-  // What could not even be prepared has no log.
+  // A rejected task never had a container, so it has no logs.
   const isLogged = ended?.status.state !== 'rejected'
   return `agent service ${isLogged ? 'logs --tail 20' : 'ps --no-trunc'} ${name}`
 }
@@ -164,6 +186,17 @@ function remedyOf({ spec: { name } }: Service, ended: Task | undefined): string 
 function waitIn({ active }: TaskSlot): string | undefined {
   const newest = active.at(-1)
   return newest === undefined ? undefined : waitOf(newest)
+}
+
+/**
+ * Returns the reason why a task is waiting. A wait for a volume is explained again, because a
+ * leader of an older version stores advice that starts with the command that abandons the data.
+ */
+function currentWait(view: View, task: Task): string {
+  const stored = waitOf(task) ?? ''
+  if (task.status.state !== 'pending' || !stored.startsWith('waits for ')) return stored
+  const [node] = view.all('node')
+  return (node && explainVolumes(view, node, task)) ?? stored
 }
 
 function tasksWait(
@@ -174,7 +207,7 @@ function tasksWait(
   const tasks = waiting.flatMap(({ active }) => active.slice(-1))
   const [task] = tasks
   if (task === undefined) return []
-  const wait = oneLine(waitOf(task) ?? '')
+  const wait = oneLine(currentWait(view, task))
   const subject = shortName(task)
   const name = `${subject}${placeOf(view, task)}`
   const head = {
@@ -191,11 +224,11 @@ function tasksWait(
     {
       ...head,
       subject,
-      title: `${name} waits`,
+      title: `${name} is pending`,
       message: `${name} ${formatWait(wait)}`,
       sinceMs: tasks.reduce((oldest, { createdAtMs }) => Math.min(oldest, createdAtMs), Infinity),
       isUrgent: waiting.some(({ active }) => !active.some(isUp)),
-      follows: others(head, { service, count: tasks.length - 1, verb: 'wait' }),
+      follows: others(head, { service, count: tasks.length - 1, state: 'pending' }),
       causeIds: [
         ...(node === undefined ? [] : [`node:${node.id}`]),
         ...(other === undefined ? [] : [`task-fails:${other.id}`, `task-waits:${other.id}`]),
@@ -206,33 +239,36 @@ function tasksWait(
   ]
 }
 
-/** True if the node would have the task, were it up. */
+/** Reports whether the node would accept the task if the node were up. */
 function wouldTake(view: View, node: Node, task: Task): boolean {
   if (task.nodeId !== undefined) return false
   const usage = usageOf(view, node)
   return mayHave(view, { ...usage, node: { ...node, status: { state: 'ready' } } }, task)
 }
 
-/** Below "edge-3 is down" the advice need not say so again. */
+/**
+ * Returns the wording for a task that is listed under "edge-3 is down", without repeating that the
+ * node is down.
+ */
 function waitsForNode(node: Node, wait: string): string {
-  if (wait.startsWith('waits for ')) return wait
+  if (wait.startsWith('waits for ')) return formatWait(wait)
   const rest = adviceOf(wait)
     .split('; ')
     .filter((part) => !part.split(', ').includes(`${nodeName(node)} is down`))
-  return `waits for it${rest.length === 0 ? '' : `: ${rest.join('; ')}`}`
+  return `is pending until ${nodeName(node)} returns${rest.length === 0 ? '' : `: ${rest.join('; ')}`}`
 }
 
 function others(
   head: Pick<Consequence, 'id' | 'kind' | 'serviceId'>,
-  { service, count, verb }: { service: Service; count: number; verb: 'fail' | 'wait' },
+  { service, count, state }: { service: Service; count: number; state: 'failing' | 'pending' },
 ): readonly Consequence[] {
   if (count === 0) return []
   const subject = `${formatCount(count, 'more task')} of ${service.spec.name}`
-  const message = `${subject} ${verb}${count === 1 ? 's' : ''}`
+  const message = `${subject} ${count === 1 ? 'is' : 'are'} ${state}.`
   return [{ ...head, id: `${head.id}:others`, subject, message }]
 }
 
-/** Errors come from engines and registries, and may be pages. */
+/** Shortens a text to one line, because errors from engines and registries can be very long. */
 function oneLine(text: string): string {
   return shownText(text, limits.reasonCharactersMax)
 }

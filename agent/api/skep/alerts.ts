@@ -1,5 +1,6 @@
-// POST /skep/alerts/{secret}/tell: this manager sends what is wrong now to one target of alerts, once, so that people
-// can try it. Nothing of that is written down.
+// Serves POST /skep/alerts/{secret}/test (also served as /tell). This manager sends the current
+// problems to one alert target, so that the user can test the target. The test alert is not
+// recorded in the cluster state.
 
 import { statusMessage } from '../../../core/alert/message.ts'
 import { CodedError } from '../../../core/base/error.ts'
@@ -14,13 +15,16 @@ import { param, sendJson } from '../http/request-context.ts'
 import { readView } from '../read-view.ts'
 import { createViewSource } from './overview-source.ts'
 
-/** Throws not-found, failed-precondition (it is no target), unavailable (it has not taken the message). */
+/**
+ * Throws not-found, failed-precondition if the secret is not an alert target, or unavailable if
+ * delivery fails.
+ */
 export async function tellTarget(call: ClusterRequestContext): Promise<void> {
   const { backend, log } = call.api
   const view = await readView(call)
   const { spec } = findSecret(view, param(call))
   if (!isAlertTarget(spec)) {
-    const text = `secret ${spec.name} is no target of alerts: make one with "agent secret create --label ${alertLabel}=ntfy NAME -"`
+    const text = `secret ${spec.name} is not an alert target: create one with "agent secret create --label ${alertLabel}=ntfy NAME -"`
     throw new CodedError('failed-precondition', text)
   }
   const input = createViewSource(backend).examined()
@@ -35,7 +39,10 @@ export async function tellTarget(call: ClusterRequestContext): Promise<void> {
   const fault = await notifier.tell(spec, statusMessage(conditionsOf(input.view, input), sender))
   notifier.close()
   if (fault !== undefined) {
-    throw new CodedError('unavailable', `${spec.name} was not told: ${fault.reason}`)
+    throw new CodedError(
+      'unavailable',
+      `cannot deliver the test alert to ${spec.name}: ${fault.reason}`,
+    )
   }
   sendJson(call, 200, { Name: spec.name })
 }

@@ -1,7 +1,9 @@
-// The metrics of the whole cluster. Only the leader tells them, so a scrape of all managers has each of them once.
+// Produces the cluster-wide metrics. Only the leader exports them, so scraping all managers yields
+// each series once.
 //
-// Their label `instance` is the cluster's id: with `honor_labels` a series is the same whichever manager leads. No label
-// is a task's id, which would make a new series of each restart. docs/metrics.md lists them all.
+// The `instance` label is the cluster ID, so with `honor_labels` a series continues when the leader
+// changes. No label contains a task ID, because every restart would then create a new series.
+// docs/metrics.md lists all metrics.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { certificateStatus } from '../../../core/control/certificate-status.ts'
@@ -19,10 +21,12 @@ import { type Column, type Metric, single, tabulate } from '../../base/metrics.t
 import type { ControlApi } from '../backend.ts'
 import { createViewSource } from './overview-source.ts'
 
-/** Nodes have 5 s to answer, and Prometheus waits for 10. */
+/**
+ * This lies between the 5 s that nodes have to respond and Prometheus's default timeout of 10 s.
+ */
 const countersMsMax = 8_000
 
-/** Nothing on all but the leader, and on one that a majority does not confirm: another may lead by now. */
+/** Returns the cluster metrics only if a quorum confirms that this node is still the leader. */
 export async function leaderMetrics(backend: ControlApi): Promise<readonly Metric[]> {
   const { nodeId } = backend.state()
   const isLeader = (): boolean =>
@@ -67,7 +71,10 @@ export function clusterMetrics(view: View, facts: ClusterFacts): readonly Metric
 
 type NodeLabel = (id: string) => string
 
-/** A node's host name; where two have the same, with their ids: a series that is there twice spoils the scrape. */
+/**
+ * Returns a function that labels nodes by host name. Duplicate names get the node ID appended,
+ * because a duplicate series invalidates the scrape.
+ */
 function nodeLabels(view: View): NodeLabel {
   const labels = new Map<string, string>()
   for (const [name, nodes] of Map.groupBy(view.all('node'), nodeName)) {
@@ -86,25 +93,28 @@ function conditionMetrics({ conditions, moreCount }: Conditions): readonly Metri
       {
         name: 'skep_conditions',
         type: 'gauge',
-        help: 'Things that are wrong, as agent status counts them.',
+        help: 'Number of problems, as counted by agent status.',
       },
       conditions.length + moreCount,
     ),
     {
       name: 'skep_condition',
       type: 'gauge',
-      help: '1 while this is wrong: what agent status lists, with what follows from it.',
+      help: '1 for each problem and consequence that agent status lists.',
       samples: [...distinct.values()].map((labels) => ({ labels, value: 1 })),
     },
   ]
 }
 
-/** What a node or a slot has used. */
+/** Returns the resource usage metrics of a node or a slot. */
 function usageColumns(of: 'node' | 'slot', who: string): readonly Column<Totals>[] {
   const counter = (name: string, help: string) =>
     ({ name: `skep_${of}_${name}_total`, type: 'counter', help }) as const
-  const network = counter('network_bytes', `Bytes that ${who} has received and sent.`)
-  const disk = counter('disk_io_bytes', `Bytes that ${who} has read from disks and written.`)
+  const network = counter(
+    'network_bytes',
+    `Bytes that ${who} has received and sent over the network.`,
+  )
+  const disk = counter('disk_io_bytes', `Bytes that ${who} has read from and written to disks.`)
   return [
     {
       ...counter('cpu_seconds', `CPU time that ${who} has used.`),
@@ -113,7 +123,7 @@ function usageColumns(of: 'node' | 'slot', who: string): readonly Column<Totals>
     {
       name: `skep_${of}_memory_bytes`,
       type: 'gauge',
-      help: `Memory that ${who} uses, without what the kernel would give back.`,
+      help: `Memory that ${who} uses, excluding reclaimable cache.`,
       value: (row) => row.memoryBytes,
     },
     { ...network, labels: { direction: 'in' }, value: (row) => row.receivedBytes },
@@ -129,16 +139,20 @@ function gauge<Row>(name: string, help: string, value: Column<Row>['value']): Co
 
 const machineColumns: readonly Column<NodeCounters>[] = [
   ...usageColumns('node', 'the machine'),
-  gauge('skep_node_cpus', 'Processors of the machine.', (row) => row.cpus),
-  gauge('skep_node_memory_size_bytes', 'Memory of the machine.', (row) => row.memoryTotalBytes),
+  gauge('skep_node_cpus', 'Number of processors of the machine.', (row) => row.cpus),
+  gauge(
+    'skep_node_memory_size_bytes',
+    'Total memory of the machine.',
+    (row) => row.memoryTotalBytes,
+  ),
   gauge(
     'skep_node_disk_used_bytes',
-    'What is in use on the disk of its containers.',
+    'Used space on the disk that stores the containers.',
     (row) => row.diskUsedBytes,
   ),
   gauge(
     'skep_node_disk_size_bytes',
-    'What is in use there, and what is free.',
+    'Used and free space on the disk that stores the containers.',
     (row) => row.diskTotalBytes,
   ),
 ]
@@ -153,8 +167,13 @@ function nodeMetrics(
   const columns: readonly Column<Node>[] = [
     gauge('skep_node_up', '1 while the node is ready.', (row) => +(row.status.state === 'ready')),
     gauge(
+      'skep_node_usage_up',
+      '1 if the node reported its resource usage for this scrape.',
+      ({ id }) => +answered.has(id),
+    ),
+    gauge(
       'skep_node_figures_up',
-      '1 if the node has told this scrape what it and its slots use.',
+      'Former name of skep_node_usage_up.',
       ({ id }) => +answered.has(id),
     ),
   ]
@@ -174,14 +193,18 @@ function nodeMetrics(
 }
 
 const serviceColumns: readonly Column<ServiceCounts>[] = [
-  gauge('skep_service_replicas_desired', 'Tasks that should run.', (row) => row.desired),
-  gauge('skep_service_replicas_running', 'Tasks that run.', (row) => row.running),
+  gauge(
+    'skep_service_replicas_desired',
+    'Number of tasks that should be running.',
+    (row) => row.desired,
+  ),
+  gauge('skep_service_replicas_running', 'Number of running tasks.', (row) => row.running),
 ]
 
 const restartColumn: Column<Task> = {
   name: 'skep_slot_restarts_total',
   type: 'counter',
-  help: 'Times that a task of the slot has ended by itself and was replaced, since its spec last changed.',
+  help: 'Number of times that a task of the slot exited and was replaced since the service was last updated.',
   value: ({ restarts }) => restarts?.count ?? 0,
 }
 
@@ -191,7 +214,8 @@ function serviceMetrics(view: View, labelOf: NodeLabel): readonly Metric[] {
     labels: { service: service.spec.name },
     row: countTasks(view, service),
   }))
-  // Without the node, where the slot is not the node's: its next task may run on another.
+  // Only global services get a node label, because the next task of a replicated slot may run on
+  // another node.
   const slots = services.flatMap((service) =>
     newestTasks(view, service).map((row) => ({
       labels: {
@@ -205,7 +229,7 @@ function serviceMetrics(view: View, labelOf: NodeLabel): readonly Metric[] {
   return [...tabulate(serviceColumns, counts), ...tabulate([restartColumn], slots)]
 }
 
-/** One of each slot that there is. */
+/** Returns the newest task of each slot. */
 function newestTasks(view: View, { id, job }: Service): readonly Task[] {
   const newest = new Map<string, Task>()
   for (const task of view.tasksOfService(id)) {
@@ -229,10 +253,12 @@ function slotMetrics({ slots }: ClusterCounters, labelOf: NodeLabel): readonly M
 function certificateMetrics(view: View, nowMs: number): readonly Metric[] {
   const samples = [...hostsOf(view).keys()].flatMap((host) => {
     const { served, source } = certificateStatus(view, host, nowMs)
-    // A stand-in lasts long, and no browser takes it.
+    // A temporary certificate is omitted, because it has a long validity although browsers do not
+    // trust it.
     if (served === undefined || served.isStandIn) return []
     return [{ labels: { host, source }, value: Math.floor(served.endMs / 1000) }]
   })
-  const help = 'When the certificate ends that nodes serve for the name, in seconds since 1970.'
+  const help =
+    'Expiry of the certificate that is served for the host name, as a Unix time in seconds.'
   return [{ name: 'skep_certificate_expiry_timestamp_seconds', type: 'gauge', help, samples }]
 }

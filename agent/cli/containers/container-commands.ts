@@ -1,4 +1,5 @@
-// The rows of `agent container` in the table of commands: containers of this node, whoever started them.
+// Defines the `agent container` commands. They act on the containers of this node, whether a
+// service or a user started them.
 
 import { atLeast, type CliCommand, exactly, none } from '../command.ts'
 import {
@@ -32,7 +33,10 @@ const stopFlags: readonly Flag[] = [
 ]
 const severalContainers = '[OPTIONS] CONTAINER [CONTAINER...]'
 
-/** They differ by their flags alone. */
+/**
+ * Builds a command such as `stop` or `kill`. These commands differ only in their name, description
+ * and flags.
+ */
 function signalCommand(name: ContainerVerb, row: Pick<CliCommand, 'short' | 'flags'>): CliCommand {
   const usage = row.flags.length === 0 ? 'CONTAINER [CONTAINER...]' : severalContainers
   return {
@@ -74,7 +78,8 @@ export const containerCommands: readonly CliCommand[] = [
     type: 'command',
     name: 'cp',
     usage: '[OPTIONS] CONTAINER:PATH|file|- CONTAINER:PATH|file|-',
-    short: 'Copy files between a container and this machine; - is a tar archive',
+    short:
+      'Copy files between a container and this machine (use "-" for a tar archive on stdin or stdout)',
     arguments: exactly(2),
     flags: [
       {
@@ -89,7 +94,12 @@ export const containerCommands: readonly CliCommand[] = [
         kind: 'bool',
         help: 'Always follow symbol link in SRC_PATH',
       },
-      { name: 'quiet', short: 'q', kind: 'bool', help: 'Do not say what was copied' },
+      {
+        name: 'quiet',
+        short: 'q',
+        kind: 'bool',
+        help: 'Do not print a summary of the copied files',
+      },
     ],
     run: async (context) => (await import('./copy.ts')).copyFiles(context),
   },

@@ -1,26 +1,35 @@
-// Detach keys: a key sequence that leaves a command running instead of reaching it, ctrl-p ctrl-q by
-// default. What may be the beginning of the sequence waits until the next key.
+// Handles the detach keys, a key sequence (ctrl-p ctrl-q by default) that disconnects the CLI and
+// leaves the command running. Input that might start the sequence is held back until the next key
+// arrives.
 
 import { Transform } from 'node:stream'
 import { invalid } from './invalid.ts'
 
 const usual = 'ctrl-p,ctrl-q'
-/** ctrl-@ is 0, ctrl-a is 1, ... */
+/**
+ * The index of a character in this string is its control code: ctrl-@ is 0, ctrl-a is 1, and so on.
+ */
 const controls = '@abcdefghijklmnopqrstuvwxyz[\\]^_'
 
-/** Reads "ctrl-p,ctrl-q" or "a,b"; '' is the usual. Throws invalid-argument. */
+/**
+ * Parses a sequence such as "ctrl-p,ctrl-q" or "a,b". An empty string selects the default. Throws
+ * invalid-argument.
+ */
 export function parseDetachKeys(text: string): readonly number[] {
   return (text === '' ? usual : text).split(',').map((key) => {
     const control = key.startsWith('ctrl-') ? controls.indexOf(key.slice(5)) : -1
     if (control >= 0 && key.length === 6) return control
     if (key.length === 1) return key.charCodeAt(0)
     throw invalid(
-      `invalid detach keys (${text}): ${key} is neither one character nor ctrl- and one of a-z@[\\]^_`,
+      `invalid detach keys (${text}): ${key} must be a single character, or ctrl- followed by one of a-z@[\\]^_`,
     )
   })
 }
 
-/** Passes on what is typed; at the whole sequence it calls the handler, and passes on no more. */
+/**
+ * Returns a stream that forwards input until it sees the whole detach sequence. The stream then
+ * calls `onDetach` and drops all further input.
+ */
 export function withDetachKeys(keys: readonly number[], onDetach: () => void): Transform {
   let matched = 0
   let isOver = false

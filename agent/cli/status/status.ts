@@ -1,4 +1,5 @@
-// status: what is wrong, and what would help. The sentences are the agent's (core/status); here they are laid out.
+// Implements `agent status`, which lists the problems of the cluster and suggests fixes. The agent
+// produces the sentences (core/status), and this file formats them.
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { shownText } from '../../../core/base/text.ts'
@@ -28,17 +29,22 @@ const conditionForm: ListForm = {
     Urgent: 'URGENT',
     Follows: 'FOLLOWS',
     Help: 'HELP',
+    Consequences: 'CONSEQUENCES',
+    Advice: 'ADVICE',
     Command: 'COMMAND',
   },
   table: 'table {{.Kind}}\t{{.Subject}}\t{{.Since}}\t{{.Message}}',
 }
 
-/** A manager waits some seconds for a leader; an agent that takes longer than this hangs. */
+/**
+ * A manager waits a few seconds for a leader. An agent that takes longer than this is considered
+ * hung.
+ */
 const answerMsMax = 20_000
 
 /**
- * Exit code 1 if anything is wrong. `examineMachine` gives the doctor's text for this machine, and is asked where no
- * agent answers.
+ * Prints the status, and returns exit code 1 if there is a problem. If no agent responds,
+ * `examineMachine` provides the doctor's report for this machine.
  */
 export async function showStatus(
   { api, flags, io }: CommandContext,
@@ -51,7 +57,7 @@ export async function showStatus(
       io.stdout.write(await examineMachine())
     }
     if (!hasCode(error, 'not-found')) throw error
-    const text = `what answers at ${api.host} is an older agent, or Docker: upgrade it, or see "agent node ls" and "agent service ls"`
+    const text = `the server at ${api.host} is an older agent or Docker, which does not support this command: upgrade it, or use "agent node ls" and "agent service ls"`
     throw new CodedError('failed-precondition', text, { cause: error })
   })
   if (!isQuiet && format === '') io.stdout.write(formatStatus(overview, io))
@@ -65,7 +71,10 @@ export async function showStatus(
   return overview.Conditions.length === 0 ? 0 : 1
 }
 
-/** The overview without its services. Throws not-found for an older agent, timeout for one that hangs. */
+/**
+ * Fetches the overview without services. Throws not-found for an older agent, and timeout for a
+ * hung agent.
+ */
 async function readConditions(api: ApiClient): Promise<Overview> {
   const signal = AbortSignal.timeout(answerMsMax)
   try {
@@ -76,7 +85,7 @@ async function readConditions(api: ApiClient): Promise<Overview> {
     )
   } catch (error) {
     if (!signal.aborted) throw error
-    const text = `the agent at ${api.host} has not answered in ${answerMsMax / 1000} s: restart it`
+    const text = `the agent at ${api.host} did not respond within ${answerMsMax / 1000} seconds: restart it`
     throw new CodedError('timeout', text, { cause: error })
   }
 }
@@ -92,11 +101,16 @@ function conditionFields(row: ConditionRow): Readonly<Record<string, unknown>> {
     Urgent,
     Follows: Follows.map((each) => each.Message),
     Help,
+    Consequences: Follows.map((each) => each.Message),
+    Advice: Help,
     Command,
   }
 }
 
-/** The headline, each cause with what follows and helps below it, and what only limits a machine. */
+/**
+ * Formats the headline, each problem with its consequences and advice, and a summary of the
+ * doctor's warnings.
+ */
 export function formatStatus(overview: Overview, io: Pick<CliIo, 'env' | 'stdout'>): string {
   const { Cluster, Conditions, MoreConditions, Nodes } = overview
   const headline = formatHeadline(Conditions.length + MoreConditions).toLowerCase()
@@ -109,9 +123,9 @@ export function formatStatus(overview: Overview, io: Pick<CliIo, 'env' | 'stdout
   })
   const blocks = [
     [plain(`${Cluster.Name}: ${headline}`)],
-    [...wrong, ...(MoreConditions === 0 ? [] : [`and ${MoreConditions} more`])],
-    limitLines(Nodes),
-    Cluster.Scope === 'node' && Cluster.Notice !== undefined ? [plain(`(${Cluster.Notice})`)] : [],
+    [...wrong, ...(MoreConditions === 0 ? [] : [`... and ${MoreConditions} more.`])],
+    warningLines(Nodes),
+    Cluster.Scope === 'node' && Cluster.Notice !== undefined ? [plain(Cluster.Notice)] : [],
   ]
   return `${blocks
     .filter((lines) => lines.length > 0)
@@ -119,45 +133,51 @@ export function formatStatus(overview: Overview, io: Pick<CliIo, 'env' | 'stdout
     .join('\n\n')}\n`
 }
 
-/** That a node comes back by itself helps nobody at a terminal. */
+/** Returns the lines below a problem: its consequences, the advice and the suggested command. */
 function below({ Kind, Follows, Help, Command }: ConditionRow): readonly string[] {
-  const lines = [
-    ...Follows.map(({ Message }) => Message),
-    Kind === 'node' ? undefined : Help,
-    Command,
-  ]
+  const consequences = Follows.map(({ Message }) => Message)
+  // The advice that a node rejoins automatically comes first, because a consequence may name a
+  // command that abandons the node's volumes.
+  const lines =
+    Kind === 'node' ? [Help, ...consequences, Command] : [...consequences, Help, Command]
   return lines.filter((line) => line !== undefined)
 }
 
-/** Machines of one make have the same limits, so each is told once. */
-function limitLines(nodes: readonly NodeRow[]): readonly string[] {
-  const all = nodes
-    .filter(({ State }) => State !== 'down')
-    .flatMap(({ Name, Limits = [] }) => Limits.map((limit) => ({ Name, ...limit })))
-  const lines = [...Map.groupBy(all, ({ Text }) => Text)].flatMap(([text, found]) => {
-    const names = found.map(({ Name }) => Name)
-    const shown =
-      names.length > 4
-        ? `${names.slice(0, 3).join(', ')} and ${formatCount(names.length - 3, 'other')}`
-        : names.join(', ')
-    const remedy = found[0]?.Remedy ?? ''
-    return [`  ${shown}: ${text}`, ...(remedy === '' ? [] : [`    ${remedy}`])].map(plain)
-  })
-  return lines.length === 0 ? [] : ['Not wrong, but a limit:', ...lines]
+/**
+ * Summarizes the doctor's warnings in one line, because they do not count as problems and rarely
+ * change.
+ */
+function warningLines(nodes: readonly NodeRow[]): readonly string[] {
+  const names = nodes
+    .filter(({ State, Limits = [] }) => State !== 'down' && Limits.length > 0)
+    .map(({ Name }) => Name)
+  if (names.length === 0) return []
+  const shown =
+    names.length > 4
+      ? `${names.slice(0, 3).join(', ')} and ${formatCount(names.length - 3, 'other')}`
+      : names.join(', ')
+  return [plain(`There are warnings on ${shown}. Run "agent doctor" there to see them.`)]
 }
 
-/** Names of nodes and errors of tasks are others' words, and a terminal obeys some characters. */
+/**
+ * Removes terminal control characters, because node names and task errors come from untrusted
+ * sources.
+ */
 function plain(text: string): string {
   return shownText(text, text.length)
 }
 
-/** For `service ps`, whose column ERROR is cut short: what status says of these services' tasks, on stderr. */
+/**
+ * Prints the problems of these services to stderr. `service ps` uses this because its ERROR column
+ * is truncated.
+ */
 export async function warnOfTasks(
   { api, io }: Pick<CommandContext, 'api' | 'io'>,
   serviceIds: readonly string[],
 ): Promise<void> {
   const { Conditions = [] } = await readConditions(api).catch((error: unknown) => {
-    // An older agent, Docker, or a proxy that lets only lists through: the list is what was asked for.
+    // An older agent, Docker or a restrictive proxy may not serve the overview, which must not make
+    // the listing fail.
     if (error instanceof CodedError) return { Conditions: [] }
     throw error
   })

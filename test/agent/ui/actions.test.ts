@@ -1,4 +1,4 @@
-// When an action has a Run, what it is said to do, and what takes it back.
+// Tests when an action has a Run button, how its effect is described, and how it is undone.
 
 import t from 'tap'
 import { judge } from '../../../agent/ui/actions.ts'
@@ -13,27 +13,40 @@ const global = { service: { Mode: 'global', HasVolume: true } } as const
 
 const cases: readonly (Plan & { name: string; action: Action; want: RegExp })[] = [
   {
-    name: 'more tasks',
+    name: 'scaling up can be run and undone',
     action: scale(4),
     want: /^Run: 2 more tasks .* undo: service scale web=2$/,
   },
-  { name: 'one fewer', action: scale(1), want: /^Run: One task ends/ },
-  { name: 'the last task stays', action: scale(0), want: /^no Run: The last task/ },
+  { name: 'scaling down by one task can be run', action: scale(1), want: /^Run: One task stops/ },
   {
-    name: 'no volume is left by scaling',
+    name: 'scaling to zero has no Run button',
+    action: scale(0),
+    want: /^no Run: This stops the last task/,
+  },
+  {
+    name: 'scaling down a service with volumes has no Run button',
     ...withVolume,
     action: scale(1),
-    want: /^no Run: .*volume behind/,
+    want: /^no Run: The volume of a removed task stays/,
   },
-  { name: 'with volumes there may be more', ...withVolume, action: scale(3), want: /^Run/ },
-  { name: 'somebody else was first', action: scale(2), want: /^no Run: web has 2 tasks already/ },
   {
-    name: 'a service that is gone',
+    name: 'scaling up a service with volumes can be run',
+    ...withVolume,
+    action: scale(3),
+    want: /^Run/,
+  },
+  {
+    name: 'scaling to the current replica count has no Run button',
+    action: scale(2),
+    want: /^no Run: web already has 2 tasks/,
+  },
+  {
+    name: 'an action on a removed service has no Run button',
     action: { type: 'restart', service: 'old' },
-    want: /^no Run: There is no service old/,
+    want: /^no Run: Service old no longer exists/,
   },
   {
-    name: 'a restart is not taken back',
+    name: 'a restart cannot be undone',
     action: { type: 'restart', service: 'web' },
     want: /^Run: .* undo: none$/,
   },
@@ -41,57 +54,61 @@ const cases: readonly (Plan & { name: string; action: Action; want: RegExp })[] 
     name: 'a rollback names its image',
     service: { PreviousImage: 'web:1' },
     action: rollback,
-    want: /^Run: Back to web:1/,
+    want: /^Run: The service will be rolled back to web:1/,
   },
   {
-    name: 'a rollback to no task',
+    name: 'a rollback to zero replicas has no Run button',
     service: { PreviousImage: 'web:1', PreviousReplicas: 0 },
     action: rollback,
-    want: /^no Run: The last task/,
+    want: /^no Run: This stops the last task/,
   },
   {
-    name: 'a rollback that leaves a volume behind',
+    name: 'a rollback that scales down a service with volumes has no Run button',
     service: { PreviousImage: 'web:1', PreviousReplicas: 1, HasVolume: true },
     action: rollback,
-    want: /^no Run: A task that ends leaves its volume/,
+    want: /^no Run: The volume of a removed task stays/,
   },
-  { name: 'a rollback needs a past', action: rollback, want: /^no Run/ },
   {
-    name: 'a drain',
+    name: 'a rollback without a previous version has no Run button',
+    action: rollback,
+    want: /^no Run/,
+  },
+  {
+    name: 'a drain can be run and undone',
     action: drain,
     want: /^Run: 2 tasks move .* undo: node update --availability active n1$/,
   },
   {
-    name: 'a paused node is not made active',
+    name: 'draining a paused node offers no undo, which would activate the node',
     nodes: [{ Availability: 'pause' }],
     action: drain,
     want: /^Run: .* undo: none$/,
   },
   {
-    name: 'no volume is left by a drain',
+    name: 'draining a node that stores the volume of a task has no Run button',
     ...withVolume,
     action: drain,
-    want: /^no Run: web\.1 has its volume here/,
+    want: /^no Run: Draining this node stops web\.1, because its volume is stored here/,
   },
   {
-    name: 'the last node is not drained',
+    name: 'draining the last available node has no Run button',
     nodes: [{}, { State: 'down' }],
     action: drain,
-    want: /^no Run: No other node takes web\.1/,
+    want: /^no Run: Draining this node stops web\.1 and .* no other node/,
   },
   {
-    name: 'a global service has a volume on each node',
+    name: 'the volumes of a global service do not prevent a drain',
     ...global,
     tasks: [{ Slot: 0 }, { Slot: 0, NodeID: 'id-n2' }],
     action: drain,
-    want: /^Run: No task has to move/,
+    want: /^Run: No tasks need to move/,
   },
   {
-    name: 'but its only task stays',
+    name: 'draining the only node of a global service has no Run button',
     ...global,
     tasks: [{ Slot: 0 }],
     action: drain,
-    want: /^no Run: No other node takes web:/,
+    want: /^no Run: Draining this node stops web and .* no other node/,
   },
 ]
 

@@ -1,33 +1,42 @@
-// Small overviews for the tests of the page: a test names only what matters to it.
+// Builds small overviews for the web UI tests, so that each test specifies only the fields that it
+// cares about.
 
 import { type Statuses, statusesOf } from '../../../agent/ui/status.ts'
 import type {
+  ClusterRow,
   ConditionRow,
   NodeRow,
+  Overview,
   ServiceWithTasks,
   TaskRow,
 } from '../../../core/status/overview.ts'
 
 export interface Plan {
-  /** Over those of n1 and n2. */
+  /** Overrides for the nodes n1 and n2. */
   readonly nodes?: readonly Partial<NodeRow>[]
-  /** Over those of `web`. */
+  /** Overrides for the service `web`. */
   readonly service?: Partial<ServiceWithTasks>
-  /** Over those of tasks that run on n1. */
+  /** Overrides for the tasks, which run on n1 by default. */
   readonly tasks?: readonly Partial<TaskRow>[]
+  readonly cluster?: Partial<ClusterRow>
   readonly conditions?: readonly Partial<ConditionRow>[]
 }
 
-export function statusesFor({
+export function statusesFor(plan: Plan): Statuses {
+  return statusesOf(overviewFor(plan))
+}
+
+export function overviewFor({
+  cluster,
   nodes = [],
   service,
   tasks = [{}, {}],
   conditions = [],
-}: Plan): Statuses {
-  return statusesOf({
+}: Plan): Overview {
+  return {
     NowMs: 0,
     MoreConditions: 0,
-    Cluster: { Name: 'berlin', Scope: 'cluster', AnsweredBy: 'n1', UtcOffsetMs: 0 },
+    Cluster: { Name: 'berlin', Scope: 'cluster', AnsweredBy: 'n1', UtcOffsetMs: 0, ...cluster },
     Nodes: ['n1', 'n2'].map((Name, at) => ({
       ID: `id-${Name}`,
       Name,
@@ -71,5 +80,5 @@ export function statusesFor({
       Follows: [],
       ...condition,
     })),
-  })
+  }
 }

@@ -1,5 +1,6 @@
-// Six realistic stacks on a real engine: deployed, updated, rolled back and removed, by our CLI and by
-// docker's through our socket. One image of busybox stands for all that the files name.
+// Deploys, updates, rolls back and removes six realistic stacks on a real engine, with both the
+// agent CLI and the Docker CLI. A single busybox image is tagged with every image name that the
+// files use.
 
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -12,7 +13,7 @@ import { openOneNode, type TaskJson } from '../support/one-node.ts'
 import { normalise, printed } from '../support/transcript.ts'
 
 const directory = join(import.meta.dirname, '../../agent/cli/fixtures/stacks')
-/** What database.yml asks of the environment. */
+/** database.yml requires this environment variable. */
 process.env['DB_NAME'] = 'shop'
 
 const images = [
@@ -21,7 +22,7 @@ const images = [
   ...['prom/node-exporter:v1.8.1', 'eclipse-mosquitto:2', 'edge/serial:2.1'],
 ]
 
-/** Stack -> its files, and how many tasks it has when all is well. */
+/** The files of each stack, and the number of tasks that the stack has when it is healthy. */
 const stacks = {
   web: { files: ['web.yml'], tasks: 5 },
   proxy: { files: ['proxy.yml', 'proxy.lab.yml'], tasks: 3 },
@@ -47,7 +48,7 @@ function deploy(cli: Cli, stack: Stack): Promise<Ended> {
   return cli('stack', 'deploy', '--detach=true', '--resolve-image=never', ...paths, stack)
 }
 
-/** Waits until all tasks of the stack run, or have done their work. */
+/** Waits until all tasks of the stack are running or complete. */
 async function awaitTasks(stack: Stack): Promise<void> {
   const { tasks: count } = stacks[stack]
   const filters = JSON.stringify({ label: [`com.docker.stack.namespace=${stack}`] })
@@ -68,12 +69,12 @@ for (const [name, cli] of [
   ['agent', agent],
   ['docker', docker],
 ] as const) {
-  t.test(`six stacks come up and go by ${name}`, async (t) => {
+  t.test(`the ${name} CLI deploys and removes six stacks`, async (t) => {
     const deployed: Stack[] = []
     for (const stack of Object.keys(stacks) as Stack[]) {
       const ended = await deploy(cli, stack)
       if (/not available in this version/.test(ended.stderr)) {
-        t.comment(`${stack} is left out: ${ended.stderr.trim()}`)
+        t.comment(`${stack} is skipped: ${ended.stderr.trim()}`)
         await cli('stack', 'rm', stack)
         continue
       }
@@ -88,7 +89,7 @@ for (const [name, cli] of [
     }
     const removed = await cli('stack', 'rm', '--detach=false', ...deployed)
     t.equal(removed.code, 0, removed.stderr)
-    await waitFor({ what: 'end of all containers', timeoutMs: 60_000 }, async () => {
+    await waitFor({ what: 'removal of all containers', timeoutMs: 60_000 }, async () => {
       const left = await node.engineMust(
         'ps',
         '-aq',
@@ -100,7 +101,10 @@ for (const [name, cli] of [
   })
 }
 
-/** Both CLIs show the same; one stack of those with most in their lists stands for all. */
+/**
+ * Checks that both CLIs print the same lists. The web stack is used because its lists have the most
+ * entries.
+ */
 async function sameLists(t: Test): Promise<void> {
   for (const verb of ['services', 'ps']) {
     const [ours, theirs] = [await agent('stack', verb, 'web'), await docker('stack', verb, 'web')]
@@ -108,7 +112,7 @@ async function sameLists(t: Test): Promise<void> {
   }
 }
 
-/** A new image comes, and goes again by a rollback. */
+/** Deploys a new image for the web service, and then rolls the service back. */
 async function changeWeb(t: Test): Promise<void> {
   const image = async (): Promise<string> =>
     await node.must(
@@ -131,27 +135,30 @@ async function changeWeb(t: Test): Promise<void> {
   await node.awaitRunning('web_web', { count: 2, image: 'shop/web:1.0' })
 }
 
-t.test('a file of today runs as it says', async (t) => {
-  const made = await mkdtemp(join(tmpdir(), 'skep-today-'))
-  t.teardown(() => rm(made, { recursive: true, force: true }))
-  Object.assign(process.env, { MADE: made, TODAY_TOKEN: 'from outside' })
-  const deployed = await agent('stack', 'deploy', '-c', join(directory, 'today.yaml'))
-  t.equal(deployed.code, 0, deployed.stderr)
-  t.match(deployed.stderr, /left out, as their profiles are not asked for: shell \(debug\)/)
-  await node.awaitRunning('today_web', { count: 1, image: 'shop/web:1.0' })
-  const look = [
-    'grep -E "^(Groups|NoNewPrivs|Seccomp):" /proc/1/status',
-    'stat -c "%a %u %F" /cache /made /dev/zap',
-    'cat /run/secrets/key /motd',
-  ]
-  const { stdout: seen, stderr } = await agent('exec', 'today_web.1', 'sh', '-c', look.join('; '))
-  t.equal(stderr, '')
-  t.match(seen, /^Groups:.*\b4242\b/m)
-  t.match(seen, /^NoNewPrivs:\s+1$/m)
-  t.match(seen, /^Seccomp:\s+0$/m)
-  t.match(seen, /^750 5 directory\n\d+ 0 directory\n\d+ 0 character special file$/m)
-  t.match(seen, /^from outsidehello today$/m)
-  const diff = await agent('stack', 'diff', '-c', join(directory, 'today.yaml'))
-  t.equal(diff.stdout, 'Nothing would change in stack today\n')
-  t.equal((await agent('stack', 'rm', '--detach=false', 'today')).code, 0)
-})
+t.test(
+  'a file with current Compose features runs with the settings that it specifies',
+  async (t) => {
+    const made = await mkdtemp(join(tmpdir(), 'skep-today-'))
+    t.teardown(() => rm(made, { recursive: true, force: true }))
+    Object.assign(process.env, { MADE: made, TODAY_TOKEN: 'from outside' })
+    const deployed = await agent('stack', 'deploy', '-c', join(directory, 'today.yaml'))
+    t.equal(deployed.code, 0, deployed.stderr)
+    t.match(deployed.stderr, /Skipping services whose profiles are not enabled: shell \(debug\)/)
+    await node.awaitRunning('today_web', { count: 1, image: 'shop/web:1.0' })
+    const look = [
+      'grep -E "^(Groups|NoNewPrivs|Seccomp):" /proc/1/status',
+      'stat -c "%a %u %F" /cache /made /dev/zap',
+      'cat /run/secrets/key /motd',
+    ]
+    const { stdout: seen, stderr } = await agent('exec', 'today_web.1', 'sh', '-c', look.join('; '))
+    t.equal(stderr, '')
+    t.match(seen, /^Groups:.*\b4242\b/m)
+    t.match(seen, /^NoNewPrivs:\s+1$/m)
+    t.match(seen, /^Seccomp:\s+0$/m)
+    t.match(seen, /^750 5 directory\n\d+ 0 directory\n\d+ 0 character special file$/m)
+    t.match(seen, /^from outsidehello today$/m)
+    const diff = await agent('stack', 'diff', '-c', join(directory, 'today.yaml'))
+    t.equal(diff.stdout, 'Nothing would change in stack today\n')
+    t.equal((await agent('stack', 'rm', '--detach=false', 'today')).code, 0)
+  },
+)

@@ -1,5 +1,5 @@
-// A socket that tells `agent ui` of a cluster that no test can have: fifty nodes, 5,000 tasks, a day of curves. Its
-// clock is years from the browser's.
+// A fake agent that shows `agent ui` a cluster too large for a real test: up to fifty nodes, 5,000
+// tasks and a day of history. Its clock differs from the browser's clock by years.
 
 import { once } from 'node:events'
 import { createServer, type ServerResponse } from 'node:http'
@@ -13,7 +13,7 @@ import type {
 
 export interface PlayedAgent {
   readonly url: string
-  /** Sends a line of the overview to all who follow it. */
+  /** Sends an overview change to every client that follows the overview. */
   readonly change: (change: Omit<OverviewChange, 'NowMs'>) => void
   readonly close: () => void
 }
@@ -24,7 +24,7 @@ export interface Size {
   readonly replicas: number
 }
 
-/** 03:12:40 where the cluster is. */
+/** The fake agent's current time, which is 03:12:40 in the cluster's time zone. */
 export const playedNowMs = Date.UTC(2020, 10, 12, 2, 12, 40)
 const [minuteMs, hourMs] = [60_000, 3_600_000]
 
@@ -42,6 +42,10 @@ export async function playAgent(socket: string, size: Size): Promise<PlayedAgent
     else if (query.has('history'))
       response.end(line(query.has('service') || query.has('node') ? history : trendsOf(size)))
     else if (pathname.endsWith('/skep/figures')) response.write(line(snapshotOf(size)))
+    else if (pathname.endsWith('/services/app1')) response.end(line(app1))
+    else if (pathname.endsWith('/services')) response.end(line([]))
+    else if (pathname.endsWith('/skep/volumes')) response.end(line({ Volumes: [], Missed: [] }))
+    else if (pathname.endsWith('/skep/hosts')) response.end(line({ Hosts: hosts, Warnings: [] }))
     else if (pathname.endsWith('/_ping')) response.end('OK')
     else response.writeHead(404).end(line({ message: 'page not found' }))
   })
@@ -62,7 +66,10 @@ function numbers(count: number): readonly number[] {
   return Array.from({ length: count }, (_, index) => index + 1)
 }
 
-/** Node n is `n<n>` and edge-<n>, service n is `s<n>` and app<n>. edge-3 is down, and app1 is being updated. */
+/**
+ * Returns the initial overview. Node N has the ID `nN` and the name edge-N, and service N has the
+ * ID `sN` and the name appN. edge-3 is down, and app1 is being updated.
+ */
 export function overviewOf({ nodes, services, replicas }: Size): OverviewChange {
   const up = numbers(nodes).filter((node) => node !== 3)
   const DownSinceMs = playedNowMs - 14 * minuteMs
@@ -127,11 +134,11 @@ export function overviewOf({ nodes, services, replicas }: Size): OverviewChange 
         Subject: 'edge-3',
         NodeID: 'n3',
         Title: 'edge-3 is down',
-        Message: 'edge-3 is down since 02:58',
+        Message: 'edge-3 has been down since 02:58.',
         SinceMs: DownSinceMs,
         Urgent: true,
         Follows: [],
-        Help: 'It comes back by itself, once it has power and a network.',
+        Help: 'The node rejoins automatically when it has power and a network connection.',
       },
     ],
   }
@@ -160,7 +167,7 @@ function snapshotOf({ nodes, services, replicas }: Size): UsageSnapshot {
   }
 }
 
-/** Highest at two thirds of the time, with a hole before. */
+/** Returns time series that have a gap near the start and a peak at two thirds of their length. */
 function seriesOf(count: number, StepMs: number): UsageSeries {
   const hill = (top: number): (number | null)[] =>
     numbers(count).map((at) =>
@@ -217,7 +224,7 @@ const events = [
       name: 'app1.3',
       service: 'app1',
       node: 'edge-3',
-      message: 'app1.3 is lost with edge-3',
+      message: 'app1.3 was lost with edge-3',
       series: 'a',
       count: '1',
     },
@@ -226,4 +233,31 @@ const events = [
   ...rest,
   Actor: { ID: Attributes.name, Attributes },
   timeNano: (playedNowMs - agoMs) * 1e6,
+}))
+
+const app1 = {
+  ID: 's1',
+  Spec: {
+    Name: 'app1',
+    Mode: { Replicated: { Replicas: 3 } },
+    TaskTemplate: { ContainerSpec: { Image: 'registry.local/shop/app:2.4.0' } },
+  },
+}
+
+const hosts = [
+  { name: 'shop.example.com', Source: 'authority', days: 61, Trouble: '' },
+  {
+    name: 'old.example.com',
+    Source: 'secret',
+    days: -2,
+    Trouble: 'secret <b>old</b> has an expired certificate',
+  },
+].map(({ name, Source, days, Trouble }) => ({
+  DisplayName: name,
+  Routes: [{ Path: '/', ServiceName: 'app1', Trouble: '' }],
+  Certificate: {
+    Source,
+    Trouble,
+    NotAfter: new Date(playedNowMs + days * 24 * hourMs).toISOString(),
+  },
 }))
