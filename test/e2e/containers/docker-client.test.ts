@@ -287,7 +287,7 @@ await t.test(
     const tuned = ['--network', 'name=app,driver-opt=a=b']
     t.match(await ask('run', '--rm', ...tuned, 'shell:1', 'true'), {
       code: 0,
-      stderr: /DriverOpts is discarded/,
+      stderr: /DriverOpts is ignored/,
     })
 
     await must('network', 'connect', 'back', 'web')
@@ -356,7 +356,10 @@ await t.test(
     const note = join(directory, 'other')
     writeFileSync(note, 'another')
     for (const path of ['/given', '/etc/hosts']) {
-      t.match((await ask('cp', note, `kept:${path}`)).stderr, `${path} is a mount of the container`)
+      t.match(
+        (await ask('cp', note, `kept:${path}`)).stderr,
+        `${path} is a mount point in the container`,
+      )
     }
     t.equal(await must('exec', 'kept', 'cat', '/given'), 'of the host')
     await must('exec', 'kept', 'sh', '-c', 'mkdir /full && echo > /full/file && ln -s /full /way')
@@ -540,21 +543,21 @@ await t.test('containers are restarted according to their restart policy', async
 
 await t.test('the error for an unsupported feature names the feature', async (t) => {
   const cases: readonly (readonly [readonly string[], RegExp])[] = [
-    [['run', '--pid', 'host', 'shell:1'], /HostConfig.PidMode "host" is not offered/],
+    [['run', '--pid', 'host', 'shell:1'], /HostConfig.PidMode "host" is not supported/],
     [
       ['run', '--rm', '--security-opt', 'apparmor=mine', 'shell:1'],
-      /mine: this host has no AppArmor/,
+      /mine cannot be applied because this host has no AppArmor/,
     ],
-    [['push', 'shell:1'], /pushing images is not offered/],
-    [['commit', 'none'], /making images of containers is not offered/],
-    [['network', 'create', '-d', 'macvlan', 'own'], /network driver macvlan is not offered/],
-    [['network', 'create', '--ipv6', 'own'], /IPv6 on a network of one node is not offered/],
-    [['network', 'create', '--opt', 'a=b', 'own'], /network option a is not offered/],
+    [['push', 'shell:1'], /pushing images is not supported/],
+    [['commit', 'none'], /creating an image from a container is not supported/],
+    [['network', 'create', '-d', 'macvlan', 'own'], /network driver macvlan is not supported/],
+    [['network', 'create', '--ipv6', 'own'], /IPv6 on a local network is not supported/],
+    [['network', 'create', '--opt', 'a=b', 'own'], /network option a is not supported/],
   ]
   for (const [args, words] of cases) t.match((await ask(...args)).stderr, words)
   const context = Buffer.alloc(5_000_000)
   const built = await docker({ host: agent.url, input: context }, 'build', '-')
-  t.match(built.stderr, /building images is not offered.*save and load/)
+  t.match(built.stderr, /building images is not supported.*save and load/)
 })
 
 await t.test('inspect finds an image whose name has a slash', async (t) => {

@@ -399,7 +399,7 @@ t.test('the executor ignores containers that do not belong to its node', async (
   const named = script('true')
   await mustDocker(cli, 'run', '--detach', '--name', taskName(named), shell)
   t.teardown(() => mustDocker(cli, 'rm', '--force', taskName(named)))
-  await t.rejects(mine.prepare(named, soon()), { code: 'conflict', message: /docker rm -f web/ })
+  await t.rejects(mine.prepare(named, soon()), { code: 'conflict', message: /docker rename web/ })
   await other.remove(task.id, soon())
   t.strictSame(events, [{ type: 'connected' }], 'no events are reported for those containers')
 })
@@ -539,7 +539,7 @@ t.test(
     const executor = open(t)
     await t.rejects(executor.prepare(makeTask({ image }), soon()), {
       code: 'not-found',
-      message: `127.0.0.1:5000 wants a login for ${image}, or has no such image: check the name, or agent login 127.0.0.1:5000`,
+      message: `127.0.0.1:5000 requires credentials for ${image}, or has no such image: check the name, or run agent login 127.0.0.1:5000`,
       detail: { pullFailure: /no basic auth credentials|unauthorized/ },
     })
     const tasks = Array.from({ length: 3 }, () => makeTask({ image }, { registryAuth }))

@@ -79,7 +79,10 @@ t.test('with live-restore, containers survive a crash of the engine', async (t) 
   await engine.kill()
   await seen(events, 'connected', 'lost')
   t.match(events[1], { reason: new RegExp(`${engine.socket}|ended|closed|reset`) })
-  await t.rejects(executor.list(soon()), { code: 'unavailable', message: /does not answer/ })
+  await t.rejects(executor.list(soon()), {
+    code: 'unavailable',
+    message: /cannot connect to Docker/,
+  })
   await t.rejects(
     following,
     { code: 'unavailable' },

@@ -155,7 +155,7 @@ await t.test('corrupt data from a registry is rejected, and no image is stored',
   registry.push('web', '1', [{ plain: layer.plain, packed: evil }])
   await t.rejects(
     store.pull(`${registry.host}/web:1`, { signal }),
-    { code: 'damaged-data', message: /unpacks to/ },
+    { code: 'damaged-data', message: /the layer has digest .*, but the image expects/ },
     'the layer does not match the image configuration',
   )
   t.strictSame(store.list(), [])
@@ -355,7 +355,8 @@ await t.test(
     for (const tag of ['wide', 'long']) {
       await t.rejects(store.pull(`${registry.host}/web:${tag}`, { signal }), {
         code: 'disk-full',
-        message: /bytes free, \d+ have to remain .*: make room, with agent image prune --all/,
+        message:
+          /bytes are free, and \d+ must remain .*: free some disk space, .*"agent image prune --all"/,
       })
       await waitFor({ what: 'removal of the partial download', timeoutMs: 10_000 }, () =>
         ['layers', 'partial', 'incoming'].every(

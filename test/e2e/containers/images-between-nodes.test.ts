@@ -173,7 +173,7 @@ await t.test('one registry login applies to all nodes, with or without Docker', 
   await waitFor({ what: 'pull errors on both nodes', timeoutMs: 60_000 }, async () => {
     return (await errors()).length === 2
   })
-  const cause = `"${name} wants a login for ${image}, or has no such image: check the name, or agent login ${name}"`
+  const cause = `"${name} requires credentials for ${image}, or has no such image: check the name, or run agent login ${name}"`
   t.strictSame(
     await errors(),
     [withDocker, bare[0]].map(({ host }) => `${host.name} ${cause}`),
@@ -182,7 +182,7 @@ await t.test('one registry login applies to all nodes, with or without Docker', 
   const logIn = ['login', '--username', 'bee', '--password-stdin', name]
   const wrong = await cluster.cliWith('wax', ...logIn)
   t.equal(wrong.code, 1)
-  t.match(wrong.stderr, `${name} refuses the login of bee: check user and password`)
+  t.match(wrong.stderr, `${name} rejected the credentials of bee: check the user name and password`)
   t.notMatch(await cluster.mustCli('login', '--ls'), 'bee')
   t.match(await cluster.cliWith('honey\n', ...logIn), { code: 0, stdout: /^Login Succeeded/ })
   t.match(await cluster.mustCli('login', '--ls'), /127\.0\.0\.1:5000 +bee +/)

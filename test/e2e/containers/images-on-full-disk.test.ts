@@ -52,7 +52,7 @@ for (const [what, path] of Object.entries({ unpacked: packed, 'put on the disk':
     t.equal(code, 1)
     t.match(
       stderr,
-      /no room on the disk of .*: \d+ bytes free, .*make room, with agent image prune --all/,
+      /not enough disk space in .*: \d+ bytes are free, .*free some disk space, .*"agent image prune --all"/,
     )
     await waitFor(
       {

@@ -455,7 +455,7 @@ t.test(
     t.teardown(() => next.close())
     t.match(await next.executor.wait(ends.id, soon()), { exitCode: 8 })
     t.match(await next.executor.wait(dies.id, soon()), { exitCode: 137, error: /killed/ })
-    const anew = { exitCode: 255, error: 'this machine was started anew' }
+    const anew = { exitCode: 255, error: 'this machine was rebooted' }
     t.match(await next.executor.wait(old.id, soon()), anew)
     const [found] = (await next.executor.list(soon())).filter(({ taskId }) => taskId === runs.id)
     t.match(found, { state: 'running' })

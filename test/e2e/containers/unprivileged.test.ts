@@ -63,7 +63,10 @@ ${agent} service create --name web ${web}`
   t.equal(ended.code, 0, ended.stderr)
   t.match(ended.stdout, / 00 00\n/)
   t.match(ended.stdout, '/dev/pts/0')
-  t.match(ended.stdout, 'SYS_TIME: this machine has not got it itself')
+  t.match(
+    ended.stdout,
+    'SYS_TIME cannot be given to a container because the agent does not have it',
+  )
   t.match(ended.stdout, /^1000$/m)
   t.match(ended.stdout, /verify: Service \w+ converged/)
 })

@@ -137,15 +137,15 @@ t.test('a name with incorrect DNS records gets an explanation of the problem', a
   const [absent, wrong, old] = await Promise.all(misled.map((name) => settled(name)))
   t.equal(
     absent?.Trouble,
-    'new.example has no address in DNS: let it lead to a node (10.99.0.11, 10.99.0.12, 10.99.0.13)',
+    'new.example has no address in DNS: add a record that points to a node (10.99.0.11, 10.99.0.12, 10.99.0.13)',
   )
   t.equal(
     wrong?.Trouble,
-    'wrong.example leads to 10.99.0.15, no node of this cluster, which answered 404: correct it, or forward ports 80 and 443 from there',
+    'wrong.example resolves to 10.99.0.15, which is not a node of this cluster and responded with status 404: correct the address, or forward ports 80 and 443 from there',
   )
   t.equal(
     old?.Trouble,
-    'old.example has also fd99::15, no node of this cluster, and authorities ask there first: correct or remove the AAAA record',
+    'old.example also resolves to fd99::15, which is not a node of this cluster, and certificate authorities try IPv6 first: correct or remove the AAAA record',
   )
   t.match(wrong?.Failure?.Detail, 'returned 404', "the detail is the ACME server's own message")
   const root = fileOf('cluster.pem', await cluster.must(0, 'host', 'ca'))
@@ -192,7 +192,7 @@ t.test(
   'private names and addresses use the internal CA without contacting the ACME server',
   async (t) => {
     await create('panel', `panel.lan,${worker.address}`, '--detach')
-    t.match((await settled('panel.lan')).Status, /^of this cluster, until/)
+    t.match((await settled('panel.lan')).Status, /^from the internal CA, until/)
     const root = fileOf('cluster.pem', await cluster.must(1, 'host', 'ca'))
     t.same(await visitAll('panel.lan', root), everywhere)
     t.match(await visit(worker.address, { node: cluster.agent(3), root }), 'ddd-web')
@@ -322,7 +322,7 @@ t.test('a rate limit is reported with the time at which it expires', async (t) =
   await create('late', 'late.example', '--detach')
   t.match(
     (await settled('late.example')).Trouble,
-    /^10\.99\.0\.1 gives no more for late\.example until \d{4}-\d\d-\d\d \d\d:\d\d UTC \(0 certificates in 7 days\); nothing to do$/,
+    /^10\.99\.0\.1 has rate-limited late\.example until \d{4}-\d\d-\d\d \d\d:\d\d UTC \(0 certificates in 7 days\); the order is retried automatically$/,
   )
 })
 
@@ -334,7 +334,7 @@ t.test(
     await cluster.must(0, 'host', 'retry', 'hardy.example')
     t.match(
       (await settled('hardy.example', ({ Trouble }) => Trouble !== '')).Trouble,
-      /^the clock of n\d is 3 days behind that of 10\.99\.0\.1: set it; the certificate is good until/,
+      /^the clock of n\d is 3 days behind that of 10\.99\.0\.1: correct the system time; the certificate is valid until/,
     )
     t.equal(small.count('new-order'), ordersBefore)
   },
@@ -348,7 +348,7 @@ t.test('the managers take turns trying an unreachable ACME server', async (t) =>
   }
   t.match(
     (await settled('shop.example')).Trouble,
-    /^no manager reaches 10\.99\.0\.1 \(n\d: connection refused, n\d: connection refused\); the certificate is good until \d{4}-\d\d-\d\d$/,
+    /^no manager can reach 10\.99\.0\.1 \(n\d: connection refused, n\d: connection refused\); the certificate is valid until \d{4}-\d\d-\d\d$/,
   )
   t.same(await visitAll('shop.example', smallRoot), everywhere)
 })

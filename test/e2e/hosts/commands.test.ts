@@ -47,7 +47,10 @@ t.test(
       ...['--name', 'shop', '--label', 'skep.host=shop.example', image],
     )
     t.equal(code, 0)
-    t.match(stderr, /^certificates come from 10\.99\.0\.1, .* accepts its terms of service/)
+    t.match(
+      stderr,
+      /^Certificates will be requested from 10\.99\.0\.1, .* accepts its terms of service/,
+    )
     await waitFor({ what: 'certificate', timeoutMs: 120_000 }, async () =>
       /^shop\.example +shop:8080 +until /m.test(await agent.mustCli('host', 'ls')),
     )
@@ -63,7 +66,7 @@ t.test('a warning reports that another program uses port 443 until the port is f
   await agent.start()
   t.match(
     await awaitWarnings('host ls', (text) => text.includes('443')),
-    /^WARNING: node n1: port 443\/tcp is taken by another program/,
+    /^WARNING: node n1: port 443\/tcp is in use by another program/,
   )
   const { stderr } = await agent.cli('service', 'ps', 'shop')
   t.match(stderr, /^WARNING: node n1, service shop: .*443.*\n$/)
@@ -77,14 +80,14 @@ t.test('info reports ports 80 and 443 if the firewall has no rule for them', asy
   await host.run(['nft', `table inet filter { ${chain}; }`])
   const { stderr } = await agent.cli('info')
   await host.run(['nft', 'delete table inet filter'])
-  t.same(stderr.match(/(?<=firewall names port )\d+/g), ['443'])
+  t.same(stderr.match(/(?<=firewall has no rule that allows port )\d+/g), ['443'])
 })
 
 t.test('a locked manager reports that it does not serve HTTPS', async (t) => {
   await agent.mustCli('swarm', 'update', '--autolock=true')
   const key = await agent.mustCli('swarm', 'unlock-key', '-q')
   await agent.restart()
-  t.match((await agent.cli('info')).stderr, 'is locked, and serves no HTTPS for shop.example')
+  t.match((await agent.cli('info')).stderr, 'is locked, so it cannot serve HTTPS for shop.example')
   t.match(await agent.cli('host', 'ls'), { code: 1, stderr: /needs to be unlocked/ })
   t.has(await agent.cliWith(key, 'unlock'), { code: 0 })
   await awaitWarnings('info', (text) => !text.includes('HTTPS'))
@@ -103,7 +106,7 @@ t.test(
       const [program = '', ...words] = [...agentCommand(), '--host', old.url]
       for (const line of ['host ls', 'swarm init --acme off']) {
         const ended = await run(program, [...words, ...line.split(' ')], { timeoutMs: 120_000 })
-        t.match(ended, { code: 1, stderr: /knows no host names: upgrade it/ }, line)
+        t.match(ended, { code: 1, stderr: /too old to support host names: upgrade it/ }, line)
       }
       await old.stop()
       old.wipe()

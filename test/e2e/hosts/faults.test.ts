@@ -221,7 +221,7 @@ eachWay('a request that its task aborted is retried only if a retry is safe', as
   deaths = 0
   t.match(await web.ask(`${url}die`), {
     status: 502,
-    text: /a task of service shop gave no answer/,
+    text: /a task of service shop did not send a valid HTTP response/,
   })
   t.equal(deaths, 2)
 })
@@ -365,7 +365,7 @@ t.test('a body transfer times out only when it is idle', async (t) => {
   const trickle = setInterval(() => client.send('1\r\nx\r\n'), 50)
   t.teardown(() => clearInterval(trickle))
   for (const path of ['a', 'b'])
-    t.match(await web.ask(url + path), { status: 504, text: /silent for too long/ })
+    t.match(await web.ask(url + path), { status: 504, text: /did not respond in time/ })
   t.same(asked.toSorted(), ['/a', '/b', '/upload'], 'the requests are not retried')
   t.notOk(client.hasEnded, 'the upload is still open after twice the timeout')
   clearInterval(trickle)

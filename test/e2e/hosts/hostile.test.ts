@@ -158,7 +158,10 @@ t.test('client-connections-max limits the connections from one address', async (
   await web.serve(shop([await echoTask(t, 'one')], { clientConnectionsMax: 2 }))
   const first = await new RawClient(t, web.ports.http).send(get() + get()).hear(/ 200 .* 200 /s)
   await new RawClient(t, web.ports.http).send(get()).hear(/ 200 /)
-  t.match(await web.ask('https://shop.test/'), { status: 429, text: /takes 2 connections/ })
+  t.match(await web.ask('https://shop.test/'), {
+    status: 429,
+    text: /allows at most 2 connections/,
+  })
   t.equal((await web.ask('https://shop.test/', { from: '127.0.0.2' })).status, 200)
   first.socket.resetAndDestroy()
   await until('its place is free', async () => (await web.ask('http://shop.test/')).status === 200)

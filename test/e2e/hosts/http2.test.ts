@@ -78,7 +78,7 @@ t.test('curl prints a response that arrives before its upload has finished', asy
   const place = ['--connect-to', `::127.0.0.1:${web.ports.https}`, 'https://shop.test/']
   const words = ['-sSk', '--noproxy', '*', '--http2', '-H', 'Host: other.test', '-T', '/dev/zero']
   const ended = await run('curl', [...words, ...place], { timeoutMs: 60_000 })
-  t.match(ended.stdout + ended.stderr, /^no service of this cluster has the name other.test/)
+  t.match(ended.stdout + ended.stderr, /^no service in this cluster has the host name other.test/)
 })
 
 t.test('a request that is invalid in HTTP/1.1 is also rejected over HTTP/2', async (t) => {

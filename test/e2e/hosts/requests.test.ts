@@ -66,7 +66,10 @@ t.test('requests are routed by host name and path, with and without TLS', async 
       t.equal(`${task} ${url}`, want, `${scheme}://${place}`)
     }
   }
-  t.match(await web.ask('http://other.test/'), { status: 404, text: /has the name other\.test/ })
+  t.match(await web.ask('http://other.test/'), {
+    status: 404,
+    text: /has the host name other\.test/,
+  })
   t.match(
     await web.ask('http://a.b.shop.test/'),
     { status: 404 },
@@ -648,7 +651,7 @@ t.test('a port that another program uses is reported, and is bound once it is fr
       port: web.ports.http,
       serviceName: 'shop',
       state: 'failed',
-      reason: /another program.*stop it;/,
+      reason: /another program.*stop that program;/,
     },
     { port: web.ports.https, serviceName: 'shop', state: 'listening' },
   ])
@@ -656,5 +659,5 @@ t.test('a port that another program uses is reported, and is bound once it is fr
   await until('it listens', () => web.ingress.status()[0]?.state === 'listening')
   t.equal((await web.ask('http://shop.test/')).status, 200)
   const mixedUp = await new RawClient(t, web.ports.https).send(get()).ended()
-  t.match(mixedUp.text, /^HTTP\/1.1 400 .*this port speaks HTTPS/s)
+  t.match(mixedUp.text, /^HTTP\/1.1 400 .*this port serves HTTPS/s)
 })

@@ -96,9 +96,11 @@ await t.test(
       Promise.all([0, 1, 2].map((at) => cluster.containers(at)))
     const before = await containers()
     await change('--label-add', 'skep.host=shop.lan')
-    await awaitListed(/shop:3000 +of this cluster/)
+    await awaitListed(/shop:3000 +from the internal CA/)
     writeFileSync(root, await cluster.must(0, 'host', 'ca'))
-    await awaitListed(/tasks of shop on n3 get no requests for shop.lan: upgrade the agent there/)
+    await awaitListed(
+      /tasks of shop on n3 receive no requests for shop.lan: upgrade the agent on those nodes/,
+    )
     for (const place of [0, 1]) await awaitPages(place, ['n1 3000', 'n2 3000'])
     t.same(await containers(), before)
   },
@@ -116,7 +118,9 @@ await t.test('a warning is shown if the port of a service cannot be determined',
   await run('127.0.0.1:3000')
   await awaitListed(/shop listens on 3000 only at localhost/)
   await run('3000', '9229')
-  await awaitListed(/shop listens on 3000 and 9229: say which, as in skep.host=shop.lan:3000/)
+  await awaitListed(
+    /shop listens on 3000 and 9229: specify which port to use, as in skep.host=shop.lan:3000/,
+  )
   await run('8080')
   await awaitPages(0, ['n1 8080', 'n2 8080'])
   t.match(await cluster.cli(0, 'host', 'ls'), { stdout: /shop:8080/, stderr: /^$/ })
@@ -129,7 +133,7 @@ await t.test(
     const key = await cluster.must(0, 'swarm', 'unlock-key', '-q')
     await cluster.put(0, 'present')
     const { stdout, stderr } = await cluster.cli(0, 'info')
-    t.match(stdout + stderr, 'is locked, and serves no HTTPS for shop.lan')
+    t.match(stdout + stderr, 'is locked, so it cannot serve HTTPS for shop.lan')
     await checkClosed(t, 0)
     await awaitPages(1, ['n2 8080'])
     t.match(await cluster.agent(0).cliWith(key, 'swarm', 'unlock'), { code: 0 })

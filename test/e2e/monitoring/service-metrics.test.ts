@@ -61,7 +61,7 @@ async function awaitUsage(
   } finally {
     call.destroy()
   }
-  throw new Error(`no figures for which ${isWanted}: ${last}`)
+  throw new Error(`no snapshot satisfies ${isWanted}: ${last}`)
 }
 
 const serviceIn = ({ Services }: UsageSnapshot, name: string) =>
@@ -172,7 +172,7 @@ t.test('a worker reports only its own metrics', async (t) => {
     Tasks: { length: 1 },
   })
   const other = await worker.request({ path: '/skep/figures?history=true&node=n1' })
-  t.match(other, { status: 404, body: /knows of itself alone/ })
+  t.match(other, { status: 404, body: /knows only its own usage/ })
 })
 
 t.test('invalid queries are rejected', async (t) => {
@@ -180,9 +180,9 @@ t.test('invalid queries are rejected', async (t) => {
     ['follow=perhaps', 400, /invalid value for follow: perhaps/],
     ['service=nobody', 404, /service nobody not found/],
     ['history=true&node=nowhere', 404, /node nowhere not found/],
-    ['node=n1', 400, /node= is for history=true/],
-    ['history=true&follow=true', 400, /neither follow nor tasks/],
-    ['history=true&node=n1&service=web', 400, /one service or one node, 2 are named/],
+    ['node=n1', 400, /node= requires history=true/],
+    ['history=true&follow=true', 400, /cannot be combined with follow or tasks/],
+    ['history=true&node=n1&service=web', 400, /only one service or node, but 2 were given/],
   ] as const
   for (const [query, status, body] of wrong) {
     t.match(await manager.request({ path: `/skep/figures?${query}` }), { status, body }, query)
@@ -272,7 +272,7 @@ t.test(
     )
     t.match(await manager.cli('--host', old.url, 'top'), {
       code: 1,
-      stderr: /tells no figures: upgrade it/,
+      stderr: /too old to report resource usage: upgrade it/,
     })
     await old.mustCli('swarm', 'leave')
     await awaitUsage('', ({ Missed }) => Missed.length === 0)
@@ -287,7 +287,10 @@ t.test('a disconnected node is reported as missing until it reconnects', async (
   t.match(lost, { Nodes: { length: 1 }, Missed: [{ Name: 'n2' }] })
   t.match(await get<History>('history=true&service=web'), { Missed: [{ Name: 'n2' }] })
   const top = await manager.cli('top', '--format', '{{.Name}}')
-  t.match(top, { code: 0, stderr: 'WARNING: the figures of n2 are missing: the node is down' })
+  t.match(top, {
+    code: 0,
+    stderr: 'WARNING: Resource usage is not available for n2: the node is down',
+  })
   lab.host(1).repair()
   await awaitUsage('', ({ Nodes }) => Nodes.length === 2)
   t.match(await get<History>('history=true&node=n2'), {
@@ -304,7 +307,7 @@ t.test(
     const { Missed } = await get<History>('history=true&service=burner').finally(() =>
       worker.resume(),
     )
-    t.match(Missed, [{ Name: 'n2', Reason: /^no answer for 5 s$|down/ }])
+    t.match(Missed, [{ Name: 'n2', Reason: /^no response for 5 seconds$|down/ }])
   },
 )
 

@@ -242,11 +242,14 @@ t.test('a container with an unresponsive resolver does not starve other containe
   const oldest = ask('greedy')
   const asking = ['greedy', 'greedy', 'greedy', 'greedy', 'greedy'].map(ask)
   const ended = Promise.allSettled([oldest, ...asking])
-  await t.rejects(ask('greedy'), { code: 'resource-exhausted', message: /this container has 6/ })
+  await t.rejects(ask('greedy'), {
+    code: 'resource-exhausted',
+    message: /this container has reached its limit of 6 /,
+  })
   const modest = ['second', 'third', 'third'].map(ask)
   const stayed = Promise.allSettled(modest)
   t.equal(own.asked, 8)
-  await t.rejects(oldest, { code: 'resource-exhausted', message: /8 DNS questions/ })
+  await t.rejects(oldest, { code: 'resource-exhausted', message: /limit of 8 pending DNS queries/ })
   const how = { ...byUdp, asker: 'fourth', resolvers: [good] }
   t.same(lasts(await own.ask(query('a.example'), how)), [7])
   own.close()

@@ -201,7 +201,7 @@ t.test(
     // The MTU is below 1500, as on a PPPoE link or in most clouds.
     execFileSync('ip', ['link', 'set', 'eth0', 'mtu', '1400'])
     execFileSync('ip', ['route', 'add', 'default', 'via', '10.9.1.2'])
-    await awaitRepaired('table skep-forward', '1 ports of bridges')
+    await awaitRepaired('table skep-forward', '1 bridge ports')
     const client = await runToEnd(executor, script('cat /sys/class/net/eth0/mtu'))
     t.equal(
       client.output,
@@ -214,7 +214,7 @@ t.test(
     for (const words of ['-P FORWARD DROP', '-F FORWARD']) {
       repaired.length = 0
       execFileSync('iptables', words.split(' '))
-      await awaitRepaired("the way through another program's firewall")
+      await awaitRepaired("forwarding rules in another program's firewall")
     }
     const shown = execFileSync('iptables', ['-S', 'FORWARD'], { encoding: 'utf8' })
     t.match(shown, /-A FORWARD -i skep0 .*-j ACCEPT/, 'iptables can still read its table')

@@ -420,26 +420,26 @@ const violations: readonly {
     records: [[frameOf(frame.data, 1, Buffer.alloc(10), 11)]],
     want: 'a frame of 11 bytes in a shorter record',
   },
-  { name: 'half a frame', records: [[Buffer.alloc(7)]], want: 'half a frame' },
+  { name: 'an incomplete frame', records: [[Buffer.alloc(7)]], want: 'sent an incomplete frame' },
   {
     name: 'a stream that is open already',
     records: [[frameOf(frame.open, 1, target)], [frameOf(frame.open, 1, target)]],
-    want: 'opens stream 1 twice',
+    want: 'opened stream 1 twice',
   },
   {
     name: 'a stream with the id of a flow',
     records: [[frameOf(frame.openFlow, 1, target)], [frameOf(frame.open, 1, target)]],
-    want: 'opens stream 1 twice',
+    want: 'opened stream 1 twice',
   },
   {
     name: "a stream ID from the other side's range",
     records: [[frameOf(frame.open, 2, target)]],
-    want: 'opens stream 2, not its own',
+    want: 'opened stream 2, an ID that it may not use',
   },
   {
     name: 'an invalid client address',
     records: [[frameOf(frame.open, 1, Buffer.from('task 80 1.1.1.1.1.1.1.1.1.1 80'))]],
-    want: 'an unknown form',
+    want: 'an unknown format',
   },
 ]
 
@@ -454,10 +454,10 @@ for (const { name, records, want } of violations) {
 t.test('the tunnel closes when a record is too long or cannot be decrypted', async (t) => {
   const long = await openRogue(t)
   long.sendRaw(Buffer.from([0, 1, 0, 1]))
-  t.match(await long.end(), { message: 'a record of 65537 bytes' })
+  t.match(await long.end(), { message: 'an oversized record of 65537 bytes' })
   const changed = await openRogue(t)
   changed.sendRaw(Buffer.concat([Buffer.from([0, 0, 0, 8]), Buffer.alloc(24)]))
-  t.match(await changed.end(), { message: 'does not decrypt' })
+  t.match(await changed.end(), { message: 'cannot be decrypted' })
 })
 
 t.test('random frames in random order do not break the node', async (t) => {
@@ -500,7 +500,7 @@ t.test('a stream that exceeds its flow control credit closes the tunnel', async 
     for (let count = 0; count < 8; count++) tunnels[0].write(frame.data, 1, piece)
     return ends.length > 0
   })
-  t.ok(ends.some((error) => error?.message.includes('bytes of its window')))
+  t.ok(ends.some((error) => error?.message.includes('sent more than its window')))
 })
 
 t.test('UDP flows are opened only to a peer whose hello announces support for them', async (t) => {

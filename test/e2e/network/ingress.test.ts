@@ -297,7 +297,7 @@ t.test('a port that another program uses is reported, and is bound once it is fr
   const ingress = open(t)
   ingress.setTable([row(port, backend('a', await serve(t, echo)))])
   await until('it has failed', () => ingress.status()[0]?.state === 'failed')
-  t.match(ingress.status()[0]?.reason, `port ${port}/tcp is taken by another program`)
+  t.match(ingress.status()[0]?.reason, `port ${port}/tcp is in use by another program`)
   other.close()
   await listening(ingress)
   t.equal(await exchange(port, 'mine'), 'mine')

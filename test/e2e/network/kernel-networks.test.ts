@@ -239,16 +239,16 @@ t.test("an error contains the failed operation and the kernel's explanation", as
   const refusals = [
     {
       act: () => netlink.addBridge({ name: 'sk-2', mtu: 5 }),
-      want: 'add bridge sk-2: the kernel does not take these values (mtu less than device minimum)',
+      want: 'add bridge sk-2: invalid argument (mtu less than device minimum)',
     },
     {
       act: () => netlink.addLink({ name: 'x0', kind: 'nonsense' }),
-      want: 'add nonsense x0: the kernel cannot do that here (Unknown device type)',
+      want: 'add nonsense x0: operation not supported (Unknown device type)',
       code: 'unavailable',
     },
     {
       act: () => netlink.addRoute({ destination: '10.9.0.0/16', gateway: '192.0.2.1' }),
-      want: 'add route to 10.9.0.0/16: no route leads there (Nexthop has invalid gateway)',
+      want: 'add route to 10.9.0.0/16: network is unreachable (Nexthop has invalid gateway)',
     },
     {
       act: () => netlink.setLink({ index: 999, mtu: 1400 }),
@@ -673,7 +673,9 @@ t.test('kernel features are probed, and a missing capability is reported', async
   for (const lost of ['-net_admin', '-net_admin,-sys_admin']) {
     const said = JSON.parse(must('setpriv', `--bounding-set=${lost}`, ...node)) as unknown
     t.match(said, {
-      missing: [/^no right to change networks: run the agent as root, or with CAP_NET_ADMIN/],
+      missing: [
+        /^no permission to configure networks: run the agent as root, or with CAP_NET_ADMIN/,
+      ],
       hasNftables: false,
     })
   }

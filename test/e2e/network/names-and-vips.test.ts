@@ -439,7 +439,7 @@ t.test('an unreachable resolver causes an immediate failure, and DNS keeps worki
     await waitFor({ what: `${why} in the log`, timeoutMs: 5_000 }, () => node.log().includes(why))
   }
   await node.order({ attach: askersPlace })
-  await ask('no answer from 192.0.2.1: UDP to 192.0.2.1 port 53: no route leads there')
+  await ask('no response from 192.0.2.1: UDP to 192.0.2.1 port 53: network is unreachable')
   // A container's own resolvers are queried from the container's namespace.
   const routes = { unreachable: 'EHOSTUNREACH', prohibit: 'EACCES', blackhole: 'EINVAL' }
   for (const [index, [route, error]] of Object.entries(routes).entries()) {

@@ -313,7 +313,7 @@ t.test('a call to an unresponsive address times out', async (t) => {
   const call = { keys: makeExchangeKeys(), kind: 'join', body: 0, token: tokenOf(cluster, secret) }
   await t.rejects(newcomer.peers.call({ ...call, addresses, timeoutMs: 300 }), {
     code: 'timeout',
-    message: `no answer from 127.0.0.1:${port} within 0.3 s`,
+    message: `no response from 127.0.0.1:${port} within 0.3 s`,
   })
 })
 
@@ -698,7 +698,7 @@ t.test('the error for an address in use names the address and the process', asyn
   await t.rejects(other.peers.listen(host.address), {
     code: 'unavailable',
     message: new RegExp(
-      `^cannot listen on 127.0.0.1:${host.address.port}: the address is in use by \\S+ \\(process ${process.pid}\\): --listen-addr 127.0.0.1:\\d+ takes another port$`,
+      `^cannot listen on 127.0.0.1:${host.address.port}: the address is in use by \\S+ \\(process ${process.pid}\\): choose another port with --listen-addr 127.0.0.1:\\d+$`,
     ),
   })
 })

@@ -128,9 +128,9 @@ t.test('a port that another program uses is reported, and is bound once it is fr
     /WARN .*8070/.test(node.agent.log()),
   )
   t.equal(await answers(8070), 'other')
-  await node.awaitPs('late', /Running .*"port 8070\/tcp is taken by another program on this node/)
+  await node.awaitPs('late', /Running .*"port 8070\/tcp is in use by another program on this node/)
   const listed = await node.agent.cli('node', 'ps')
-  t.match(listed.stderr, /WARNING: node n1, service late: port 8070\/tcp is taken by another/)
+  t.match(listed.stderr, /WARNING: node n1, service late: port 8070\/tcp is in use by another/)
   await other.stop()
   await waitFor({ what: 'page of the service', timeoutMs: 30_000 }, async () => {
     return (await client.fetch(at(8070))).includes('version 1.0')

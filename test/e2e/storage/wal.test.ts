@@ -288,7 +288,7 @@ t.test('a failed sync is fatal, is reported once and is never retried', async (t
   const before = syncs
   const first = wal.save({ entries: entriesOf(1, 1) })
   const second = wal.save({ entries: entriesOf(2, 2) })
-  await t.rejects(first, { code: 'damaged-data', message: /the disk does not read or write/ })
+  await t.rejects(first, { code: 'damaged-data', message: /input\/output error; check the disk/ })
   await t.rejects(second, { code: 'damaged-data' })
   isBad = false
   await t.rejects(wal.save({ entries: entriesOf(3, 3) }), { code: 'damaged-data' })
