@@ -220,7 +220,7 @@ t.test(
     t.match(shown, /-A FORWARD -i skep0 .*-j ACCEPT/, 'iptables can still read its table')
     execFileSync('iptables', ['-P', 'INPUT', 'DROP'])
     execFileSync('iptables', ['-A', 'INPUT', '-p', 'tcp', '--dport', '8080', '-j', 'ACCEPT'])
-    t.match(closedPorts([8080, 2377]), [/port 2377: .*"iptables -I INPUT -p tcp --dport 2377 /])
+    t.match(closedPorts([8080, 2377]), [/port 2377; .*"iptables -I INPUT -p tcp --dport 2377 /])
     await refuses(t, ['10.9.2.2', addresses[0] ?? ''])
     stop()
     await executor.stop(server, 0, soon())
