@@ -131,8 +131,8 @@ eachWay('bodies arrive intact, bytes are counted, and no socket stays open', asy
       .hear(/half/)
     client.socket.resetAndDestroy()
   }
-  await until('all is closed', () => open() <= before)
-  await until('all is counted', () => {
+  await until('all sockets are closed', () => open() <= before)
+  await until('all traffic is counted', () => {
     const [totals] = web.ingress.hostStats()[0]?.totals ?? []
     return totals?.connections === 42 && Math.min(totals.bytesIn, totals.bytesOut) > body.length
   })
@@ -277,7 +277,7 @@ t.test(
     const agent = new Agent({ keepAlive: true })
     await web.ask(url, { agent })
     const [tunnel] = await web.openTunnel()
-    await until('its requests go by the tunnel', async () => {
+    await until('the requests use the tunnel', async () => {
       t.equal((await web.ask(url, { agent, method: 'POST', body: 'b' })).status, 200)
       return tunnel?.streamCount === 1
     })
@@ -322,7 +322,7 @@ t.test(
           .request({ ':authority': 'shop.test' })
           .on('response', (head) => statuses.push(head[':status']))
       }
-      await until('the last ones are refused', () => statuses.length >= 3)
+      await until('the excess requests are rejected', () => statuses.length >= 3)
       await web.ask('http://other.test/')
       t.same(statuses, [503, 503, 503])
       session.destroy()

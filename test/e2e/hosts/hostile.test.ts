@@ -53,7 +53,7 @@ t.test('known request smuggling inputs are rejected or forwarded unambiguously',
   for (const [source, bytes, want] of smugglingCases) {
     t.equal(await outcomeOf(web.ports.http, bytes, seen), want, source)
   }
-  await until('no descriptor is left of them', () => descriptorCount() <= before)
+  await until('the descriptors are closed', () => descriptorCount() <= before)
 })
 
 t.test(
@@ -108,7 +108,7 @@ t.test(
     t.notOk(kept.hasEnded, 'a client may be idle between requests')
 
     const busy: RawClient[] = []
-    await until('room is made', () => {
+    await until('the idle client is evicted', () => {
       if (busy.filter(({ hasEnded }) => !hasEnded).length < 5)
         busy.push(new RawClient(t, http).send(post(1)))
       return kept.hasEnded
@@ -129,7 +129,7 @@ t.test('a stalled request body is aborted after the idle timeout, for the task t
   )
   await web.serve(shop([task], { idleTimeoutMs: 1_000 }))
   t.same((await new RawClient(t, web.ports.http).send(`${post(9)}half`).ended()).statuses, [504])
-  await until('the task hears of it', () => wasCutOff)
+  await until('the task sees the abort', () => wasCutOff)
 })
 
 t.test('a client that sends requests without reading the responses is throttled', async (t) => {
@@ -143,14 +143,14 @@ t.test('a client that sends requests without reading the responses is throttled'
   await web.serve(shop([task]))
   const client = new RawClient(t, web.ports.http).send(get('/large').repeat(count))
   client.socket.pause().removeAllListeners('data')
-  await until('it stands still, while others are served', async () => {
+  await until('the client is throttled while others are served', async () => {
     const before = served
     for (let round = 0; round < 20; round++) await web.ask('http://shop.test/')
     return served > 0 && served === before
   })
   t.ok(served < count / 2, `${served} were served`)
   client.socket.resume()
-  await until('all are served', () => served === count)
+  await until('all requests are served', () => served === count)
 })
 
 t.test('client-connections-max limits the connections from one address', async (t) => {
@@ -164,7 +164,10 @@ t.test('client-connections-max limits the connections from one address', async (
   })
   t.equal((await web.ask('https://shop.test/', { from: '127.0.0.2' })).status, 200)
   first.socket.resetAndDestroy()
-  await until('its place is free', async () => (await web.ask('http://shop.test/')).status === 200)
+  await until(
+    'the address is below its limit',
+    async () => (await web.ask('http://shop.test/')).status === 200,
+  )
 })
 
 t.test('TLS handshakes complete while the main thread is blocked', async (t) => {
@@ -185,7 +188,7 @@ t.test('TLS handshakes complete while the main thread is blocked', async (t) => 
   // delay the main thread's timers.
   const said = execFileSync(process.execPath, ['-e', flood], { encoding: 'utf8', timeout: 120_000 })
   t.equal(said, '300\n')
-  await until('no descriptor is left of them', () => descriptorCount() <= before)
+  await until('the descriptors are closed', () => descriptorCount() <= before)
 })
 
 t.test('a client that repeatedly requests TLS renegotiation is disconnected', async (t) => {
@@ -231,7 +234,7 @@ t.test('a client that repeatedly requests TLS renegotiation is disconnected', as
   }
   const before = raw.text.length
   raw.socket.write(Buffer.concat([2, 3, 4].map(emptyHello)))
-  await until('three are refused, each by an alert', () => raw.text.length === before + 3 * 31)
+  await until('three attempts are rejected with alerts', () => raw.text.length === before + 3 * 31)
   t.notOk(raw.hasEnded)
   raw.socket.write(Buffer.concat(Array.from({ length: 2_000 }, (_, at) => emptyHello(5 + at))))
   t.ok(
@@ -270,7 +273,7 @@ t.test(
     }
     t.equal(await ask({ cookie: 'a'.repeat(4_000) }), 200)
     for (const session of [...sessions, ...small]) session.destroy()
-    await until('it is given back', async () => (await ask(large)) === 200)
+    await until('the budget is released', async () => (await ask(large)) === 200)
   },
 )
 

@@ -50,7 +50,7 @@ t.test('a complete response ends an upload that is not being read', async (t) =>
   const web = await openWeb(t)
   const task = await httpTask(t, 'shop', async (request, response) => {
     // Node stops reading the socket once its buffers are full.
-    await until('the task is full', () => request.socket.isPaused())
+    await until("the task's buffers are full", () => request.socket.isPaused())
     response.writeHead(413).end('too large')
   })
   await web.serve(shop([task]))

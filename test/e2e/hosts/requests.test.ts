@@ -77,7 +77,7 @@ t.test('requests are routed by host name and path, with and without TLS', async 
   )
   t.match(await web.ask('https://part.test/else'), { status: 404, text: /this path of part\.test/ })
   await t.rejects(web.ask('https://other.test/'), { message: /unrecognized name/ })
-  await until('the answers are counted', () =>
+  await until('the responses are counted', () =>
     web.ingress.hostStats().some((one) => one.serviceName === 'any' && one.answers[2] === 2),
   )
 })
@@ -342,7 +342,7 @@ t.test(
     const client = new RawClient(t, web.ports.http).send(get())
     client.socket.pause().removeAllListeners('data')
     let seen = -1
-    await until('the task stands still', async () => {
+    await until('the task is blocked', async () => {
       const isSame = seen === written && isBlocked
       seen = written
       for (let count = 0; count < 20; count++) await web.ask('http://shop.test/small')
@@ -350,7 +350,7 @@ t.test(
     })
     t.ok(written < 64, `${written} MB were accepted`)
     client.socket.resume()
-    await until('all is taken', () => written === 256)
+    await until('the whole body is written', () => written === 256)
   },
 )
 
@@ -591,14 +591,14 @@ t.test(
       '\x01',
     ]) {
       const client = new RawClient(t, web.ports.http).send(text)
-      await until('it comes back', () => client.text.length >= text.length)
+      await until('the data is echoed', () => client.text.length >= text.length)
       t.equal(client.text, text)
     }
     t.equal((await web.ask('https://theirs.test/', { servername: 'shop.test' })).status, 421)
     await before.send(' and after').hear(/before and after/)
 
     web.ingress.setHosts(emptyHostTable)
-    await until('all go there again', async () => {
+    await until('all requests reach the publishing service again', async () => {
       const client = await new RawClient(t, web.ports.http)
         .send(get())
         .hear(/HTTP/)
@@ -625,7 +625,7 @@ t.test(
     await web.ask('https://shop.test/', { agent: new SecureAgent({ keepAlive: true }) })
     const first = finish
     const late = web.ask('http://shop.test/late', { agent: new Agent({ keepAlive: true }) })
-    await until('the task has it', () => finish !== first)
+    await until('the task receives the request', () => finish !== first)
     web.ingress.setHosts(emptyHostTable)
     await until('the port is closed', () =>
       web.ask('http://shop.test/').then(
@@ -656,7 +656,7 @@ t.test('a port that another program uses is reported, and is bound once it is fr
     { port: web.ports.https, serviceName: 'shop', state: 'listening' },
   ])
   other.close()
-  await until('it listens', () => web.ingress.status()[0]?.state === 'listening')
+  await until('the port is bound', () => web.ingress.status()[0]?.state === 'listening')
   t.equal((await web.ask('http://shop.test/')).status, 200)
   const mixedUp = await new RawClient(t, web.ports.https).send(get()).ended()
   t.match(mixedUp.text, /^HTTP\/1.1 400 .*this port serves HTTPS/s)

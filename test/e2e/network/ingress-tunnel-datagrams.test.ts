@@ -80,7 +80,7 @@ async function openPair(t: Test, limits: Partial<IngressLimits> = {}) {
     const place = { taskId, port: taskPort }
     far.setTable([{ ...row, port: farPort, backends: [{ ...place, address: '127.0.0.1' }] }])
     near.setTable([{ ...row, port, backends: [{ ...place, nodeId }] }])
-    await until('both listen', () =>
+    await until('both nodes listen', () =>
       [near, far].every((one) => one.status()[0]?.state === 'listening'),
     )
   }
@@ -130,7 +130,7 @@ t.test('a single datagram needs one receive call, and a burst keeps its order', 
   const answers: string[] = []
   client.on('message', (bytes) => answers.push(String(bytes)))
   for (const text of sent) client.send(text, port, '127.0.0.1')
-  await until('all answers', () => answers.length === sent.length)
+  await until('all responses', () => answers.length === sent.length)
   t.same(answers, sent)
 })
 
@@ -153,7 +153,7 @@ t.test(
       t.capture(calls, 'sendFrom', calls.sendFrom),
       t.capture(calls, 'readTo', calls.readTo),
     ]
-    await until('the answers', () => reads.calls.length >= 2)
+    await until('the responses', () => reads.calls.length >= 2)
     t.same(
       sends().map(({ args }) => (args[2] - inPlaceOverheadBytes) / frameHeaderBytes),
       [1, 2],

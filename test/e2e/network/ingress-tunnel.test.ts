@@ -121,7 +121,7 @@ async function openPair(t: Test, limits: Partial<IngressLimits> = {}): Promise<P
           backends: rowOf((taskId, port) => ({ taskId, nodeId: farNode, port })),
         },
       ])
-      await until('both listen', () =>
+      await until('both nodes listen', () =>
         [near, far].every((one) => one.status()[0]?.state === 'listening'),
       )
     },
@@ -198,7 +198,7 @@ t.test(
     slow.pause()
     slow.write('all')
     let heard = -1
-    await until('the tunnel stands still', () => {
+    await until('the tunnel is idle', () => {
       const isSame = tunnels[0].heard === heard
       heard = tunnels[0].heard
       return isSame && heard > 3
@@ -224,7 +224,7 @@ t.test('a task that has half-closed still receives data from its client', async 
   socket.resume()
   await once(socket, 'end')
   socket.end('and so on')
-  await until('the task has it', () => heard === 'and so on')
+  await until('the task receives the data', () => heard === 'and so on')
 })
 
 t.test('a reset from either side is forwarded as a reset', async (t) => {
@@ -243,7 +243,7 @@ t.test('a reset from either side is forwarded as a reset', async (t) => {
   socket.write('x')
   await once(socket, 'data')
   socket.resetAndDestroy()
-  await until('the task has it', () => errors.includes('ECONNRESET'))
+  await until('the task receives the reset', () => errors.includes('ECONNRESET'))
 })
 
 t.test('a client is retried on another task if a task refuses the connection', async (t) => {
@@ -493,10 +493,10 @@ t.test('a stream that exceeds its flow control credit closes the tunnel', async 
   await publish({ a: deaf })
   const socket = connect({ port, host: '127.0.0.1' })
   socket.on('error', () => undefined)
-  await until('it is open', () => tunnels[1].streamCount === 1)
+  await until('the stream is open', () => tunnels[1].streamCount === 1)
   // Writes directly to the tunnel, which bypasses the relay's flow control.
   const piece = Buffer.alloc(windowBytesMin / 4)
-  await until('the other node has had enough', () => {
+  await until('the other node closes the tunnel', () => {
     for (let count = 0; count < 8; count++) tunnels[0].write(frame.data, 1, piece)
     return ends.length > 0
   })
@@ -534,7 +534,7 @@ t.test(
     const flood = (): void => {
       for (let count = 0; count < 1_000; count++) tunnel.sendDatagram(2, datagram)
     }
-    await until('it is full', () => {
+    await until('the tunnel is congested', () => {
       flood()
       return tunnel.isCrowded
     })
@@ -547,7 +547,7 @@ t.test(
     }
     tunnel.waitForRoom({ onFrame: () => undefined, onRoom, onLost: () => undefined })
     socket.on('data', flood).resume()
-    await until('a large piece has its turn', () => hadRoom)
+    await until('a large write gets space', () => hadRoom)
     socket.off('data', flood)
   },
 )

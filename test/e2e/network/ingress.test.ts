@@ -227,7 +227,7 @@ both('a task that has half-closed still receives data from its client', async (t
   socket.resume()
   await once(socket, 'end')
   socket.end('and so on')
-  await until('the task has heard it', () => heard === 'and so on')
+  await until('the task receives the data', () => heard === 'and so on')
 })
 
 both('a reset from the task is forwarded to the client', async (t) => {
@@ -282,7 +282,7 @@ t.test('a connection waits for a backend to appear, and is reset if none does', 
   ingress.setTable([row(port)])
   await listening(ingress)
   const waiting = exchange(port, 'early')
-  await until('it is held', () => ingress.status()[0]?.held === 1)
+  await until('the connection is held', () => ingress.status()[0]?.held === 1)
   ingress.setTable([row(port, backend('a', await serve(t, echo)))])
   t.equal(await waiting, 'early')
   ingress.setTable([row(port)])
@@ -296,7 +296,7 @@ t.test('a port that another program uses is reported, and is bound once it is fr
   const { port } = other.address() as AddressInfo
   const ingress = open(t)
   ingress.setTable([row(port, backend('a', await serve(t, echo)))])
-  await until('it has failed', () => ingress.status()[0]?.state === 'failed')
+  await until('the port has failed', () => ingress.status()[0]?.state === 'failed')
   t.match(ingress.status()[0]?.reason, `port ${port}/tcp is in use by another program`)
   other.close()
   await listening(ingress)
@@ -497,7 +497,7 @@ for (const keepAlive of [false, true]) {
       old.child.kill(keepAlive ? 'SIGTERM' : 'SIGKILL')
       await once(old.child, 'exit')
       const seen = clients.answers.length
-      await until('the load goes on', () => clients.answers.length > seen + 50)
+      await until('the load continues', () => clients.answers.length > seen + 50)
     }
     await clients.stop()
     t.strictSame(clients.failures, [])
@@ -581,9 +581,9 @@ both('a UDP flow expires after 10 s if it had one request, and otherwise after 6
   const startMs = fastClock.nowMs()
   await ask(datagramClient(t), port, 'once')
   t.equal(ingress.status()[0]?.connections, 2)
-  await until('one is left', () => ingress.status()[0]?.connections === 1)
+  await until('one flow is left', () => ingress.status()[0]?.connections === 1)
   t.ok(fastClock.nowMs() - startMs >= 10_000)
-  await until('none is left', () => ingress.status()[0]?.connections === 0)
+  await until('no flow is left', () => ingress.status()[0]?.connections === 0)
   t.ok(fastClock.nowMs() - startMs >= 59_000)
 })
 
@@ -599,7 +599,7 @@ both('a UDP client moves to another task if its task is not listening', async (t
   client.send('lost', port, '127.0.0.1')
   const failures = (): number | undefined =>
     ingress.status()[0]?.backends.find((one) => one.taskId === 'dead')?.failures
-  await until('the refusal is heard', () => failures() === 1)
+  await until('the failure is counted', () => failures() === 1)
   t.equal(await ask(client, port, 'again'), 'a:again')
 })
 
@@ -667,7 +667,10 @@ async function stuckServer(t: Test): Promise<number> {
   const port = Number((await once(child.stdout, 'data'))[0])
   const first = Array.from({ length: 4 }, () => connect({ port, host: '127.0.0.1' }))
   t.teardown(() => destroyAll(first))
-  await until('its queue is full', () => first.filter(({ connecting }) => !connecting).length >= 2)
+  await until(
+    'the backlog is full',
+    () => first.filter(({ connecting }) => !connecting).length >= 2,
+  )
   return port
 }
 
@@ -709,12 +712,12 @@ both('slow or idle clients cannot exceed the connection limit for their address'
     socket.on('error', () => undefined)
     socket.write('G')
   }
-  await until('those above the limit are sent away', () => slow.filter(isOpen).length === 20)
+  await until('clients above the limit are rejected', () => slow.filter(isOpen).length === 20)
   t.equal(await exchange(port, 'GET\n'), 'page')
   const dribblers = slow.filter(isOpen).slice(0, 10)
   const dribble = setInterval(() => dribblers.map((socket) => socket.write('E')), 50)
   t.teardown(() => clearInterval(dribble))
-  await until('the silent ones are sent away', () => slow.filter(isOpen).length === 10)
+  await until('idle clients are disconnected', () => slow.filter(isOpen).length === 10)
   t.ok(dribblers.every(isOpen), 'clients that keep sending stay connected')
   t.equal(await exchange(port, 'GET\n'), 'page')
 })
@@ -877,7 +880,9 @@ t.test(
     setter.stdin.write('\n')
     await until('there are no descriptors', () => !canOpen())
     client.ask()
-    await until('it says so', () => /descriptors/.test(ingress.status()[0]?.reason ?? ''))
+    await until('the status reports the problem', () =>
+      /descriptors/.test(ingress.status()[0]?.reason ?? ''),
+    )
     setter.stdin.end('\n')
     t.equal(await client.answer, 'hello')
     t.equal(ingress.status()[0]?.reason, undefined)
