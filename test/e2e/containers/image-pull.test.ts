@@ -1,5 +1,5 @@
-// Pulls from registries on loopback: Debian's own docker-registry with a login, and one of ours that
-// lies, stalls, breaks off and leads astray.
+// Tests image pulls from two registries on loopback: Debian's docker-registry with authentication,
+// and a mock registry that can send corrupt data, stall, drop connections and redirect.
 
 import { execFileSync, spawn } from 'node:child_process'
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -23,7 +23,7 @@ function layerOf(path: string, content: string | Uint8Array): PushedLayer {
   return { plain, packed: gzipSync(plain) }
 }
 
-/** Does not shrink when it is packed. */
+/** Returns pseudo-random bytes that do not compress. */
 function noise(size: number): Uint8Array {
   let state = 1
   return Uint8Array.from({ length: size }, () => {
@@ -34,7 +34,7 @@ function noise(size: number): Uint8Array {
 
 const auth = Buffer.from(JSON.stringify({ username: 'ann', password: 'secret' })).toString('base64')
 
-await t.test('an image is pulled by its tag, then known by its digest', async (t) => {
+await t.test('an image that was pulled by tag is then found by its digest', async (t) => {
   const registry = await startRegistry(t)
   const { store } = await makeStore(t)
   const digest = registry.push('shop/web', '1', [layerOf('a', 'low'), layerOf('a', 'high')])
@@ -55,16 +55,16 @@ await t.test('an image is pulled by its tag, then known by its digest', async (t
 
   const asked = registry.requests.length
   await store.pull(`${registry.host}/shop/web:1@${digest}`, { signal })
-  t.equal(registry.requests.length, asked, 'what is here by its digest is not asked for')
+  t.equal(registry.requests.length, asked, 'an image that is present by digest causes no request')
   await store.pull(`${registry.host}/shop/web:1`, { signal })
   const since = registry.requests.slice(asked).map(({ line }) => line)
-  t.strictSame(since, ['HEAD /v2/shop/web/manifests/1'], 'a tag that has not moved fetches nothing')
+  t.strictSame(since, ['HEAD /v2/shop/web/manifests/1'], 'an unchanged tag causes no download')
   registry.push('shop/web', '1', [layerOf('a', 'newer')])
   const moved = await store.pull(`${registry.host}/shop/web:1`, { signal })
   t.equal(readFileSync(`${moved.layers[0]}/a`, 'utf8'), 'newer')
 })
 
-await t.test('of an index the manifest for this machine is taken', async (t) => {
+await t.test("a pull selects the manifest for this machine's platform from an index", async (t) => {
   const registry = await startRegistry(t)
   const { store } = await makeStore(t)
   const architecture = process.arch === 'x64' ? 'amd64' : process.arch
@@ -79,7 +79,8 @@ await t.test('of an index the manifest for this machine is taken', async (t) => 
   put('all', { schemaVersion: 2, manifests })
   put('other', { schemaVersion: 2, manifests: manifests.slice(0, 1) })
   const platform = { os: 'linux', architecture: 'riscv64', variant: '' }
-  // What was fetched for another machine, to save it for example, is not what runs here.
+  // An image that was pulled for another platform, for example to save it, must not be returned for
+  // this platform.
   for (const options of [{}, { platform }, {}]) {
     const image = await store.pull(`${registry.host}/web:all`, { signal, ...options })
     const built = readFileSync(`${image.layers[0]}/machine`, 'utf8')
@@ -95,7 +96,7 @@ await t.test('of an index the manifest for this machine is taken', async (t) => 
   })
 })
 
-await t.test('a download that breaks off goes on where it was', async (t) => {
+await t.test('an interrupted download resumes where it stopped', async (t) => {
   const layer = layerOf('a', noise(900_000))
   let cuts = 0
   const registry = await startRegistry(t, (request, response) => {
@@ -121,7 +122,7 @@ await t.test('a download that breaks off goes on where it was', async (t) => {
   )
 })
 
-await t.test('a registry that lies is refused, and nothing stays', async (t) => {
+await t.test('corrupt data from a registry is rejected, and no image is stored', async (t) => {
   const layer = layerOf('a', noise(50_000))
   const { store } = await makeStore(t)
   const evil = gzipSync(tarOf([{ path: 'a', content: 'evil' }]))
@@ -154,13 +155,13 @@ await t.test('a registry that lies is refused, and nothing stays', async (t) => 
   registry.push('web', '1', [{ plain: layer.plain, packed: evil }])
   await t.rejects(
     store.pull(`${registry.host}/web:1`, { signal }),
-    { code: 'damaged-data', message: /unpacks to/ },
-    'a layer that is not the one of the configuration',
+    { code: 'damaged-data', message: /the layer has digest .*, but the image expects/ },
+    'the layer does not match the image configuration',
   )
   t.strictSame(store.list(), [])
 })
 
-await t.test('a password is not told to whom a registry leads', async (t) => {
+await t.test('credentials are not sent to the target of a redirect', async (t) => {
   const layer = layerOf('a', 'x')
   const other = await startRegistry(t)
   const registry = await startRegistry(t, (request, response) => {
@@ -183,30 +184,33 @@ await t.test('a password is not told to whom a registry leads', async (t) => {
   t.ok(other.requests.every(({ headers }) => headers.authorization === undefined))
 })
 
-await t.test('a token is fetched where the registry says, and used', async (t) => {
-  const tokens = await startRegistry(t, (request, response) => {
-    const isAnn = request.headers.authorization === `Basic ${btoa('ann:secret')}`
-    response.writeHead(isAnn ? 200 : 401).end(JSON.stringify({ token: 'T1', expires_in: 300 }))
-    return true
-  })
-  const registry = await startRegistry(t, (request, response) => {
-    if (request.headers.authorization === 'Bearer T1' || request.url === '/v2/') return false
-    const realm = `Bearer realm="http://${tokens.host}/token?x=1",service="reg",scope="repository:web:pull"`
-    response.writeHead(401, { 'WWW-Authenticate': realm }).end()
-    return true
-  })
-  registry.push('web', '1', [layerOf('a', 'x')])
-  const { store } = await makeStore(t)
-  await store.pull(`${registry.host}/web:1`, { signal, auth })
-  t.strictSame(
-    tokens.requests.map(({ line }) => line),
-    ['GET /token?x=1&service=reg&scope=repository%3Aweb%3Apull&client_id=skep&account=ann'],
-    'once for all requests',
-  )
-  await t.rejects(store.pull(`${registry.host}/web:1`, { signal }), { code: 'not-found' })
-})
+await t.test(
+  'a token is fetched from the realm that the registry names, and is then used',
+  async (t) => {
+    const tokens = await startRegistry(t, (request, response) => {
+      const isAnn = request.headers.authorization === `Basic ${btoa('ann:secret')}`
+      response.writeHead(isAnn ? 200 : 401).end(JSON.stringify({ token: 'T1', expires_in: 300 }))
+      return true
+    })
+    const registry = await startRegistry(t, (request, response) => {
+      if (request.headers.authorization === 'Bearer T1' || request.url === '/v2/') return false
+      const realm = `Bearer realm="http://${tokens.host}/token?x=1",service="reg",scope="repository:web:pull"`
+      response.writeHead(401, { 'WWW-Authenticate': realm }).end()
+      return true
+    })
+    registry.push('web', '1', [layerOf('a', 'x')])
+    const { store } = await makeStore(t)
+    await store.pull(`${registry.host}/web:1`, { signal, auth })
+    t.strictSame(
+      tokens.requests.map(({ line }) => line),
+      ['GET /token?x=1&service=reg&scope=repository%3Aweb%3Apull&client_id=skep&account=ann'],
+      'one token serves all requests',
+    )
+    await t.rejects(store.pull(`${registry.host}/web:1`, { signal }), { code: 'not-found' })
+  },
+)
 
-await t.test('who is not on this machine nor listed is spoken to with TLS only', async (t) => {
+await t.test('a remote registry requires TLS unless it is listed as insecure', async (t) => {
   const registry = await startRegistry(t, (request, response) => {
     if (!request.url?.includes('/manifests/')) return false
     response.writeHead(302, { Location: 'http://192.0.2.1/steal' }).end()
@@ -219,11 +223,11 @@ await t.test('who is not on this machine nor listed is spoken to with TLS only',
   })
 })
 
-await t.test("Debian's docker-registry gives an image to who has logged in", async (t) => {
+await t.test("Debian's docker-registry serves an image only with valid credentials", async (t) => {
   const directory = mkdtempSync(`${tmpdir()}/skep-registry-`)
   t.teardown(() => rmSync(directory, { recursive: true, force: true }))
   const port = 20_000 + (process.pid % 10_000)
-  // ann:secret, by bcrypt.
+  // The bcrypt entry for user "ann" with password "secret".
   const line = 'ann:$2b$05$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmWdcYUh4Hjl0a'
   writeFileSync(`${directory}/users`, `${line}\n`)
   const settings = {
@@ -259,7 +263,7 @@ await t.test("Debian's docker-registry gives an image to who has logged in", asy
 })
 
 await t.test(
-  'images go when a week unused, or when the disk is full; never what is used',
+  'unused images are removed after a week or on a full disk, and used images are kept',
   async (t) => {
     const day = 24 * 3_600_000
     const registry = await startRegistry(t)
@@ -270,7 +274,7 @@ await t.test(
         ...systemClock,
         nowMs: () => nowMs,
         after: (ms, callback) => {
-          // The only thing that is done so seldom.
+          // Image cleanup is the only timer with a delay of an hour or more.
           if (ms < 3_600_000) return systemClock.after(ms, callback)
           lookAround = callback
           return () => undefined
@@ -304,7 +308,8 @@ await t.test(
     nowMs += 2 * day
     await awaitNames('kept held named young')
     await bring('newest')
-    // 50 bytes too many: the longest unused goes, with its layer of 100.
+    // Usage is 50 bytes over the limit, so the least recently used image is removed with its layer
+    // of 100 bytes.
     freeBytes = 150
     await awaitNames('kept held named newest')
     freeBytes = 0
@@ -315,7 +320,8 @@ await t.test(
     await store.keep(new Set())
     await awaitNames('kept held')
 
-    // What is pushed waits a day for its service, also over a restart; but not for a second one.
+    // A pushed image is kept for a day, even across a restart, until a service uses it. The
+    // protection ends once a service has used the image.
     const push = async (name: string): Promise<readonly string[]> => {
       const archive = savedImage({ layers: [layerOf(name, name).plain], names: [`shop/${name}:1`] })
       const loaded = await store.load(Readable.from([archive]), { signal, isKept: false })
@@ -332,7 +338,7 @@ await t.test(
 )
 
 await t.test(
-  'a pull that a full disk ends leaves nothing, and comes when there is room',
+  'a pull that fills the disk leaves no files behind, and succeeds once there is space',
   async (t) => {
     const registry = await startRegistry(t)
     const disk = mkdtempSync(`${tmpdir()}/skep-small-disk-`)
@@ -349,9 +355,10 @@ await t.test(
     for (const tag of ['wide', 'long']) {
       await t.rejects(store.pull(`${registry.host}/web:${tag}`, { signal }), {
         code: 'disk-full',
-        message: /bytes free, \d+ have to remain .*: make room, with agent image prune --all/,
+        message:
+          /bytes are free, and \d+ must remain .*: free some disk space, .*"agent image prune --all"/,
       })
-      await waitFor({ what: 'nothing left', timeoutMs: 10_000 }, () =>
+      await waitFor({ what: 'removal of the partial download', timeoutMs: 10_000 }, () =>
         ['layers', 'partial', 'incoming'].every(
           (part) => readdirSync(`${directory}/${part}`).length === 0,
         ),

@@ -1,6 +1,6 @@
-// Images travel between nodes: one that has an image is enough for a cluster without a registry, with an
-// engine or without, and a name that stands for another image elsewhere does not mislead anybody. What a registry
-// gives only to who has logged in comes to all nodes by one login.
+// Tests image transfer between nodes. A cluster needs no registry if one node has the image,
+// whether or not the nodes use Docker. A node that has a different image under the same name must
+// still run the correct image. One `agent login` gives all nodes access to a private registry.
 
 import { randomBytes } from 'node:crypto'
 import { cpSync, writeFileSync } from 'node:fs'
@@ -28,7 +28,7 @@ await withDocker.mustCli('init')
 for (const agent of bare)
   await agent.mustCli('join', await withDocker.mustCli('token', 'worker', '-q'))
 
-/** Puts an image that says its version on a node; returns its id there. */
+/** Imports an image that prints its version on a node, and returns the image's ID on that node. */
 async function importVersion(
   agent: typeof withDocker,
   name: string,
@@ -41,7 +41,10 @@ async function importVersion(
   return await mustDocker({ host: agent.url }, 'import', '--change', command, path, name)
 }
 
-/** What the service's tasks say, once all nodes run one. */
+/**
+ * Waits until all three nodes run a task of the service, and returns the lines that the tasks
+ * printed.
+ */
 async function saidEverywhere(service: string): Promise<readonly string[]> {
   const describe = (): Promise<string> => withDocker.mustCli('service', 'ps', '--no-trunc', service)
   return await waitFor({ what: `3 lines of ${service}`, timeoutMs: 90_000, describe }, async () => {
@@ -61,20 +64,23 @@ await t.test('an image of a Docker node runs on nodes without Docker', async (t)
   }
 })
 
-await t.test('an image of a node without Docker runs on all, by its id', async (t) => {
-  const id = await importVersion(bare[0], 'two:1', 'two')
-  await withDocker.mustCli(...create, 'two', `two:1@${id}`)
-  t.strictSame(await saidEverywhere('two'), ['two', 'two', 'two'])
-})
+await t.test(
+  'an image on a node without Docker runs on all nodes when referenced by ID',
+  async (t) => {
+    const id = await importVersion(bare[0], 'two:1', 'two')
+    await withDocker.mustCli(...create, 'two', `two:1@${id}`)
+    t.strictSame(await saidEverywhere('two'), ['two', 'two', 'two'])
+  },
+)
 
-await t.test('a name means what it did where the service was made', async (t) => {
+await t.test('an image name is resolved on the node where the service was created', async (t) => {
   await importVersion(withDocker, 'three:1', 'new')
   await importVersion(bare[0], 'three:1', 'old')
   await withDocker.mustCli(...create, 'three', 'three:1')
   t.strictSame(await saidEverywhere('three'), ['new', 'new', 'new'])
 })
 
-/** `agent image push` as somebody calls it who is on none of the nodes. */
+/** Runs `agent image push` from a client machine outside the cluster. */
 function push(host: string, ...words: readonly string[]): Promise<Ended> {
   const [program = '', ...rest] = agentCommand()
   const line = [...rest, '--host', host, 'image', 'push', ...words]
@@ -82,12 +88,12 @@ function push(host: string, ...words: readonly string[]): Promise<Ended> {
 }
 
 await t.test(
-  'a push brings the layers that are missing, and goes on where it broke off',
+  'a push sends only the missing layers and resumes after an interruption',
   async (t) => {
     const file = (path: string, content: Uint8Array | string) => tarOf([{ path, content }])
-    // Builders leave the same empty layer in several places.
+    // Image builders often repeat the same empty layer.
     const empty = tarOf([])
-    // Over 32 MB are sent in parts.
+    // Images over 32 MB are sent in parts.
     const one = file('one', randomBytes(34_000_000))
     const two = file('two', randomBytes(1_000_000))
     const saved = (version: string): Buffer => {
@@ -107,10 +113,10 @@ await t.test(
     writeFileSync(path, saved('1'))
     const whole = await push(withDocker.url, '--input', path)
     t.equal(count(whole.stdout, 'Layer already exists'), 2, whole.stdout + whole.stderr)
-    t.equal(count(whole.stdout, 'Pushed'), 3, 'the empty layer is named once')
-    t.equal(await withDocker.mustCli(...parts), '', 'nothing is left')
+    t.equal(count(whole.stdout, 'Pushed'), 3, 'the empty layer is listed once')
+    t.equal(await withDocker.mustCli(...parts), '', 'no partial images remain')
 
-    // The next version is in the store of a machine without Docker.
+    // The next version is pushed from the image store of a machine without Docker.
     await mustDocker({ host: bare[0].url, input: saved('2') }, 'load')
     const next = await push(withDocker.url, '--from', bare[0].url, 'pushed:2')
     t.equal(count(next.stdout, 'Layer already exists'), 4, next.stdout + next.stderr)
@@ -125,7 +131,7 @@ await t.test(
   },
 )
 
-await t.test('a pushed image of localhost is taken without a warning', async (t) => {
+await t.test('a pushed image under localhost is accepted without a warning', async (t) => {
   await importVersion(bare[0], 'localhost/web:2', 'pushed')
   await push(withDocker.url, '--from', bare[0].url, 'localhost/web:2')
   const words = ['service', 'create', '--detach', '--replicas', '0', '--name', 'local']
@@ -142,8 +148,9 @@ await t.test('a pushed image of localhost is taken without a warning', async (t)
   await withDocker.mustCli('service', 'rm', 'local')
 })
 
-await t.test('one login for all nodes, with Docker and without', async (t) => {
-  // Each host has the same registry on its own loopback, where it needs no certificate.
+await t.test('one registry login applies to all nodes, with or without Docker', async (t) => {
+  // Each host runs a copy of the registry on its own loopback address, where no TLS certificate is
+  // needed.
   const registries = [await startGuardedRegistry(withDocker.host)]
   const [{ name, login } = { name: '', login: '' }] = registries
   const image = `${name}/private/web:1`
@@ -163,10 +170,10 @@ await t.test('one login for all nodes, with Docker and without', async (t) => {
     const text = await cluster.mustCli('service', 'ps', '--no-trunc', '--format', format, 'private')
     return [...new Set(text.split('\n').filter((line) => line !== ''))].sort()
   }
-  await waitFor({ what: 'refusal on both', timeoutMs: 60_000 }, async () => {
+  await waitFor({ what: 'pull errors on both nodes', timeoutMs: 60_000 }, async () => {
     return (await errors()).length === 2
   })
-  const cause = `"${name} wants a login for ${image}, or has no such image: check the name, or agent login ${name}"`
+  const cause = `"${name} requires credentials for ${image}, or has no such image: check the name, or run agent login ${name}"`
   t.strictSame(
     await errors(),
     [withDocker, bare[0]].map(({ host }) => `${host.name} ${cause}`),
@@ -175,14 +182,14 @@ await t.test('one login for all nodes, with Docker and without', async (t) => {
   const logIn = ['login', '--username', 'bee', '--password-stdin', name]
   const wrong = await cluster.cliWith('wax', ...logIn)
   t.equal(wrong.code, 1)
-  t.match(wrong.stderr, `${name} refuses the login of bee: check user and password`)
+  t.match(wrong.stderr, `${name} rejected the credentials of bee: check the user name and password`)
   t.notMatch(await cluster.mustCli('login', '--ls'), 'bee')
   t.match(await cluster.cliWith('honey\n', ...logIn), { code: 0, stdout: /^Login Succeeded/ })
   t.match(await cluster.mustCli('login', '--ls'), /127\.0\.0\.1:5000 +bee +/)
   const told = JSON.stringify(await cluster.json({ path: '/skep/logins' }))
   t.notMatch(told, /honey|aG9uZXk/)
   const describe = async (): Promise<string> => (await errors()).join('\n')
-  await waitFor({ what: 'tasks on both', timeoutMs: 90_000, describe }, async () => {
+  await waitFor({ what: 'running tasks on both nodes', timeoutMs: 90_000, describe }, async () => {
     return (await cluster.mustCli('service', 'ls')).includes('2/2')
   })
   for (const { daemon } of registries) {

@@ -1,5 +1,5 @@
-// A bare node whose disk is too small for an image: it is said, with what helps; nothing of the image
-// is left behind; and when there is room the same image comes.
+// Tests a node without Docker whose disk is too small for an image. The error suggests a remedy, no
+// part of the image is left behind, and the same image loads once there is enough space.
 
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -40,23 +40,23 @@ writeFileSync(packed, savedImage({ layers, names: ['big:1'], pack: gzipSync }))
 const plain = join(host.directory, 'plain.tar')
 writeFileSync(plain, savedImage({ layers, names: ['big:1'] }))
 
-/** What the node's images take, in KiB. */
+/** Returns the disk space that the node's images use, in KiB. */
 async function usedKib(): Promise<number> {
   return Number((await must('du', '-sk', join(state, 'runtime/images'))).split('\t')[0])
 }
 
 const before = await usedKib()
 for (const [what, path] of Object.entries({ unpacked: packed, 'put on the disk': plain })) {
-  t.test(`an image that is too large to be ${what}`, async (t) => {
+  t.test(`an image that is too large to be ${what} is rejected and cleaned up`, async (t) => {
     const { code, stderr } = await agent.cli('image', 'load', '--input', path)
     t.equal(code, 1)
     t.match(
       stderr,
-      /no room on the disk of .*: \d+ bytes free, .*make room, with agent image prune --all/,
+      /not enough disk space in .*: \d+ bytes are free, .*free some disk space, .*"agent image prune --all"/,
     )
     await waitFor(
       {
-        what: `as little on the disk as before, ${before} KiB`,
+        what: `disk usage back at ${before} KiB`,
         timeoutMs: 20_000,
         describe: () => must('du', '-ak', join(state, 'runtime/images')),
       },
@@ -66,12 +66,12 @@ for (const [what, path] of Object.entries({ unpacked: packed, 'put on the disk':
   })
 }
 
-t.test('with more room the same image comes', async (t) => {
+t.test('the same image loads once the disk is larger', async (t) => {
   await must('mount', '-o', 'remount,size=256m', state)
   t.equal(await agent.mustCli('image', 'load', '--input', packed), 'Loaded image: big:1')
 })
 
-t.test('images can be removed when not a byte is free', async (t) => {
+t.test('images can be removed when the disk is completely full', async (t) => {
   const ballast = join(state, 'ballast')
   await host.run(['sh', '-c', `cat /dev/zero > ${ballast}`])
   t.match(await must('df', '--output=avail', state), /\n *0\n/)

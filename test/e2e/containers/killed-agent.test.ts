@@ -1,6 +1,6 @@
-// An agent without Docker is killed while it makes, starts, enters and removes containers, at one moment
-// after the other; then its machine loses the power. The next agent must know every container, and in the
-// end nothing may be left on the machine.
+// Kills an agent without Docker at various moments while it creates, starts and removes containers
+// and runs commands in them, and then cuts the machine's power. The next agent must know about
+// every container, and nothing may be left on the machine at the end.
 
 import { readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -21,7 +21,10 @@ const lab = await openLab({ hosts: 1 })
 t.teardown(() => lab.close())
 const host = lab.host(0)
 
-/** What the agent changes in the kernel of its host, and no test that runs beside this one. */
+/**
+ * Returns the kernel state that the agent changes on its host and that concurrent tests do not
+ * affect.
+ */
 async function hostState(): Promise<string> {
   const script = `cat /proc/sys/net/ipv4/ip_forward /proc/sys/net/ipv6/conf/all/forwarding
     grep . /proc/sys/net/ipv6/conf/{all,default,eth0}/accept_ra; nft list ruleset; ip rule; ip -6 rule
@@ -38,7 +41,7 @@ const must = (...args: readonly string[]): Promise<string> =>
 await must('import', archive, 'shell:1')
 const containers = join(agent.stateDirectory, 'runtime/containers')
 
-/** All that containers of the host may leave on it. */
+/** Returns all resources that containers can leave behind on the host. */
 async function traces(): Promise<Readonly<Record<string, readonly string[]>>> {
   const lines = async (...command: readonly string[]): Promise<readonly string[]> => {
     const { stdout } = await host.run(command)
@@ -59,7 +62,9 @@ async function traces(): Promise<Readonly<Record<string, readonly string[]>>> {
 }
 
 const everyId: string[] = []
-/** Other tests have theirs in the same folder. */
+/**
+ * Returns the cgroups of this test's containers. Other tests create cgroups in the same directory.
+ */
 function ownCgroups(): readonly string[] {
   const known = new Set(everyId)
   return openCgroups()
@@ -71,9 +76,12 @@ const remember = (): void => {
   for (const name of readdirSync(containers)) everyId.push(name.replace(/\.gone$/, ''))
 }
 
-/** Some go by themselves meanwhile. */
+/**
+ * Removes all containers. It retries because some containers are removed automatically in the
+ * meantime.
+ */
 async function removeAll(): Promise<void> {
-  await waitFor({ what: 'end of all containers', timeoutMs: 30_000 }, async () => {
+  await waitFor({ what: 'removal of all containers', timeoutMs: 30_000 }, async () => {
     const ids = (await must('ps', '--all', '--quiet')).split('\n').filter((id) => id !== '')
     if (ids.length > 0) await docker({ host: agent.url }, 'rm', '--force', ...ids)
     return ids.length === 0
@@ -94,7 +102,7 @@ async function awaitClean(): Promise<void> {
 
 const { links: linksBefore = [] } = await traces()
 
-t.test('killed at any moment, it leaves nothing that it does not know', async (t) => {
+t.test('an agent that is killed at any moment leaves no untracked resources', async (t) => {
   for (const [round, afterMs] of killAfterMs.entries()) {
     const name = `old-${round}`
     await must('run', '-d', '--name', name, 'shell:1', 'sleep', '1000')
@@ -114,7 +122,7 @@ t.test('killed at any moment, it leaves nothing that it does not know', async (t
     for (const line of (await must('ps', '--format', '{{.ID}}')).split('\n')) {
       if (line === '') continue
       const again = await ask('exec', line, 'true')
-      // One that runs to its end may have reached it.
+      // A short-lived container may have exited in the meantime.
       t.ok(again.code === 0 || /not running|No such/.test(again.stderr), again.stderr)
     }
     await removeAll()
@@ -122,24 +130,27 @@ t.test('killed at any moment, it leaves nothing that it does not know', async (t
   await awaitClean()
 })
 
-t.test('without power in the middle, it begins afresh', async () => {
-  await must('run', '-d', '--restart', 'always', '--name', 'kept', 'shell:1', 'sleep', '1002')
-  const busy = Array.from({ length: 4 }, () =>
-    docker({ host: agent.url }, 'run', '-d', 'shell:1', 'sleep', '1003'),
-  )
-  await sleep(100)
-  await host.powerOff()
-  await Promise.all(busy)
-  remember()
-  await host.powerOn()
-  await agent.start()
-  const what = { what: 'container that is kept', timeoutMs: 30_000 }
-  await waitFor(what, async () => (await must('ps', '--format', '{{.Names}}')) === 'kept')
-  await removeAll()
-  await awaitClean()
-})
+t.test(
+  'after a power loss during container creation, the agent recovers to a clean state',
+  async () => {
+    await must('run', '-d', '--restart', 'always', '--name', 'kept', 'shell:1', 'sleep', '1002')
+    const busy = Array.from({ length: 4 }, () =>
+      docker({ host: agent.url }, 'run', '-d', 'shell:1', 'sleep', '1003'),
+    )
+    await sleep(100)
+    await host.powerOff()
+    await Promise.all(busy)
+    remember()
+    await host.powerOn()
+    await agent.start()
+    const what = { what: 'restart of the container named kept', timeoutMs: 30_000 }
+    await waitFor(what, async () => (await must('ps', '--format', '{{.Names}}')) === 'kept')
+    await removeAll()
+    await awaitClean()
+  },
+)
 
-t.test('killed, and uninstalled while it is dead, it leaves the host as it was', async (t) => {
+t.test('uninstalling a killed agent restores the original state of the host', async (t) => {
   await must('swarm', 'init')
   await must('network', 'create', '--driver', 'overlay', '--ipv6', 'six')
   const word = join(host.directory, 'word')

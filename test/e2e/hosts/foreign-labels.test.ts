@@ -1,4 +1,5 @@
-// A stack that was written for Traefik, on two real agents: its task runs on n1, and curl asks n2. No authority is asked.
+// Deploys a stack that was written for Traefik on two real agents. The task runs on n1, and curl
+// connects to n2. No ACME server is used.
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -19,7 +20,7 @@ await manager.mustCli('swarm', 'init', '--acme', 'off')
 await worker.mustCli('join', (await manager.mustCli('token', 'worker', '-q')).trim())
 await importTestImages(manager)
 
-// The hash is that of "open sesame", by `htpasswd -B`.
+// The password hash was generated from "open sesame" with `htpasswd -B`.
 const stack = `
 services:
   web:
@@ -39,7 +40,7 @@ services:
         - traefik.http.routers.wiki.middlewares=sso@file
 `
 
-/** Head and body of n2's answer. */
+/** Returns the headers and the body of n2's response. */
 async function ask(url: string, ...words: readonly string[]): Promise<string> {
   const { address } = lab.host(1)
   const places = ['shop.lan:443', 'wiki.lan:80'].flatMap((place) => [
@@ -52,32 +53,38 @@ async function ask(url: string, ...words: readonly string[]): Promise<string> {
   return stdout + stderr
 }
 
-await t.test("a password in Traefik's labels is asked for, on all of its prefix", async (t) => {
-  const file = join(lab.directory, 'stack.yml')
-  writeFileSync(file, stack)
-  await manager.mustCli(
-    'stack',
-    'deploy',
-    '--detach=true',
-    '--resolve-image=never',
-    '-c',
-    file,
-    'shop',
-  )
-  const listed = await manager.mustCli('swarm', 'update', '--host-labels', 'traefik')
-  t.match(listed, /shop\.lan\/index +shop_web:8080 +yes +users with a password/)
-  let page = ''
-  await waitFor({ what: 'the open page', timeoutMs: 120_000, describe: () => page }, async () => {
-    page = await ask('https://shop.lan/')
-    return /^HTTP\S+ 200/.test(page)
-  })
-  const guarded = 'https://shop.lan/index.html'
-  t.match(await ask(guarded), /^HTTP\S+ 401[\s\S]*www-authenticate: Basic realm="traefik"/i)
-  t.match(await ask(guarded, '-u', 'ali:open barley'), /^HTTP\S+ 401/)
-  t.match(await ask(guarded, '-u', 'ali:open sesame'), /^HTTP\S+ 200[\s\S]*1\.0/)
-  t.match(await ask('http://wiki.lan/'), /^HTTP\S+ 404/)
-  t.match(
-    (await manager.cli('service', 'ps', 'shop_web')).stderr,
-    'router wiki is not served: middleware sso@file',
-  )
-})
+await t.test(
+  "a password in Traefik's labels protects every path with the router's prefix",
+  async (t) => {
+    const file = join(lab.directory, 'stack.yml')
+    writeFileSync(file, stack)
+    await manager.mustCli(
+      'stack',
+      'deploy',
+      '--detach=true',
+      '--resolve-image=never',
+      '-c',
+      file,
+      'shop',
+    )
+    const listed = await manager.mustCli('swarm', 'update', '--host-labels', 'traefik')
+    t.match(listed, /shop\.lan\/index +shop_web:8080 +yes +users with a password/)
+    let page = ''
+    await waitFor(
+      { what: 'the unprotected page', timeoutMs: 120_000, describe: () => page },
+      async () => {
+        page = await ask('https://shop.lan/')
+        return /^HTTP\S+ 200/.test(page)
+      },
+    )
+    const guarded = 'https://shop.lan/index.html'
+    t.match(await ask(guarded), /^HTTP\S+ 401[\s\S]*www-authenticate: Basic realm="traefik"/i)
+    t.match(await ask(guarded, '-u', 'ali:open barley'), /^HTTP\S+ 401/)
+    t.match(await ask(guarded, '-u', 'ali:open sesame'), /^HTTP\S+ 200[\s\S]*1\.0/)
+    t.match(await ask('http://wiki.lan/'), /^HTTP\S+ 404/)
+    t.match(
+      (await manager.cli('service', 'ps', 'shop_web')).stderr,
+      'router wiki is not served: middleware sso@file',
+    )
+  },
+)

@@ -1,5 +1,6 @@
-// The data plane on a real kernel: containers on three hosts, a plane on each, one switch between
-// them. The ways are closed and opened one after the other, and the containers go on talking.
+// Tests the overlay data plane on a real kernel. Three hosts on one switch each run a data plane
+// and a container. The tests block and unblock the paths between the hosts, and the containers must
+// stay connected.
 
 import { spawnSync } from 'node:child_process'
 import t from 'tap'
@@ -22,7 +23,7 @@ const lab = await openLab({ hosts: 3, isolation: 'network' })
 t.teardown(() => lab.close())
 const planes = await startPlanes(lab, (number) => ({
   isManager: number === 3,
-  // The second one has no AES: it and those who speak with it use ChaCha20.
+  // The second host has no AES support, so all traffic to and from it uses ChaCha20.
   hasAes: number !== 2,
   rekeyMs: 4_000,
 }))
@@ -57,23 +58,28 @@ async function dropped(plane: TestPlane, reason: string): Promise<number> {
   return networks.find(({ vni }) => vni === planeVni)?.dropped[reason] ?? 0
 }
 
-t.test('containers reach each other by UDP, over IPv4 and IPv6', { timeout: 60_000 }, async (t) => {
-  await waitForPaths(planes, 'udp')
-  t.match(ping(a, b.address), allArrive)
-  t.match(ping(a, c.address), allArrive)
-  t.match(ping(b, c.address6), allArrive)
-  const { peers } = await a.stats()
-  t.match(peers.find((peer) => peer.id === b.id)?.cipher, 'chacha20-poly1305')
-  t.match(peers.find((peer) => peer.id === c.id)?.cipher, 'aes-256-gcm')
-})
+t.test(
+  'containers reach each other over IPv4 and IPv6 through the UDP path',
+  { timeout: 60_000 },
+  async (t) => {
+    await waitForPaths(planes, 'udp')
+    t.match(ping(a, b.address), allArrive)
+    t.match(ping(a, c.address), allArrive)
+    t.match(ping(b, c.address6), allArrive)
+    const { peers } = await a.stats()
+    t.match(peers.find((peer) => peer.id === b.id)?.cipher, 'chacha20-poly1305')
+    t.match(peers.find((peer) => peer.id === c.id)?.cipher, 'aes-256-gcm')
+  },
+)
 
 t.test(
-  'flows with bulk take a connection beside UDP, and go on without it',
+  'bulk flows use an additional TCP connection, and continue if it is blocked',
   { timeout: 90_000 },
   async (t) => {
     const peer = async (): Promise<PeerStats | undefined> =>
       (await a.stats()).peers.find(({ id }) => id === c.id)
-    // As if c stood behind a router: a cannot dial it, and c dials when it sees what comes.
+    // Simulates c being behind NAT. Host a cannot dial c, so c dials a when it sees the bulk
+    // traffic.
     const dial = ['INPUT', '-p', 'tcp', '--syn', '-s', a.host.address, '-j', 'DROP']
     iptables(c, '-I', ...dial)
     await waitFor({ what: 'a connection from the receiver', timeoutMs: 40_000 }, async () => {
@@ -86,7 +92,7 @@ t.test(
     t.match(await peer(), { path: 'udp', hasBulkPath: true })
     const all = ['INPUT', '-p', 'tcp', '-s', a.host.address, '-j', 'DROP']
     iptables(c, '-I', ...all)
-    t.match(ping(a, c.address), allArrive, 'small frames do not notice')
+    t.match(ping(a, c.address), allArrive, 'small frames are unaffected')
     const [sentWithout, receivedWithout] = await transfer(a, c, 8)
     t.same(receivedWithout, sentWithout)
     t.match(await peer(), { path: 'udp', hasBulkPath: false })
@@ -94,26 +100,22 @@ t.test(
   },
 )
 
-t.test('32 MB arrive as they were sent', { timeout: 60_000 }, async (t) => {
+t.test('a transfer of 32 MB arrives intact', { timeout: 60_000 }, async (t) => {
   const [sent, received] = await transfer(a, c, 32)
   t.same(received, sent)
 })
 
-t.test(
-  'the path takes packets of 1500 bytes, and that is found out',
-  { timeout: 60_000 },
-  async (t) => {
-    await waitFor(
-      {
-        what: 'path MTU',
-        timeoutMs: 10_000,
-        describe: async () => JSON.stringify(await a.stats()),
-      },
-      async () => (await a.stats()).peers.every((peer) => peer.pathMtu === 1500),
-    )
-    t.pass()
-  },
-)
+t.test('path MTU discovery finds an MTU of 1500 bytes', { timeout: 60_000 }, async (t) => {
+  await waitFor(
+    {
+      what: 'path MTU',
+      timeoutMs: 10_000,
+      describe: async () => JSON.stringify(await a.stats()),
+    },
+    async () => (await a.stats()).peers.every((peer) => peer.pathMtu === 1500),
+  )
+  t.pass()
+})
 
 t.test('a broadcast reaches the containers of all nodes', { timeout: 60_000 }, async (t) => {
   const received = async (plane: TestPlane): Promise<number> =>
@@ -130,36 +132,47 @@ t.test('a broadcast reaches the containers of all nodes', { timeout: 60_000 }, a
     { what: 'dropped broadcasts', timeoutMs: 5_000 },
     async () => (await dropped(a, 'flood-limited')) > 0,
   )
-  t.ok(((await a.stats()).networks[0]?.sentPackets ?? 0) < sent + 2 * 20_000, 'not all of a flood')
-})
-
-t.test('a MAC that is not in the table gets nothing', { timeout: 60_000 }, async (t) => {
-  const before = await dropped(a, 'unknown-destination')
-  const neighbor = ['neigh', 'replace', '10.0.5.200', 'lladdr', '02:42:0a:00:05:c8', 'dev', 'eth0']
-  a.run(['ip', ...neighbor])
-  t.throws(() => a.run(['busybox', 'ping', '-c', '1', '-W', '1', '10.0.5.200']))
-  t.ok((await dropped(a, 'unknown-destination')) > before)
+  t.ok(
+    ((await a.stats()).networks[0]?.sentPackets ?? 0) < sent + 2 * 20_000,
+    'a broadcast flood is rate-limited',
+  )
 })
 
 t.test(
-  'a container that uses an address or a MAC of another is not heard',
+  'frames to a MAC address that is not in the table are dropped',
   { timeout: 60_000 },
   async (t) => {
-    const spoofedAddress = await dropped(a, 'spoofed-address')
-    const spoofedMac = await dropped(a, 'spoofed-mac')
-    a.run(['ip', 'addr', 'add', '10.0.5.99/24', 'dev', 'eth0'])
-    t.throws(() => a.run(['busybox', 'ping', '-c', '1', '-W', '1', '-I', '10.0.5.99', c.address]))
-    a.run(['ip', 'addr', 'del', '10.0.5.99/24', 'dev', 'eth0'])
-    t.ok((await dropped(a, 'spoofed-address')) > spoofedAddress)
-    a.run(['ip', 'link', 'set', 'eth0', 'address', '02:42:0a:00:05:0c'])
-    t.throws(() => a.run(['busybox', 'ping', '-c', '1', '-W', '1', c.address]))
-    a.run(['ip', 'link', 'set', 'eth0', 'address', a.mac])
-    t.ok((await dropped(a, 'spoofed-mac')) > spoofedMac)
-    t.match(ping(a, c.address), allArrive)
+    const before = await dropped(a, 'unknown-destination')
+    const neighbor = [
+      'neigh',
+      'replace',
+      '10.0.5.200',
+      'lladdr',
+      '02:42:0a:00:05:c8',
+      'dev',
+      'eth0',
+    ]
+    a.run(['ip', ...neighbor])
+    t.throws(() => a.run(['busybox', 'ping', '-c', '1', '-W', '1', '10.0.5.200']))
+    t.ok((await dropped(a, 'unknown-destination')) > before)
   },
 )
 
-t.test('keys are renewed without a gap', { timeout: 60_000 }, async (t) => {
+t.test('frames with a spoofed IP or MAC address are dropped', { timeout: 60_000 }, async (t) => {
+  const spoofedAddress = await dropped(a, 'spoofed-address')
+  const spoofedMac = await dropped(a, 'spoofed-mac')
+  a.run(['ip', 'addr', 'add', '10.0.5.99/24', 'dev', 'eth0'])
+  t.throws(() => a.run(['busybox', 'ping', '-c', '1', '-W', '1', '-I', '10.0.5.99', c.address]))
+  a.run(['ip', 'addr', 'del', '10.0.5.99/24', 'dev', 'eth0'])
+  t.ok((await dropped(a, 'spoofed-address')) > spoofedAddress)
+  a.run(['ip', 'link', 'set', 'eth0', 'address', '02:42:0a:00:05:0c'])
+  t.throws(() => a.run(['busybox', 'ping', '-c', '1', '-W', '1', c.address]))
+  a.run(['ip', 'link', 'set', 'eth0', 'address', a.mac])
+  t.ok((await dropped(a, 'spoofed-mac')) > spoofedMac)
+  t.match(ping(a, c.address), allArrive)
+})
+
+t.test('keys are renewed without packet loss', { timeout: 60_000 }, async (t) => {
   const before = (await a.stats()).peers.map((peer) => peer.handshakes)
   t.match(ping(a, b.address, 60), allArrive)
   const after = (await a.stats()).peers.map((peer) => peer.handshakes)
@@ -167,7 +180,7 @@ t.test('keys are renewed without a gap', { timeout: 60_000 }, async (t) => {
 })
 
 t.test(
-  'where UDP is blocked a TCP connection is taken, and left when UDP passes again',
+  'traffic falls back to TCP while UDP is blocked, and returns to UDP afterwards',
   { timeout: 60_000 },
   async (t) => {
     for (const way of ['INPUT', 'OUTPUT']) iptables(b, '-I', way, '-p', 'udp', '-j', 'DROP')
@@ -183,7 +196,7 @@ t.test(
 )
 
 t.test(
-  'two that cannot reach each other are relayed by a manager',
+  'a manager relays traffic between two nodes that cannot reach each other',
   { timeout: 60_000 },
   async (t) => {
     iptables(b, '-I', 'INPUT', '-s', a.host.address, '-j', 'DROP')
@@ -198,7 +211,7 @@ t.test(
   },
 )
 
-t.test('a node that changes its address is followed', { timeout: 60_000 }, async (t) => {
+t.test('peers follow a node that changes its address', { timeout: 60_000 }, async (t) => {
   const { namespace } = b.host
   const ip = (...words: readonly string[]): void =>
     void spawnSync('ip', ['-n', namespace, ...words])
@@ -214,12 +227,13 @@ t.test('a node that changes its address is followed', { timeout: 60_000 }, async
 })
 
 t.test(
-  'a plane that was killed and started again is heard soon, now over IPv6',
+  'a data plane that is killed and restarted reconnects quickly over IPv6',
   { timeout: 60_000 },
   async (t) => {
     c.kill()
-    // It knows the others by IPv6 alone, and they follow it there: what they send over IPv4 is lost,
-    // or a call of theirs, sent as it starts, leads it back.
+    // The restarted plane knows only the IPv6 addresses of its peers, and they must switch to IPv6
+    // too. UDP over IPv4 is dropped, because a handshake that a peer sends during the restart would
+    // move the plane back to IPv4.
     iptables(c, '-I', 'INPUT', '-p', 'udp', '-j', 'DROP')
     t.teardown(() => iptables(c, '-D', 'INPUT', '-p', 'udp', '-j', 'DROP'))
     await c.startPlane()
@@ -232,8 +246,8 @@ t.test(
       allArrive.test(c.run(['busybox', 'ping', '-c', '1', '-W', '1', a.address])),
     )
     t.comment(`after ${Math.round(performance.now() - started)} ms`)
-    // On a busy machine TCP may have carried the first.
-    await waitFor({ what: 'IPv6 by UDP', timeoutMs: 5_000 }, async () =>
+    // On a busy machine, the first ping may have used TCP.
+    await waitFor({ what: 'UDP path over IPv6', timeoutMs: 5_000 }, async () =>
       (await c.stats()).peers.some(
         ({ id, address }) => id === a.id && address === '[fd99::11]:4789',
       ),
@@ -244,7 +258,7 @@ t.test(
   },
 )
 
-t.test('a node that was removed is cut off at once', { timeout: 60_000 }, async (t) => {
+t.test('a removed node is disconnected immediately', { timeout: 60_000 }, async (t) => {
   const nodes = planes.filter((plane) => plane !== b).map((plane) => plane.node)
   await a.order({ type: 'nodes', nodes })
   t.throws(() => a.run(['busybox', 'ping', '-c', '1', '-W', '1', b.address]))
@@ -255,7 +269,7 @@ t.test('a node that was removed is cut off at once', { timeout: 60_000 }, async 
   t.match(ping(a, b.address), allArrive)
 })
 
-t.test('a closed plane leaves no TAP', { timeout: 60_000 }, async (t) => {
+t.test('closing a data plane removes its TAP device', { timeout: 60_000 }, async (t) => {
   await Promise.all(planes.map((plane) => plane.close()))
   const links = spawnSync('ip', ['-n', a.host.namespace, 'link'], { encoding: 'utf8' }).stdout
   t.notMatch(links, 'st0')

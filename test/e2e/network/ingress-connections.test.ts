@@ -1,6 +1,6 @@
-// Ingress connections between nodes: dialed when the first client wants to go there, by the node that can
-// dial, and ended when its peer is silent, removed or has another key. Over real TCP on loopback; their time
-// passes when a test says so.
+// Tests the ingress connections between nodes, over real TCP on loopback and with a manual clock. A
+// connection is dialed when the first client needs it, by whichever node can dial. It is closed
+// when the peer stops responding, is removed or changes its key.
 
 import type { Socket } from 'node:net'
 import t, { type Test } from 'tap'
@@ -28,7 +28,7 @@ interface TestNode {
   readonly lines: IngressConnections
   readonly address: Address
   readonly clock: ManualClock
-  /** Tasks that others have asked for. */
+  /** The tasks that other nodes have requested from this node. */
   readonly asked: string[]
   readonly superseded: Set<NodeId>
 }
@@ -87,7 +87,7 @@ function tunnelTo(from: TestNode, to: TestNode): Promise<IngressTunnel> {
   return waitFor(what, () => from.lines.tunnelTo(to.id))
 }
 
-/** Asks the other node for a task, which it refuses. */
+/** Opens a stream to a task on the other node, and asserts that the node rejects it. */
 async function ask(t: Test, line: IngressTunnel, task: string): Promise<void> {
   const answers: number[] = []
   const client = { address: '10.0.0.1', port: 1 }
@@ -104,20 +104,20 @@ async function ask(t: Test, line: IngressTunnel, task: string): Promise<void> {
   line.drop(id)
 }
 
-t.test('a connection is dialed once it is wanted, and both nodes use it', async (t) => {
+t.test('a connection is dialed on demand, and both nodes use it', async (t) => {
   const cluster = makeClusterKeys()
   const [one, two] = [
     await startNode(t, cluster, { number: 1 }),
     await startNode(t, cluster, { number: 2 }),
   ]
   one.peers.setAddresses(two.id, [two.address])
-  t.equal(one.lines.tunnelTo(two.id), undefined, 'nobody waits for it')
+  t.equal(one.lines.tunnelTo(two.id), undefined, 'the caller does not wait for the connection')
   await ask(t, await tunnelTo(one, two), 'a')
   await ask(t, await tunnelTo(two, one), 'b')
   t.strictSame([two.asked, one.asked], [['a'], ['b']])
 })
 
-t.test('a node whose address nobody knows is asked to dial', async (t) => {
+t.test('a node with an unknown address is asked to dial back', async (t) => {
   const cluster = makeClusterKeys()
   const [one, hidden] = [
     await startNode(t, cluster, { number: 1 }),
@@ -130,7 +130,7 @@ t.test('a node whose address nobody knows is asked to dial', async (t) => {
   t.strictSame(hidden.asked, ['a'])
 })
 
-t.test('an older agent has no such connection, and is not asked at each client', async (t) => {
+t.test('an older agent without ingress connections is asked only once', async (t) => {
   const cluster = makeClusterKeys()
   const [one, old] = [
     await startNode(t, cluster, { number: 1 }),
@@ -154,7 +154,7 @@ t.test('an older agent has no such connection, and is not asked at each client',
   t.equal(requests, 1)
 })
 
-t.test('a connection ends when its peer is silent, or no member any more', async (t) => {
+t.test('a connection is closed when its peer stops responding or is removed', async (t) => {
   const cluster = makeClusterKeys()
   const [one, two] = [
     await startNode(t, cluster, { number: 1 }),
@@ -163,7 +163,7 @@ t.test('a connection ends when its peer is silent, or no member any more', async
   one.peers.setAddresses(two.id, [two.address])
   const first = await tunnelTo(one, two)
   await ask(t, first, 'a')
-  // Nobody has a turn in which an answer to a ping could come.
+  // The clock advances synchronously, so no response to a ping can arrive.
   one.clock.advance(14_000)
   t.notOk(first.isUsable, 'silent')
   const second = await tunnelTo(one, two)
@@ -187,7 +187,7 @@ t.test('a node that is removed during the handshake gets no connection', async (
 })
 
 t.test(
-  'clients under an old key may end; new ones go by a connection under the new one',
+  'after a key change, existing clients may finish and new clients use a new connection',
   async (t) => {
     const cluster = makeClusterKeys()
     const [one, two] = [
@@ -207,11 +207,11 @@ t.test(
       one.clock.advance(2_000)
       await new Promise((resolve) => setImmediate(resolve))
     }
-    t.notOk(first.isUsable, 'a minute is over')
+    t.notOk(first.isUsable, 'the old connection is closed after a minute')
   },
 )
 
-t.test('a node has a few connections with us, however many it dials', async (t) => {
+t.test('only a few connections from one node are kept, however many it dials', async (t) => {
   const cluster = makeClusterKeys()
   const [one, two] = [
     await startNode(t, cluster, { number: 1 }),

@@ -1,5 +1,6 @@
-// The tunnel between two nodes for clients of published ports, on loopback: two ingresses, one with the
-// clients and one with the tasks, and the connection between them. Then a peer that breaks the rules.
+// Tests the tunnel that carries clients of published ports between two nodes, on loopback. One
+// ingress accepts the clients, and the other ingress has the tasks. The later tests use a peer that
+// violates the protocol.
 
 import { createHash, randomBytes } from 'node:crypto'
 import { once } from 'node:events'
@@ -59,15 +60,15 @@ interface Pair {
   readonly near: Ingress
   readonly far: Ingress
   readonly tunnels: readonly [IngressTunnel, IngressTunnel]
-  /** Why each tunnel ended. */
+  /** The error, if any, with which each tunnel closed. */
   readonly ends: (CodedError | undefined)[]
-  /** Clients that went by the multiplexer's streams instead, to this task. */
+  /** The target task of each client that used a multiplexer stream instead of the tunnel. */
   readonly viaStreams: TaskId[]
   readonly publish: (tasks: Readonly<Record<string, number>>, policy?: object) => Promise<void>
   readonly rowOf: (ingress: Ingress) => IngressStatus | undefined
 }
 
-/** A node with the clients, a node with the tasks, and a tunnel between them. */
+/** Opens a node for the clients, a node for the tasks, and a tunnel between them. */
 async function openPair(t: Test, limits: Partial<IngressLimits> = {}): Promise<Pair> {
   const [port, farPort] = [await freePort(), await freePort()]
   const viaStreams: TaskId[] = []
@@ -120,7 +121,7 @@ async function openPair(t: Test, limits: Partial<IngressLimits> = {}): Promise<P
           backends: rowOf((taskId, port) => ({ taskId, nodeId: farNode, port })),
         },
       ])
-      await until('both listen', () =>
+      await until('both nodes listen', () =>
         [near, far].every((one) => one.status()[0]?.state === 'listening'),
       )
     },
@@ -128,7 +129,10 @@ async function openPair(t: Test, limits: Partial<IngressLimits> = {}): Promise<P
   }
 }
 
-/** Sends, ends, and reads to the end; rejects on a reset. */
+/**
+ * Sends the data, half-closes the connection, and returns the whole response. Rejects if the
+ * connection is reset.
+ */
 async function exchange(port: number, data: string): Promise<string> {
   const socket = connect({ port, host: '127.0.0.1' })
   socket.end(data)
@@ -139,21 +143,21 @@ async function exchange(port: number, data: string): Promise<string> {
 
 const echo = (socket: Socket): void => void socket.pipe(socket)
 
-t.test('bytes and a half-close go through, and both nodes count them', async (t) => {
+t.test('data and a half-close are forwarded, and both nodes count the bytes', async (t) => {
   const { port, publish, near, far, rowOf, viaStreams, tunnels } = await openPair(t)
   await publish({ a: await listenOn(t, echo) })
   for (let at = 0; at < 40; at++) t.equal(await exchange(port, 'hello'), 'hello')
   const counts = { connectionsTotal: 40, bytesIn: 200, bytesOut: 200, failures: 0, connections: 0 }
   t.match(rowOf(near)?.backends[0], { ...counts, carried: 0, isHere: false })
   t.match(rowOf(far)?.backends[0], { ...counts, carried: 40, isHere: true })
-  t.strictSame(viaStreams, [], 'all by the tunnel, beyond some changes of its keys')
+  t.strictSame(viaStreams, [], 'all clients used the tunnel, across several key changes')
   t.strictSame(
     tunnels.map((tunnel) => tunnel.streamCount),
     [0, 0],
   )
 })
 
-t.test('large bodies arrive whole, both ways at once', async (t) => {
+t.test('large bodies arrive intact in both directions concurrently', async (t) => {
   const { port, publish } = await openPair(t)
   await publish({ a: await listenOn(t, echo) })
   const body = randomBytes(24 * 1024 * 1024)
@@ -164,7 +168,7 @@ t.test('large bodies arrive whole, both ways at once', async (t) => {
   t.ok(Buffer.concat(pieces).equals(body))
 })
 
-t.test('many large answers at once arrive whole', async (t) => {
+t.test('many concurrent large responses arrive intact', async (t) => {
   const { port, publish } = await openPair(t)
   const body = randomBytes(16 * 1024 * 1024)
   await publish({ a: await listenOn(t, (socket) => void socket.resume().end(body)) })
@@ -178,32 +182,35 @@ t.test('many large answers at once arrive whole', async (t) => {
   t.strictSame(await Promise.all(clients), Array(8).fill(true))
 })
 
-t.test('a client that does not read holds up nobody, and gets all in the end', async (t) => {
-  const { port, publish, tunnels } = await openPair(t)
-  const size = 32 * 1024 * 1024
-  const source = await listenOn(t, (socket) => {
-    socket.once('data', (word) => {
-      if (String(word) === 'all') socket.end(Buffer.alloc(size, 'x'))
-      else socket.end('small')
+t.test(
+  'a client that does not read blocks no other client, and eventually gets all of its data',
+  async (t) => {
+    const { port, publish, tunnels } = await openPair(t)
+    const size = 32 * 1024 * 1024
+    const source = await listenOn(t, (socket) => {
+      socket.once('data', (word) => {
+        if (String(word) === 'all') socket.end(Buffer.alloc(size, 'x'))
+        else socket.end('small')
+      })
     })
-  })
-  await publish({ a: source })
-  const slow = connect({ port, host: '127.0.0.1' })
-  slow.pause()
-  slow.write('all')
-  let heard = -1
-  await until('the tunnel stands still', () => {
-    const isSame = tunnels[0].heard === heard
-    heard = tunnels[0].heard
-    return isSame && heard > 3
-  })
-  for (let at = 0; at < 20; at++) t.equal(await exchange(port, 'one'), 'small')
-  let read = 0
-  for await (const piece of slow) read += piece.length
-  t.equal(read, size)
-})
+    await publish({ a: source })
+    const slow = connect({ port, host: '127.0.0.1' })
+    slow.pause()
+    slow.write('all')
+    let heard = -1
+    await until('the tunnel is idle', () => {
+      const isSame = tunnels[0].heard === heard
+      heard = tunnels[0].heard
+      return isSame && heard > 3
+    })
+    for (let at = 0; at < 20; at++) t.equal(await exchange(port, 'one'), 'small')
+    let read = 0
+    for await (const piece of slow) read += piece.length
+    t.equal(read, size)
+  },
+)
 
-t.test('a task that has said its last word still hears its client', async (t) => {
+t.test('a task that has half-closed still receives data from its client', async (t) => {
   const { port, publish } = await openPair(t)
   let heard = ''
   const target = await listenOn(t, (socket) => {
@@ -217,10 +224,10 @@ t.test('a task that has said its last word still hears its client', async (t) =>
   socket.resume()
   await once(socket, 'end')
   socket.end('and so on')
-  await until('the task has it', () => heard === 'and so on')
+  await until('the task receives the data', () => heard === 'and so on')
 })
 
-t.test('a reset by either side is a reset for the other', async (t) => {
+t.test('a reset from either side is forwarded as a reset', async (t) => {
   const { port, publish } = await openPair(t)
   const errors: string[] = []
   const target = await listenOn(t, (socket) => {
@@ -236,28 +243,28 @@ t.test('a reset by either side is a reset for the other', async (t) => {
   socket.write('x')
   await once(socket, 'data')
   socket.resetAndDestroy()
-  await until('the task has it', () => errors.includes('ECONNRESET'))
+  await until('the task receives the reset', () => errors.includes('ECONNRESET'))
 })
 
-t.test('a task that refuses costs the client nothing', async (t) => {
+t.test('a client is retried on another task if a task refuses the connection', async (t) => {
   const { port, publish, near, rowOf, viaStreams } = await openPair(t)
   await publish({ dead: await freePort(), a: await listenOn(t, echo) })
   for (let at = 0; at < 6; at++) t.equal(await exchange(port, `r${at}`), `r${at}`)
   const refused = rowOf(near)?.backends.find((one) => one.taskId === 'dead')
-  t.equal(refused?.failures, 1, 'it is left aside after the first failure')
+  t.equal(refused?.failures, 1, 'the task is avoided after its first failure')
   t.equal(rowOf(near)?.totals.retries, 1, 'the refused client has tried the other task')
   t.strictSame(viaStreams, [], 'the retry has used the tunnel too')
 })
 
-t.test('a task that its node gives no connections any more is refused at once', async (t) => {
+t.test('a stream to a draining task is rejected immediately', async (t) => {
   const { port, publish, near, far, rowOf } = await openPair(t, { connectTimeoutMs: farMs })
   await publish({ a: await listenOn(t, (socket) => socket.end('a')), b: await listenOn(t, echo) })
   await far.drain(asId<TaskId>('a'), Date.now() + farMs)
-  t.equal(await exchange(port, 'x'), 'x', 'the other task answers')
+  t.equal(await exchange(port, 'x'), 'x', 'the other task responds')
   t.match(rowOf(near)?.backends[0], { taskId: 'a', failures: 1, connectionsTotal: 0 })
 })
 
-t.test('a client whose tunnel does not answer in time uses the multiplexer', async (t) => {
+t.test('a client uses the multiplexer if the tunnel does not respond in time', async (t) => {
   const limits = { connectTimeoutMs: 200, holdMs: 100 }
   const { port, publish, far, viaStreams } = await openPair(t, limits)
   await publish({ a: await listenOn(t, echo) })
@@ -266,7 +273,7 @@ t.test('a client whose tunnel does not answer in time uses the multiplexer', asy
   t.strictSame(viaStreams, ['a'])
 })
 
-t.test('a drained task ends silent clients, and none that has just spoken', async (t) => {
+t.test('a drain closes idle clients, but not a client that has just sent data', async (t) => {
   const { port, publish, far } = await openPair(t, { drainIdleMs: 200 })
   await publish({ a: await listenOn(t, echo) })
   const [silent, late] = [
@@ -281,13 +288,13 @@ t.test('a drained task ends silent clients, and none that has just spoken', asyn
   const drained = far.drain(asId<TaskId>('a'), Date.now() + farMs)
   late.write('late')
   const untilMs = Date.now() + 400
-  while (Date.now() < untilMs); // Nothing else runs here meanwhile, neither ingress does.
+  while (Date.now() < untilMs); // This loop blocks both ingresses.
   t.equal(String((await once(late, 'data'))[0]), 'late')
   await ended
   await drained
 })
 
-t.test('the first words for the task go ahead of the client', async (t) => {
+t.test("the PROXY header reaches the task before the client's data", async (t) => {
   const { port, publish } = await openPair(t)
   await publish({ a: await listenOn(t, echo) }, { proxyProtocol: 'v1' })
   t.match(await exchange(port, 'GET'), /^PROXY TCP4 127\.0\.0\.1 127\.0\.0\.1 \d+ \d+\r\nGET$/)
@@ -302,7 +309,7 @@ t.test('a PROXY header with an impossible source does not close the tunnel', asy
   t.strictSame(ends, [])
 })
 
-t.test('a tunnel that is cut resets its clients at once, on both nodes', async (t) => {
+t.test('closing a tunnel immediately resets its connections on both nodes', async (t) => {
   const { port, publish, tunnels, ends, far, rowOf } = await openPair(t)
   let isTold = false
   const target = await listenOn(t, (socket) => {
@@ -328,10 +335,10 @@ t.test('a tunnel that is cut resets its clients at once, on both nodes', async (
     isLateTold = true
   }
   tunnels[0].use(9, { onFrame: () => undefined, onRoom: () => undefined, onLost })
-  t.ok(isLateTold, 'whoever comes too late gets its onLost as well')
+  t.ok(isLateTold, 'a stream that registers after the close also gets onLost')
 })
 
-// A peer that breaks the rules.
+// The remaining tests use a peer that violates the protocol.
 
 interface Rogue {
   readonly tunnel: IngressTunnel
@@ -339,9 +346,9 @@ interface Rogue {
   readonly send: (...frames: readonly Uint8Array[]) => void
   readonly sendRaw: (bytes: Uint8Array) => void
   readonly opened: number[]
-  /** Nobody reads it. */
+  /** The peer's socket, which is not read by default. */
   readonly socket: Socket
-  /** Waits until it is sent away; says why. */
+  /** Waits until the tunnel closes, and returns the error. */
   readonly end: () => Promise<CodedError>
 }
 
@@ -413,47 +420,47 @@ const violations: readonly {
     records: [[frameOf(frame.data, 1, Buffer.alloc(10), 11)]],
     want: 'a frame of 11 bytes in a shorter record',
   },
-  { name: 'half a frame', records: [[Buffer.alloc(7)]], want: 'half a frame' },
+  { name: 'an incomplete frame', records: [[Buffer.alloc(7)]], want: 'sent an incomplete frame' },
   {
     name: 'a stream that is open already',
     records: [[frameOf(frame.open, 1, target)], [frameOf(frame.open, 1, target)]],
-    want: 'opens stream 1 twice',
+    want: 'opened stream 1 twice',
   },
   {
     name: 'a stream with the id of a flow',
     records: [[frameOf(frame.openFlow, 1, target)], [frameOf(frame.open, 1, target)]],
-    want: 'opens stream 1 twice',
+    want: 'opened stream 1 twice',
   },
   {
-    name: "an id that is the other side's to give",
+    name: "a stream ID from the other side's range",
     records: [[frameOf(frame.open, 2, target)]],
-    want: 'opens stream 2, not its own',
+    want: 'opened stream 2, an ID that it may not use',
   },
   {
-    name: 'a client whose address is none',
+    name: 'an invalid client address',
     records: [[frameOf(frame.open, 1, Buffer.from('task 80 1.1.1.1.1.1.1.1.1.1 80'))]],
-    want: 'an unknown form',
+    want: 'an unknown format',
   },
 ]
 
 for (const { name, records, want } of violations) {
-  t.test(`the tunnel ends at ${name}`, async (t) => {
+  t.test(`the tunnel closes when it receives ${name}`, async (t) => {
     const rogue = await openRogue(t)
     for (const frames of records) rogue.send(...frames)
     t.match(await rogue.end(), { code: 'bad-request', message: want })
   })
 }
 
-t.test('the tunnel ends at a record that is too long, changed or sent again', async (t) => {
+t.test('the tunnel closes when a record is too long or cannot be decrypted', async (t) => {
   const long = await openRogue(t)
   long.sendRaw(Buffer.from([0, 1, 0, 1]))
-  t.match(await long.end(), { message: 'a record of 65537 bytes' })
+  t.match(await long.end(), { message: 'an oversized record of 65537 bytes' })
   const changed = await openRogue(t)
   changed.sendRaw(Buffer.concat([Buffer.from([0, 0, 0, 8]), Buffer.alloc(24)]))
-  t.match(await changed.end(), { message: 'does not decrypt' })
+  t.match(await changed.end(), { message: 'cannot be decrypted' })
 })
 
-t.test('whatever frames come in whatever order, the node stays whole', async (t) => {
+t.test('random frames in random order do not break the node', async (t) => {
   const { port, publish, far, rowOf } = await openPair(t)
   const taskPort = await listenOn(t, echo)
   await publish({ a: taskPort })
@@ -471,7 +478,7 @@ t.test('whatever frames come in whatever order, the node stays whole', async (t)
         return frameOf(type, 1 + 2 * draw(3), payload)
       })
       rogue.send(...frames)
-      // A turn of the loop, for some of the records.
+      // Yields to the event loop after some of the records.
       if (draw(2) === 0) await new Promise((resolve) => setImmediate(resolve))
     }
     rogue.tunnel.close()
@@ -480,36 +487,36 @@ t.test('whatever frames come in whatever order, the node stays whole', async (t)
   t.equal(await exchange(port, 'still here'), 'still here')
 })
 
-t.test('a stream that sends more than its credit ends the tunnel', async (t) => {
+t.test('a stream that exceeds its flow control credit closes the tunnel', async (t) => {
   const { port, publish, tunnels, ends } = await openPair(t)
   const deaf = await listenOn(t, (socket) => void socket.pause())
   await publish({ a: deaf })
   const socket = connect({ port, host: '127.0.0.1' })
   socket.on('error', () => undefined)
-  await until('it is open', () => tunnels[1].streamCount === 1)
-  // Behind the back of the relay, which counts.
+  await until('the stream is open', () => tunnels[1].streamCount === 1)
+  // Writes directly to the tunnel, which bypasses the relay's flow control.
   const piece = Buffer.alloc(windowBytesMin / 4)
-  await until('the other node has had enough', () => {
+  await until('the other node closes the tunnel', () => {
     for (let count = 0; count < 8; count++) tunnels[0].write(frame.data, 1, piece)
     return ends.length > 0
   })
-  t.ok(ends.some((error) => error?.message.includes('bytes of its window')))
+  t.ok(ends.some((error) => error?.message.includes('sent more than its window')))
 })
 
-t.test('flows of datagrams are opened only to a peer whose hello says it knows them', async (t) => {
+t.test('UDP flows are opened only to a peer whose hello announces support for them', async (t) => {
   for (const [flags, want] of [
     [helloFlags.aes, false],
     [helloFlags.flows, true],
   ] as const) {
     const { tunnel, send } = await openRogue(t)
-    t.notOk(tunnel.takesFlows, 'not before it')
+    t.notOk(tunnel.takesFlows, 'flows are not used before the hello')
     send(frameOf(frame.hello, 0, Uint8Array.of(flags)))
     await until('the hello', () => tunnel.heard > 0)
     t.equal(tunnel.takesFlows, want)
   }
 })
 
-t.test('a peer gets no more flows than the limit, and streams all the same', async (t) => {
+t.test('a peer cannot open more flows than the limit, but can still open streams', async (t) => {
   const { send, opened } = await openRogue(t)
   for (let count = 0; count <= flowsMax; count++) {
     send(frameOf(frame.openFlow, 3 + 2 * count, target))
@@ -520,27 +527,27 @@ t.test('a peer gets no more flows than the limit, and streams all the same', asy
 })
 
 t.test(
-  'a flood of datagrams is lost, and neither ends the tunnel nor starves streams',
+  'a flood of datagrams is dropped without closing the tunnel or starving streams',
   async (t) => {
     const { tunnel, socket } = await openRogue(t)
     const datagram = Buffer.alloc(1_400)
     const flood = (): void => {
       for (let count = 0; count < 1_000; count++) tunnel.sendDatagram(2, datagram)
     }
-    await until('it is full', () => {
+    await until('the tunnel is congested', () => {
       flood()
       return tunnel.isCrowded
     })
     flood()
-    t.ok(tunnel.isUsable, 'it takes new connections')
-    t.ok(tunnel.roomFor(100, true) > 0, 'and small requests')
+    t.ok(tunnel.isUsable, 'the tunnel accepts new connections')
+    t.ok(tunnel.roomFor(100, true) > 0, 'the tunnel has space for small requests')
     let hadRoom = false
     const onRoom = (): void => {
       hadRoom = true
     }
     tunnel.waitForRoom({ onFrame: () => undefined, onRoom, onLost: () => undefined })
     socket.on('data', flood).resume()
-    await until('a large piece has its turn', () => hadRoom)
+    await until('a large write gets space', () => hadRoom)
     socket.off('data', flood)
   },
 )

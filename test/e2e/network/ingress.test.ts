@@ -1,4 +1,4 @@
-// Ingress on loopback: real sockets, real web servers in processes of their own.
+// Tests the ingress on loopback, with real sockets and with real web servers in separate processes.
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { createHash, randomBytes } from 'node:crypto'
@@ -24,16 +24,16 @@ t.setTimeout(240_000)
 
 const clock = systemClock
 
-/** Time that runs fifty times as fast, for what takes minutes. */
+/** A clock that runs 50 times as fast, for timeouts that take minutes. */
 const fastClock: BalanceClock = {
   nowMs: () => systemClock.nowMs() * 50,
   sleep: (ms, signal) => systemClock.sleep(ms / 50, signal),
 }
 
-/** Looks at what is silent fifty times as often, in the time that clients and tasks live by. */
+/** A clock that reports real time but sleeps 50 times less, so that idle checks run more often. */
 const watchfulClock: BalanceClock = { nowMs: systemClock.nowMs, sleep: fastClock.sleep }
 
-/** All tasks are on this node. */
+/** A mesh for tests in which all tasks are on the local node. */
 const noMesh: MeshDialer = {
   connect: async () => {
     throw new Error('there is one node')
@@ -65,8 +65,8 @@ function open(t: Test, limits: Partial<IngressLimits> = {}, time: BalanceClock =
     return ingress
   }
   if (!isMultiplexed) return openNode(noMesh)
-  // A TCP socket stands in for the multiplexer's stream, and a second ingress carries the datagrams. Each task's
-  // address serves as its node's ID.
+  // A TCP socket replaces the multiplexer's stream, and a second ingress carries the datagrams.
+  // Each task's address serves as its node's ID.
   const far = openNode(noMesh)
   const near = openNode({
     connect: async ({ nodeId, port }, { timeoutMs }) => {
@@ -114,7 +114,7 @@ async function listening(ingress: Ingress): Promise<void> {
   await until('ingress listens', () => ingress.status().every((row) => row.state === 'listening'))
 }
 
-/** A TCP server whose connections the test handles. */
+/** Starts a TCP server that passes each connection to `handle`, and returns its port. */
 async function serve(t: Test, handle: (socket: Socket) => void): Promise<number> {
   const server: Server = createServer({ allowHalfOpen: true }, (socket) => {
     socket.on('error', () => undefined)
@@ -134,7 +134,10 @@ function row(port: number, ...backends: BackendAddress[]): IngressRow {
   return { port, protocol: 'tcp', serviceName: 'web', backends }
 }
 
-/** Sends, ends, and reads to the end; rejects on a reset. */
+/**
+ * Sends the data, half-closes the connection, and returns the whole response. Rejects if the
+ * connection is reset.
+ */
 async function exchange(port: number, data: string, host = '127.0.0.1'): Promise<string> {
   const socket = connect({ port, host })
   socket.end(data)
@@ -150,7 +153,7 @@ function destroyAll(sockets: readonly Socket[]): void {
 const echo = (socket: Socket): void => void socket.pipe(socket)
 
 t.test(
-  'a change of one port, and a client of another node, leave the other ports alone',
+  'neither a change to one port nor a client from another node touches the other ports',
   async (t) => {
     const ingress = open(t)
     const target = await serve(t, echo)
@@ -177,7 +180,7 @@ t.test(
   },
 )
 
-both('bytes and a half-close go through, over IPv4 and IPv6', async (t) => {
+both('data and a half-close are forwarded over IPv4 and IPv6', async (t) => {
   const ingress = open(t)
   const port = await freePort()
   ingress.setTable([row(port, backend('a', await serve(t, echo)))])
@@ -188,7 +191,7 @@ both('bytes and a half-close go through, over IPv4 and IPv6', async (t) => {
   t.match(status?.backends[0], { connectionsTotal: 2, bytesIn: 8, bytesOut: 8, failures: 0 })
 })
 
-both('an answer after the client has ended arrives whole, and slow readers get all', async (t) => {
+both('a slow client that has half-closed receives the whole response', async (t) => {
   const ingress = open(t)
   const port = await freePort()
   const size = 8 * 1024 * 1024
@@ -208,7 +211,7 @@ both('an answer after the client has ended arrives whole, and slow readers get a
   t.equal(read, size)
 })
 
-both('a task that has said its last word still hears its client', async (t) => {
+both('a task that has half-closed still receives data from its client', async (t) => {
   const ingress = open(t)
   const port = await freePort()
   let heard = ''
@@ -224,10 +227,10 @@ both('a task that has said its last word still hears its client', async (t) => {
   socket.resume()
   await once(socket, 'end')
   socket.end('and so on')
-  await until('the task has heard it', () => heard === 'and so on')
+  await until('the task receives the data', () => heard === 'and so on')
 })
 
-both('a reset by the task is a reset for the client', async (t) => {
+both('a reset from the task is forwarded to the client', async (t) => {
   const ingress = open(t)
   const port = await freePort()
   const target = await serve(t, (socket) => socket.once('data', () => socket.resetAndDestroy()))
@@ -236,7 +239,7 @@ both('a reset by the task is a reset for the client', async (t) => {
   await t.rejects(exchange(port, 'x'), { code: 'ECONNRESET' })
 })
 
-both('a backend that refuses costs the client nothing', async (t) => {
+both('a client is retried on another backend if a backend refuses the connection', async (t) => {
   const ingress = open(t)
   const port = await freePort()
   const dead = backend('dead', await freePort())
@@ -244,11 +247,11 @@ both('a backend that refuses costs the client nothing', async (t) => {
   await listening(ingress)
   for (let at = 0; at < 6; at++) t.equal(await exchange(port, `r${at}`), `r${at}`)
   const refused = ingress.status()[0]?.backends.find((one) => one.taskId === 'dead')
-  t.equal(refused?.failures, 1, 'it is left aside after the first failure')
+  t.equal(refused?.failures, 1, 'the backend is avoided after its first failure')
   t.equal(ingress.status()[0]?.totals.retries, 1)
 })
 
-t.test('a task that takes connections and resets them is soon left aside', async (t) => {
+t.test('a task that accepts connections and resets them is soon avoided', async (t) => {
   const ingress = open(t)
   const port = await freePort()
   const breaker = await serve(t, (socket) => socket.once('data', () => socket.resetAndDestroy()))
@@ -279,7 +282,7 @@ t.test('a connection waits for a backend to appear, and is reset if none does', 
   ingress.setTable([row(port)])
   await listening(ingress)
   const waiting = exchange(port, 'early')
-  await until('it is held', () => ingress.status()[0]?.held === 1)
+  await until('the connection is held', () => ingress.status()[0]?.held === 1)
   ingress.setTable([row(port, backend('a', await serve(t, echo)))])
   t.equal(await waiting, 'early')
   ingress.setTable([row(port)])
@@ -287,20 +290,20 @@ t.test('a connection waits for a backend to appear, and is reset if none does', 
   t.equal(ingress.status()[0]?.refused, 1)
 })
 
-t.test('a port taken by another program is named, and used once it is free', async (t) => {
+t.test('a port that another program uses is reported, and is bound once it is free', async (t) => {
   const other = createServer().listen(0, '0.0.0.0')
   await once(other, 'listening')
   const { port } = other.address() as AddressInfo
   const ingress = open(t)
   ingress.setTable([row(port, backend('a', await serve(t, echo)))])
-  await until('it has failed', () => ingress.status()[0]?.state === 'failed')
-  t.match(ingress.status()[0]?.reason, `port ${port}/tcp is taken by another program`)
+  await until('the port has failed', () => ingress.status()[0]?.state === 'failed')
+  t.match(ingress.status()[0]?.reason, `port ${port}/tcp is in use by another program`)
   other.close()
   await listening(ingress)
   t.equal(await exchange(port, 'mine'), 'mine')
 })
 
-t.test('a removed port stops listening at once, its connections go on', async (t) => {
+t.test('a removed port stops listening immediately, but its connections stay open', async (t) => {
   const ingress = open(t)
   const port = await freePort()
   ingress.setTable([row(port, backend('a', await serve(t, echo)))])
@@ -316,7 +319,7 @@ t.test('a removed port stops listening at once, its connections go on', async (t
   socket.destroy()
 })
 
-both('clients above the limit of a port are sent away', async (t) => {
+both('clients above the connection limit of a port are rejected', async (t) => {
   const ingress = open(t, { connectionsPerPortMax: 2 })
   const port = await freePort()
   ingress.setTable([row(port, backend('a', await serve(t, echo)))])
@@ -327,10 +330,10 @@ both('clients above the limit of a port are sent away', async (t) => {
   await t.rejects(exchange(port, 'third'), { code: 'ECONNRESET' })
 })
 
-/** A deadline of a drain that no test lives to see: a drain that ends has not waited for it. */
+/** A drain deadline that no test reaches, so a drain that finishes cannot have waited for it. */
 const farMs = 3_600_000
 
-both('a drained task gets no new connection, and silent ones are closed', async (t) => {
+both('a drained task gets no new connections, and its idle connections are closed', async (t) => {
   const ingress = open(t, { drainIdleMs: 200 })
   const port = await freePort()
   const [a, b] = [await serve(t, echo), await serve(t, (socket) => socket.resume().end('b'))]
@@ -341,7 +344,11 @@ both('a drained task gets no new connection, and silent ones are closed', async 
   await once(socket, 'data')
   const drained = ingress.drain(asId<TaskId>('a'), Date.now() + farMs)
   ingress.setTable([row(port, backend('a', a), backend('b', b))])
-  t.equal(await exchange(port, 'new'), 'b', 'even if a late table names the task again')
+  t.equal(
+    await exchange(port, 'new'),
+    'b',
+    'the task stays drained even if a stale table lists it again',
+  )
   await once(socket, 'end')
   await drained
   ingress.setTable([row(port, backend('a', a), backend('b', b))])
@@ -349,24 +356,27 @@ both('a drained task gets no new connection, and silent ones are closed', async 
   t.strictSame(answers, ['b', 'b', 'b'])
 })
 
-t.test('a drain takes nobody for silent whom a busy node has not heard yet', async (t) => {
-  const ingress = open(t, { drainIdleMs: 200 })
-  const port = await freePort()
-  ingress.setTable([row(port, backend('a', await serve(t, echo)))])
-  await listening(ingress)
-  const socket = connect({ port, host: '127.0.0.1' })
-  socket.write('x')
-  await once(socket, 'data')
-  const drained = ingress.drain(asId<TaskId>('a'), Date.now() + farMs)
-  socket.write('late')
-  const untilMs = Date.now() + 500
-  while (Date.now() < untilMs); // Nothing else runs here meanwhile, the ingress neither.
-  const [answer] = await once(socket, 'data')
-  t.equal(String(answer), 'late')
-  await drained
-})
+t.test(
+  'a drain does not treat a client as idle while a busy node has not read its data',
+  async (t) => {
+    const ingress = open(t, { drainIdleMs: 200 })
+    const port = await freePort()
+    ingress.setTable([row(port, backend('a', await serve(t, echo)))])
+    await listening(ingress)
+    const socket = connect({ port, host: '127.0.0.1' })
+    socket.write('x')
+    await once(socket, 'data')
+    const drained = ingress.drain(asId<TaskId>('a'), Date.now() + farMs)
+    socket.write('late')
+    const untilMs = Date.now() + 500
+    while (Date.now() < untilMs); // This loop blocks the ingress.
+    const [answer] = await once(socket, 'data')
+    t.equal(String(answer), 'late')
+    await drained
+  },
+)
 
-t.test('neighbours that never answer our end do not hold up a drain', async (t) => {
+t.test('a client and a task that never close their side do not delay a drain', async (t) => {
   const ingress = open(t, { drainIdleMs: 200 })
   const port = await freePort()
   const deaf = await serve(t, (socket) => {
@@ -383,7 +393,7 @@ t.test('neighbours that never answer our end do not hold up a drain', async (t) 
   await ingress.drain(asId<TaskId>('a'), Date.now() + farMs)
 })
 
-t.test('a drain ends at its deadline though a connection is busy', async (t) => {
+t.test('a drain finishes at its deadline even if a connection is busy', async (t) => {
   const ingress = open(t)
   const port = await freePort()
   ingress.setTable([row(port, backend('a', await serve(t, echo)))])
@@ -396,7 +406,7 @@ t.test('a drain ends at its deadline though a connection is busy', async (t) => 
   const startMs = Date.now()
   await ingress.drain(asId<TaskId>('a'), startMs + 300)
   t.ok(Date.now() - startMs >= 290)
-  t.notOk(socket.destroyed, 'the connection lives on, to end with its task')
+  t.notOk(socket.destroyed, 'the connection stays open until its task stops')
 })
 
 interface WebServer {
@@ -434,7 +444,7 @@ interface Load {
   readonly stop: () => Promise<void>
 }
 
-/** Clients that ask one request after the other. */
+/** Starts clients that each send requests sequentially. */
 function load(
   port: number,
   options: { readonly clients: number; readonly keepAlive: boolean; readonly pauseMs: number },
@@ -483,11 +493,11 @@ for (const keepAlive of [false, true]) {
       const drained = ingress.drain(asId<TaskId>(old.name), Date.now() + 1_000)
       publish()
       await drained
-      // What never ends by itself is ended by the task, which is told to.
+      // Keep-alive connections never close without help, so the task is sent SIGTERM to close them.
       old.child.kill(keepAlive ? 'SIGTERM' : 'SIGKILL')
       await once(old.child, 'exit')
       const seen = clients.answers.length
-      await until('the load goes on', () => clients.answers.length > seen + 50)
+      await until('the load continues', () => clients.answers.length > seen + 50)
     }
     await clients.stop()
     t.strictSame(clients.failures, [])
@@ -517,7 +527,7 @@ function datagramClient(t: Test): DatagramSocket {
   return client
 }
 
-both('datagrams of one client go to one task, those of another to the next', async (t) => {
+both('each UDP client stays with one task, and clients are spread across tasks', async (t) => {
   const ingress = open(t)
   const port = await freePort()
   const [a, b] = [await datagramServer(t, 'a'), await datagramServer(t, 'b')]
@@ -539,11 +549,15 @@ both('datagrams of one client go to one task, those of another to the next', asy
   t.equal(await ask(two, port, '2'), 'b:2')
   t.equal(await ask(one, port, '3'), 'a:3')
   table('b')
-  t.equal(await ask(one, port, '4'), 'b:4', 'a flow moves on when its task leaves the table')
+  t.equal(
+    await ask(one, port, '4'),
+    'b:4',
+    'a flow moves to another task when its task leaves the table',
+  )
   t.match(ingress.status()[0], { connections: 2 })
 })
 
-both('flows of datagrams are bounded: the one silent for longest makes room', async (t) => {
+both('the number of UDP flows is limited by evicting the least recently used flow', async (t) => {
   const ingress = open(t, { udpFlowsPerPortMax: 3 })
   const port = await freePort()
   const server = await datagramServer(t, 'a')
@@ -554,7 +568,7 @@ both('flows of datagrams are bounded: the one silent for longest makes room', as
   t.equal(ingress.status()[0]?.connections, 3)
 })
 
-both('a client that asked once is forgotten after 10 s, one that goes on after 60', async (t) => {
+both('a UDP flow expires after 10 s if it had one request, and otherwise after 60 s', async (t) => {
   const ingress = open(t, {}, fastClock)
   const port = await freePort()
   const server = await datagramServer(t, 'a')
@@ -567,13 +581,13 @@ both('a client that asked once is forgotten after 10 s, one that goes on after 6
   const startMs = fastClock.nowMs()
   await ask(datagramClient(t), port, 'once')
   t.equal(ingress.status()[0]?.connections, 2)
-  await until('one is left', () => ingress.status()[0]?.connections === 1)
+  await until('one flow is left', () => ingress.status()[0]?.connections === 1)
   t.ok(fastClock.nowMs() - startMs >= 10_000)
-  await until('none is left', () => ingress.status()[0]?.connections === 0)
+  await until('no flow is left', () => ingress.status()[0]?.connections === 0)
   t.ok(fastClock.nowMs() - startMs >= 59_000)
 })
 
-both('a datagram that nobody listens for moves its client to another task', async (t) => {
+both('a UDP client moves to another task if its task is not listening', async (t) => {
   const ingress = open(t)
   const port = await freePort()
   const a = await datagramServer(t, 'a')
@@ -585,14 +599,15 @@ both('a datagram that nobody listens for moves its client to another task', asyn
   client.send('lost', port, '127.0.0.1')
   const failures = (): number | undefined =>
     ingress.status()[0]?.backends.find((one) => one.taskId === 'dead')?.failures
-  await until('the refusal is heard', () => failures() === 1)
+  await until('the failure is counted', () => failures() === 1)
   t.equal(await ask(client, port, 'again'), 'a:again')
 })
 
-both('tasks that the kernel has no way to are passed over, by TCP and UDP', async (t) => {
+both('tasks with unroutable addresses are skipped for TCP and UDP', async (t) => {
   const ingress = open(t)
   const port = await freePort()
-  // Refused before anything is sent: a broadcast address, a link's own without the link.
+  // The kernel rejects both addresses before sending anything. One is a broadcast address, and the
+  // other is link-local without an interface.
   const lost = ['255.255.255.255', 'fe80::1'].map((address) => ({
     ...backend(address, 9),
     address,
@@ -608,7 +623,7 @@ both('tasks that the kernel has no way to are passed over, by TCP and UDP', asyn
   for (const { backends } of ingress.status()) t.equal(backends[0]?.failures, 1)
 })
 
-both('a connection that is silent for longer than its idle time is reset', async (t) => {
+both('a connection is reset after its idle timeout', async (t) => {
   const ingress = open(t, { tcpIdleMs: 20_000 }, fastClock)
   const port = await freePort()
   ingress.setTable([row(port, backend('a', await serve(t, echo)))])
@@ -619,7 +634,7 @@ both('a connection that is silent for longer than its idle time is reset', async
 })
 
 both(
-  'a task that never answers: its clients are told, and it gets no more for a while',
+  'the clients of an unresponsive task are reset, and the task is avoided for a while',
   async (t) => {
     const ingress = open(t, {}, watchfulClock)
     const port = await freePort()
@@ -635,13 +650,13 @@ both(
     t.equal(
       first.filter((answer) => answer === 'x').length,
       12 - resets.length,
-      'others are served',
+      'the other clients are served',
     )
     t.strictSame([await ask(), await ask(), await ask(), await ask()], ['x', 'x', 'x', 'x'])
   },
 )
 
-/** A server that is too busy for its clients: the kernel takes the first few, and no more. */
+/** Starts a server that never accepts connections, fills its backlog, and returns its port. */
 async function stuckServer(t: Test): Promise<number> {
   const script = `const server = require('node:net').createServer().listen(0, '127.0.0.1', 1, () => {
     require('node:fs').writeSync(1, String(server.address().port))
@@ -652,12 +667,15 @@ async function stuckServer(t: Test): Promise<number> {
   const port = Number((await once(child.stdout, 'data'))[0])
   const first = Array.from({ length: 4 }, () => connect({ port, host: '127.0.0.1' }))
   t.teardown(() => destroyAll(first))
-  await until('its queue is full', () => first.filter(({ connecting }) => !connecting).length >= 2)
+  await until(
+    'the backlog is full',
+    () => first.filter(({ connecting }) => !connecting).length >= 2,
+  )
   return port
 }
 
 both(
-  'a task that takes no connection in time costs a wait, and if it is alone a reset',
+  'after a connect timeout, a client is retried on another task or reset if there is none',
   async (t) => {
     const ingress = open(t, { holdMs: 500 })
     const port = await freePort()
@@ -671,43 +689,40 @@ both(
   },
 )
 
-both(
-  'clients that dribble or fall silent take what one address may have, and no more',
-  async (t) => {
-    const ingress = open(t, {}, watchfulClock)
-    const port = await freePort()
-    const policy = { ...defaultIngressPolicy, idleTimeoutMs: 2_000, clientConnectionsMax: 20 }
-    // As a web server does, it says nothing before the request is whole.
-    const patient = await serve(t, (socket) => {
-      let asked = ''
-      socket.on('data', (data) => {
-        asked += data
-        if (asked.endsWith('\n')) socket.end('page')
-      })
+both('slow or idle clients cannot exceed the connection limit for their address', async (t) => {
+  const ingress = open(t, {}, watchfulClock)
+  const port = await freePort()
+  const policy = { ...defaultIngressPolicy, idleTimeoutMs: 2_000, clientConnectionsMax: 20 }
+  // Like a web server, this task does not respond until the request is complete.
+  const patient = await serve(t, (socket) => {
+    let asked = ''
+    socket.on('data', (data) => {
+      asked += data
+      if (asked.endsWith('\n')) socket.end('page')
     })
-    ingress.setTable([{ ...row(port, backend('a', patient)), policy }])
-    await listening(ingress)
-    const slow = Array.from({ length: 30 }, () =>
-      connect({ port, host: '127.0.0.1', localAddress: '127.0.0.2' }),
-    )
-    t.teardown(() => destroyAll(slow))
-    const isOpen = (socket: Socket): boolean => !socket.destroyed
-    for (const socket of slow) {
-      socket.on('error', () => undefined)
-      socket.write('G')
-    }
-    await until('those above the limit are sent away', () => slow.filter(isOpen).length === 20)
-    t.equal(await exchange(port, 'GET\n'), 'page')
-    const dribblers = slow.filter(isOpen).slice(0, 10)
-    const dribble = setInterval(() => dribblers.map((socket) => socket.write('E')), 50)
-    t.teardown(() => clearInterval(dribble))
-    await until('the silent ones are sent away', () => slow.filter(isOpen).length === 10)
-    t.ok(dribblers.every(isOpen), 'who goes on is heard')
-    t.equal(await exchange(port, 'GET\n'), 'page')
-  },
-)
+  })
+  ingress.setTable([{ ...row(port, backend('a', patient)), policy }])
+  await listening(ingress)
+  const slow = Array.from({ length: 30 }, () =>
+    connect({ port, host: '127.0.0.1', localAddress: '127.0.0.2' }),
+  )
+  t.teardown(() => destroyAll(slow))
+  const isOpen = (socket: Socket): boolean => !socket.destroyed
+  for (const socket of slow) {
+    socket.on('error', () => undefined)
+    socket.write('G')
+  }
+  await until('clients above the limit are rejected', () => slow.filter(isOpen).length === 20)
+  t.equal(await exchange(port, 'GET\n'), 'page')
+  const dribblers = slow.filter(isOpen).slice(0, 10)
+  const dribble = setInterval(() => dribblers.map((socket) => socket.write('E')), 50)
+  t.teardown(() => clearInterval(dribble))
+  await until('idle clients are disconnected', () => slow.filter(isOpen).length === 10)
+  t.ok(dribblers.every(isOpen), 'clients that keep sending stay connected')
+  t.equal(await exchange(port, 'GET\n'), 'page')
+})
 
-/** Asks for an answer with these bytes in front of the question. */
+/** Sends `head` followed by "hello", and returns the response. */
 async function askBehind(port: number, head: Uint8Array): Promise<string> {
   const socket = connect({ port, host: '127.0.0.1' })
   socket.write(head)
@@ -717,7 +732,7 @@ async function askBehind(port: number, head: Uint8Array): Promise<string> {
   return answer
 }
 
-both('a task may be told of its client by a PROXY header, in text or binary', async (t) => {
+both('a task can receive the client address in a text or binary PROXY header', async (t) => {
   const ingress = open(t)
   const port = await freePort()
   const target = backend('a', await serve(t, echo))
@@ -734,28 +749,35 @@ both('a task may be told of its client by a PROXY header, in text or binary', as
   }
 })
 
-both('a listed balancer says who the client is; without a header it is sent away', async (t) => {
-  const ingress = open(t)
-  const port = await freePort()
-  const policy: IngressPolicy = {
-    ...defaultIngressPolicy,
-    proxyProtocol: 'v1',
-    trustedProxies: ['127.0.0.0/8'],
-  }
-  ingress.setTable([{ ...row(port, backend('a', await serve(t, echo))), policy }])
-  await listening(ingress)
-  const pair = {
-    source: { address: '203.0.113.7', port: 4_711 },
-    destination: { address: '198.51.100.1', port: 443 },
-  }
-  for (const version of ['v1', 'v2'] as const) {
-    const answer = await askBehind(port, encodeProxyHeader(version, pair))
-    t.equal(answer, 'PROXY TCP4 203.0.113.7 198.51.100.1 4711 443\r\nhello', version)
-  }
-  await t.rejects(exchange(port, 'GET / HTTP/1.1\r\n\r\n'), { code: 'ECONNRESET' })
-  t.match(ingress.status()[0], { badHeaders: 1 })
-  t.match(await exchange(port, 'GET', '::1'), /^PROXY TCP6 ::1 ::1 \d+ \d+\r\nGET$/, 'not listed')
-})
+both(
+  'a trusted proxy supplies the client address, and is rejected without a PROXY header',
+  async (t) => {
+    const ingress = open(t)
+    const port = await freePort()
+    const policy: IngressPolicy = {
+      ...defaultIngressPolicy,
+      proxyProtocol: 'v1',
+      trustedProxies: ['127.0.0.0/8'],
+    }
+    ingress.setTable([{ ...row(port, backend('a', await serve(t, echo))), policy }])
+    await listening(ingress)
+    const pair = {
+      source: { address: '203.0.113.7', port: 4_711 },
+      destination: { address: '198.51.100.1', port: 443 },
+    }
+    for (const version of ['v1', 'v2'] as const) {
+      const answer = await askBehind(port, encodeProxyHeader(version, pair))
+      t.equal(answer, 'PROXY TCP4 203.0.113.7 198.51.100.1 4711 443\r\nhello', version)
+    }
+    await t.rejects(exchange(port, 'GET / HTTP/1.1\r\n\r\n'), { code: 'ECONNRESET' })
+    t.match(ingress.status()[0], { badHeaders: 1 })
+    t.match(
+      await exchange(port, 'GET', '::1'),
+      /^PROXY TCP6 ::1 ::1 \d+ \d+\r\nGET$/,
+      'an untrusted client needs no header',
+    )
+  },
+)
 
 /** Opens a port that trusts PROXY headers from loopback. */
 async function openBehindBalancer(
@@ -814,7 +836,7 @@ both('one client has no more connections than its service allows', async (t) => 
   t.equal(await exchange(port, 'again'), 'again')
 })
 
-both('a large stream both ways at once arrives as it was sent', async (t) => {
+both('a large bidirectional stream arrives intact', async (t) => {
   const ingress = open(t)
   const port = await freePort()
   ingress.setTable([row(port, backend('a', await serve(t, echo)))])
@@ -826,7 +848,7 @@ both('a large stream both ways at once arrives as it was sent', async (t) => {
     let chunks = 0
     for await (const chunk of socket) {
       read.update(chunk)
-      // Now and then the reader is slow: nothing may be lost, or be kept in heaps.
+      // The reader is occasionally slow. No data may be lost or buffered without limit.
       if (chunks++ % 200 === 0) await sleep(2)
     }
   })()
@@ -840,26 +862,32 @@ both('a large stream both ways at once arrives as it was sent', async (t) => {
   t.equal(read.digest('hex'), sent.digest('hex'))
 })
 
-t.test('without free descriptors clients wait, and are served when there are some', async (t) => {
-  const ingress = open(t)
-  const port = await freePort()
-  ingress.setTable([row(port, backend('a', await serve(t, echo)))])
-  await listening(ingress)
-  const client = laterClient(port)
-  // Without descriptors nothing can be started: who sets the limit must be there before.
-  const limits = readFileSync('/proc/self/limits', 'utf8')
-  const before = /^Max open files\s+(\d+)/m.exec(limits)?.[1]
-  const set = (soft: string): string => `read x; prlimit --pid=${process.pid} --nofile=${soft}:`
-  const script = `${set('1')}; ${set(before ?? '1024')}`
-  const setter = spawn('bash', ['-c', script], { stdio: ['pipe', 'inherit', 'inherit'] })
-  setter.stdin.write('\n')
-  await until('there are no descriptors', () => !canOpen())
-  client.ask()
-  await until('it says so', () => /descriptors/.test(ingress.status()[0]?.reason ?? ''))
-  setter.stdin.end('\n')
-  t.equal(await client.answer, 'hello')
-  t.equal(ingress.status()[0]?.reason, undefined)
-})
+t.test(
+  'clients wait while there are no free file descriptors, and are served afterwards',
+  async (t) => {
+    const ingress = open(t)
+    const port = await freePort()
+    ingress.setTable([row(port, backend('a', await serve(t, echo)))])
+    await listening(ingress)
+    const client = laterClient(port)
+    // No process can be spawned without file descriptors, so the process that changes the limit is
+    // started first.
+    const limits = readFileSync('/proc/self/limits', 'utf8')
+    const before = /^Max open files\s+(\d+)/m.exec(limits)?.[1]
+    const set = (soft: string): string => `read x; prlimit --pid=${process.pid} --nofile=${soft}:`
+    const script = `${set('1')}; ${set(before ?? '1024')}`
+    const setter = spawn('bash', ['-c', script], { stdio: ['pipe', 'inherit', 'inherit'] })
+    setter.stdin.write('\n')
+    await until('there are no descriptors', () => !canOpen())
+    client.ask()
+    await until('the status reports the problem', () =>
+      /descriptors/.test(ingress.status()[0]?.reason ?? ''),
+    )
+    setter.stdin.end('\n')
+    t.equal(await client.answer, 'hello')
+    t.equal(ingress.status()[0]?.reason, undefined)
+  },
+)
 
 function canOpen(): boolean {
   try {
@@ -870,7 +898,10 @@ function canOpen(): boolean {
   }
 }
 
-/** A client in a process of its own, that has its descriptors already and asks when told to. */
+/**
+ * Starts a client in a separate process with its own file descriptors. The client sends its request
+ * when `ask` is called.
+ */
 function laterClient(port: number): {
   readonly ask: () => void
   readonly answer: Promise<string>
@@ -885,11 +916,11 @@ function laterClient(port: number): {
   return { ask: () => void child.stdin.end('go\n'), answer }
 }
 
-both('clients and tasks that break off leave nothing behind', async (t) => {
+both('aborted connections leak no resources', async (t) => {
   const ingress = open(t)
   const port = await freePort()
   const talker = await serve(t, (socket) => {
-    // It goes on talking to whoever is gone already.
+    // This task keeps writing after its client has disconnected.
     const timer = setInterval(() => socket.write('more'), 5)
     socket.on('close', () => clearInterval(timer))
   })
@@ -914,7 +945,7 @@ both('clients and tasks that break off leave nothing behind', async (t) => {
   await until('no descriptor is left', () => readdirSync('/proc/self/fd').length <= before)
 })
 
-both('when a port is full, clients that have never spoken make room', async (t) => {
+both('when a port is full, clients that have sent no data are evicted', async (t) => {
   const ingress = open(t, { connectionsPerPortMax: 3 }, fastClock)
   const port = await freePort()
   ingress.setTable([row(port, backend('a', await serve(t, echo)))])
@@ -931,10 +962,14 @@ both('when a port is full, clients that have never spoken make room', async (t) 
   })
   t.equal(answer, 'hello')
   talker.write('y')
-  t.equal(String((await once(talker, 'data'))[0]), 'y', 'who has spoken stays')
+  t.equal(
+    String((await once(talker, 'data'))[0]),
+    'y',
+    'a client that has sent data stays connected',
+  )
 })
 
-t.test('datagrams from another node end when their task leaves the table', async (t) => {
+t.test('a UDP flow from another node is closed when its task leaves the table', async (t) => {
   const ingress = open(t)
   const task = backend('a', await freePort())
   const udp = { ...row(await freePort(), task), protocol: 'udp' } as const

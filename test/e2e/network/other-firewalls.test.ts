@@ -1,5 +1,6 @@
-// Firewalls as people write them, by the real nft and iptables, each in a network namespace of its own: which ports
-// are named as closed, and where containers are let through.
+// Tests typical user-written firewalls, each created with the real nft or iptables in its own
+// network namespace. The tests check which ports are reported as closed, and in which chains
+// container traffic is allowed.
 
 import { execFileSync } from 'node:child_process'
 import t from 'tap'
@@ -14,7 +15,10 @@ const nft = (hook: string, rules: string): string =>
 const strict = (rules: string): string => nft('input', `policy drop; ${rules}`)
 const iptables = (rule: string): string => `iptables -P INPUT DROP; iptables -A INPUT ${rule}`
 
-/** Small numbers stand in the bytes of any rule, as lengths and types. */
+/**
+ * The ports to check. Small numbers are included because they also occur in the encoding of every
+ * rule, as lengths and types.
+ */
 const asked = [8, 20, 22, 36, 44, 80, 443, 7_999, 8_000, 8_080, 8_100, 8_101, 65_535]
 
 const inputs: readonly (readonly [string, readonly number[]])[] = [
@@ -36,7 +40,7 @@ const inputs: readonly (readonly [string, readonly number[]])[] = [
   ['iptables -A INPUT -p tcp --dport 22 -j ACCEPT; iptables -A INPUT -j REJECT', [22]],
 ]
 
-t.test('all ports are named as closed but those that a rule lets in', async (t) => {
+t.test('every port is reported as closed unless a rule accepts it', async (t) => {
   for (const [rules, open] of inputs) {
     inNewNamespace(() => {
       shell(rules)
@@ -57,7 +61,7 @@ const forwards: readonly (readonly [string, boolean])[] = [
   [nft('forward', 'tcp dport 25 reject'), false],
 ]
 
-t.test('containers are let through each chain that refuses all others', async (t) => {
+t.test('container traffic is allowed in each chain that rejects traffic by default', async (t) => {
   for (const [rules, isStrict] of forwards) {
     inNewNamespace(() => {
       const before = shell(`${rules}; nft list ruleset 2>&1`)
@@ -68,7 +72,7 @@ t.test('containers are let through each chain that refuses all others', async (t
         rules,
       )
       acceptForwarded([])
-      t.equal(shell('nft list ruleset 2>&1'), before, 'and it is left as it was')
+      t.equal(shell('nft list ruleset 2>&1'), before, 'the ruleset is restored')
     })
   }
 })
