@@ -1,8 +1,9 @@
-// Addresses across leader changes: nodes are lost and come back, services come, go, fail and are
-// updated, leaders hand over and are cut off, and no two containers ever have one address.
+// Tests that no two containers ever share an address, while nodes are lost and return, services are
+// created, updated and removed, and leaders change or are disconnected.
 //
-// The containers are the test's own: one lives from when a manager has given its task to a node that
-// is there, until its node has said that it ended, whatever the managers believe of it.
+// The test tracks the containers itself, regardless of what the managers believe. A container
+// exists from the assignment of its task to a connected node until that node reports that the
+// container has stopped.
 
 import t from 'tap'
 import { CodedError } from '../../../core/base/error.ts'
@@ -45,7 +46,7 @@ class Story {
   readonly containers = new Map<TaskId, Container>()
   readonly lost = new Set<string>()
   readonly networks: NetworkId[] = []
-  /** All that was ever given to a task: its id, the network, the address. */
+  /** Every address that was ever assigned, as "task network address". */
   readonly given = new Set<string>()
   leaders = 0
   #leader = ''
@@ -54,7 +55,7 @@ class Story {
     return this.made.leader().machine.view
   }
 
-  /** The answer, or the refusal; asked again where nobody took it. */
+  /** Returns the response or the error. Retries the command if no leader attempted it. */
   submit(command: Command): CommandAnswer | CodedError {
     for (let round = 0; ; round++) {
       const { id } = this.#wait()
@@ -71,7 +72,7 @@ class Story {
     return items.length === 0 ? undefined : items[below(this.random, items.length)]
   }
 
-  /** Another leader: by hand, or since this one is cut off. */
+  /** Changes the leader, either by transferring leadership or by disconnecting the leader. */
   changeLeader(): void {
     const { id } = this.#wait()
     if (below(this.random, 2) === 0) this.made.handOver(id)
@@ -82,7 +83,7 @@ class Story {
     this.#wait()
   }
 
-  /** Time passes; nodes that are there send heartbeats, and open sessions with a new leader. */
+  /** Advances time. Connected nodes send heartbeats and open sessions with each new leader. */
   pass(ms: number): void {
     for (let passedMs = 0; passedMs < ms; passedMs += 100) {
       this.made.advance(100)
@@ -96,7 +97,7 @@ class Story {
     }
   }
 
-  /** The node's session with that leader: what it runs, and what it is. */
+  /** Opens a node's session with the leader, reporting the node's tasks and description. */
   open(leader: string, id: string): void {
     const nodeId = asId<NodeId>(id)
     const atMs = this.made.nowMs
@@ -126,13 +127,13 @@ class Story {
     }))
   }
 
-  /** It is heard of again. */
+  /** Reconnects a node to the current leader. */
   reopen(id: string): void {
     this.open(this.#wait().id, id)
     this.pass(100)
   }
 
-  /** Nodes that are there take what they are given, and say what has become of it. */
+  /** Makes each connected node run its assigned tasks and report their states. */
   work(failing = 0): void {
     for (const id of workers) {
       if (this.lost.has(id)) continue
@@ -177,7 +178,7 @@ class Story {
     return { id, status: { state, atMs: this.made.nowMs, message: state } }
   }
 
-  /** Throws for an address that two have. */
+  /** Throws if an address has two owners. */
   check(): void {
     const owners = new Map<string, string>()
     const own = (key: string, owner: string): void => {
@@ -199,7 +200,7 @@ class Story {
     }
   }
 
-  /** Who leads; a new one is told of all that is there. */
+  /** Returns the leader's ID. Opens the sessions of all connected nodes if the leader is new. */
   #ready(): string | undefined {
     const found = managers
       .map((id) => this.made.manager(id))

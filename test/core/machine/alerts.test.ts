@@ -1,4 +1,4 @@
-// Who is told when, from a node that falls silent to the message, in virtual time. The clock begins at 00:16:40.
+// Tests which alerts are sent to which targets and when. Virtual time starts at 00:16:40.
 
 import t from 'tap'
 import { present } from '../../../core/base/assert.ts'
@@ -294,7 +294,7 @@ t.test(
   'without targets there is no timer and no entry, also after the last has gone',
   async (t) => {
     const [cluster, inbox] = [new SmallCluster(), new Inbox()]
-    // Its own join is looked at once more.
+    // The leader checks its own join once more, so wait until that timer has fired.
     pass(cluster, 16)
     t.equal(cluster.wakeAtMs, undefined)
     cluster.tellTo(inbox)
@@ -440,7 +440,7 @@ for (let seed = 1; seed <= 4; seed++) {
         else if (what === 2 && !inbox.faults.delete(target)) inbox.faults.set(target, noRoute)
         else if (what === 3) changeLeader()
         inbox.answerMs = 1 + below(random, 15_000)
-        // Half of the leaders that have just sent something die before they hear of it.
+        // Half of the leaders that have just sent a message die before they get the response.
         for (let left = below(random, 240); left > 0; left--) {
           const { length } = inbox.arrivals
           cluster.advance(1_000)

@@ -1,8 +1,9 @@
-// Certificates under seeded faults: managers die after any step, are cut off, hang and hand over; commands are lost, late
-// and doubled; the authority is away for hours. No name ever has two orders validated side by side, each gets a
-// certificate, and none ends.
+// Tests certificates under seeded faults. Managers die after any step, are disconnected, hang, or
+// transfer leadership. Commands are lost, delayed and duplicated, and the CA is unavailable for
+// hours. No name may have two orders validated concurrently, each name must get a certificate, and
+// no certificate may expire.
 //
-// SEED=n repeats a run, RUNS=n makes more.
+// SEED=n repeats a run, and RUNS=n sets the number of runs.
 
 import t from 'tap'
 import { below, numberedRandom } from '../../../core/base/random.ts'

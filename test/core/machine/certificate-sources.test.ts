@@ -1,4 +1,4 @@
-// Where certificates come from: the cluster's root, secrets, wildcards, and the settings that name the authority.
+// Tests the sources of certificates (the internal CA, secrets and wildcards) and the ACME settings.
 
 import t from 'tap'
 import { present } from '../../../core/base/assert.ts'
@@ -26,7 +26,7 @@ function found(what: string, names: readonly string[], days = 30): SecretFinding
   return { type: 'found', names, ...pair, startMs: 0, endMs: beginMs + days * dayMs }
 }
 
-/** Secret `tls`, or that version of it. */
+/** Creates the secret `tls`, or the given version of that secret. */
 function supply(world: CertificateWorld, finding: SecretFinding, version?: number): void {
   const named =
     version === undefined

@@ -1,4 +1,5 @@
-// The way of a certificate from an authority: ordered, taken up by another manager, tried again, renewed, retired.
+// Tests the life cycle of an ACME certificate: ordering, takeover by another manager, retries,
+// renewal and removal.
 
 import t from 'tap'
 import { present } from '../../../core/base/assert.ts'
@@ -17,7 +18,7 @@ import { SmallCluster } from './support/small-cluster.ts'
 const shop = 'shop.example'
 const three = ['n1', 'n2', 'n3']
 
-/** A world in which `shop` has its certificate. */
+/** Returns a cluster in which the name already has its certificate. */
 function settled(ids?: readonly string[], name = shop): CertificateWorld {
   const world = new CertificateWorld(ids)
   world.serve(name)
@@ -25,7 +26,7 @@ function settled(ids?: readonly string[], name = shop): CertificateWorld {
   return world
 }
 
-/** Between one and the next, rounded. */
+/** Returns the rounded intervals between consecutive times. */
 function gaps(timesMs: readonly number[], unitMs: number): readonly number[] {
   return timesMs.slice(1).map((atMs, at) => Math.round((atMs - (timesMs[at] ?? 0)) / unitMs))
 }
@@ -122,7 +123,7 @@ for (const fatal of steps) {
   })
 }
 
-/** n2 has an order in hand that is finalised, and has stopped there; n1 leads. */
+/** Returns a cluster in which n1 is the leader and n2 hangs after finalizing an order. */
 function heldByFollower(): CertificateWorld {
   const world = new CertificateWorld(three)
   world.offline.add('n1')
@@ -505,7 +506,7 @@ t.test('a leader whose clock is a year ahead renews nothing, and names it', asyn
   )
   t.match(world.served(nodeAddress), 'number')
 
-  // The cluster's own time stays a year ahead for good.
+  // The cluster time permanently remains a year ahead.
   world.kill('n1')
   world.start('n1', { aheadMs: 0 })
   world.pass(2 * dayMs)

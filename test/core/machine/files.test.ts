@@ -1,4 +1,4 @@
-// Secrets on their way from a manager to the tasks of a node, in virtual time.
+// Tests the delivery of secrets from a manager to the tasks of a node, in virtual time.
 
 import t from 'tap'
 import { asId, type SecretId, type ServiceId } from '../../../core/base/id.ts'
@@ -23,7 +23,7 @@ function webSpec(id: SecretId, replicas: number): ServiceSpec {
   }
 }
 
-/** A cluster of two nodes with a secret and a service that wants it. */
+/** Starts a cluster of two nodes with a secret and a service that uses the secret. */
 function start(replicas: number): { cluster: SmallCluster; id: SecretId; web: ServiceId } {
   const cluster = new SmallCluster()
   cluster.startWorker('n2')
@@ -154,7 +154,10 @@ t.test('a task that ends without ever having run gives its files back', async (t
   )
 })
 
-/** What a node stores of its assignments, and what becomes of it in a start while cut off. */
+/**
+ * Restarts the task's node without a manager. Returns the number of stored files and the resulting
+ * task states.
+ */
 function restart(place: ReturnType<typeof start>): { files: number; states: string[] } {
   const { cluster, id, web } = place
   const [task] = cluster.view.tasksOfService(web)

@@ -1,5 +1,5 @@
-// How tasks take each other's place, whatever brings the new one: a correction, an update that fails early or
-// late, a drain, a node that is away. The rules behind it, for any story: stories.test.ts.
+// Tests how a task is replaced by its successor after a corrected spec, a failed update, a drain or
+// the loss of a node. stories.test.ts checks the general rules with random scenarios.
 
 import t from 'tap'
 import { present } from '../../../core/base/assert.ts'
@@ -388,7 +388,7 @@ t.test('who serves alone waits for another that has made room', async (t) => {
   const id = create(cluster, spec('good', task, more))
   cluster.advance(10_000)
   update(cluster, id, spec('slow:2000', task, more))
-  // The others are about to have the image.
+  // The other nodes are about to finish pulling the image.
   cluster.advance(1_900)
   const tasks = cluster.view.tasksOfService(id)
   const hasMadeRoom = (nodeId: string | undefined): boolean =>

@@ -1,4 +1,5 @@
-// The labels of Traefik in a cluster: read when it is told to, and never beside a service on port 80 or 443.
+// Tests Traefik labels in a cluster. The labels are read only when that is enabled, which is
+// impossible while a service publishes port 80 or 443.
 
 import t from 'tap'
 import type { HostLabels } from '../../../core/object/cluster.ts'

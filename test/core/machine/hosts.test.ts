@@ -1,4 +1,5 @@
-// Host names in a cluster: which node answers for which, with which key, and by which tasks on which port.
+// Tests host names in a cluster: which nodes serve a name, which keys they get, and which tasks and
+// ports receive the requests.
 
 import fc from 'fast-check'
 import t from 'tap'
@@ -298,7 +299,10 @@ t.test('differences leave each node with what a new session would give it', asyn
   t.doesNotThrow(() => fc.assert(play, { numRuns: 100 }))
 })
 
-/** Makes, changes or, without a host, removes the service; a name that is taken changes nothing. */
+/**
+ * Creates or updates the service, or removes it if `host` is undefined. Host name conflicts are
+ * ignored.
+ */
 function change(
   cluster: SmallCluster,
   {

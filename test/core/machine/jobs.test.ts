@@ -1,5 +1,4 @@
-// Jobs in virtual time: how many run at once, what becomes of those that fail, what makes them run
-// anew, and their schedules.
+// Tests jobs in virtual time: concurrency, failures, repeated runs and schedules.
 
 import t from 'tap'
 import { asId, type ServiceId } from '../../../core/base/id.ts'
@@ -35,13 +34,16 @@ function update(cluster: SmallCluster, id: ServiceId, spec: ServiceSpec): void {
   cluster.submit({ type: 'service.update', id, version, spec, rollback: false })
 }
 
-/** "running/desired (completed)", as `service ls` counts. */
+/** Returns "running/desired (completed)", as counted by `service ls`. */
 function counts(cluster: SmallCluster, id: ServiceId): string {
   const { running, desired, completed } = countTasks(cluster.view, service(cluster, id))
   return `${running}/${desired} (${completed})`
 }
 
-/** "2 complete/complete" for each task of the iteration, by slot, the newest first. */
+/**
+ * Returns a line such as "2 complete/complete" for each task of the current iteration, sorted by
+ * slot and then newest first.
+ */
 function lines(cluster: SmallCluster, id: ServiceId): string[] {
   const { iteration } = service(cluster, id).job ?? {}
   return [...cluster.view.tasksOfService(id)]
@@ -164,7 +166,7 @@ t.test(
 
 t.test('a scheduled job waits for its times, and never runs beside itself', async (t) => {
   const cluster = new SmallCluster()
-  // A quarter past midnight, on 1 January 1970.
+  // Advance to 00:17 on 1 January 1970.
   cluster.advance((parseTime('1970-01-01T00:17:00Z') ?? 0) - cluster.nowMs)
   const labels = { 'skep.schedule': '*/10 * * * *' }
   const id = create(cluster, job('done:60000', times(1), { labels }))
@@ -177,7 +179,7 @@ t.test('a scheduled job waits for its times, and never runs beside itself', asyn
   cluster.advance(600_000)
   t.equal(cluster.worker('n1').startCount, 2)
   t.equal(service(cluster, id).job?.iteration, 1)
-  // Longer than the time between two runs.
+  // This run takes longer than the interval between two runs.
   update(cluster, id, job('done:900000', times(1), { labels }))
   cluster.advance(600_000)
   t.equal(cluster.worker('n1').startCount, 3, 'the new spec is for the next run')

@@ -1,4 +1,5 @@
-// One login for the cluster: it is given to the tasks that pull from its registry, and to no others.
+// Tests that the cluster's registry credentials are sent only with tasks that pull from that
+// registry.
 
 import t from 'tap'
 import { asId, type NodeId, type ServiceId } from '../../../core/base/id.ts'
@@ -16,7 +17,7 @@ const authOf = (user: string): string =>
 const set = (registry: string, user: string) =>
   ({ type: 'login.set', registry, user, auth: authOf(user) }) as const
 
-/** A service of one task; `registryAuth` as its client has sent it. */
+/** Creates a service with one task. `registryAuth` holds the credentials that the client sent. */
 function create(
   cluster: SmallCluster,
   service: { readonly name: string; readonly image: string; readonly registryAuth?: string },
@@ -36,7 +37,7 @@ function create(
   return asId<ServiceId>(id)
 }
 
-/** The login that the node is sent for each service. */
+/** Returns the credentials that the node receives for each service. */
 function sent(cluster: SmallCluster): Readonly<Record<string, string | undefined>> {
   const { tasks } = completeAssignments(cluster.view, n1, {
     overlay: noOverlayChange,

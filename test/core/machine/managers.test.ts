@@ -1,4 +1,4 @@
-// What the manager machine makes of changes among the managers.
+// Tests how the manager state machine handles changes of membership and leadership.
 
 import t from 'tap'
 import { CodedError } from '../../../core/base/error.ts'
@@ -236,7 +236,7 @@ t.test('one manager goes on alone in a new epoch, the others are none any more',
   )
   t.same(view.cluster()?.epoch, { counter: 2, isForced: false })
   t.equal([...view.all('config')].length, 1)
-  // And it stays so after a restart.
+  // The membership must also survive a restart.
   const stored = made.stored('n1')
   made.remove('n1')
   made.add('n1', { restored: stored })
@@ -274,7 +274,7 @@ t.test('a newcomer whose answer was lost asks again with a new manager key', asy
 
 t.test('a join that nobody followed up is taken back after a while', async (t) => {
   const made = new SeveralManagers(['n1', 'n2', 'n3'])
-  // Whose answers were lost, and who have asked nobody again.
+  // These nodes never receive the response to their join, and they do not retry.
   made.submit('n1', joinOf('n8'))
   const worker = joinOf('n9')
   if (worker.type !== 'node.join') throw new Error('no join')

@@ -1,4 +1,5 @@
-// What one more node costs a leader that has many: counted by the nodes that it looks at.
+// Tests that adding a node to a large cluster is cheap for the leader, by counting the objects that
+// the leader reads.
 
 import { isDeepStrictEqual } from 'node:util'
 import t from 'tap'

@@ -1,4 +1,5 @@
-// Published ports in a cluster: which node has which ports open, and for which tasks.
+// Tests published ports in a cluster: which ports each node opens, and which tasks receive the
+// connections.
 
 import t from 'tap'
 import type { ServiceId } from '../../../core/base/id.ts'
@@ -37,7 +38,7 @@ function create(cluster: SmallCluster, replicas: number): ServiceId {
   return made.id as ServiceId
 }
 
-/** Backends of port 8080 as that node has them: "here" or the id of the other node. */
+/** Returns a node's backends for port 8080, each as "here" or as the ID of another node. */
 function places(cluster: SmallCluster, hostname: string): readonly string[] | undefined {
   const rows = cluster.worker(hostname).rows
   const place = (backend: IngressBackend): string =>

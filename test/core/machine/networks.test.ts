@@ -1,4 +1,5 @@
-// Overlay networks from the first command to what a node is told, in virtual time.
+// Tests overlay networks in virtual time, from the first command to the state that each node
+// receives.
 
 import t, { type Test } from 'tap'
 import { asId, type NetworkId, type NodeId, type ServiceId } from '../../../core/base/id.ts'
@@ -86,7 +87,7 @@ function addresses(list: readonly Task[]): readonly string[] {
   return list.flatMap(({ networks }) => networks.flatMap((each) => each.addresses))
 }
 
-/** What the nodes know is, but for the order, what a new table would tell them. */
+/** Checks that each node's overlay state equals the state from a new table, ignoring order. */
 function checkTold(t: Test, cluster: SmallCluster, hostnames: readonly string[]): void {
   const table = new OverlayTable(cluster.view)
   for (const hostname of hostnames) {
@@ -245,7 +246,7 @@ t.test('a subnet that is full says so in service ps, and goes on when there is r
   const net = makeNetwork(cluster, 'tiny', subnets('10.9.0.0/29'))
   const web = makeService(cluster, serviceSpec('web', [net], { replicas: 6 }))
   cluster.advance(1_000)
-  // 8 addresses: network, gateway, VIP, 4 tasks, broadcast.
+  // The 8 addresses are used by the network, the gateway, the VIP, 4 tasks and broadcast.
   t.equal(tasks(cluster, web).filter(({ status }) => status.state === 'running').length, 4)
   const waiting = tasks(cluster, web).filter(({ status }) => status.state === 'pending')
   t.equal(waiting.length, 2)
@@ -335,7 +336,7 @@ t.test("an address of a node that is lost is nobody else's until it is back", as
   cluster.submit({ type: 'service.remove', id: web })
   cluster.advance(10_000)
   t.ok(cluster.view.get('task', lost?.id ?? ''), 'the task is remembered for its addresses')
-  // 14 hosts: gateway, the address of the lost task, VIP, 11 tasks.
+  // The 14 host addresses are used by the gateway, the lost task, the VIP and 11 tasks.
   const full = makeService(cluster, serviceSpec('full', [net], { replicas: 12 }))
   cluster.advance(2_000)
   const given = addresses(tasks(cluster, full))

@@ -1,4 +1,4 @@
-// Nodes that join, are drained, fall silent and come back, and what becomes of their tasks.
+// Tests what happens to tasks when nodes join, are drained, become unreachable and return.
 
 import t from 'tap'
 import { asId, type NodeId, type ServiceId } from '../../../core/base/id.ts'
@@ -32,7 +32,7 @@ function tasks(made: SmallCluster, id: ServiceId): Task[] {
   return [...made.view.tasksOfService(id)]
 }
 
-/** Node -> its running tasks. */
+/** Returns the number of running tasks on each node. */
 function running(made: SmallCluster, id: ServiceId): Record<string, number> {
   const counts: Record<string, number> = {}
   for (const task of tasks(made, id)) {
@@ -332,7 +332,8 @@ t.test('a leased task is replaced when its node has had the time to stop it', as
   const id = asId<ServiceId>(made.submit({ type: 'service.create', spec }).id)
   made.advance(1_000)
   made.cut('n2')
-  // Heard at most a second ago, 3 s of grace, 10 s to stop, 1 s of slack.
+  // The last heartbeat is at most 1 s old. Then follow 3 s of grace, 10 s to stop and a margin of 1
+  // s.
   made.advance(12_900)
   t.equal(tasks(made, id).length, 4, 'nothing is replaced yet')
   made.advance(2_500)

@@ -1,5 +1,5 @@
-// Services that wait for others (label skep.depends-on), in virtual time: the first start, a power cut, and jobs that
-// must have succeeded before a new version is rolled out.
+// Tests dependencies between services (the label skep.depends-on) in virtual time: the first start,
+// a power failure, and jobs that must succeed before a new version is rolled out.
 
 import t from 'tap'
 import type { ServiceId } from '../../../core/base/id.ts'
@@ -45,7 +45,7 @@ function named(
   }
 }
 
-/** What `service ps` says of tasks that are wanted: "image state error". */
+/** Returns "image state error" for each task that should be running. */
 function lines(cluster: SmallCluster, id: ServiceId): readonly string[] {
   return cluster.view
     .tasksOfService(id)
@@ -56,7 +56,7 @@ function lines(cluster: SmallCluster, id: ServiceId): readonly string[] {
     )
 }
 
-/** When a task of the service ran first. */
+/** Returns the time at which the first task of the service started running. */
 function sinceMs(cluster: SmallCluster, id: ServiceId): number {
   const times = cluster.view.tasksOfService(id).map(({ status }) => status.runningSinceMs)
   return Math.min(...times.map((time) => time ?? Infinity))
@@ -143,7 +143,7 @@ t.test('a job waits for the new version of what is updated with it', async (t) =
   t.equal(lines(cluster, migrate).at(-1), 'done:1000 ready waits for db to be healthy')
   cluster.advance(20_000)
   t.equal(lines(cluster, migrate).at(-1), 'done:1000 complete')
-  // What comes to nothing keeps nobody: the old one serves.
+  // A failed update of db does not block the job, because the old version of db is serving.
   update(cluster, db, named('db', 'broken'))
   update(cluster, migrate, job('done:500'))
   cluster.advance(20_000)
@@ -163,7 +163,8 @@ t.test('a node that reaches no manager keeps the order among its own tasks', asy
   const isUp = (id: ServiceId): boolean =>
     [...containers.values()].some(({ task, state }) => task.serviceId === id && state === 'running')
   t.same([isUp(db), isUp(web)], [true, false])
-  // The managers think that all of it runs; it goes on all the same.
+  // The managers believe that both tasks are running, but the node still completes the ordered
+  // start.
   cluster.repair('n2')
   cluster.advance(1_000)
   t.same([isUp(db), isUp(web)], [true, false])
@@ -303,7 +304,7 @@ t.test('a version that an older leader has let start is one that serves', async 
   cluster.advance(10_000)
   const objects = objectKinds.flatMap((kind): readonly ClusterObject[] => cluster.view.all(kind))
   const store = new Store()
-  // It knows nothing of the hold, and leaves it there.
+  // An older leader does not know the `hold` field and leaves it on the task.
   const hold = { next: 'running', isAgain: false } as const
   store.restore(
     1_000,

@@ -1,4 +1,4 @@
-// Rebalancing in virtual time: tasks move to a node that is back, one by one, and only when asked.
+// Tests rebalancing in virtual time. Tasks move to a new node one at a time, and only on request.
 
 import t from 'tap'
 import { asId, type ServiceId } from '../../../core/base/id.ts'

@@ -1,4 +1,5 @@
-// One change among many services costs what it changes: counted by the objects that are read, and made anew.
+// Tests that the cost of a change does not grow with the number of services, by counting the
+// objects that are read and rebuilt.
 
 import t from 'tap'
 import { present } from '../../../core/base/assert.ts'
@@ -17,7 +18,7 @@ import { SmallCluster } from './support/small-cluster.ts'
 
 const count = 20
 
-/** Each on the one node, with a port, a name and a network of its own. */
+/** Adds a service with its own port, host name and network to the single node. */
 function addService(cluster: SmallCluster, number: number): void {
   const driver = { name: 'overlay', options: {} }
   const network = {
@@ -57,7 +58,7 @@ function runningContainer(_task: Task, at: number): ContainerFacts {
   return { state: 'running', health: 'none', started }
 }
 
-/** The rows of all tables that a node serves by. */
+/** Returns the rows of all routing tables in a worker's effects. */
 function rowsOf(effects: readonly WorkerEffect[]): readonly object[] {
   return effects.flatMap((effect): readonly object[] => {
     if (effect.type === 'serve') return effect.rows
@@ -125,7 +126,7 @@ t.test("the leader reads no other name's certificate for a new one", async (t) =
   t.teardown(() => {
     Layer.prototype.put = put
   })
-  // What the root has signed is read by the controller, and by who makes a site.
+  // Watch the `signed` field, which is read by the controller and by the code that builds sites.
   Layer.prototype.put = function (object, ...rest) {
     const isSigned = object.kind === 'certificate' && object.signed !== undefined
     put.call(

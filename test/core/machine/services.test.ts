@@ -1,4 +1,5 @@
-// Services from the first command to the last container, in virtual time.
+// Tests the life cycle of services in virtual time, from creation to the removal of the last
+// container.
 
 import t from 'tap'
 import { asId, type ServiceId } from '../../../core/base/id.ts'
@@ -33,7 +34,10 @@ function update(cluster: SmallCluster, id: ServiceId, wanted: ServiceSpec): void
   cluster.submit({ type: 'service.update', id, version, spec: wanted, rollback: false })
 }
 
-/** "web.1 good running/running" for each task, newest first in a slot. */
+/**
+ * Returns a line such as "web.1 good running/running" for each task, sorted by slot and then newest
+ * first.
+ */
 function lines(cluster: SmallCluster, id: ServiceId): string[] {
   return [...cluster.view.tasksOfService(id)]
     .sort((a, b) => a.slot - b.slot || b.createdAtMs - a.createdAtMs)

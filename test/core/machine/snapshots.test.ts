@@ -1,5 +1,5 @@
-// When a manager takes its next snapshot: after 10,000 entries, or as many as the last one had objects; later
-// while a large store grows.
+// Tests when a manager takes its next snapshot. It waits for 10,000 entries, or for as many entries
+// as the last snapshot had objects, and waits longer while a large store is growing.
 
 import t from 'tap'
 import type { Command } from '../../../core/command/command.ts'
@@ -18,7 +18,7 @@ function configs(count: number): readonly ClusterObject[] {
   return Array.from({ length: count }, (_, at) => config(at) as ClusterObject)
 }
 
-/** How many entries are applied behind that snapshot until the next is taken. */
+/** Returns the number of entries that are applied between the initial snapshot and the next. */
 function entriesUntilNext(
   open: (context: ManagerContext) => Snapshots,
   made: readonly ClusterObject[] = [],
@@ -92,7 +92,7 @@ t.test('it is taken five seconds after the store has stopped growing', async (t)
     type: 'config.create',
     spec: { name, labels: {}, data: Uint8Array.of(1) },
   })
-  // Tasks that find no node: more objects than entries.
+  // These tasks cannot be scheduled. They give the store more objects than log entries.
   const placement = { constraints: ['node.hostname==none'], preferences: [], platforms: [] }
   const mode = { type: 'replicated', replicas: 100 } as const
   cluster.submit({ type: 'service.create', spec: spec('good', { placement }, { mode }) })

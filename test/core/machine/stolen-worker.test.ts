@@ -1,6 +1,7 @@
-// A worker in wrong hands, against the real manager machine and honest workers in virtual time: it says
-// thousands of things, sound and mad, of its own tasks and of others'. None of it may change what other
-// nodes run, where they are found on the networks, or make anybody throw.
+// Simulates a compromised worker in a cluster with the real manager state machine and honest
+// workers. The worker sends many valid and invalid messages about its own tasks and those of other
+// nodes. No message may change what other nodes run, change their network endpoints, or cause an
+// uncaught error.
 //
 // SEED=n repeats a run.
 
@@ -67,7 +68,7 @@ cluster.advance(5_000)
 
 const containerId = (at: number): string => `c0ffee${at}`.padEnd(64, '0')
 
-/** What honest nodes have said: their engines make ids, and MACs of their own. */
+/** The honest nodes report the container IDs and MAC addresses that their engines chose. */
 for (const [at, task] of others().entries()) {
   const mac = `06:00:00:00:01:${at.toString().padStart(2, '0')}`
   const status = { ...task.status, message: 'started again', endpoints: [] }
@@ -84,14 +85,14 @@ cluster.submit({
   id: attachment?.id ?? asId(''),
   mac: named,
 })
-// From here on its agent does nothing, and somebody else speaks.
+// From here on, the agent of n3 is inactive and the test sends messages in its name.
 cluster.worker('n3').isCut = true
 
 function others(): readonly Task[] {
   return cluster.view.all('task').filter(({ nodeId }) => nodeId !== stolen)
 }
 
-/** What of the others it is taken for: MACs that lead frames, ids that lead people to containers. */
+/** Returns the MAC addresses and container IDs that the compromised worker has wrongly claimed. */
 function thefts(): readonly string[] {
   const endpoints = [
     ...(cluster.worker('n2').overlay.networks.get(networkId)?.endpoints.values() ?? []),
@@ -109,7 +110,7 @@ function thefts(): readonly string[] {
   ]
 }
 
-/** All that the others have, as everybody is to see it. */
+/** Returns the state of the honest nodes, which must not change. */
 function property(): unknown {
   const { overlay, memory } = cluster.worker('n2')
   const endpoints = [...(overlay.networks.get(networkId)?.endpoints.values() ?? [])]
@@ -126,7 +127,7 @@ function property(): unknown {
   }
 }
 
-// What it says
+// The following generators produce the messages of the compromised worker.
 
 const othersTasks = others()
 const ownTasks = (): readonly TaskId[] => cluster.view.tasksOfNode(stolen).map(({ id }) => id)
@@ -149,7 +150,7 @@ const text = fc.oneof(
   fc.constantFrom('', '__proto__', 'web', '\x1b[2J', 'zz', 'n1', ...addresses, ...macs, ...made),
 )
 const mac = fc.oneof(fc.constantFrom(...macs, ...made, named, named.replaceAll(':', '-')), text)
-/** Mostly as it should be, and now and then anything at all. */
+/** Usually generates a valid value, and occasionally generates arbitrary JSON. */
 const mostly = <T>(sound: fc.Arbitrary<T>): fc.Arbitrary<unknown> =>
   fc.oneof({ weight: 30, arbitrary: sound }, { weight: 1, arbitrary: fc.jsonValue() })
 const ports = fc.record({
@@ -184,7 +185,10 @@ const status = fc.record(
   },
   { requiredKeys: ['state', 'atMs', 'message'] },
 )
-/** `own` is a number of one of its tasks, whichever it has by then. */
+/**
+ * A numeric `id` is an index into the tasks that the compromised worker has when it sends the
+ * report.
+ */
 const report = fc.record({
   id: fc.oneof(fc.nat(), fc.constantFrom(...othersTasks.map(({ id }) => id))),
   status,
@@ -277,7 +281,9 @@ const message = fc.oneof(
 )
 type Message = typeof message extends fc.Arbitrary<infer Value> ? Value : never
 
-/** Its words with its tasks' ids in the place of their numbers, as they come off the wire. */
+/**
+ * Replaces task indexes with task IDs, then encodes and decodes the message as the network does.
+ */
 function onWire(body: { readonly reports: readonly { readonly id: unknown }[] }): unknown {
   const ids = ownTasks()
   const told = body.reports.map((each) => ({

@@ -1,6 +1,7 @@
-// Random stories of a service (stories.ts) by the rules of staying up (staying-up.ts), and of services that wait for
-// each other (order-story.ts), for some seconds and with the same seeds each time. SEED=n tells that one alone;
-// test/soak/stories.soak.ts goes on for longer, with fresh ones.
+// Runs random scenarios for a few seconds, with the same seeds each time. The scenarios cover the
+// availability of one service (stories.ts, staying-up.ts) and dependencies between services
+// (order-story.ts). SEED=n runs only that scenario. test/soak/stories.soak.ts runs longer and uses
+// new seeds.
 
 import t from 'tap'
 import { tellOrderStory } from './support/order-story.ts'

@@ -1,5 +1,5 @@
-// A task stays with its disk: what managers and nodes make of named volumes together, in stories told by hand and
-// by seeds. VOLUME_SEED=N begins with that seed; `make soak` tells them for as long as it is given.
+// Tests that a task stays on the node that has its named volumes, with scripted and random
+// scenarios. VOLUME_SEED=N sets the first seed. `make soak` runs the random scenarios for longer.
 
 import t from 'tap'
 import { present } from '../../../core/base/assert.ts'
@@ -53,13 +53,16 @@ function newest(cluster: SmallCluster, id: ServiceId): Task {
   return last
 }
 
-/** Where its newest task is and what it does: "n2 running", or why it waits. */
+/**
+ * Returns the node and state of the service's newest task, such as "n2 running", or the reason why
+ * it waits.
+ */
 function state(cluster: SmallCluster, id: ServiceId): string {
   const { nodeId = '-', status } = newest(cluster, id)
   return status.error ?? `${nodeId} ${status.state}`
 }
 
-/** The manager has an agent that knows this state level. */
+/** Restarts the manager's agent with the given state level. */
 function upgrade(cluster: SmallCluster, stateLevel: number): void {
   cluster.stateLevel = stateLevel
   cluster.restart('n1', { isReboot: false })
@@ -448,7 +451,7 @@ t.test('volumes are written down when the last older manager is demoted', async 
   cluster.stateLevel = 1
   for (const name of ['old', 'n2', 'n3']) cluster.startWorker(name)
   setRole('manager')
-  // An older worker tells of no volumes.
+  // An older worker does not report its volumes.
   cluster.worker('n2').machine.volumes = () => undefined
   create(cluster, { constraints: ['node.hostname==n2'] })
   cluster.advance(10_000)
@@ -483,7 +486,7 @@ t.test('what nodes have is written down for the first service with volumes', asy
 
 t.test('no fault gives a slot another disk, or two writers', async (t) => {
   const first = Number(process.env['VOLUME_SEED'] ?? Math.floor(performance.timeOrigin) % 1e9)
-  // Two tasks of one slot that waited for a disk were once started together.
+  // This seed once started two tasks of a slot together after both had waited for a disk.
   t.equal(volumeFault(363_401_706), undefined)
   const until = performance.now() + 4_000
   let seed = first

@@ -1,4 +1,5 @@
-// One node's tasks as its managers, its disk and its engine tell of them, in whatever order.
+// Tests how a worker combines task information from its managers, its disk and its engine, in any
+// order.
 
 import t from 'tap'
 import { present } from '../../../core/base/assert.ts'
@@ -12,7 +13,7 @@ import { type WorkerEvent, WorkerMachine, type WorkerMemory } from '../../../cor
 import type { Task } from '../../../core/object/task.ts'
 import { SmallCluster } from './support/small-cluster.ts'
 
-/** A task that runs on the node n1, and what that node has stored. */
+/** Returns a task that runs on node n1, and the state that the node has stored. */
 function runningTask(): { readonly task: Task; readonly memory: WorkerMemory } {
   const cluster = new SmallCluster()
   const spec = {

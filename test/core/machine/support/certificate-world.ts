@@ -1,5 +1,6 @@
-// Certificate world: real manager machines and Raft, a model of the agent on each that carries out `certificateWork` as
-// the head of that file says, and a model authority. Months pass by leaps from one thing that is due to the next.
+// Simulates certificate management with real manager state machines and Raft, a model of the CA,
+// and a model of each manager's agent that runs the jobs from `certificateWork`. Time skips to the
+// next due event, so a test can cover months.
 
 import { present, unreachable } from '../../../../core/base/assert.ts'
 import { CodedError } from '../../../../core/base/error.ts'
@@ -29,30 +30,33 @@ import { plainNetwork } from './small-cluster.ts'
 
 export const beginMs = present(parseTime('2026-12-20T12:00:00Z'), 'a time')
 const stepMs = 50
-/** An agent runs a job again that is still listed. */
+/** The interval after which an agent repeats a job that is still listed. */
 const repeatMs = 3_000
 
-/** What an agent has just done: a job, or a part of `complete`. */
+/** A step that an agent has performed: a whole job, or one part of the `complete` job. */
 export type Step = CertificateJob['type'] | 'validate' | 'finalize'
 
 export class CertificateWorld {
   readonly managers: SeveralManagers
   readonly authority = new ModelAuthority()
-  /** All that agents have done, in order. */
+  /** All steps that the agents have performed, in order. */
   readonly steps: {
     readonly step: Step
     readonly manager: string
     readonly name: string
     readonly atMs: number
   }[] = []
-  /** Managers that do not reach the authority, and those whose agents do nothing. */
+  /** Managers in `offline` cannot reach the CA. The agents of managers in `stuck` run no jobs. */
   readonly offline = new Set<string>()
   readonly stuck = new Set<string>()
-  /** Called after each step, before its command is sent: a manager that is killed here sends none. */
+  /**
+   * Called after each step, before its command is sent. A manager that is killed here does not send
+   * the command.
+   */
   afterStep: (step: Step, manager: string) => void = () => {}
-  /** How long each copy of a command is on its way; none: it is lost. */
+  /** Returns the delay of each copy of a command. An empty list means that the command is lost. */
   delaysMs: () => readonly number[] = () => [0]
-  /** Of each manager that runs: job -> when it is run next. */
+  /** Maps each running manager to the next run time of each of its jobs. */
   readonly #agents = new Map<string, Map<string, number>>()
   readonly #disks = new Map<string, { readonly restored: Restored; readonly aheadMs: number }>()
   #onTheWay: { readonly atMs: number; readonly command: Command }[] = []
@@ -94,7 +98,7 @@ export class CertificateWorld {
     this.submit({ type: 'node.describe', id: asId<NodeId>(id), address: nodeAddress, description })
   }
 
-  /** Agents do nothing meanwhile. Throws what the command throws. */
+  /** Runs a command without running any agent jobs. Throws if the command is rejected. */
   submit(command: Command): CommandAnswer {
     const { id } = this.managers.leader()
     const requestId = this.managers.post(id, command)
@@ -104,7 +108,7 @@ export class CertificateWorld {
     return answer
   }
 
-  /** Makes a service with these names and that `skep.host.https`, or gives them to the one of that name. */
+  /** Creates or updates the named service with the given host names and `skep.host.https` label. */
   serve(hosts: string, { name = 'web', https = '', nodes = '' } = {}): ServiceId {
     const labels = { 'skep.host': hosts, 'skep.host.https': https, 'skep.host.nodes': nodes }
     const wanted = spec('good', {}, { name, labels, mode: { type: 'replicated', replicas: 0 } })
@@ -130,13 +134,13 @@ export class CertificateWorld {
     return certificateStatus(this.view, name, this.nowMs)
   }
 
-  /** What the chain says of itself that nodes serve. */
+  /** Returns the description inside the certificate chain that nodes serve for the name. */
   served(name: string): string | undefined {
     const served = certificateFor(this.view, name)
     return served && `${served.chain.split('\n')[1]}${served.isStandIn ? ', standing in' : ''}`
   }
 
-  /** When agents have made that step. */
+  /** Returns the times at which agents performed the step. */
   timesOf(step: Step): readonly number[] {
     return this.steps.filter((each) => each.step === step).map(({ atMs }) => atMs)
   }
@@ -154,13 +158,13 @@ export class CertificateWorld {
     this.#agents.delete(id)
   }
 
-  /** With the clock that it had, or another. */
+  /** Restarts a killed manager, by default with its previous clock offset. */
   start(id: string, clock: { readonly aheadMs?: number } = {}): void {
     this.managers.add(id, { ...present(this.#disks.get(id), 'its disk'), ...clock })
     this.#agents.set(id, new Map())
   }
 
-  /** Moment by moment. */
+  /** Advances time in small steps. */
   run(ms: number): void {
     for (const untilMs = this.nowMs + ms; this.nowMs < untilMs; ) {
       for (const id of [...this.#agents.keys()]) this.#work(id)
@@ -169,7 +173,7 @@ export class CertificateWorld {
     }
   }
 
-  /** By leaps while nothing is under way. `look` is called after each. */
+  /** Advances time, skipping idle periods. Calls `look` after each skip. */
   pass(ms: number, look: () => void = () => {}): void {
     for (const untilMs = this.nowMs + ms; this.nowMs < untilMs; ) {
       this.#leap(Math.max(0, Math.min(untilMs, this.#nextAtMs()) - this.nowMs))
@@ -191,7 +195,10 @@ export class CertificateWorld {
     return this.#isCalm() ? Math.min(...times, ...this.#onTheWay.map(({ atMs }) => atMs)) : 0
   }
 
-  /** True if Raft has nothing to do: all who answer know everything, and the leader knows who does not. */
+  /**
+   * Reports whether Raft is idle: all connected managers are up to date, and the leader knows which
+   * managers are unreachable.
+   */
   #isCalm(): boolean {
     const leader = this.#leader()?.machine
     if (leader === undefined) return false
@@ -202,7 +209,7 @@ export class CertificateWorld {
     })
   }
 
-  /** Raft notices nothing of it. */
+  /** Advances time without giving Raft any ticks. */
   #leap(ms: number): void {
     this.managers.nowMs += ms
     for (const id of this.#agents.keys()) this.managers.manager(id).tickedAtMs += ms
@@ -248,7 +255,10 @@ export class CertificateWorld {
     return pemOf('PRIVATE KEY', `secret ${++this.#keyCount}`)
   }
 
-  /** Its command; the part of it that was done if it goes on; nothing if there is no news. */
+  /**
+   * Performs a job. Returns the resulting command, the completed step of an unfinished job, or
+   * undefined if nothing changed.
+   */
   #perform(job: CertificateJob, manager: string): Command | Step | undefined {
     const { authority } = this
     switch (job.type) {
@@ -263,7 +273,7 @@ export class CertificateWorld {
         return { type: 'certificate.signed', name, chain, key: this.#newKey(), startMs, endMs }
       }
       case 'inspect-secret': {
-        // Secrets of this world say what is found in them.
+        // In this model, a secret contains the result of its inspection as JSON.
         const finding: SecretFinding = JSON.parse(decodeText(job.data) ?? '')
         return { type: 'certificate.inspected', name: job.name, secretId: job.secretId, finding }
       }

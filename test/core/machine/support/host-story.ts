@@ -1,4 +1,5 @@
-// Host names on a small cluster: to give services names, to play the manager that signs, and to see what nodes serve.
+// Helpers for testing host names on a small cluster. They create services with names, sign
+// certificates in place of a manager's agent, and inspect what the nodes serve.
 
 import { asId, type SecretId } from '../../../../core/base/id.ts'
 import { encodeText } from '../../../../core/base/text.ts'
@@ -8,7 +9,9 @@ import type { ServiceSpec } from '../../../../core/object/service.ts'
 import { spec } from './one-service.ts'
 import type { SmallCluster } from './small-cluster.ts'
 
-/** A service with `skep.host`; `options` are the labels below that one. */
+/**
+ * Returns the spec of a service with a `skep.host` label. `options` become `skep.host.*` labels.
+ */
 export function named(
   host: string,
   more: Partial<ServiceSpec> & {
@@ -28,7 +31,7 @@ export function makeSecret(cluster: SmallCluster, name: string, labels: Labels =
   return asId<SecretId>(cluster.submit({ type: 'secret.create', spec: secret }).id)
 }
 
-/** What passes for PEM in core: "key of NAME" stands in it. */
+/** Returns fake PEM data that core accepts. The key contains the text "key of NAME". */
 export function keysOf(name: string): { readonly chain: string; readonly key: string } {
   const block = (kind: string, text: string): string => `-----BEGIN ${kind}-----\n${text}\n`
   return {
@@ -37,7 +40,7 @@ export function keysOf(name: string): { readonly chain: string; readonly key: st
   }
 }
 
-/** Does the part of a manager's agent for all certificates of the root that are due. */
+/** Signs all pending certificates of the internal CA, as a manager's agent would. */
 export function signAll(cluster: SmallCluster): void {
   for (const { name, signing } of cluster.view.all('certificate')) {
     if (signing === undefined) continue
@@ -49,7 +52,10 @@ export function siteOn(cluster: SmallCluster, node: string, name: string): HostS
   return cluster.worker(node).hosts.sites.find((site) => site.name === name)
 }
 
-/** Those of the name's shortest path, as that node has them: "here:80", or "n2:80" for a task of another. */
+/**
+ * Returns a node's backends for the shortest path of a host name, as "here:80" for a local task or
+ * "n2:80" for a remote task.
+ */
 export function backendsOn(
   cluster: SmallCluster,
   node: string,

@@ -1,4 +1,5 @@
-// Inbox: the targets of alerts in virtual time. It keeps what arrives, and answers as a test wants it.
+// Simulates alert targets in virtual time. The inbox records each message and responds as the test
+// specifies.
 
 import { encodeText } from '../../../../core/base/text.ts'
 import type { Command } from '../../../../core/command/command.ts'
@@ -15,14 +16,14 @@ export interface Arrival {
 
 export class Inbox {
   readonly arrivals: Arrival[] = []
-  /** Also those that have failed. */
+  /** All delivery attempts, including those that failed. */
   readonly tries: Arrival[] = []
-  /** By the name of the secret: nothing arrives there. */
+  /** The error that each failing target returns, by the name of its secret. */
   readonly faults = new Map<string, TargetFault>()
-  /** How long an answer takes. */
+  /** How long a target takes to respond. */
   answerMs = 100
 
-  /** As the host does when it sees a target. */
+  /** Adds the alert runner to a manager, as the agent does when a target exists. */
   attach(machine: ManagerMachine): void {
     machine.addAlerts((context, clock) => new AlertRunner(context, { clock, utcOffsetMs: () => 0 }))
   }
@@ -43,7 +44,7 @@ export class Inbox {
   }
 }
 
-/** The command that makes a target. */
+/** Returns the command that creates an alert target. */
 export function targetOf(
   name: string,
   format = 'webhook',

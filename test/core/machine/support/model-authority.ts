@@ -1,5 +1,6 @@
-// A model of an ACME authority, and of the DNS that it looks at: orders go through the states of RFC 8555, 7.1.6, and
-// refusals are worded as Boulder's (va/http.go, bdns/problem.go). It notes each order that is validated beside another one.
+// Models an ACME certificate authority and the DNS that it queries. Orders follow the states in RFC
+// 8555, section 7.1.6, and errors use Boulder's wording (va/http.go, bdns/problem.go). The model
+// records concurrent validations for the same name.
 
 import { dayMs, hourMs } from '../../../../core/base/time.ts'
 import type { OrderFault, Validity } from '../../../../core/object/certificate.ts'
@@ -12,15 +13,15 @@ export interface ModelOrder {
   readonly replaces: string | undefined
   status: 'pending' | 'ready' | 'valid' | 'invalid'
   error?: OrderFault
-  /** The key that it was finalised for. */
+  /** The key with which the order was finalized. */
   key?: string
   certificate?: Validity & { readonly chain: string; readonly renewalId: string }
 }
 
-/** The address of each node. */
+/** The address that all nodes share. */
 export const nodeAddress = '203.0.113.7'
 
-/** Of the form that core asks for; `what` can be read from it. */
+/** Returns fake PEM data that core accepts, with `what` as its readable body. */
 export function pemOf(label: 'CERTIFICATE' | 'PRIVATE KEY', what: string): string {
   return `-----BEGIN ${label}-----\n${what}\n-----END ${label}-----\n`
 }
@@ -36,16 +37,19 @@ export function problemOf(
 export class ModelAuthority {
   readonly orders: ModelOrder[] = []
   readonly accounts = new Set<string>()
-  /** A name that is not here leads to the nodes. */
+  /** DNS records. A name that is not listed resolves to `nodeAddress`. */
   readonly dns = new Map<string, readonly string[]>()
-  /** By the id of a certificate; else there is no advice. */
+  /** The suggested renewal windows, by certificate ID. */
   readonly windows = new Map<string, Validity>()
-  /** Names for which an order was validated while another one was, whose certificate the cluster had not taken. */
+  /**
+   * The names for which an order was validated before the cluster had stored the certificate of an
+   * earlier validated order.
+   */
   readonly doubles: string[] = []
   lifeMs = 90 * dayMs
   isUp = true
   isPortOpen = true
-  /** The answer to each new order. */
+  /** If set, every new order is rejected with this error. */
   refusal: OrderFault | undefined
   /** Chains that the cluster has committed. */
   readonly taken = new Set<string>()
@@ -54,7 +58,7 @@ export class ModelAuthority {
     return this.dns.get(name) ?? [nodeAddress]
   }
 
-  /** Those that it was let look at. */
+  /** Returns the orders for a name whose validation was requested. */
   validated(name: string): readonly ModelOrder[] {
     return this.orders.filter((order) => order.name === name && order.status !== 'pending')
   }

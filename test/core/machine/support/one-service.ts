@@ -1,4 +1,4 @@
-// One service on a small cluster: to make and change it, and to see what runs of it.
+// Helpers that create, update and inspect a service on a small cluster.
 
 import { asId, type ServiceId } from '../../../../core/base/id.ts'
 import type { Service, ServiceSpec } from '../../../../core/object/service.ts'
@@ -21,7 +21,7 @@ export function spec(
   }
 }
 
-/** A cluster of n1, which leads, and these. */
+/** Starts a cluster with the leader n1 and the given workers. */
 export function open(...hostnames: readonly string[]): SmallCluster {
   const cluster = new SmallCluster()
   for (const hostname of hostnames) cluster.startWorker(hostname)
@@ -56,7 +56,7 @@ export function setNode(
   cluster.submit({ type: 'node.update', id, version, spec: { ...node.spec, availability } })
 }
 
-/** True for a task that runs, healthy, and that nobody has told to end. */
+/** Reports whether a task is running and has not been asked to stop. */
 export function isServing({ status, desiredState }: Task): boolean {
   return status.state === 'running' && desiredState === 'running'
 }
@@ -65,14 +65,14 @@ export function running(cluster: SmallCluster, id: ServiceId): readonly Task[] {
   return cluster.view.tasksOfService(id).filter(isServing)
 }
 
-/** "image@node" of those that run, in order. */
+/** Returns "image@node" for each serving task, sorted. */
 export function places(cluster: SmallCluster, id: ServiceId): readonly string[] {
   return running(cluster, id)
     .map(({ spec, nodeId }) => `${spec.container.image}@${nodeId}`)
     .sort()
 }
 
-/** The least number of tasks that ran at any moment of that time. */
+/** Advances time by `ms` and returns the lowest number of serving tasks during that time. */
 export function leastRunning(cluster: SmallCluster, id: ServiceId, ms: number): number {
   let least = Infinity
   for (let passed = 0; passed < ms; passed += 100) {

@@ -1,11 +1,14 @@
-// Stories of a stack whose services wait for each other: a seed draws what happens to it, up to power cuts of all nodes.
+// Generates random scenarios for a stack with dependencies, including power failures of all nodes.
 //
-//   db (healthy) <- migrate (a job) <- web        web also names cache, as a plain list does
+//   db (healthy) <- migrate (a job) <- web        web also has a plain dependency on cache
 //
-//   1. A version of web that has never run starts only after db was healthy and the last migration had succeeded.
-//   2. After a power cut web starts after db, where nothing else is wrong.
-//   3. Nobody waits without a word, and nobody who has run stays down because another one does.
-//   4. With good versions all of it runs, whatever has happened.
+// Each scenario checks these rules:
+//
+//   1. A new version of web starts only after db was healthy and the last migration succeeded.
+//   2. After a power failure, web starts after db, unless there is another fault.
+//   3. A waiting task reports why it waits, and a service that has run does not stay down because
+//      a dependency is down.
+//   4. Deploying good versions always brings the whole stack up.
 
 import type { ServiceId } from '../../../../core/base/id.ts'
 import { numberedRandom } from '../../../../core/base/random.ts'
@@ -17,9 +20,11 @@ import type { SmallCluster } from './small-cluster.ts'
 const nodes = ['n1', 'n2', 'n3'] as const
 const stepCount = 12
 const lookMs = 50
-/** What was there so short a time ago may have ended while somebody started for it. */
+/** The tolerance for a dependency that stops while its dependent task is starting. */
 const lateMs = 1_500
-/** The longest that one who has run waits for others, and what a start takes, also on another node. */
+/**
+ * The longest dependency wait of a service that has run before, plus the time to start on any node.
+ */
 const gapMsMax = 60_000 + 30_000
 
 const images = {
@@ -52,7 +57,7 @@ function specOf(name: Name, image: string, forceUpdate = 0): ServiceSpec {
 class Story {
   readonly cluster: SmallCluster = open('n2', 'n3')
   readonly #ids: Readonly<Record<Name, ServiceId>>
-  /** When db was last healthy, and the last migration done. */
+  /** The last times at which db was healthy and the latest migration was complete. */
   readonly #thereMs = { db: 0, migrate: 0 }
   #servedAtMs = 0
   /** Versions of web that have run. */
@@ -72,7 +77,7 @@ class Story {
     update(this.cluster, this.#ids[name], specOf(name, image, forceUpdate + 1))
   }
 
-  /** What is against the rules now. */
+  /** Returns a description of a rule that is currently violated, if any. */
   look(): string | undefined {
     const { nowMs } = this.cluster
     const { job } = service(this.cluster, this.#ids.migrate)
@@ -89,9 +94,10 @@ class Story {
       if (status.runningSinceMs === undefined || this.#seen.has(version)) continue
       this.#seen.add(version)
       const { db, migrate } = this.#thereMs
-      // A health check takes its time after the start.
+      // The container started earlier by the duration of its health check.
       const startedMs = status.runningSinceMs - (spec.container.image === 'well:2000' ? 2_000 : 0)
-      // It is asked when the task is made; what ends while that one finds its node has been there.
+      // Dependencies are checked when a task is created, so they may stop while the task is being
+      // scheduled.
       if (Math.min(db, migrate) < Math.min(startedMs - lateMs, createdAtMs)) {
         return `${version} ran first at ${status.runningSinceMs}, db was there at ${db}, its migration at ${migrate}`
       }
@@ -99,7 +105,7 @@ class Story {
     return undefined
   }
 
-  /** Who waits at rest, and does not say for what. */
+  /** Reports a service that is waiting without giving a reason. */
   silent(): string | undefined {
     const isSilent = ({ status, desiredState }: Task): boolean =>
       desiredState === 'ready' &&
@@ -109,7 +115,7 @@ class Story {
     return found === undefined ? undefined : `${found} waits without a word`
   }
 
-  /** True if all of it runs, or has completed. */
+  /** Reports whether every service is running or has completed. */
   isUp(): boolean {
     return (Object.keys(images) as Name[]).every((name) => {
       const { spec, job } = service(this.cluster, this.#ids[name])
@@ -124,7 +130,7 @@ class Story {
     })
   }
 
-  /** True if db and web have served for so long that nothing before counts. */
+  /** Reports whether db and web have served long enough that earlier failures no longer count. */
   isSettled(): boolean {
     return (['db', 'web'] as const).every((name) =>
       this.tasks(name).some(
@@ -148,7 +154,10 @@ class Story {
   }
 }
 
-/** Tells the story of that number. What went wrong, and after what; undefined if nothing did. */
+/**
+ * Runs the scenario for a seed. Returns the violation and the preceding events, or undefined on
+ * success.
+ */
 export function tellOrderStory(seed: number): string | undefined {
   const random = numberedRandom(seed)
   const chance = (): number => random.uint32() / 2 ** 32
@@ -168,11 +177,11 @@ export function tellOrderStory(seed: number): string | undefined {
     }
     return undefined
   }
-  /** All lose their power, and come back one after the other. */
+  /** Cuts the power of all nodes, then restarts the nodes one at a time. */
   const cutPower = (): string | undefined => {
     const quiet = pass(pick([0, 40_000]))
     if (quiet !== undefined) return quiet
-    // Who has just begun counts as failing, after some times.
+    // A service whose tasks repeatedly stop soon after starting counts as failing.
     const isWell = story.isSettled() && nodes.every((name) => !cluster.worker(name).isCut)
     const cutMs = cluster.nowMs
     cluster.cutPower()

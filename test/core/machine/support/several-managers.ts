@@ -1,6 +1,6 @@
-// Several managers: manager machines with a clock and a disk each, and messages that arrive after ten
-// milliseconds of virtual time unless a manager is cut off. So long a write takes at least; what is on
-// its way to the disk when a manager is removed is lost.
+// Simulates several manager state machines, each with its own clock and disk. A message arrives
+// after 10 ms of virtual time unless a manager is disconnected. A write takes at least as long, and
+// pending writes are lost when a manager is removed.
 
 import { CodedError } from '../../../../core/base/error.ts'
 import { asId, type ClusterId, makeId, type NodeId } from '../../../../core/base/id.ts'
@@ -29,35 +29,35 @@ const tickMs = 100
 const messageMs = 10
 const epoch = { counter: 1, id: 'e', parent: undefined }
 
-/** One manager, and what a test may look at. */
+/** A simulated manager and the state that tests can inspect. */
 export interface Manager {
   readonly id: string
   readonly machine: ManagerMachine
-  /** Its clock is so far ahead of the test's. */
+  /** How far the manager's clock is ahead of the test's clock. */
   readonly aheadMs: number
   isCut: boolean
-  /** Writes wait until there is room. */
+  /** Writes are delayed while the disk is full. */
   isFull: boolean
-  /** It works, but no time passes for it: so a leader can believe that it leads for long. */
+  /** The manager handles events but gets no ticks, so a deposed leader does not step down. */
   isTimeless: boolean
   stopReason: StopReason | undefined
   tickedAtMs: number
   hardState: Restored['hardState']
   readonly entries: Entry[]
   readonly answers: Map<number, CommandAnswer | CodedError>
-  /** On their way to the disk, oldest first. */
+  /** The pending disk writes, oldest first. */
   readonly writes: { readonly atMs: number; readonly operation: StorageOperation }[]
-  /** Who waits to read. */
+  /** The callbacks of pending reads, by request ID. */
   readonly readers: Map<number, (view: View) => void>
 }
 
 export class SeveralManagers {
   nowMs = 1_000_000
-  /** How much longer messages to and from a manager take than others. */
+  /** The additional latency of messages to and from each manager. */
   readonly lineMs = new Map<string, number>()
-  /** How much longer all disks take than they must. */
+  /** The additional latency of every disk write. */
   syncMs = 0
-  /** Whether this message gets lost on its way. */
+  /** Decides whether a message is dropped. */
   isLost: (message: Message) => boolean = () => false
   readonly #random: Random = numberedRandom(7)
   readonly #managers = new Map<string, Manager>()
@@ -65,7 +65,7 @@ export class SeveralManagers {
   #requestId = 0
   #inbox: Inbox | undefined
 
-  /** A cluster of these managers; `aheadMs` of some of their clocks. */
+  /** Starts a cluster of the given managers. `aheadMs` holds optional clock offsets. */
   constructor(ids: readonly string[], aheadMs: Readonly<Record<string, number>> = {}) {
     const [first = 'n1', ...others] = ids
     const members = [{ id: first, address: addressOf(first), isVoter: true }]
@@ -102,7 +102,7 @@ export class SeveralManagers {
     return found
   }
 
-  /** The one that leads and takes commands. */
+  /** Returns the connected leader that is ready for commands. */
   leader(): Manager {
     const all = [...this.#managers.values()]
     const found = all.find(({ machine, isCut }) => machine.isReady && !isCut)
@@ -110,7 +110,7 @@ export class SeveralManagers {
     return found
   }
 
-  /** Starts a manager, perhaps in the place of an earlier one of that id. */
+  /** Starts a manager, replacing any earlier manager with the same ID. */
   add(
     id: string,
     how: { readonly restored: Restored; readonly aheadMs?: number | undefined },
@@ -143,13 +143,13 @@ export class SeveralManagers {
     this.#step(manager, { type: 'started', nowMs: this.#timeOf(manager) })
   }
 
-  /** From now on managers have their part for alerts. Who is cut off from the others still reaches the targets. */
+  /** Enables alerts on all managers. A disconnected manager can still reach the alert targets. */
   tellTo(inbox: Inbox): void {
     this.#inbox = inbox
     for (const { machine } of this.#managers.values()) inbox.attach(machine)
   }
 
-  /** What the manager's disk holds. */
+  /** Returns the contents of the manager's disk. */
   stored(id: string): Restored {
     const { hardState, entries } = this.manager(id)
     return { hardState, snapshot: undefined, entries: [...entries] }
@@ -159,7 +159,7 @@ export class SeveralManagers {
     this.#managers.delete(id)
   }
 
-  /** Hands a command over and lets no time pass; ask for the answer later. */
+  /** Submits a command without advancing time. Returns the request ID to pass to `answer`. */
   post(id: string, command: Command): number {
     const requestId = ++this.#requestId
     const manager = this.manager(id)
@@ -172,7 +172,10 @@ export class SeveralManagers {
     return requestId
   }
 
-  /** Asks to read; `serve` is called with an up-to-date view, or the answer says why not. */
+  /**
+   * Requests a read. On success, `serve` gets an up-to-date view. On failure, `answer` returns the
+   * error.
+   */
   read(id: string, serve: (view: View) => void): number {
     const requestId = ++this.#requestId
     const manager = this.manager(id)
@@ -181,7 +184,7 @@ export class SeveralManagers {
     return requestId
   }
 
-  /** Its disk has no room left, or has some again. */
+  /** Marks the manager's disk as full, or as having space again. */
   fill(id: string, isFull: boolean): void {
     const manager = this.manager(id)
     manager.isFull = isFull
@@ -189,7 +192,7 @@ export class SeveralManagers {
     this.#step(manager, { type, nowMs: this.#timeOf(manager) })
   }
 
-  /** What nodes say reaches this manager now. */
+  /** Delivers an event from a node to the manager immediately. */
   tell(id: string, event: (nowMs: number) => ManagerEvent): void {
     const manager = this.manager(id)
     this.#step(manager, event(this.#timeOf(manager)))
@@ -200,7 +203,7 @@ export class SeveralManagers {
     this.#step(manager, { type: 'transferRequested', nowMs: this.#timeOf(manager) })
   }
 
-  /** The connection to the other has ended, and both know it. */
+  /** Drops all messages in flight and notifies both managers that their connection was lost. */
   loseLine(id: string, other: string): void {
     this.#queue = []
     for (const [from, member] of [
@@ -306,7 +309,7 @@ export class SeveralManagers {
     }
   }
 
-  /** What has had its time is durable, and the manager hears of it. */
+  /** Completes the writes that are due and notifies the manager. */
   #sync(manager: Manager): void {
     const { writes } = manager
     let last: number | undefined
@@ -323,7 +326,7 @@ export class SeveralManagers {
   }
 }
 
-/** The command by which a manager joins. */
+/** Returns the command that adds a manager to the cluster. */
 export function joinOf(id: string): Command {
   return {
     type: 'node.join',

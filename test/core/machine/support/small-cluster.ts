@@ -1,10 +1,16 @@
-// Small cluster: a manager machine with the real Raft of one voter, worker machines, and containers
-// that are made of nothing but virtual time. Storage is durable at once unless told otherwise, and
-// every operation of an executor takes what its image says.
+// Simulates a cluster in virtual time, with one manager state machine on real Raft, worker state
+// machines, and fake containers. The manager's writes are durable immediately.
 //
-// An image's name says how its containers behave: "good", "broken" (cannot be pulled), "crash:500"
-// (ends with 1 after 500 ms), "done:500" (ends with 0), "sick" (its health check fails after 1 s),
-// "slow:2000" (2 s to be pulled), "busy:2000" (2 s to end when it is told to), "well:3000" (its health check succeeds after 3 s).
+// The name of an image determines how its containers behave:
+//
+//   good        runs until it is stopped
+//   broken      cannot be pulled
+//   crash:500   exits with status 1 after 500 ms
+//   done:500    exits with status 0 after 500 ms
+//   sick        fails its health check after 1 s
+//   well:3000   passes its health check after 3 s
+//   slow:2000   takes 2 s to pull
+//   busy:2000   takes 2 s to stop
 
 import { CodedError } from '../../../../core/base/error.ts'
 import { asId, type ClusterId, makeId, type NodeId, type TaskId } from '../../../../core/base/id.ts'
@@ -48,13 +54,13 @@ interface Due {
 
 export interface Container {
   readonly task: Task
-  /** Names of its volumes. */
+  /** The names of the container's volumes. */
   readonly volumes: readonly string[]
   state: 'created' | 'running' | 'ended'
   exitCode: number
 }
 
-/** A node with one network of its own, and all that overlay networks need. */
+/** Describes a node with one LAN and full support for overlay networks. */
 export const plainNetwork: NetworkDescription = {
   addresses: ['192.168.0.1'],
   routes: [
@@ -72,11 +78,11 @@ const emptyMemory: WorkerMemory = {
   overlay: emptyOverlay,
   mesh: noMeshChange,
 }
-/** What an agent has to remember is on its disk so long after. */
+/** How long a worker's state takes to reach its disk. */
 const storeMs = 1_000
 
 interface WorkerOptions {
-  /** Absent: its host's name. */
+  /** The node ID. It defaults to the host name. */
   readonly id?: string
   readonly disk?: VolumeDisk
   readonly aheadMs?: number
@@ -89,53 +95,56 @@ interface Worker {
   readonly machine: WorkerMachine
   readonly containers: Map<TaskId, Container>
   readonly disk: VolumeDisk
-  /** What it had begun goes no further: its agent has ended, or its power is gone. */
+  /** True if the agent has exited or lost power, which abandons its pending operations. */
   isOver: boolean
   rows: readonly ClusterIngressRow[]
   hosts: HostTable
   watched: readonly WatchedContainer[]
-  /** What it would find on its disk, and before that was written. */
+  /**
+   * `memory` is the latest stored state. `olderMemory` is restored instead if the latest write had
+   * not finished.
+   */
   memory: WorkerMemory
   olderMemory: WorkerMemory
   storedAtMs: number
   overlay: OverlayState
   startCount: number
-  /** What the node runs goes on; nothing of it is heard, nothing reaches it. */
+  /** True if the node is disconnected from the manager. Its containers keep running. */
   isCut: boolean
   cuts: number
   readonly incarnation: string
-  /** Its clock is so far ahead of the managers'. */
+  /** How far the worker's clock is ahead of the manager's clock. */
   readonly aheadMs: number
-  /** What it says of its networks when its session opens. */
+  /** The network description that the node sends when it opens a session. */
   network: NetworkDescription
   timerAtMs: number | undefined
 }
 
 export class SmallCluster {
   nowMs = 1_000_000
-  /** How far ahead of UTC the clocks of a time zone are; managers know no others. */
+  /** The UTC offsets of the only time zones that the manager knows. */
   readonly zones = new Map([['Asia/Kathmandu', 20_700_000]])
   readonly #queue: { atMs: number; readonly run: () => void }[] = []
   readonly #random = numberedRandom(7)
   readonly #workers = new Map<NodeId, Worker>()
   readonly #answers = new Map<number, CommandAnswer | CodedError>()
-  /** By image. */
+  /** The ports that containers listen on, by image. */
   readonly #listening = new Map<string, Listening>()
   #manager: ManagerMachine
   #inbox: Inbox | undefined
   #requestId = 0
   #incarnation = 0
-  /** Number of the newest timer; older ones are void. */
+  /** The number of the newest timer. Older timers are ignored when they fire. */
   #timer = 0
   entryCount = 0
-  /** Asked for by the manager. None is stored. */
+  /** The number of snapshots that the manager has requested. Snapshots are not stored. */
   snapshotCount = 0
-  /** Host names of the nodes whose sessions open as those of a locked manager. */
+  /** The host names of the nodes that open their sessions as locked managers. */
   readonly locked = new Set<string>()
-  /** What agents know that open a session from now on. */
+  /** The state level that agents report in new sessions. */
   stateLevel: number = Math.max(...Object.values(levelOfKind))
 
-  /** What the manager's disk holds. */
+  /** The contents of the manager's disk, together with `#log`. */
   #hardState: HardState
   readonly #log: Entry[]
 
@@ -176,7 +185,7 @@ export class SmallCluster {
     return this.#manager.wakeAtMs
   }
 
-  /** From now on managers have their part for alerts. */
+  /** Enables alerts on the current manager and all later managers. */
   tellTo(inbox: Inbox): void {
     this.#inbox = inbox
     inbox.attach(this.#manager)
@@ -190,7 +199,7 @@ export class SmallCluster {
     return new ManagerMachine({ raft: createRaft(config, disk), random: this.#random, zoneOffset })
   }
 
-  /** Another manager leads: it knows what is on the disk, and nothing else. */
+  /** Replaces the leader with a new manager that knows only the state on disk. */
   changeLeader(): void {
     this.#timer++
     this.#manager = this.#makeManager()
@@ -206,7 +215,7 @@ export class SmallCluster {
     return found
   }
 
-  /** Runs a command and everything that follows at the same moment. Throws what it throws. */
+  /** Runs a command and its immediate effects. Throws if the command is rejected. */
   submit(command: Command): CommandAnswer {
     const requestId = ++this.#requestId
     this.#step({ type: 'submitted', nowMs: this.nowMs, requestId, command })
@@ -217,7 +226,7 @@ export class SmallCluster {
     return answer
   }
 
-  /** Each is run before the one in front of it is committed. */
+  /** Runs all commands before any of them is committed. */
   submitAtOnce(commands: readonly Command[]): readonly (CommandAnswer | CodedError | undefined)[] {
     const ids = commands.map((command) => {
       const requestId = ++this.#requestId
@@ -228,7 +237,7 @@ export class SmallCluster {
     return ids.map((id) => this.#answers.get(id))
   }
 
-  /** A worker starts, with the containers that an earlier one on that node left. */
+  /** Starts a worker, which inherits the containers of an earlier worker on the same node. */
   startWorker(hostname: string, options: WorkerOptions = {}): void {
     const id = asId<NodeId>(options.id ?? hostname)
     const before = this.#workers.get(id)
@@ -273,7 +282,10 @@ export class SmallCluster {
     if (hostname !== 'n1') this.#beat(worker)
   }
 
-  /** Nobody has power any more. Then the managers have it again; nodes are started by `restart`, and heard after `mend`. */
+  /**
+   * Cuts the power of all nodes, then restarts only the manager. Use `restart` to start a node and
+   * `repair` to reconnect it.
+   */
   cutPower(): void {
     for (const worker of this.#workers.values()) {
       Object.assign(worker, { isCut: true, isOver: true })
@@ -285,7 +297,7 @@ export class SmallCluster {
     this.changeLeader()
   }
 
-  /** The agent starts again with what its disk remembers; after a reboot nothing runs there. */
+  /** Restarts an agent from its stored state. A reboot also stops the node's containers. */
   restart(hostname: string, { isReboot }: { readonly isReboot: boolean }): void {
     const before = this.worker(hostname)
     before.isOver = true
@@ -313,19 +325,19 @@ export class SmallCluster {
     this.#runUntil(this.nowMs)
   }
 
-  /** The disk for volumes is there again, or the test has changed what is on it. */
+  /** Makes a node list its volumes again, after the test has mounted or changed its disk. */
   lookAtDisk(hostname: string): void {
     this.#listVolumes(this.worker(hostname))
     this.#runUntil(this.nowMs)
   }
 
-  /** The node is cut off. */
+  /** Disconnects a node from the manager. */
   cut(hostname: string): void {
     const worker = this.worker(hostname)
     worker.isCut = true
     const cut = ++worker.cuts
     this.#work(worker, { type: 'sessionLost', nowMs: this.nowMs })
-    // Its last heartbeat may have been answered just now.
+    // The lease can last another 3 s, because a heartbeat may have just been acknowledged.
     this.#at(this.nowMs + 3_000, () => {
       if (worker.isCut && worker.cuts === cut) {
         this.#work(worker, { type: 'leaseEnded', nowMs: this.nowMs })
@@ -333,7 +345,9 @@ export class SmallCluster {
     })
   }
 
-  /** It removes its containers and says good-bye, for good or until its machine is on again. */
+  /**
+   * Removes a node's containers and notifies the manager that the node is leaving or shutting down.
+   */
   leave(hostname: string, { isShutDown = false } = {}): void {
     const worker = this.worker(hostname)
     worker.isCut = true
@@ -342,7 +356,10 @@ export class SmallCluster {
     this.#step({ ...event, nowMs: this.nowMs })
   }
 
-  /** The machine leaves and joins anew, under another id. One that is cut off says no good-bye. Returns the old id. */
+  /**
+   * Makes a machine leave and join again under a new ID, and returns the old ID. A disconnected
+   * machine leaves without notifying the manager.
+   */
   rejoin(hostname: string): NodeId {
     const { id, isCut, containers, disk } = this.worker(hostname)
     if (isCut) containers.clear()
@@ -354,7 +371,7 @@ export class SmallCluster {
     return id
   }
 
-  /** It is back: the same agent opens a new session. */
+  /** Reconnects a node. The same agent opens a new session. */
   repair(hostname: string): void {
     const worker = this.worker(hostname)
     worker.isCut = false
@@ -405,13 +422,13 @@ export class SmallCluster {
     this.#runUntil(this.nowMs + ms)
   }
 
-  /** The manager hears something that none of these workers has said, and all that follows from it. */
+  /** Delivers an arbitrary event to the manager and runs its immediate effects. */
   hear(event: ManagerEvent): void {
     this.#step(event)
     this.#runUntil(this.nowMs)
   }
 
-  /** The containers of a slot, or that of one task, end by themselves. */
+  /** Makes the containers of a slot, or the container of one task ID, exit with the given code. */
   kill(slot: string, exitCode: number): void {
     for (const worker of this.#workers.values()) {
       for (const container of worker.containers.values()) {
@@ -590,7 +607,9 @@ export class SmallCluster {
     })
   }
 
-  /** Containers of this image listen on these ports from now on, and their nodes see it. */
+  /**
+   * Makes the containers of an image listen on the given ports, and lets their nodes detect that.
+   */
   listen(image: string, ports: readonly number[], loopbackPorts: readonly number[] = []): void {
     this.#listening.set(image, { ports, loopbackPorts })
     for (const worker of this.#workers.values()) {
@@ -705,7 +724,7 @@ export class SmallCluster {
   }
 }
 
-/** The named volumes of a task's container, as its node fills them in. */
+/** Returns the named volumes of a task's container, with templates expanded for its node. */
 function volumeNames({ hostname }: Pick<Worker, 'hostname'>, task: Task): readonly string[] {
   const platform = { architecture: 'x86_64', os: 'linux' }
   return expandMounts(task, { hostname, platform }).flatMap(({ type, source = '' }) =>
@@ -727,5 +746,5 @@ function startedFacts(task: Task): {
   }
 }
 
-/** The default stop grace, for tests that count on it. */
+/** The default stop grace period, for tests that depend on it. */
 export const graceMs = defaultStopGraceNs / 1e6

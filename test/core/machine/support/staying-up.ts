@@ -1,9 +1,11 @@
-// Rules of staying up, asked of a service on a small cluster at any moment, whatever happens to it:
+// Checks the availability rules that a service on a small cluster must satisfy at all times:
 //
-//   1. Nobody ends a task that serves, but for one that has proved itself in its slot; with stop-first, for one that
-//      is prepared. Other reasons: fewer replicas are wanted, or it may not be where it is and there is no other place.
-//   2. A service whose version is good, and that has room, is never without a task for longer than a start takes.
-//   3. At rest every update has ended and says how, and who waits says what would help.
+//   1. A serving task is stopped only if a stable task has replaced it in its slot, or, with
+//      stop-first, if its successor is prepared. It may also be stopped if the service is scaled
+//      down, or if it may not stay on its node and no other node can run it.
+//   2. A service with a good version and enough capacity is never down for longer than a start takes.
+//   3. In an idle cluster, every update has finished with a message, and every waiting task gives a
+//      reason.
 
 import type { ServiceId, TaskId } from '../../../../core/base/id.ts'
 import { fullUpdate } from '../../../../core/object/defaults.ts'
@@ -14,12 +16,15 @@ import { matchesNode, parseConstraints } from '../../../../core/spec/constraint.
 import { isServing, running, service } from './one-service.ts'
 import type { SmallCluster } from './small-cluster.ts'
 
-/** How many tasks of the service a node has room for. */
+/** The number of tasks of the service that fit on one node. */
 interface Room {
   readonly perNode: number
 }
 
-/** A node is found to be lost after 3 s, with others after 15; then a task starts there. */
+/**
+ * The longest allowed outage. Detecting a lost node takes 3 s, or 15 s if several are lost, and
+ * then a task must start.
+ */
 const gapMsMax = 20_000
 
 export class UptimeRules {
@@ -28,7 +33,7 @@ export class UptimeRules {
   readonly #room: Room
   #before: ReadonlyMap<TaskId, Task> = new Map()
   #stopFirstAtMs = 0
-  /** Who served last. */
+  /** The task that served most recently. */
   #last: Task | undefined
   #servedAtMs: number
 
@@ -39,7 +44,7 @@ export class UptimeRules {
     this.#servedAtMs = cluster.nowMs
   }
 
-  /** What is against the rules since the last look. */
+  /** Returns a description of a rule that was violated since the last call, if any. */
   look(): string | undefined {
     const { view, nowMs } = this.#cluster
     const tasks = view.tasksOfService(this.#id)
@@ -50,11 +55,11 @@ export class UptimeRules {
       return before !== undefined && isServing(before) && !isWanted(task) && hasRun
     })
     if (orderOf(now) === 'stop-first') this.#stopFirstAtMs = nowMs
-    // What was begun by the former order ends by it.
+    // A replacement that began under stop-first also finishes under stop-first.
     const order = nowMs - this.#stopFirstAtMs < 10_000 ? 'stop-first' : 'start-first'
     const servedBefore = [...this.#before.values()].filter(isServing).length
     const before = this.#before
-    // Who was to serve on may have ended by itself in the same moment.
+    // The task that was meant to keep serving may have exited at the same moment.
     const lost = tasks.filter(({ id }) => !ended.some((task) => task.id === id))
     const served = lost.flatMap(({ id }) => before.get(id) ?? []).filter(isServing)
     for (const task of ended) {
@@ -71,14 +76,17 @@ export class UptimeRules {
     }
     this.#last = tasks.findLast(isServing) ?? this.#last
     if (tasks.some(isServing) || !this.#isOwed(now)) this.#servedAtMs = nowMs
-    // One that fails again and again is started later and later.
+    // The restart delay of a task that keeps failing does not count as an outage.
     if (tasks.some((task) => isWanted(task) && (task.startAtMs ?? 0) > nowMs))
       this.#servedAtMs = nowMs
     if (nowMs - this.#servedAtMs <= gapMsMax) return undefined
     return `nobody has served for ${gapMsMax} ms\n${describe(tasks)}`
   }
 
-  /** True if somebody should serve: the newest version could, or one that did has died by itself. */
+  /**
+   * Reports whether a task should be serving, because the newest version can run or because a task
+   * of a working version has died.
+   */
   #isOwed(now: Service): boolean {
     if (isFit(now.spec.task) && this.#hasRoom(now)) return true
     const last = this.#cluster.view.tasksOfService(this.#id).find(({ id }) => id === this.#last?.id)
@@ -86,7 +94,7 @@ export class UptimeRules {
     return roomOf(this.#cluster, { ...now.spec, task: last.spec }, this.#room) > 0
   }
 
-  /** What happens to it now may cost it a start anew. */
+  /** Resets the outage timer, because the scenario's latest event may require a new start. */
   disturbed(): void {
     this.#servedAtMs = this.#cluster.nowMs
   }
@@ -121,7 +129,8 @@ export class UptimeRules {
     const monitorMs = fullUpdate(configOf(now)).monitorNs / 1e6
     const hasProved = (each: Task): boolean => this.#cluster.nowMs - sinceMsOf(each) >= monitorMs
     if (sinceMsOf(mate) < sinceMsOf(task) || hasProved(mate)) return true
-    // Those that were proof of it may have been told to end in the same moment.
+    // The tasks that showed this version to be stable may have been asked to stop at the same
+    // moment.
     const serving = [...running(this.#cluster, this.#id), ...this.#before.values()]
     return serving.some(
       (each) =>
@@ -141,7 +150,7 @@ export class UptimeRules {
   }
 }
 
-/** What is wrong with a service to which nothing has happened for a long time. */
+/** Returns a violation in a service that has been undisturbed for a long time, if any. */
 export function faultAtRest(cluster: SmallCluster, id: ServiceId, room: Room): string | undefined {
   const now = service(cluster, id)
   const status = now.updateStatus
@@ -183,12 +192,12 @@ function orderOf(now: Service): string {
   return fullUpdate(configOf(now)).order
 }
 
-/** True for a version that stays up once it runs. */
+/** Reports whether a version keeps running once it has started. */
 function isFit({ container }: Task['spec']): boolean {
   return /^(good|slow:2000|well:2000)/.test(container.image)
 }
 
-/** How many tasks the nodes that are there have room for. */
+/** Returns the number of tasks that fit on the available nodes. */
 function roomOf(cluster: SmallCluster, spec: Service['spec'], { perNode }: Room): number {
   const nodes = cluster.view.all('node').filter((node) => isWelcome(node, spec.task))
   return nodes.length * (spec.mode.type === 'global' ? 1 : perNode) || 0

@@ -1,5 +1,6 @@
-// Stories of a service: a seed draws what it is, and what happens to it: updates of all kinds, drains, lost nodes,
-// killed containers, new leaders. After every twentieth of a second the rules of `staying-up.ts` are asked.
+// Generates random scenarios for one service. The seed selects the spec and a series of updates,
+// drains, lost nodes, killed containers and leader changes. The rules in `staying-up.ts` are
+// checked every 50 ms.
 
 import type { ServiceId } from '../../../../core/base/id.ts'
 import { numberedRandom, type Random } from '../../../../core/base/random.ts'
@@ -24,11 +25,11 @@ const lookMs = 50
 export interface Limit {
   readonly task: TaskChange
   readonly endpoint?: ServiceSpec['endpoint']
-  /** How many tasks of the service a node has room for. */
+  /** The number of tasks of the service that fit on one node. */
   readonly perNode: number
 }
 
-/** What a service may ask for that leaves it less room. */
+/** The requirements that can limit where the service's tasks fit. */
 const limits: Readonly<Record<string, Limit>> = {
   'no limit': { task: {}, perNode: Infinity },
   'one a node': { task: { placement: { maxReplicas: 1 } }, perNode: 1 },
@@ -53,7 +54,9 @@ const limits: Readonly<Record<string, Limit>> = {
   },
 }
 
-/** Images that end up serving, and others. */
+/**
+ * Good images eventually keep serving. Bad images fail, exit or are very slow to become healthy.
+ */
 const goodImages = ['good', 'good:2', 'slow:2000', 'well:2000'] as const
 const badImages = [
   ...['crash:300', 'crash:7000', 'crash:20000', 'done:300', 'done:7000'],
@@ -67,7 +70,10 @@ interface Notifier {
   readonly pick: <T>(...items: readonly [T, ...T[]]) => T
 }
 
-/** Tells the story of that number. What went wrong, and after what; undefined if nothing did. */
+/**
+ * Runs the scenario for a seed. Returns the violation and the preceding events, or undefined on
+ * success.
+ */
 export function tellStory(seed: number): string | undefined {
   const notifier = begin(numberedRandom(seed))
   const { cluster, id, chance, pick } = notifier
@@ -135,7 +141,7 @@ function change(
   update(cluster, id, { ...now, ...rest, task: { ...now.task, ...task } })
 }
 
-/** Something happens; what, in words. */
+/** Performs a random action and returns its description. */
 function act(notifier: Notifier): string {
   const { cluster, id, pick } = notifier
   const todo = pick(
@@ -150,7 +156,7 @@ function act(notifier: Notifier): string {
       return image
     }
     case 'mistake': {
-      // Corrected by whatever comes next that changes the image.
+      // The next `mistake` action removes the constraint again.
       const image = pick<string>(...goodImages)
       const isMistaken = now.task.placement?.constraints?.includes('node.labels.disk==ssd')
       const constraints = isMistaken ? [] : ['node.labels.disk==ssd']
@@ -207,7 +213,7 @@ function act(notifier: Notifier): string {
   }
 }
 
-/** A good version after all that: every task runs it, and the update says that it is done. */
+/** Deploys a good version, and checks that every task runs it and that the update completes. */
 function repair(notifier: Notifier): string | undefined {
   const { cluster, id } = notifier
   for (const name of nodes) {

@@ -1,36 +1,37 @@
-// Volume disk: the named volumes of a node of the small cluster, on disks that may not be mounted. As engines do,
-// it makes an empty one where there is none; and as the agent does, it remembers which there were.
+// Simulates the named volumes of a node in the small cluster, on disks that can be unmounted. Like
+// an engine, it creates an empty volume if the volume is missing. Like the agent, it remembers
+// which volumes existed.
 
 import type { ListedVolumes } from '../../../../core/machine/worker.ts'
 
-/** Slot -> what it wrote last. */
+/** Maps each slot to the last value that it wrote. */
 export type VolumeContent = Map<string, number>
 
-/** All volumes are made at different times, on whatever node. */
+/** A counter that gives each volume a different creation time across all nodes. */
 let births = 0
 
 export class VolumeDisk {
-  /** Volumes that somebody has made here with a server of the network behind them. */
+  /** The volumes on this node that are backed by a network server. */
   readonly remote = new Set<string>()
   readonly #mounted = new Map<string, VolumeContent>()
-  /** What is made in the empty folders on which disks would be mounted. */
+  /** The volumes that were created in the empty mount point of an unmounted disk. */
   readonly #below = new Map<string, VolumeContent>()
   readonly #births = new Map<VolumeContent, number>()
-  /** True for a volume whose disk is not mounted. */
+  /** Reports whether a volume's disk is unmounted. */
   #isAway: (name: string) => boolean = () => false
-  /** On the disk that the machine starts from. */
+  /** The volumes that the agent remembers. This list is stored on the boot disk. */
   readonly #known = new Set<string>()
 
   mountAll(): void {
     this.#isAway = () => false
   }
 
-  /** All disks, or that of this one volume. */
+  /** Unmounts the disk of one volume, or all disks if no name is given. */
   unmount(name?: string): void {
     this.#isAway = (each) => name === undefined || name === each
   }
 
-  /** True if that has made a volume. */
+  /** Creates the missing volumes, and returns true if there were any. */
   make(names: readonly string[]): boolean {
     const made = names.filter((name) => this.content(name) === undefined)
     for (const name of made) {
@@ -50,7 +51,7 @@ export class VolumeDisk {
     return this.#isAway(name) ? this.#below : this.#mounted
   }
 
-  /** By a person, on this node. */
+  /** Removes a volume, as an operator on this node would. */
   remove(name: string): void {
     this.#directories(name).delete(name)
     this.#known.delete(name)

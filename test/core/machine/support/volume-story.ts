@@ -1,10 +1,12 @@
-// Volume story: a service with volumes on the small cluster, and what a seed makes happen to it: cuts, reboots,
-// disks that are not mounted, drains, updates, kills, new leaders, scaling, the service removed and made anew, machines
-// that leave and join anew. Some of its volumes are older than the service. All the time each container writes to its volumes, and is held to what must be:
+// Generates random scenarios for a service with volumes on the small cluster. They include
+// disconnections, reboots, unmounted disks, drains, updates, kills, leader changes, scaling,
+// recreation of the service, and machines that leave and join again. Some volumes exist before the
+// service. Each container continuously writes to its volumes, and these rules are checked:
 //
-//   a slot reads what it wrote last: it has the same disk, never an empty one
-//   no slot has two containers that run, and no volume is written on two nodes, unless it was before
-//   when all is well again, all run
+//   1. A slot reads the value that it last wrote, so it never gets a different or empty disk.
+//   2. No slot has two running containers, and no volume is written on two nodes, unless that was
+//      already so before an upgrade.
+//   3. All tasks run after all faults are repaired.
 
 import { asId, type NodeId, type ServiceId } from '../../../../core/base/id.ts'
 import { below, numberedRandom, type Random } from '../../../../core/base/random.ts'
@@ -15,7 +17,10 @@ import { type Container, SmallCluster } from './small-cluster.ts'
 const nodes = ['n1', 'n2', 'n3', 'n4'] as const
 const stepsMax = 25
 
-/** What went wrong in the story of this seed, and what had happened; undefined: nothing. */
+/**
+ * Runs the scenario for a seed. Returns the violation and the preceding events, or undefined on
+ * success.
+ */
 export function volumeFault(seed: number): string | undefined {
   const story = new VolumeStory(seed)
   for (let step = 0; step < stepsMax; step++) {
@@ -30,16 +35,16 @@ class VolumeStory {
   readonly told: string[] = []
   readonly #random: Random
   readonly #cluster = new SmallCluster()
-  /** Slot and volume -> when it wrote there last. */
+  /** Maps each slot and volume to the last value that the slot wrote there. */
   readonly #written = new Map<string, number>()
   readonly #order: 'start-first' | 'stop-first'
   readonly #sources: readonly string[]
   readonly #isUpgraded: boolean
-  /** Nodes that have left without a word, and their hosts. */
+  /** The host names of the nodes that left without notifying the manager, by their old node ID. */
   readonly #silent = new Map<NodeId, string>()
   #fault: string | undefined
   #writes = 0
-  /** How long its containers take to end. */
+  /** How long the containers take to stop, in milliseconds. The value is part of the image name. */
   #image = 500
   #replicas: number
   #id: ServiceId
@@ -53,7 +58,7 @@ class VolumeStory {
     this.#sources = this.#pick(['data'], [own], ['data', 'log'], [own, 'log-{{.Task.Slot}}'])
     this.#replicas = 1 + below(this.#random, 3)
     this.told.push(`${this.#replicas} x ${this.#sources.join('+')} ${this.#order}`)
-    // Sometimes the cluster is one that knew nothing of volumes when its tasks were placed.
+    // In some scenarios, the tasks are placed before the cluster is upgraded to track volumes.
     this.#isUpgraded = below(this.#random, 4) === 0
     if (this.#isUpgraded) this.#upgrade(1)
     else if (below(this.#random, 2) === 0) this.#makeByHand()
@@ -62,7 +67,7 @@ class VolumeStory {
     if (this.#isUpgraded) this.#upgrade(2)
   }
 
-  /** Somebody has put data into the first volume of each slot, wherever. */
+  /** Fills the first volume of each slot on a random node, as an operator might. */
   #makeByHand(): void {
     for (const slot of [1, 2, 3]) {
       const name = (this.#sources[0] ?? '').replace('{{.Task.Slot}}', `${slot}`)
@@ -150,7 +155,7 @@ class VolumeStory {
     this.#cluster.submit({ type: 'node.update', id: node.id, version: node.version, spec })
   }
 
-  /** Who has joined anew is still among the nodes, until somebody removes what it was. */
+  /** Removes the old node objects of machines that have joined again. */
   #removeGone(): void {
     const ids = new Set(nodes.map((name) => this.#cluster.worker(name).id))
     for (const { id } of this.#cluster.view.all('node')) {
@@ -158,13 +163,17 @@ class VolumeStory {
     }
   }
 
-  /** As the waiting tasks advise, for disks of nodes that have said no good-bye and that were not recognized. */
+  /**
+   * Abandons the volumes of nodes that left without notice and whose disks were not recognized, as
+   * the waiting tasks advise.
+   */
   #giveUpGone(): void {
     const { view } = this.#cluster
     for (const { name, places } of view.all('volume')) {
       const gone = places.find(({ nodeId }) => view.get('node', nodeId) === undefined)
       if (gone === undefined) continue
-      // Given out just when the node was cut off: nobody but who looks there knows whether it was made.
+      // If the task was assigned just as the node was disconnected, only the disk shows whether the
+      // volume was created.
       const host = this.#silent.get(gone.nodeId)
       const isThere =
         host !== undefined && this.#cluster.worker(host).disk.content(name) !== undefined
@@ -179,7 +188,7 @@ class VolumeStory {
     this.#cluster.lookAtDisk(name)
   }
 
-  /** Something happens; returns what, in words. */
+  /** Performs a random action and returns its description. */
   #act(): string {
     const cluster = this.#cluster
     const name = this.#pick(...nodes)
@@ -193,7 +202,7 @@ class VolumeStory {
         return `${isCut ? 'repair' : 'cut'} ${name}`
       case 2: {
         disk.mountAll()
-        // A node that never had one cannot know that a disk is missing.
+        // A node that never had a volume cannot detect a missing disk.
         const [lost] = disk.listed().names.slice(below(this.#random, 3))
         const how =
           lost === undefined ? '' : this.#pick('', ' without its disks', ` without ${lost}`)
@@ -233,7 +242,7 @@ class VolumeStory {
         if (name === 'n1') return 'nothing'
         if (isCut) this.#silent.set(cluster.rejoin(name), name)
         else cluster.rejoin(name)
-        // Until it has said what it has, nobody knows.
+        // Wait until the node has reported its volumes.
         this.#advance(500)
         return `${name} joins anew${isCut ? ', unheard' : ''}`
       case 12:
@@ -263,7 +272,7 @@ class VolumeStory {
     })
   }
 
-  /** Each container that runs reads what it has written, and writes again. */
+  /** Makes each running container verify its last write and write again. */
   #look(): void {
     this.#writes++
     const writers = this.#running()
