@@ -68,7 +68,7 @@ function updateLabels(
 }
 
 t.test(
-  'a node is told after 60 s with what follows, once, and its end after 5 minutes',
+  'a down node is reported once after 60 s with its consequences, and resolved 5 minutes after it returns',
   async (t) => {
     const { cluster, inbox } = open('phone')
     updateLabels(cluster, { 'skep.name': 'berlin' }, clusterOf(cluster).version)
@@ -95,7 +95,7 @@ t.test(
     pass(cluster, 70)
     t.same(inbox.texts().slice(1), ['n3 is back after 31 min'])
     t.match(inbox.messages()[1], { state: 'over', isUrgent: false, conditions: ['node:n3'] })
-    t.same(clusterOf(cluster).told?.alerts, [], 'an hour later it is forgotten')
+    t.same(clusterOf(cluster).told?.alerts, [], 'the alert is deleted an hour later')
   },
 )
 
@@ -113,7 +113,7 @@ const quiet: Readonly<Record<string, (cluster: SmallCluster) => void>> = {
   'was shut down': (cluster) => cluster.leave('n3', { isShutDown: true }),
 }
 for (const [name, act] of Object.entries(quiet)) {
-  t.test(`nothing is told or written of a node that ${name}`, async (t) => {
+  t.test(`no alert is sent or stored for a node that ${name}`, async (t) => {
     const { cluster, inbox } = open('phone')
     const { version } = clusterOf(cluster)
     act(cluster)
@@ -123,7 +123,7 @@ for (const [name, act] of Object.entries(quiet)) {
   })
 }
 
-t.test('a node that was shut down is told if a task cannot run without it', async (t) => {
+t.test('a node that was shut down triggers an alert if a task cannot run without it', async (t) => {
   const { cluster, inbox } = open('phone')
   create(cluster, 'report', 'good', 'n3')
   cluster.advance(1_000)
@@ -132,7 +132,7 @@ t.test('a node that was shut down is told if a task cannot run without it', asyn
   t.match(inbox.texts(), [/^n3 is down since 00:17: machine was shut down\. report\.1 waits/])
 })
 
-t.test('a node that is given up is not called back', async (t) => {
+t.test('a drained or removed node is not reported as recovered', async (t) => {
   const { cluster, inbox } = open('phone')
   cluster.cut('n3')
   pass(cluster, 2)
@@ -144,7 +144,7 @@ t.test('a node that is given up is not called back', async (t) => {
   t.same(inbox.texts().slice(2), ['n3 was drained after 4 min\nn4 was removed after 2 min'])
 })
 
-t.test('what comes within 10 s is one message, and what comes later another', async (t) => {
+t.test('alerts within 10 s share one message, and later alerts get another', async (t) => {
   const { cluster, inbox } = open('phone')
   for (const name of ['n2', 'n3', 'n4']) {
     cluster.cut(name)
@@ -156,21 +156,18 @@ t.test('what comes within 10 s is one message, and what comes later another', as
   t.equal(inbox.texts()[0], 'n2 is down since 00:17\nn3 is down since 00:17')
 })
 
-t.test(
-  'a task that fails on and on is one message; one that waits is told after 60 s',
-  async (t) => {
-    const { cluster, inbox } = open('phone')
-    const id = create(cluster, 'bad', 'crash:500')
-    create(cluster, 'picky', 'good', 'nowhere')
-    cluster.advance(59_000)
-    t.match(inbox.texts(), [/^bad\.1 has failed \d times: .*\nagent service logs/])
-    pass(cluster, 30)
-    t.match(inbox.texts()[1], /^picky\.1 waits/)
-    cluster.submit({ type: 'service.remove', id })
-    pass(cluster, 6)
-    t.same(inbox.texts().slice(2), ['bad.1 was removed after 31 min'])
-  },
-)
+t.test('a crash loop sends one message, and a pending task is reported after 60 s', async (t) => {
+  const { cluster, inbox } = open('phone')
+  const id = create(cluster, 'bad', 'crash:500')
+  create(cluster, 'picky', 'good', 'nowhere')
+  cluster.advance(59_000)
+  t.match(inbox.texts(), [/^bad\.1 has failed \d times: .*\nagent service logs/])
+  pass(cluster, 30)
+  t.match(inbox.texts()[1], /^picky\.1 waits/)
+  cluster.submit({ type: 'service.remove', id })
+  pass(cluster, 6)
+  t.same(inbox.texts().slice(2), ['bad.1 was removed after 31 min'])
+})
 
 function flap(
   cluster: SmallCluster,
@@ -186,73 +183,85 @@ function flap(
 
 const titlesOf = (inbox: Inbox): readonly string[] => inbox.messages().map(({ title }) => title)
 
-t.test('the third time in an hour it comes and goes, until an hour was quiet', async (t) => {
-  const { cluster, inbox } = open('phone')
-  flap(cluster, { times: 12, upMinutes: 8 })
-  const twice = ['n3 is down', 'n3 is back', 'n3 is down', 'n3 is back']
-  pass(cluster, 51)
-  t.same(titlesOf(inbox), [...twice, 'n3 comes and goes'])
-  pass(cluster, 2)
-  t.same(titlesOf(inbox).slice(5), ['n3 is back'])
-  flap(cluster, { times: 1, upMinutes: 0 })
-  t.same(titlesOf(inbox).slice(6), ['n3 is down'])
-})
+t.test(
+  'the third alert within an hour is reported as flapping until an hour passes without a change',
+  async (t) => {
+    const { cluster, inbox } = open('phone')
+    flap(cluster, { times: 12, upMinutes: 8 })
+    const twice = ['n3 is down', 'n3 is back', 'n3 is down', 'n3 is back']
+    pass(cluster, 51)
+    t.same(titlesOf(inbox), [...twice, 'n3 comes and goes'])
+    pass(cluster, 2)
+    t.same(titlesOf(inbox).slice(5), ['n3 is back'])
+    flap(cluster, { times: 1, upMinutes: 0 })
+    t.same(titlesOf(inbox).slice(6), ['n3 is down'])
+  },
+)
 
-t.test('what comes again before it was over counts too, and is told if it stays', async (t) => {
-  const { cluster, inbox } = open('phone')
-  flap(cluster, { times: 4, upMinutes: 1 })
-  cluster.cut('n3')
-  pass(cluster, 59)
-  t.same(titlesOf(inbox), ['n3 is down', 'n3 comes and goes'])
-  pass(cluster, 2)
-  t.same(inbox.texts().slice(2), ['n3 is down since 00:29'])
-})
+t.test(
+  'a condition that recurs before it is resolved counts as flapping, and is reported if it persists',
+  async (t) => {
+    const { cluster, inbox } = open('phone')
+    flap(cluster, { times: 4, upMinutes: 1 })
+    cluster.cut('n3')
+    pass(cluster, 59)
+    t.same(titlesOf(inbox), ['n3 is down', 'n3 comes and goes'])
+    pass(cluster, 2)
+    t.same(inbox.texts().slice(2), ['n3 is down since 00:29'])
+  },
+)
 
-t.test('messages wait for one target, one for each condition, and the others do not', async (t) => {
-  const { cluster, inbox } = open('phone', 'chat')
-  inbox.faults.set('phone', noRoute)
-  cluster.cut('n3')
-  pass(cluster, 3)
-  cluster.cut('n4')
-  pass(cluster, 18)
-  cluster.repair('n3')
-  pass(cluster, 10)
-  cluster.changeLeader()
-  pass(cluster, 10)
-  const { conditions } = conditionsOf(cluster.view, cluster)
-  t.match(conditions.at(-1)?.message, 'phone gets no alerts since 00:18: no route leads there')
-  t.ok(inbox.tries.length < 40, `it backs off: ${inbox.tries.length} tries in 41 minutes`)
-  inbox.faults.clear()
-  pass(cluster, 3)
-  t.same(inbox.texts('chat'), [
-    ...['n3 is down since 00:17', 'n4 is down since 00:20', 'n3 is back after 21 min'],
-  ])
-  t.same(inbox.texts(), [
-    'n4 is down since 00:20 (not told before: no route leads there)',
-    'n3 was down from 00:17 to 00:38 (not told before: no route leads there)',
-  ])
-  t.same(
-    conditionsOf(cluster.view, cluster).conditions.map(({ id }) => id),
-    ['node:n4'],
-  )
-})
+t.test(
+  'an unreachable target gets one delayed message per condition and does not delay other targets',
+  async (t) => {
+    const { cluster, inbox } = open('phone', 'chat')
+    inbox.faults.set('phone', noRoute)
+    cluster.cut('n3')
+    pass(cluster, 3)
+    cluster.cut('n4')
+    pass(cluster, 18)
+    cluster.repair('n3')
+    pass(cluster, 10)
+    cluster.changeLeader()
+    pass(cluster, 10)
+    const { conditions } = conditionsOf(cluster.view, cluster)
+    t.match(conditions.at(-1)?.message, 'phone gets no alerts since 00:18: no route leads there')
+    t.ok(inbox.tries.length < 40, `retries back off: ${inbox.tries.length} attempts in 41 minutes`)
+    inbox.faults.clear()
+    pass(cluster, 3)
+    t.same(inbox.texts('chat'), [
+      ...['n3 is down since 00:17', 'n4 is down since 00:20', 'n3 is back after 21 min'],
+    ])
+    t.same(inbox.texts(), [
+      'n4 is down since 00:20 (not told before: no route leads there)',
+      'n3 was down from 00:17 to 00:38 (not told before: no route leads there)',
+    ])
+    t.same(
+      conditionsOf(cluster.view, cluster).conditions.map(({ id }) => id),
+      ['node:n4'],
+    )
+  },
+)
 
-t.test('a target that refuses is named at once, and no more when it is removed', async (t) => {
-  const { cluster, inbox } = open('chat')
-  const id = asId<SecretId>(cluster.submit(targetOf('phone')).id)
-  inbox.faults.set('phone', { reason: 'it answers 404', isRefusal: true })
-  cluster.cut('n3')
-  cluster.advance(66_000)
-  const last = () => conditionsOf(cluster.view, cluster).conditions.at(-1)?.message
-  t.equal(last(), 'phone refuses alerts since 00:18: it answers 404')
-  cluster.submit({ type: 'secret.remove', id })
-  const { length } = inbox.tries
-  pass(cluster, 15)
-  t.equal(last(), 'n3 is down since 00:17')
-  t.equal(inbox.tries.length, length)
-})
+t.test(
+  'a target that rejects alerts is reported immediately, until the target is removed',
+  async (t) => {
+    const { cluster, inbox } = open('chat')
+    const id = asId<SecretId>(cluster.submit(targetOf('phone')).id)
+    inbox.faults.set('phone', { reason: 'it answers 404', isRefusal: true })
+    cluster.cut('n3')
+    cluster.advance(66_000)
+    const last = () => conditionsOf(cluster.view, cluster).conditions.at(-1)?.message
+    t.equal(last(), 'phone refuses alerts since 00:18: it answers 404')
+    cluster.submit({ type: 'secret.remove', id })
+    const { length } = inbox.tries
+    pass(cluster, 15)
+    t.equal(last(), 'n3 is down since 00:17')
+    t.equal(inbox.tries.length, length)
+  },
+)
 
-t.test('a new target is told what lasts, and not what is over', async (t) => {
+t.test('a new target receives active alerts but not resolved alerts', async (t) => {
   const { cluster, inbox } = open('chat')
   flap(cluster, { times: 1, upMinutes: 6 })
   cluster.cut('n4')
@@ -263,7 +272,7 @@ t.test('a new target is told what lasts, and not what is over', async (t) => {
   t.equal(inbox.messages('chat').length, 3)
 })
 
-t.test('what was on its way when the leader changed comes again with its id', async (t) => {
+t.test('a message in flight during a leader change is sent again with the same ID', async (t) => {
   const { cluster, inbox } = open('phone')
   inbox.answerMs = 10_000
   cluster.cut('n3')
@@ -276,7 +285,7 @@ t.test('what was on its way when the leader changed comes again with its id', as
   t.same(inbox.messages(), [first, first])
 })
 
-t.test('signs of life come each five minutes, with no message and no entry', async (t) => {
+t.test('heartbeats are sent every five minutes without a message or a log entry', async (t) => {
   const { cluster, inbox } = open()
   cluster.submit(targetOf('watch', 'alive'))
   cluster.cut('n3')
@@ -291,7 +300,7 @@ t.test('signs of life come each five minutes, with no message and no entry', asy
 })
 
 t.test(
-  'without targets there is no timer and no entry, also after the last has gone',
+  'a cluster without targets sets no timer and writes no entry, even after its last target is removed',
   async (t) => {
     const [cluster, inbox] = [new SmallCluster(), new Inbox()]
     // The leader checks its own join once more, so wait until that timer has fired.
@@ -311,33 +320,40 @@ t.test(
   },
 )
 
-t.test('what is told is no conflict for who changes settings, and no news for nodes', async (t) => {
-  const { cluster } = open('phone')
-  const before = clusterOf(cluster)
-  cluster.cut('n3')
-  pass(cluster, 2)
-  const after = clusterOf(cluster)
-  t.ok(after.version > before.version)
-  t.equal(kindOfTableChange([{ index: after.version, before, after }]), 'none')
-  updateLabels(cluster, { a: 'b' }, before.version)
-  t.equal(kindOfTableChange([{ index: 0, before: after, after: clusterOf(cluster) }]), 'other')
-  cluster.repair('n3')
-  pass(cluster, 6)
-  t.throws(() => updateLabels(cluster, {}, after.version), /out of sequence/)
-})
+t.test(
+  'recording an alert neither conflicts with a settings update nor notifies the nodes',
+  async (t) => {
+    const { cluster } = open('phone')
+    const before = clusterOf(cluster)
+    cluster.cut('n3')
+    pass(cluster, 2)
+    const after = clusterOf(cluster)
+    t.ok(after.version > before.version)
+    t.equal(kindOfTableChange([{ index: after.version, before, after }]), 'none')
+    updateLabels(cluster, { a: 'b' }, before.version)
+    t.equal(kindOfTableChange([{ index: 0, before: after, after: clusterOf(cluster) }]), 'other')
+    cluster.repair('n3')
+    pass(cluster, 6)
+    t.throws(() => updateLabels(cluster, {}, after.version), /out of sequence/)
+  },
+)
 
-t.test('a name is refused if it is no line, or while a manager would not know it', async (t) => {
-  const { cluster } = open()
-  const name = (text: string) => () =>
-    updateLabels(cluster, { 'skep.name': text }, clusterOf(cluster).version)
-  for (const bad of ['a\nb', ' a', 'a'.repeat(64)]) t.throws(name(bad), /a name is one line of 63/)
-  t.doesNotThrow(name('Köln Süd'))
-  cluster.stateLevel = 2
-  cluster.changeLeader()
-  t.throws(name('berlin'), /not all managers know the label skep.name: upgrade/)
-})
+t.test(
+  'a cluster name is rejected if it is not a single short line or if a manager does not support it',
+  async (t) => {
+    const { cluster } = open()
+    const name = (text: string) => () =>
+      updateLabels(cluster, { 'skep.name': text }, clusterOf(cluster).version)
+    for (const bad of ['a\nb', ' a', 'a'.repeat(64)])
+      t.throws(name(bad), /a name is one line of 63/)
+    t.doesNotThrow(name('Köln Süd'))
+    cluster.stateLevel = 2
+    cluster.changeLeader()
+    t.throws(name('berlin'), /not all managers know the label skep.name: upgrade/)
+  },
+)
 
-t.test('the 17th target is refused, also by a label that comes later', async (t) => {
+t.test('the 17th target is rejected, even if its label is added later', async (t) => {
   const { cluster } = open(...Array.from({ length: 16 }, (_, at) => `t${at}`))
   const command = targetOf('more')
   t.throws(() => cluster.submit(command), /has 16 targets of alerts, and 16 are allowed: remove/)
@@ -366,7 +382,7 @@ const ofLeader = (inbox: Inbox) =>
   inbox.messages().filter(({ subject }) => subject === 'the leader')
 
 t.test(
-  'each manager without a majority says so once after 2 minutes; alive falls silent',
+  'each manager without quorum sends one alert after 2 minutes, and heartbeats stop',
   async (t) => {
     const { managers, inbox } = openManagers(['n1', 'n2', 'n3'])
     managers.submit('n1', targetOf('watch', 'alive'))
@@ -395,7 +411,7 @@ t.test(
   },
 )
 
-t.test('only the leader tells, and one whose disk is full does so all the same', async (t) => {
+t.test('only the leader sends alerts, even if its disk is full', async (t) => {
   for (const ids of [['n1', 'n2', 'n3'], ['n1']]) {
     const { managers, inbox } = openManagers(ids)
     const spec = {
@@ -420,7 +436,7 @@ t.test('only the leader tells, and one whose disk is full does so all the same',
 
 for (let seed = 1; seed <= 4; seed++) {
   t.test(
-    `under faults what lasts is told, its end too, and hardly twice: seed ${seed}`,
+    `under faults, lasting conditions and their resolution are reported with few duplicates: seed ${seed}`,
     async (t) => {
       const { cluster, inbox } = open('phone', 'chat')
       const random = numberedRandom(seed)
@@ -469,7 +485,7 @@ for (let seed = 1; seed <= 4; seed++) {
         const terms = doubles.map(({ atMs }) => changesMs.filter((ms) => ms < atMs).length)
         t.ok(
           !terms.includes(0) && new Set(terms).size === terms.length,
-          `${terms.length} doubles in ${changesMs.length} changes`,
+          `${terms.length} duplicates in ${changesMs.length} leader changes`,
         )
       }
     },

@@ -84,7 +84,7 @@ function play(seed: number): { readonly broken: readonly string[]; readonly faul
 }
 
 for (let seed = firstSeed; seed < firstSeed + runCount; seed++) {
-  t.test(`one order at a time, and no certificate ends: SEED=${seed}`, async (t) => {
+  t.test(`a name has one order at a time, and no certificate expires: SEED=${seed}`, async (t) => {
     const { broken, faultCount } = play(seed)
     t.same(broken, [])
     t.ok(faultCount > 0)

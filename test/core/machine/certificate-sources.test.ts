@@ -44,7 +44,7 @@ for (const { why, name, https = '', isOff = false } of [
   { why: 'local', name: shop, https: 'local' },
   { why: '--acme off', name: shop, isOff: true },
 ]) {
-  t.test(`the root signs for ${why}, and no authority hears of it`, async (t) => {
+  t.test(`the internal CA signs for ${why} without contacting an ACME server`, async (t) => {
     const world = new CertificateWorld()
     if (isOff) world.submit(acme({}))
     world.serve(name, { https })
@@ -59,24 +59,27 @@ for (const { why, name, https = '', isOff = false } of [
   })
 }
 
-t.test("the root's are made anew at half of their year, by the same root", async (t) => {
-  const world = new CertificateWorld()
-  world.serve('panel.lan')
-  world.pass(370 * dayMs)
-  t.same(
-    world.timesOf('sign').map((atMs) => Math.round((atMs - beginMs) / dayMs)),
-    [0, 182, 364],
-  )
-  const { hostRoot } = present(world.view.cluster(), 'the cluster')
-  world.submit({
-    type: 'root.made',
-    root: { certificate: pemOf('CERTIFICATE', 'x'), key: pemOf('PRIVATE KEY', 'x') },
-  })
-  t.same(world.view.cluster()?.hostRoot, hostRoot)
-})
+t.test(
+  'the same internal CA renews its certificates after half of their one-year lifetime',
+  async (t) => {
+    const world = new CertificateWorld()
+    world.serve('panel.lan')
+    world.pass(370 * dayMs)
+    t.same(
+      world.timesOf('sign').map((atMs) => Math.round((atMs - beginMs) / dayMs)),
+      [0, 182, 364],
+    )
+    const { hostRoot } = present(world.view.cluster(), 'the cluster')
+    world.submit({
+      type: 'root.made',
+      root: { certificate: pemOf('CERTIFICATE', 'x'), key: pemOf('PRIVATE KEY', 'x') },
+    })
+    t.same(world.view.cluster()?.hostRoot, hostRoot)
+  },
+)
 
 t.test(
-  'one of the root is mended after a clock that was ahead, and kept by one that is not set',
+  'an internal certificate dated in the future is replaced, but an unset clock replaces nothing',
   async (t) => {
     const world = new CertificateWorld(['n1'], { n1: 3_650 * dayMs })
     const restart = (aheadMs: number): string => {
@@ -92,7 +95,7 @@ t.test(
   },
 )
 
-t.test('off has no certificate, also under a wildcard', async (t) => {
+t.test('a name with https=off has no certificate, even under a wildcard', async (t) => {
   const world = new CertificateWorld()
   world.serve('*.shop.lan', { name: 'all' })
   world.serve('a.shop.lan', { https: 'off' })
@@ -105,7 +108,7 @@ t.test('off has no certificate, also under a wildcard', async (t) => {
 })
 
 t.test(
-  "a public wildcard gets the root's and says why; a name under it gets its own",
+  'a public wildcard gets an internal certificate with an explanation, and a name under it gets its own',
   async (t) => {
     const world = new CertificateWorld()
     world.serve('*.shop.example,a.shop.example')
@@ -122,27 +125,33 @@ t.test(
   },
 )
 
-t.test('none is made under a wildcard that has one, and one as soon as that is gone', async (t) => {
-  const world = new CertificateWorld()
-  supply(world, found('bought', ['*.shop.example']))
-  const id = world.serve('*.shop.example', { name: 'all', https: 'secret:tls' })
-  world.serve('a.shop.example,*.shop.lan,a.shop.lan,b.a.shop.lan')
-  world.run(2_000)
-  t.same(
-    ['a.shop.example', 'a.shop.lan', 'b.a.shop.lan'].map((name) => world.served(name)),
-    ['bought', '*.shop.lan of the root', 'b.a.shop.lan of the root'],
-  )
-  t.match(world.status('a.shop.example'), {
-    summary: 'of secret tls, until 2027-01-19',
-    wildcard: '*.shop.example',
-  })
-  t.same([world.authority.orders, world.view.get('certificate', 'a.shop.example')], [[], undefined])
-  world.submit({ type: 'service.remove', id })
-  world.run(2_000)
-  t.equal(world.served('a.shop.example'), 'a.shop.example number 0')
-})
+t.test(
+  'a name covered by a wildcard certificate gets its own only when the wildcard is removed',
+  async (t) => {
+    const world = new CertificateWorld()
+    supply(world, found('bought', ['*.shop.example']))
+    const id = world.serve('*.shop.example', { name: 'all', https: 'secret:tls' })
+    world.serve('a.shop.example,*.shop.lan,a.shop.lan,b.a.shop.lan')
+    world.run(2_000)
+    t.same(
+      ['a.shop.example', 'a.shop.lan', 'b.a.shop.lan'].map((name) => world.served(name)),
+      ['bought', '*.shop.lan of the root', 'b.a.shop.lan of the root'],
+    )
+    t.match(world.status('a.shop.example'), {
+      summary: 'of secret tls, until 2027-01-19',
+      wildcard: '*.shop.example',
+    })
+    t.same(
+      [world.authority.orders, world.view.get('certificate', 'a.shop.example')],
+      [[], undefined],
+    )
+    world.submit({ type: 'service.remove', id })
+    world.run(2_000)
+    t.equal(world.served('a.shop.example'), 'a.shop.example number 0')
+  },
+)
 
-t.test("a wildcard's key stays on its nodes, also before the controller has looked", async (t) => {
+t.test("a wildcard's key stays on its own nodes, even before the controller has run", async (t) => {
   const world = new CertificateWorld()
   world.serve('*.shop.lan', { name: 'all', nodes: 'node.labels.site==berlin' })
   world.serve('a.shop.lan')
@@ -169,25 +178,28 @@ const unusable: readonly (readonly [SecretFinding, string])[] = [
   [found('x'.repeat(70_000), [shop]), 'has a chain or key of more than 65536 characters'],
 ]
 for (const [finding, reason] of unusable) {
-  t.test(`a secret that ${reason} says so, and the root's stands in`, async (t) => {
-    const world = new CertificateWorld()
-    supply(world, finding)
-    world.serve(shop, { https: 'secret:tls' })
-    world.run(1_000)
-    const { summary, trouble, isPending } = world.status(shop)
-    t.same(
-      [summary, trouble, isPending],
-      [
-        `none yet: secret tls ${reason}`,
-        `secret tls ${reason}: make it of a valid chain and its key, in PEM`,
-        false,
-      ],
-    )
-    t.equal(world.served(shop), 'shop.example of the root, standing in')
-  })
+  t.test(
+    `a secret that ${reason} is reported, and a temporary certificate is served`,
+    async (t) => {
+      const world = new CertificateWorld()
+      supply(world, finding)
+      world.serve(shop, { https: 'secret:tls' })
+      world.run(1_000)
+      const { summary, trouble, isPending } = world.status(shop)
+      t.same(
+        [summary, trouble, isPending],
+        [
+          `none yet: secret tls ${reason}`,
+          `secret tls ${reason}: make it of a valid chain and its key, in PEM`,
+          false,
+        ],
+      )
+      t.equal(world.served(shop), 'shop.example of the root, standing in')
+    },
+  )
 }
 
-t.test('the newest version of a secret is served, unless it is of no use', async (t) => {
+t.test('the newest usable version of a secret is served', async (t) => {
   const world = new CertificateWorld()
   supply(world, found('first', ['Shop.Example']))
   world.serve(shop, { https: 'secret:tls' })
@@ -208,11 +220,11 @@ t.test('the newest version of a secret is served, unless it is of no use', async
     'secret tls has a certificate that ended on 2027-01-29: make it',
   )
   world.serve(shop, { https: 'local' })
-  t.notMatch(JSON.stringify(world.certificate(shop)), 'third', 'its key is gone with the label')
+  t.notMatch(JSON.stringify(world.certificate(shop)), 'third', 'the key is removed with the label')
 })
 
 t.test(
-  'another authority: a new account and new certificates, while the old ones are served',
+  'changing the CA creates a new account and new certificates while the old certificates are served',
   async (t) => {
     const world = new CertificateWorld()
     world.serve(shop)
@@ -239,7 +251,7 @@ t.test(
   },
 )
 
-t.test('another authority ends the troubles and orders of the one before', async (t) => {
+t.test('changing the CA discards the errors and orders of the previous CA', async (t) => {
   const world = new CertificateWorld()
   world.afterStep = (step) => {
     if (step === 'order') world.authority.isUp = false
@@ -255,7 +267,7 @@ t.test('another authority ends the troubles and orders of the one before', async
   })
 })
 
-t.test('a client that knows nothing of ACME neither drops nor sees it', async (t) => {
+t.test('a client without ACME support neither removes nor sees the ACME settings', async (t) => {
   const world = new CertificateWorld()
   world.submit(acme({ directoryUrl: otherCa, binding: { keyId: 'kid', key: 'aG9uZXk' } }))
   world.serve(shop)
@@ -279,7 +291,7 @@ t.test('a client that knows nothing of ACME neither drops nor sees it', async (t
   )
 })
 
-t.test('wrong settings are refused, and no message repeats a key', async (t) => {
+t.test('invalid ACME settings are rejected, and no error message contains a key', async (t) => {
   const world = new CertificateWorld()
   const form = 'is no URL of the form https://HOST[:PORT]/PATH'
   const binding =
@@ -305,17 +317,20 @@ t.test('wrong settings are refused, and no message repeats a key', async (t) => 
   t.equal(world.view.cluster()?.stateLevel, undefined)
 })
 
-t.test('nothing of it is stored until all managers know of certificates', async (t) => {
-  const world = new CertificateWorld(['n1', 'n2'])
-  world.describe('n2', 2)
-  const refusal = {
-    code: 'failed-precondition',
-    message: /\(state level 3\): upgrade the agent of n2 /,
-  }
-  t.throws(() => world.submit(acme({})), refusal)
-  t.throws(() => world.serve(shop), refusal)
-  t.equal(world.view.cluster()?.stateLevel, undefined)
-  world.describe('n2', 3)
-  world.submit(acme({}))
-  t.equal(world.view.cluster()?.stateLevel, 3)
-})
+t.test(
+  'no ACME setting or host name is stored until all managers support certificates',
+  async (t) => {
+    const world = new CertificateWorld(['n1', 'n2'])
+    world.describe('n2', 2)
+    const refusal = {
+      code: 'failed-precondition',
+      message: /\(state level 3\): upgrade the agent of n2 /,
+    }
+    t.throws(() => world.submit(acme({})), refusal)
+    t.throws(() => world.serve(shop), refusal)
+    t.equal(world.view.cluster()?.stateLevel, undefined)
+    world.describe('n2', 3)
+    world.submit(acme({}))
+    t.equal(world.view.cluster()?.stateLevel, 3)
+  },
+)

@@ -31,20 +31,23 @@ function gaps(timesMs: readonly number[], unitMs: number): readonly number[] {
   return timesMs.slice(1).map((atMs, at) => Math.round((atMs - (timesMs[at] ?? 0)) / unitMs))
 }
 
-t.test('the entry that makes the tasks makes the certificate, and names a manager', async (t) => {
-  const cluster = new SmallCluster()
-  create(cluster, spec('good', {}, { labels: { 'skep.host': shop } }))
-  const [task] = cluster.view.all('task')
-  t.match(cluster.view.get('certificate', shop), {
-    version: task?.version,
-    manager: { id: 'n1' },
-    attempt: { turn: Number },
-  })
-  t.equal(cluster.view.cluster()?.stateLevel, 3)
-})
+t.test(
+  'the log entry that creates the tasks also creates the certificate and assigns it to a manager',
+  async (t) => {
+    const cluster = new SmallCluster()
+    create(cluster, spec('good', {}, { labels: { 'skep.host': shop } }))
+    const [task] = cluster.view.all('task')
+    t.match(cluster.view.get('certificate', shop), {
+      version: task?.version,
+      manager: { id: 'n1' },
+      attempt: { turn: Number },
+    })
+    t.equal(cluster.view.cluster()?.stateLevel, 3)
+  },
+)
 
 t.test(
-  'a cluster without names has no timer and writes nothing, also after the last has gone',
+  'a cluster without host names sets no timer and writes nothing, even after its last name is removed',
   async (t) => {
     const world = new CertificateWorld()
     const { machine } = world.managers.leader()
@@ -66,7 +69,7 @@ t.test(
 )
 
 t.test(
-  "the root's stands in until the authority's has come, with the key of its order",
+  'a temporary certificate is served until the ordered certificate arrives with the key of its order',
   async (t) => {
     const world = new CertificateWorld()
     world.serve(shop)
@@ -108,19 +111,25 @@ const steps: readonly Step[] = [
   'complete',
 ]
 for (const fatal of steps) {
-  t.test(`a manager dies after "${fatal}": another goes on within seconds`, async (t) => {
-    const world = new CertificateWorld(three)
-    world.afterStep = (step, manager) => {
-      if (step === fatal && manager === 'n1') world.kill('n1')
-    }
-    world.serve(shop)
-    world.run(6_000)
-    t.equal(world.isRunning('n1'), false)
-    const [order, ...others] = world.authority.validated(shop)
-    t.same(others, [])
-    t.match(certificateFor(world.view, shop), { chain: order?.certificate?.chain, key: order?.key })
-    t.equal(world.authority.accounts.size, 1)
-  })
+  t.test(
+    `if a manager dies after "${fatal}", another manager continues within seconds`,
+    async (t) => {
+      const world = new CertificateWorld(three)
+      world.afterStep = (step, manager) => {
+        if (step === fatal && manager === 'n1') world.kill('n1')
+      }
+      world.serve(shop)
+      world.run(6_000)
+      t.equal(world.isRunning('n1'), false)
+      const [order, ...others] = world.authority.validated(shop)
+      t.same(others, [])
+      t.match(certificateFor(world.view, shop), {
+        chain: order?.certificate?.chain,
+        key: order?.key,
+      })
+      t.equal(world.authority.accounts.size, 1)
+    },
+  )
 }
 
 /** Returns a cluster in which n1 is the leader and n2 hangs after finalizing an order. */
@@ -150,7 +159,7 @@ const losses: Readonly<Record<string, (world: CertificateWorld) => number>> = {
 }
 for (const [how, lose] of Object.entries(losses)) {
   t.test(
-    `the order of a follower that is ${how} is taken up, and its late word refused`,
+    `the order of a follower that is ${how} is taken over, and its late result is rejected`,
     async (t) => {
       const world = heldByFollower()
       const { attempt, manager } = world.certificate(shop)
@@ -171,7 +180,7 @@ for (const [how, lose] of Object.entries(losses)) {
   )
 }
 
-t.test('what is late of the step that made the order does not touch it', async (t) => {
+t.test('a late result of the ordering step does not change the stored order', async (t) => {
   const world = new CertificateWorld()
   let turn = 0
   world.afterStep = (step) => {
@@ -192,7 +201,7 @@ t.test('what is late of the step that made the order does not touch it', async (
   t.equal(world.certificate(shop).order?.url, 'https://ca.example/order/0')
 })
 
-t.test('only so many are ordered at once, and all in the end', async (t) => {
+t.test('concurrent orders are limited, and every name eventually gets a certificate', async (t) => {
   const world = new CertificateWorld()
   const names = Array.from({ length: 35 }, (_, at) => `n${at}.example`)
   world.serve(names.join())
@@ -212,7 +221,7 @@ t.test('only so many are ordered at once, and all in the end', async (t) => {
 })
 
 t.test(
-  'without DNS: looked up every 30 s, then every 10 min, with no entry; ordered when it has changed',
+  'a name without DNS is polled every 30 s, then every 10 min, without log entries, and ordered when it resolves',
   async (t) => {
     const world = new CertificateWorld()
     world.authority.dns.set(shop, [])
@@ -242,7 +251,7 @@ t.test(
 )
 
 t.test(
-  'a record that changes at each look does not use up the five failures of an hour',
+  'a DNS record that changes on every lookup does not exhaust the five failures allowed per hour',
   async (t) => {
     const world = new CertificateWorld()
     let count = 0
@@ -254,7 +263,7 @@ t.test(
 )
 
 t.test(
-  'a closed port is tried after 1, 10 and 100 minutes, then daily, whoever leads',
+  'a closed port is retried after 1, 10 and 100 minutes and then daily, across leader changes',
   async (t) => {
     const world = new CertificateWorld(three)
     world.authority.isPortOpen = false
@@ -266,7 +275,7 @@ t.test(
   },
 )
 
-t.test('host retry asks now, three times an hour', async (t) => {
+t.test('host retry orders immediately, at most three times per hour', async (t) => {
   const world = new CertificateWorld()
   world.authority.refusal = problemOf('rateLimited', '', { retryAfterMs: dayMs })
   world.serve(`${shop},panel.lan`)
@@ -294,7 +303,7 @@ t.test('host retry asks now, three times an hour', async (t) => {
 })
 
 t.test(
-  'an authority that is away is asked by another manager each time; a week offline loses nothing',
+  'an unreachable CA is retried by a different manager each time, and a week offline loses nothing',
   async (t) => {
     const world = settled(three)
     world.authority.isUp = false
@@ -327,7 +336,7 @@ t.test(
 )
 
 t.test(
-  'an order is kept while the authority is away, and not one that it calls dead again and again',
+  'an order is kept while the CA is unreachable, but replaced if the CA keeps reporting it as invalid',
   async (t) => {
     const world = new CertificateWorld()
     world.afterStep = (step) => {
@@ -349,7 +358,7 @@ t.test(
 )
 
 t.test(
-  'renewed at two thirds of its life, naming the one that it replaces; asking costs no entry',
+  'a certificate is renewed at two thirds of its lifetime with "replaces", and polling writes no entry',
   async (t) => {
     const world = settled()
     world.pass(hourMs)
@@ -367,40 +376,46 @@ t.test(
   },
 )
 
-t.test('renewed within the window that the authority names, which is one entry', async (t) => {
-  const world = settled()
-  world.pass(hourMs)
-  const { entryCount } = world
-  const window = { startMs: beginMs + 10 * dayMs, endMs: beginMs + 12 * dayMs }
-  world.authority.windows.set('ca.0', window)
-  world.pass(9 * dayMs)
-  t.equal(world.entryCount, entryCount + 1)
-  world.pass(4 * dayMs)
-  const [, atMs = 0] = world.timesOf('order')
-  t.ok(window.startMs <= atMs && atMs <= window.endMs)
-  t.throws(
-    () => world.submit({ type: 'certificate.advised', name: shop, renewalId: 'ca.0', window }),
-    { code: 'conflict' },
-  )
-})
+t.test(
+  'a certificate is renewed within the window that the CA suggests, which is stored in one entry',
+  async (t) => {
+    const world = settled()
+    world.pass(hourMs)
+    const { entryCount } = world
+    const window = { startMs: beginMs + 10 * dayMs, endMs: beginMs + 12 * dayMs }
+    world.authority.windows.set('ca.0', window)
+    world.pass(9 * dayMs)
+    t.equal(world.entryCount, entryCount + 1)
+    world.pass(4 * dayMs)
+    const [, atMs = 0] = world.timesOf('order')
+    t.ok(window.startMs <= atMs && atMs <= window.endMs)
+    t.throws(
+      () => world.submit({ type: 'certificate.advised', name: shop, renewalId: 'ca.0', window }),
+      { code: 'conflict' },
+    )
+  },
+)
 
-t.test('advice cannot let a certificate end, nor have one ordered after the other', async (t) => {
-  const late = settled()
-  late.authority.windows.set('ca.0', {
-    startMs: beginMs + 100 * dayMs,
-    endMs: beginMs + 101 * dayMs,
-  })
-  late.pass(82 * dayMs)
-  t.same(gaps(late.timesOf('order'), dayMs), [81])
-  const early = new CertificateWorld()
-  for (let serial = 0; serial < 100; serial++)
-    early.authority.windows.set(`ca.${serial}`, { startMs: 0, endMs: 1 })
-  early.serve(shop)
-  early.pass(90 * minuteMs)
-  t.ok(early.authority.orders.length <= 4, `${early.authority.orders.length} orders`)
-})
+t.test(
+  'a suggested renewal window can cause neither expiry nor continuous reordering',
+  async (t) => {
+    const late = settled()
+    late.authority.windows.set('ca.0', {
+      startMs: beginMs + 100 * dayMs,
+      endMs: beginMs + 101 * dayMs,
+    })
+    late.pass(82 * dayMs)
+    t.same(gaps(late.timesOf('order'), dayMs), [81])
+    const early = new CertificateWorld()
+    for (let serial = 0; serial < 100; serial++)
+      early.authority.windows.set(`ca.${serial}`, { startMs: 0, endMs: 1 })
+    early.serve(shop)
+    early.pass(90 * minuteMs)
+    t.ok(early.authority.orders.length <= 4, `${early.authority.orders.length} orders`)
+  },
+)
 
-t.test('on a metered link it is asked once a day', async (t) => {
+t.test('renewal information is requested once a day on a metered link', async (t) => {
   const world = settled()
   const { version, spec } = present(world.view.cluster(), 'the cluster')
   const labels = { [trafficProfileLabel]: 'metered' }
@@ -410,20 +425,23 @@ t.test('on a metered link it is asked once a day', async (t) => {
   t.same(gaps(world.timesOf('watch-renewal'), hourMs).slice(1), [24, 24, 24])
 })
 
-t.test('a renewal whose order died unrecorded is made anew without replaces', async (t) => {
-  const world = settled(three)
-  world.afterStep = (step, manager) => {
-    if (step === 'order' && manager === 'n1') world.kill('n1')
-  }
-  world.pass(60 * dayMs + minuteMs)
-  t.match(world.authority.orders.slice(1), [
-    { replaces: 'ca.0', status: 'pending' },
-    { replaces: undefined, status: 'valid' },
-  ])
-  t.equal(world.served(shop), 'shop.example number 2')
-})
+t.test(
+  'a renewal whose order was never recorded is ordered again without "replaces"',
+  async (t) => {
+    const world = settled(three)
+    world.afterStep = (step, manager) => {
+      if (step === 'order' && manager === 'n1') world.kill('n1')
+    }
+    world.pass(60 * dayMs + minuteMs)
+    t.match(world.authority.orders.slice(1), [
+      { replaces: 'ca.0', status: 'pending' },
+      { replaces: undefined, status: 'valid' },
+    ])
+    t.equal(world.served(shop), 'shop.example number 2')
+  },
+)
 
-t.test('an account that the authority has forgotten is registered again', async (t) => {
+t.test('an account that the CA no longer knows is registered again', async (t) => {
   const world = settled()
   world.authority.accounts.clear()
   world.serve(`${shop},new.example`)
@@ -431,27 +449,30 @@ t.test('an account that the authority has forgotten is registered again', async 
   t.equal(world.served('new.example'), 'new.example number 1')
 })
 
-t.test("an address: short-lived, renewed at half, and the root's once it has ended", async (t) => {
-  const world = settled(['n1'], nodeAddress)
-  world.pass(81 * hourMs)
-  t.same(gaps(world.timesOf('order'), hourMs), [80])
-  t.match(world.authority.orders, [{ profile: 'shortlived' }, { profile: 'shortlived' }])
-  world.authority.isUp = false
-  world.pass(158 * hourMs)
-  t.equal(world.served(nodeAddress), '203.0.113.7 number 1')
-  world.pass(2 * hourMs)
-  t.equal(world.served(nodeAddress), '203.0.113.7 of the root, standing in')
-  t.match(
-    world.status(nodeAddress).trouble,
-    /\(n1: timeout\); the certificate ended on 2026-12-30, and one of the cluster's own is served$/,
-  )
-  world.authority.isUp = true
-  world.pass(hourMs)
-  t.equal(world.served(nodeAddress), '203.0.113.7 number 2')
-})
+t.test(
+  'an IP address gets a short-lived certificate, renewed at half its lifetime and replaced by a temporary one on expiry',
+  async (t) => {
+    const world = settled(['n1'], nodeAddress)
+    world.pass(81 * hourMs)
+    t.same(gaps(world.timesOf('order'), hourMs), [80])
+    t.match(world.authority.orders, [{ profile: 'shortlived' }, { profile: 'shortlived' }])
+    world.authority.isUp = false
+    world.pass(158 * hourMs)
+    t.equal(world.served(nodeAddress), '203.0.113.7 number 1')
+    world.pass(2 * hourMs)
+    t.equal(world.served(nodeAddress), '203.0.113.7 of the root, standing in')
+    t.match(
+      world.status(nodeAddress).trouble,
+      /\(n1: timeout\); the certificate ended on 2026-12-30, and one of the cluster's own is served$/,
+    )
+    world.authority.isUp = true
+    world.pass(hourMs)
+    t.equal(world.served(nodeAddress), '203.0.113.7 number 2')
+  },
+)
 
 t.test(
-  'it outlasts its service until it ends, unrenewed, and a new deployment orders nothing',
+  'a certificate is kept without renewal after its service is removed, and a new deployment reuses it',
   async (t) => {
     const world = settled()
     const remove = (): unknown =>
@@ -483,7 +504,7 @@ t.test('a new deployment does not shorten the wait of a rate limit', async (t) =
   t.same(gaps(world.timesOf('order'), hourMs), [5])
 })
 
-t.test('a leader whose clock is a year ahead renews nothing, and names it', async (t) => {
+t.test('a leader whose clock is a year ahead renews nothing and reports the clock', async (t) => {
   const world = settled(['n1', 'n2'], `${shop},${nodeAddress}`)
   for (const id of ['n1', 'n2']) world.kill(id)
   world.start('n1', { aheadMs: 365 * dayMs })
@@ -494,7 +515,7 @@ t.test('a leader whose clock is a year ahead renews nothing, and names it', asyn
   t.equal(world.managers.leader().id, 'n1')
   t.ok(
     world.steps.some(({ step, manager }) => step === 'order' && manager === 'n2'),
-    'also by a manager with a good one',
+    'a manager with a correct clock also attempts the order',
   )
   t.match(
     world.status(shop).trouble,
@@ -511,22 +532,25 @@ t.test('a leader whose clock is a year ahead renews nothing, and names it', asyn
   world.start('n1', { aheadMs: 0 })
   world.pass(2 * dayMs)
   t.equal(world.status(shop).trouble, undefined)
-  t.equal(world.authority.validated(shop).length, 1, 'it was never due')
+  t.equal(world.authority.validated(shop).length, 1, 'the renewal was never due')
 })
 
-t.test('without a majority nothing is ordered, and then at once', async (t) => {
-  const world = settled(three)
-  world.pass(60 * dayMs - 5_000)
-  for (const id of ['n2', 'n3']) world.kill(id)
-  world.run(20_000)
-  t.equal(world.authority.orders.length, 1)
-  t.ok(certificateFor(world.managers.manager('n1').machine.view, shop))
-  world.start('n2')
-  world.run(6_000)
-  t.equal(world.served(shop), 'shop.example number 1')
-})
+t.test(
+  'nothing is ordered without quorum, and ordering resumes as soon as quorum returns',
+  async (t) => {
+    const world = settled(three)
+    world.pass(60 * dayMs - 5_000)
+    for (const id of ['n2', 'n3']) world.kill(id)
+    world.run(20_000)
+    t.equal(world.authority.orders.length, 1)
+    t.ok(certificateFor(world.managers.manager('n1').machine.view, shop))
+    world.start('n2')
+    world.run(6_000)
+    t.equal(world.served(shop), 'shop.example number 1')
+  },
+)
 
-t.test('with a full disk no order is begun', async (t) => {
+t.test('no order is started while the disk is full', async (t) => {
   const world = settled()
   world.pass(60 * dayMs - 5_000)
   world.managers.fill('n1', true)

@@ -51,84 +51,97 @@ t.test('only the node that runs the task holds the secret, and only while it run
   t.same(holders(place), [])
 })
 
-t.test('two tasks on two nodes: each node holds it', async (t) => {
+t.test('each node that runs a task of the service holds the secret', async (t) => {
   const place = start(2)
   t.same(holders(place), ['n1', 'n2'])
 })
 
-t.test('an agent that starts anew is told again', async (t) => {
+t.test('a restarted agent receives the secret again', async (t) => {
   const place = start(2)
   place.cluster.startWorker('n1')
   place.cluster.advance(1_000)
   t.same(holders(place), ['n1', 'n2'])
 })
 
-t.test('a task waits for its secrets, says so, and goes on when they have come', async (t) => {
-  const { cluster, id, web } = start(1)
-  const [found] = cluster.view.tasksOfService(web)
-  if (found === undefined) throw new Error('no task')
-  const task = { ...found, status: { state: 'assigned', atMs: 0, message: '' } } as const
-  const machine = new WorkerMachine()
-  const lists = { tasks: [], removed: [], files: [], removedFiles: [] }
-  const changes = { overlay: noOverlayChange, mesh: noMeshChange }
-  const nothing = { isComplete: false, ...lists, ...changes }
-  const assign = (assignments: Partial<Assignments>) =>
-    machine
-      .step({ type: 'assigned', nowMs: 1, assignments: { ...nothing, ...assignments } })
-      .filter(({ type }) => type !== 'store' && type !== 'log')
-  machine.step({ type: 'listed', nowMs: 0, containers: new Map() })
-  const before = assign({ isComplete: true, tasks: [task] })
-  t.same(
-    before.map((effect) => effect.type),
-    ['report'],
-  )
-  t.match(machine.reports(), [{ status: { state: 'assigned', error: 'waiting for secret pw' } }])
-  t.same(assign({}), [], 'and says it once')
-  for (const [isLocked, error] of [
-    [true, 'waiting for unlock: secret pw'],
-    [false, 'waiting for secret pw'],
-  ] as const) {
-    const told = machine.step({ type: 'lockChanged', nowMs: 1, isLocked })
-    t.match(told, [{ type: 'log' }, { type: 'report', reports: [{ status: { error } }] }])
-  }
-  const after = assign({ files: [{ id, data, isOffline: true }] })
-  t.match(after, [{ type: 'run', operation: 'prepare' }, { type: 'report' }])
-  t.equal(machine.reports()[0]?.status.error, undefined)
-})
-
-t.test('a locked manager is told no more than may lie open, and keeps what it knows', async (t) => {
-  const { cluster, id, web } = start(1)
-  const [found] = cluster.view.tasksOfService(web)
-  if (found === undefined) throw new Error('no task')
-  const status = { state: 'assigned', atMs: 0, message: '' } as const
-  const container = { ...found.spec.container, env: ['WORD=horse'] }
-  const task = { ...found, status, spec: { ...found.spec, container } }
-  const changes = { overlay: noOverlayChange, mesh: noMeshChange }
-  const files = [{ id, data, isOffline: true }]
-  const all = { isComplete: true, tasks: [task], removed: [], files, removedFiles: [], ...changes }
-  const told = assignmentsWhenLocked(all)
-  t.notMatch(JSON.stringify(told), 'horse')
-  const memory = { overlay: emptyOverlay, mesh: noMeshChange }
-  for (const [what, known, runs] of [
-    ['restarted', { tasks: [task], files }, true],
-    ['without power since', { tasks: [], files: [] }, false],
-  ] as const) {
+t.test(
+  'a task reports that it is waiting for its secrets, and continues when they arrive',
+  async (t) => {
+    const { cluster, id, web } = start(1)
+    const [found] = cluster.view.tasksOfService(web)
+    if (found === undefined) throw new Error('no task')
+    const task = { ...found, status: { state: 'assigned', atMs: 0, message: '' } } as const
     const machine = new WorkerMachine()
-    machine.step({ type: 'restored', nowMs: 0, ...memory, ...known })
-    machine.step({ type: 'lockChanged', nowMs: 0, isLocked: true })
-    machine.step({ type: 'listed', nowMs: 1, containers: new Map() })
-    const effects = [
-      ...machine.step({ type: 'sessionOpened', nowMs: 1 }),
-      ...machine.step({ type: 'assigned', nowMs: 2, assignments: told }),
-    ]
-    const run = effects.find((effect) => effect.type === 'run')
-    t.same(run?.task.spec.container.env, runs ? ['WORD=horse'] : undefined, what)
-    const [report] = machine.reports()
-    t.equal(report?.status.error, runs ? undefined : 'waiting for unlock: secret pw, environment')
-  }
-})
+    const lists = { tasks: [], removed: [], files: [], removedFiles: [] }
+    const changes = { overlay: noOverlayChange, mesh: noMeshChange }
+    const nothing = { isComplete: false, ...lists, ...changes }
+    const assign = (assignments: Partial<Assignments>) =>
+      machine
+        .step({ type: 'assigned', nowMs: 1, assignments: { ...nothing, ...assignments } })
+        .filter(({ type }) => type !== 'store' && type !== 'log')
+    machine.step({ type: 'listed', nowMs: 0, containers: new Map() })
+    const before = assign({ isComplete: true, tasks: [task] })
+    t.same(
+      before.map((effect) => effect.type),
+      ['report'],
+    )
+    t.match(machine.reports(), [{ status: { state: 'assigned', error: 'waiting for secret pw' } }])
+    t.same(assign({}), [], 'the wait is reported only once')
+    for (const [isLocked, error] of [
+      [true, 'waiting for unlock: secret pw'],
+      [false, 'waiting for secret pw'],
+    ] as const) {
+      const told = machine.step({ type: 'lockChanged', nowMs: 1, isLocked })
+      t.match(told, [{ type: 'log' }, { type: 'report', reports: [{ status: { error } }] }])
+    }
+    const after = assign({ files: [{ id, data, isOffline: true }] })
+    t.match(after, [{ type: 'run', operation: 'prepare' }, { type: 'report' }])
+    t.equal(machine.reports()[0]?.status.error, undefined)
+  },
+)
 
-t.test('a task that ends without ever having run gives its files back', async (t) => {
+t.test(
+  'a locked manager receives only data that may be stored unencrypted, and keeps what it already has',
+  async (t) => {
+    const { cluster, id, web } = start(1)
+    const [found] = cluster.view.tasksOfService(web)
+    if (found === undefined) throw new Error('no task')
+    const status = { state: 'assigned', atMs: 0, message: '' } as const
+    const container = { ...found.spec.container, env: ['WORD=horse'] }
+    const task = { ...found, status, spec: { ...found.spec, container } }
+    const changes = { overlay: noOverlayChange, mesh: noMeshChange }
+    const files = [{ id, data, isOffline: true }]
+    const all = {
+      isComplete: true,
+      tasks: [task],
+      removed: [],
+      files,
+      removedFiles: [],
+      ...changes,
+    }
+    const told = assignmentsWhenLocked(all)
+    t.notMatch(JSON.stringify(told), 'horse')
+    const memory = { overlay: emptyOverlay, mesh: noMeshChange }
+    for (const [what, known, runs] of [
+      ['restarted', { tasks: [task], files }, true],
+      ['without power since', { tasks: [], files: [] }, false],
+    ] as const) {
+      const machine = new WorkerMachine()
+      machine.step({ type: 'restored', nowMs: 0, ...memory, ...known })
+      machine.step({ type: 'lockChanged', nowMs: 0, isLocked: true })
+      machine.step({ type: 'listed', nowMs: 1, containers: new Map() })
+      const effects = [
+        ...machine.step({ type: 'sessionOpened', nowMs: 1 }),
+        ...machine.step({ type: 'assigned', nowMs: 2, assignments: told }),
+      ]
+      const run = effects.find((effect) => effect.type === 'run')
+      t.same(run?.task.spec.container.env, runs ? ['WORD=horse'] : undefined, what)
+      const [report] = machine.reports()
+      t.equal(report?.status.error, runs ? undefined : 'waiting for unlock: secret pw, environment')
+    }
+  },
+)
+
+t.test('a task that fails before it runs releases its files', async (t) => {
   const { cluster, id, web } = start(1)
   const [found] = cluster.view.tasksOfService(web)
   if (found === undefined) throw new Error('no task')
@@ -176,22 +189,25 @@ function restart(place: ReturnType<typeof start>): { files: number; states: stri
   return { files: before.files.length, states }
 }
 
-t.test('a node that starts while cut off has its secrets, unless that is forbidden', async (t) => {
-  const place = start(1)
-  const { cluster, id } = place
-  t.same(restart(place), { files: 1, states: ['preparing '] })
+t.test(
+  'a node that starts while disconnected has its secrets, unless offline copies are forbidden',
+  async (t) => {
+    const place = start(1)
+    const { cluster, id } = place
+    t.same(restart(place), { files: 1, states: ['preparing '] })
 
-  const secret = cluster.view.get('secret', id)
-  if (secret === undefined) throw new Error('no secret')
-  const { version, spec } = secret
-  const labels = { 'skep.offline': 'false' }
-  cluster.submit({ type: 'secret.update', id, version, spec: { ...spec, labels } })
-  cluster.advance(100)
-  t.same(holders(place).length, 1, 'it is there in memory')
-  t.same(restart(place), { files: 0, states: ['assigned waiting for secret pw'] })
-})
+    const secret = cluster.view.get('secret', id)
+    if (secret === undefined) throw new Error('no secret')
+    const { version, spec } = secret
+    const labels = { 'skep.offline': 'false' }
+    cluster.submit({ type: 'secret.update', id, version, spec: { ...spec, labels } })
+    cluster.advance(100)
+    t.same(holders(place).length, 1, 'the secret remains in memory')
+    t.same(restart(place), { files: 0, states: ['assigned waiting for secret pw'] })
+  },
+)
 
-t.test('the cluster forbids copies of all secrets, and takes it back', async (t) => {
+t.test('the cluster can forbid offline copies of all secrets and allow them again', async (t) => {
   const place = start(1)
   const { cluster } = place
   for (const [allowed, files] of [

@@ -32,7 +32,7 @@ function storeOf(objects: readonly ClusterObject[]): Store {
   return store
 }
 
-t.test('a service made with a mistake starts once that is corrected', async (t) => {
+t.test('a service that cannot be scheduled starts when its spec is corrected', async (t) => {
   const mistakes: Readonly<Record<string, TaskChange>> = {
     constraint: { placement: { constraints: ['node.labels.disk==ssd'] } },
     memory: { resources: { reservations: { memoryBytes: 900 * 2 ** 30 } } },
@@ -54,7 +54,7 @@ t.test('a service made with a mistake starts once that is corrected', async (t) 
   }
 })
 
-t.test('a failed update with start-first leaves the old task alone', async (t) => {
+t.test('a failed start-first update keeps the old task running', async (t) => {
   const images = ['crash:100', 'crash:4000', 'broken', 'sick']
   for (const image of images) {
     for (const failureAction of ['pause', 'rollback', 'continue'] as const) {
@@ -72,7 +72,7 @@ t.test('a failed update with start-first leaves the old task alone', async (t) =
   }
 })
 
-t.test('what fails between two steps of an update is its failure', async (t) => {
+t.test('a task that fails between two steps of an update fails the update', async (t) => {
   const cluster = open()
   const config: UpdateConfig = { parallelism: 1, delayNs: 10e9, failureAction: 'rollback' }
   const more = { mode: { type: 'replicated', replicas: 3 }, update: config } as const
@@ -84,7 +84,7 @@ t.test('what fails between two steps of an update is its failure', async (t) => 
   t.same(places(cluster, id), ['good@n1', 'good@n1', 'good@n1'])
 })
 
-t.test('failures that are allowed for do not hold up the others', async (t) => {
+t.test('tolerated failures do not block the update of other tasks', async (t) => {
   const cluster = open()
   const more = {
     mode: { type: 'replicated', replicas: 3 },
@@ -100,7 +100,7 @@ t.test('failures that are allowed for do not hold up the others', async (t) => {
   })
 })
 
-t.test('a global service is updated without the node that is away', async (t) => {
+t.test('an update of a global service completes while a node is down', async (t) => {
   const cluster = open('n2', 'n3')
   const more = { mode: { type: 'global' } } as const
   const id = create(cluster, spec('good', {}, more))
@@ -117,7 +117,7 @@ t.test('a global service is updated without the node that is away', async (t) =>
   t.equal(service(cluster, id).updateStatus?.state, 'completed')
 })
 
-t.test('a drain goes by the order of the service', async (t) => {
+t.test("a drain follows the service's update order", async (t) => {
   const cluster = open('n2')
   const id = create(cluster, spec('well:3000', {}, { update: startFirst }))
   cluster.advance(10_000)
@@ -128,10 +128,10 @@ t.test('a drain goes by the order of the service', async (t) => {
   t.not(running(cluster, id)[0]?.nodeId, old?.nodeId)
   setNode(cluster, running(cluster, id)[0]?.nodeId ?? '', 'drain')
   cluster.advance(10_000)
-  t.same(running(cluster, id), [], 'without another place it ends all the same')
+  t.same(running(cluster, id), [], 'the task is stopped even if no other node can run it')
 })
 
-t.test('where start-first has no room for two, the old task goes first', async (t) => {
+t.test('start-first stops the old task first if there is no capacity for both tasks', async (t) => {
   const port = {
     protocol: 'tcp',
     targetPort: 80,
@@ -156,15 +156,18 @@ t.test('where start-first has no room for two, the old task goes first', async (
   }
 })
 
-t.test('two attempts are two, also where the delay is longer than their window', async (t) => {
-  const restart = { condition: 'any', maxAttempts: 2, delayNs: 3e9, windowNs: 2e9 } as const
-  const cluster = open()
-  create(cluster, spec('crash:100', { restart }))
-  cluster.advance(60_000)
-  t.equal(cluster.worker('n1').startCount, 3)
-})
+t.test(
+  'the limit on restart attempts applies even if the delay is longer than the window',
+  async (t) => {
+    const restart = { condition: 'any', maxAttempts: 2, delayNs: 3e9, windowNs: 2e9 } as const
+    const cluster = open()
+    create(cluster, spec('crash:100', { restart }))
+    cluster.advance(60_000)
+    t.equal(cluster.worker('n1').startCount, 3)
+  },
+)
 
-t.test('a failed update ends, however short the history of tasks is', async (t) => {
+t.test('a failed update pauses even with the shortest task history', async (t) => {
   const cluster = open('n2')
   const { version, spec: now } = present(cluster.view.cluster(), 'the cluster')
   cluster.submit({
@@ -188,7 +191,7 @@ t.test('a failed update ends, however short the history of tasks is', async (t) 
   t.ok(cluster.entryCount - before < 50)
 })
 
-t.test('a global service is updated without nodes that take no tasks', async (t) => {
+t.test('an update of a global service skips nodes that accept no tasks', async (t) => {
   const more = { mode: { type: 'global' } } as const
   const cluster = open('n2', 'n3')
   const id = create(cluster, spec('good', {}, more))
@@ -203,7 +206,7 @@ t.test('a global service is updated without nodes that take no tasks', async (t)
   t.equal(service(cluster, id).updateStatus?.state, 'completed')
 })
 
-t.test('corrections soon after each other leave the one that works alone', async (t) => {
+t.test('updates in quick succession keep the working task running', async (t) => {
   const cluster = open()
   const task = { resources: { reservations: { memoryBytes: 2 * 2 ** 30 } } }
   const more = { update: { ...startFirst, monitorNs: 60e9 } }
@@ -217,7 +220,7 @@ t.test('corrections soon after each other leave the one that works alone', async
   t.ok(running(cluster, id).some((each) => each.id === old?.id))
 })
 
-t.test('a task that never had a place vanishes with its service', async (t) => {
+t.test('a task that was never scheduled is removed with its service', async (t) => {
   const cluster = open()
   const task = { resources: { reservations: { memoryBytes: 900 * 2 ** 30 } } }
   const id = create(cluster, spec('good', task, { mode: { type: 'global' } }))
@@ -226,7 +229,7 @@ t.test('a task that never had a place vanishes with its service', async (t) => {
   t.same(cluster.view.tasksOfService(id), [])
 })
 
-t.test('an update ends also where tasks end by themselves again and again', async (t) => {
+t.test('an update finishes even if its tasks keep exiting', async (t) => {
   for (const monitorNs of [5e9, 120e9]) {
     const cluster = open('n2')
     const config = { ...startFirst, failureAction: 'continue', monitorNs } as const
@@ -250,7 +253,7 @@ t.test('docker service update without a change resumes a paused update', async (
   t.equal(service(cluster, id).updateStatus?.state, 'updating')
 })
 
-t.test('who must have no second copy has none, whatever the order', async (t) => {
+t.test('a service that forbids a second copy never has one, even with start-first', async (t) => {
   const cluster = open('n2')
   const more = { labels: { 'skep.on-disconnect': 'stop' }, update: startFirst }
   const id = create(cluster, spec('good', {}, more))
@@ -266,7 +269,7 @@ t.test('who must have no second copy has none, whatever the order', async (t) =>
 
 const noSuchLabel = { placement: { constraints: ['node.labels.disk==ssd'] } }
 
-t.test('an update to what finds no node ends, and says why', async (t) => {
+t.test('an update whose tasks cannot be scheduled finishes and reports the reason', async (t) => {
   const ends = { pause: 'paused', rollback: 'rollback_completed', continue: 'completed' }
   for (const order of ['start-first', 'stop-first'] as const) {
     for (const failureAction of ['pause', 'rollback', 'continue'] as const) {
@@ -286,7 +289,7 @@ t.test('an update to what finds no node ends, and says why', async (t) => {
   }
 })
 
-t.test('replicas that never had a place do not hold up an update', async (t) => {
+t.test('replicas that were never scheduled do not block an update', async (t) => {
   const cluster = open('n2')
   const task = { placement: { maxReplicas: 1 } }
   const more = { mode: { type: 'replicated', replicas: 4 } } as const
@@ -301,7 +304,7 @@ t.test('replicas that never had a place do not hold up an update', async (t) => 
   })
 })
 
-t.test('who dies while its successor is not there yet is started again', async (t) => {
+t.test('a task that dies before its successor is running is restarted', async (t) => {
   for (const [image, task] of [
     ['good:2', noSuchLabel],
     ['well:60000', {}],
@@ -319,7 +322,7 @@ t.test('who dies while its successor is not there yet is started again', async (
   }
 })
 
-t.test('a correction back to what still serves leaves that alone', async (t) => {
+t.test('an update back to the version that is still serving keeps its task', async (t) => {
   const cluster = open('n2')
   const id = create(cluster, spec('good', {}, { update: startFirst }))
   cluster.advance(10_000)
@@ -336,7 +339,7 @@ t.test('a correction back to what still serves leaves that alone', async (t) => 
 })
 
 t.test(
-  'a rollback with a shorter monitoring time does not take what failed for proved',
+  'a rollback with a shorter monitoring period does not treat the failed version as stable',
   async (t) => {
     const cluster = open('n2', 'n3')
     const more = {
@@ -352,7 +355,7 @@ t.test(
   },
 )
 
-t.test('a drain in the middle of an update keeps who has proved itself', async (t) => {
+t.test('a drain during an update keeps the task that is known to be stable', async (t) => {
   const cluster = open('n2', 'n3')
   setNode(cluster, 'n3', 'drain')
   const more = { update: { ...startFirst, monitorNs: 15e9 } }
@@ -368,39 +371,45 @@ t.test('a drain in the middle of an update keeps who has proved itself', async (
   t.same(places(cluster, id), ['crash:9000@n3', 'good@n2'])
 })
 
-t.test('where there is room for one a node, they do not all go at once', async (t) => {
-  for (const mode of [{ type: 'replicated', replicas: 2 }, { type: 'global' }] as const) {
-    const cluster = open('n2')
+t.test(
+  'with capacity for one task per node, an update does not stop all tasks at once',
+  async (t) => {
+    for (const mode of [{ type: 'replicated', replicas: 2 }, { type: 'global' }] as const) {
+      const cluster = open('n2')
+      const task = { resources: { reservations: { memoryBytes: 5 * 2 ** 30 } } }
+      const more = { mode, update: { ...startFirst, parallelism: 0 } }
+      const id = create(cluster, spec('good', task, more))
+      cluster.advance(10_000)
+      update(cluster, id, spec('good:2', task, more))
+      t.ok(leastRunning(cluster, id, 40_000) >= 1, mode.type)
+      t.same(places(cluster, id), ['good:2@n1', 'good:2@n2'])
+    }
+  },
+)
+
+t.test(
+  'the last serving task is kept until a slot that stopped its task is serving again',
+  async (t) => {
+    const cluster = open('n2', 'n3')
     const task = { resources: { reservations: { memoryBytes: 5 * 2 ** 30 } } }
-    const more = { mode, update: { ...startFirst, parallelism: 0 } }
+    const more = { mode: { type: 'global' }, update: { ...startFirst, parallelism: 0 } } as const
     const id = create(cluster, spec('good', task, more))
     cluster.advance(10_000)
-    update(cluster, id, spec('good:2', task, more))
-    t.ok(leastRunning(cluster, id, 40_000) >= 1, mode.type)
-    t.same(places(cluster, id), ['good:2@n1', 'good:2@n2'])
-  }
-})
+    update(cluster, id, spec('slow:2000', task, more))
+    // The other nodes are about to finish pulling the image.
+    cluster.advance(1_900)
+    const tasks = cluster.view.tasksOfService(id)
+    const hasMadeRoom = (nodeId: string | undefined): boolean =>
+      tasks.some((each) => each.nodeId === nodeId && each.desiredState === 'ready')
+    const [stays, ...others] = running(cluster, id).filter(({ nodeId }) => !hasMadeRoom(nodeId))
+    t.same(others, [])
+    cluster.kill(stays?.id ?? '', 137)
+    t.ok(leastRunning(cluster, id, 30_000) >= 1)
+    t.same(places(cluster, id), ['slow:2000@n1', 'slow:2000@n2', 'slow:2000@n3'])
+  },
+)
 
-t.test('who serves alone waits for another that has made room', async (t) => {
-  const cluster = open('n2', 'n3')
-  const task = { resources: { reservations: { memoryBytes: 5 * 2 ** 30 } } }
-  const more = { mode: { type: 'global' }, update: { ...startFirst, parallelism: 0 } } as const
-  const id = create(cluster, spec('good', task, more))
-  cluster.advance(10_000)
-  update(cluster, id, spec('slow:2000', task, more))
-  // The other nodes are about to finish pulling the image.
-  cluster.advance(1_900)
-  const tasks = cluster.view.tasksOfService(id)
-  const hasMadeRoom = (nodeId: string | undefined): boolean =>
-    tasks.some((each) => each.nodeId === nodeId && each.desiredState === 'ready')
-  const [stays, ...others] = running(cluster, id).filter(({ nodeId }) => !hasMadeRoom(nodeId))
-  t.same(others, [])
-  cluster.kill(stays?.id ?? '', 137)
-  t.ok(leastRunning(cluster, id, 30_000) >= 1)
-  t.same(places(cluster, id), ['slow:2000@n1', 'slow:2000@n2', 'slow:2000@n3'])
-})
-
-t.test('a new service is looked at once', async (t) => {
+t.test('a new service needs only one controller pass', async (t) => {
   const cluster = open('n2')
   const id = create(cluster, spec('good'))
   const kinds = objectKinds.filter((kind) => kind !== 'task')
@@ -413,7 +422,7 @@ t.test('a new service is looked at once', async (t) => {
   t.same(wakes, [])
 })
 
-t.test('what slots must know of each other is found out once a pass', async (t) => {
+t.test('the information that slots share is computed once per pass', async (t) => {
   const readsOf = (replicas: number): number => {
     const cluster = open(...Array.from({ length: replicas - 1 }, (_, at) => `n${at + 2}`))
     const mode = { type: 'replicated', replicas } as const
@@ -436,13 +445,17 @@ t.test('what slots must know of each other is found out once a pass', async (t) 
     }
     const pass = { draft: { ...draft, tasksOfService }, random: numberedRandom(1), wake: () => {} }
     handOver(pass, service(cluster, id))
-    t.equal(draft.changes().length, 2 * (replicas - 1), 'all but one make room')
+    t.equal(
+      draft.changes().length,
+      2 * (replicas - 1),
+      'all tasks but one are stopped to free capacity',
+    )
     return reads
   }
   t.equal(readsOf(8), readsOf(4))
 })
 
-t.test('ten replicas are updated start-first with room for one more', async (t) => {
+t.test('a start-first update of ten replicas runs at most one extra task', async (t) => {
   const cluster = open('n2', 'n3')
   const more = { mode: { type: 'replicated', replicas: 10 }, update: startFirst } as const
   const id = create(cluster, spec('good', {}, more))
@@ -458,21 +471,24 @@ t.test('ten replicas are updated start-first with room for one more', async (t) 
   t.equal(most, 11)
 })
 
-t.test('who finds no room waits for what another update is about to leave', async (t) => {
-  const cluster = open()
-  const task = { resources: { reservations: { memoryBytes: 2.5 * 2 ** 30 } } }
-  const more = { update: startFirst }
-  const one = create(cluster, spec('good', task, { ...more, name: 'one' }))
-  const two = create(cluster, spec('good', task, { ...more, name: 'two' }))
-  cluster.advance(10_000)
-  update(cluster, one, spec('good:2', task, { ...more, name: 'one' }))
-  cluster.advance(1_000)
-  update(cluster, two, spec('good:2', task, { ...more, name: 'two' }))
-  t.equal(leastRunning(cluster, two, 20_000), 1)
-  t.same([...places(cluster, one), ...places(cluster, two)], ['good:2@n1', 'good:2@n1'])
-})
+t.test(
+  'a task without capacity waits for resources that another update is about to free',
+  async (t) => {
+    const cluster = open()
+    const task = { resources: { reservations: { memoryBytes: 2.5 * 2 ** 30 } } }
+    const more = { update: startFirst }
+    const one = create(cluster, spec('good', task, { ...more, name: 'one' }))
+    const two = create(cluster, spec('good', task, { ...more, name: 'two' }))
+    cluster.advance(10_000)
+    update(cluster, one, spec('good:2', task, { ...more, name: 'one' }))
+    cluster.advance(1_000)
+    update(cluster, two, spec('good:2', task, { ...more, name: 'two' }))
+    t.equal(leastRunning(cluster, two, 20_000), 1)
+    t.same([...places(cluster, one), ...places(cluster, two)], ['good:2@n1', 'good:2@n1'])
+  },
+)
 
-t.test('a drain moves who works, also where a newer version finds no node', async (t) => {
+t.test('a drain moves the working version if the newer version cannot be scheduled', async (t) => {
   for (const order of ['start-first', 'stop-first'] as const) {
     const cluster = open('n2')
     const id = create(cluster, spec('good', {}, { update: { order } }))
@@ -487,7 +503,7 @@ t.test('a drain moves who works, also where a newer version finds no node', asyn
   }
 })
 
-t.test('a lost task is replaced once, also after a change of settings', async (t) => {
+t.test('a lost task is replaced only once, even after a change of settings', async (t) => {
   const cluster = open('n2')
   const id = create(cluster, spec('good', {}, { mode: { type: 'replicated', replicas: 2 } }))
   cluster.advance(10_000)

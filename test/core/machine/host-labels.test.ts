@@ -23,7 +23,7 @@ function publishing(publishedPort: number, publishMode: 'ingress' | 'host'): Ser
   return spec('good', {}, { name: 'proxy', endpoint: { mode: 'vip', ports } })
 }
 
-t.test('names come and go with the setting', async (t) => {
+t.test('host names are added and removed when the setting changes', async (t) => {
   const cluster = open('n2')
   create(cluster, labelled('shop', shop))
   cluster.advance(5_000)
@@ -40,7 +40,7 @@ t.test('names come and go with the setting', async (t) => {
   t.same(cluster.worker('n1').hosts.upstreams, [])
 })
 
-t.test("a route comes and goes with another service's middleware", async (t) => {
+t.test('a route is served only while another service defines its middleware', async (t) => {
   const cluster = open('n2')
   set(cluster, 'traefik')
   const id = create(cluster, labelled('shop', `${shop}\nR.r.middlewares=m`))
@@ -57,7 +57,7 @@ t.test("a route comes and goes with another service's middleware", async (t) => 
   t.same(cluster.worker('n1').hosts.upstreams, [])
 })
 
-t.test('a taken name refuses no foreign label, but ours', async (t) => {
+t.test('a host name conflict rejects a skep.host label but not a Traefik label', async (t) => {
   const cluster = open('n2')
   set(cluster, 'traefik')
   const first = create(cluster, labelled('shop', shop))

@@ -32,37 +32,43 @@ function hasKey(cluster: SmallCluster, node: string, name: string): boolean {
   return JSON.stringify([hosts, memory]).includes(`key of ${name}`)
 }
 
-t.test('every node has the site, its own tasks by address, the others by their node', async (t) => {
-  const cluster = open('n2', 'n3')
-  const labels = { 'skep.ingress.affinity': 'client' }
-  const id = create(cluster, named('shop.lan:80', { replicas: 2, labels }))
-  cluster.advance(10_000)
-  signAll(cluster)
-  t.strictSame(siteOn(cluster, 'n3', 'shop.lan'), {
-    name: 'shop.lan',
-    isOrdered: false,
-    routes: [
-      { path: '/', http: 'redirect', isStripped: false, protocol: 'http', upstream: `${id}:80` },
-    ],
-    certificate: { ...keysOf('shop.lan'), isStandIn: false },
-  })
-  t.same(backendsOn(cluster, 'n1', 'shop.lan'), ['here:80', 'n2:80'])
-  t.same(backendsOn(cluster, 'n3', 'shop.lan'), ['n1:80', 'n2:80'])
-  t.match(cluster.worker('n3').hosts.upstreams, [
-    { serviceName: 'web', policy: { affinity: 'client' } },
-  ])
-  t.same(cluster.worker('n1').watched, [], 'nobody looks for a port that is named')
-  t.same(cluster.worker('n1').rows, [], 'no port is published')
-  cluster.cut('n2')
-  cluster.advance(4_500)
-  t.notOk(backendsOn(cluster, 'n3', 'shop.lan')?.includes('n2:80'), 'nobody is sent to a lost node')
-  cluster.submit({ type: 'service.remove', id })
-  cluster.advance(1_000)
-  t.same(cluster.worker('n1').hosts, emptyHostTable)
-  t.equal(cluster.worker('n1').memory.sites, undefined)
-})
+t.test(
+  'every node serves the site, reaching local tasks by address and remote tasks through their node',
+  async (t) => {
+    const cluster = open('n2', 'n3')
+    const labels = { 'skep.ingress.affinity': 'client' }
+    const id = create(cluster, named('shop.lan:80', { replicas: 2, labels }))
+    cluster.advance(10_000)
+    signAll(cluster)
+    t.strictSame(siteOn(cluster, 'n3', 'shop.lan'), {
+      name: 'shop.lan',
+      isOrdered: false,
+      routes: [
+        { path: '/', http: 'redirect', isStripped: false, protocol: 'http', upstream: `${id}:80` },
+      ],
+      certificate: { ...keysOf('shop.lan'), isStandIn: false },
+    })
+    t.same(backendsOn(cluster, 'n1', 'shop.lan'), ['here:80', 'n2:80'])
+    t.same(backendsOn(cluster, 'n3', 'shop.lan'), ['n1:80', 'n2:80'])
+    t.match(cluster.worker('n3').hosts.upstreams, [
+      { serviceName: 'web', policy: { affinity: 'client' } },
+    ])
+    t.same(cluster.worker('n1').watched, [], 'an explicit port needs no detection')
+    t.same(cluster.worker('n1').rows, [], 'no port is published')
+    cluster.cut('n2')
+    cluster.advance(4_500)
+    t.notOk(
+      backendsOn(cluster, 'n3', 'shop.lan')?.includes('n2:80'),
+      'no request is sent to a lost node',
+    )
+    cluster.submit({ type: 'service.remove', id })
+    cluster.advance(1_000)
+    t.same(cluster.worker('n1').hosts, emptyHostTable)
+    t.equal(cluster.worker('n1').memory.sites, undefined)
+  },
+)
 
-t.test('nodes learn what they need to answer an authority', async (t) => {
+t.test('nodes receive the data that they need to answer an ACME challenge', async (t) => {
   const cluster = open('n2')
   create(cluster, named('shop.example:80'))
   const thumbprint = 'a'.repeat(43)
@@ -76,44 +82,58 @@ t.test('nodes learn what they need to answer an authority', async (t) => {
   t.notOk(hasKey(cluster, 'n2', 'the account'))
 })
 
-t.test('without a port a task answers once it listens, and on that', async (t) => {
-  const cluster = open('n2')
-  create(cluster, named('shop.lan/app', { replicas: 2 }))
-  cluster.advance(2_000)
-  t.same(backendsOn(cluster, 'n1', 'shop.lan'), [])
-  t.match(portsOf(cluster), { ports: [], trouble: 'web listens on no TCP port yet', mayPass: true })
-  cluster.listen('good', [], [3000])
-  t.match(portsOf(cluster)?.trouble, 'web listens on 3000 only at localhost')
-  cluster.listen('good', [3000])
-  t.same(backendsOn(cluster, 'n1', 'shop.lan'), ['here:3000', 'n2:3000'])
-  t.strictSame(portsOf(cluster), { ports: [3000] })
-  cluster.listen('good', [3000, 9229])
-  t.same(backendsOn(cluster, 'n1', 'shop.lan'), [], 'either may be the one')
-  t.equal(
-    portsOf(cluster)?.trouble,
-    'web listens on 3000 and 9229: say which, as in skep.host=shop.lan:3000/app',
-  )
-})
+t.test(
+  'without an explicit port, a task receives requests on the port that it listens on',
+  async (t) => {
+    const cluster = open('n2')
+    create(cluster, named('shop.lan/app', { replicas: 2 }))
+    cluster.advance(2_000)
+    t.same(backendsOn(cluster, 'n1', 'shop.lan'), [])
+    t.match(portsOf(cluster), {
+      ports: [],
+      trouble: 'web listens on no TCP port yet',
+      mayPass: true,
+    })
+    cluster.listen('good', [], [3000])
+    t.match(portsOf(cluster)?.trouble, 'web listens on 3000 only at localhost')
+    cluster.listen('good', [3000])
+    t.same(backendsOn(cluster, 'n1', 'shop.lan'), ['here:3000', 'n2:3000'])
+    t.strictSame(portsOf(cluster), { ports: [3000] })
+    cluster.listen('good', [3000, 9229])
+    t.same(backendsOn(cluster, 'n1', 'shop.lan'), [], 'the port is ambiguous')
+    t.equal(
+      portsOf(cluster)?.trouble,
+      'web listens on 3000 and 9229: say which, as in skep.host=shop.lan:3000/app',
+    )
+  },
+)
 
-t.test('a port that has served outlasts a second one, a restart and a leader', async (t) => {
-  const cluster = open('n2')
-  cluster.listen('good', [3000])
-  const id = create(cluster, spec('good', {}, { mode: { type: 'global' } }))
-  cluster.advance(100_000)
-  t.same(cluster.worker('n2').watched, [])
-  update(cluster, id, named('shop.lan', { mode: { type: 'global' } }))
-  cluster.advance(2_000)
-  t.same(backendsOn(cluster, 'n1', 'shop.lan'), ['here:3000', 'n2:3000'], 'the label came later')
-  cluster.listen('good', [3000, 9229])
-  cluster.changeLeader()
-  cluster.advance(2_000)
-  cluster.restart('n2', { isReboot: false })
-  cluster.advance(2_000)
-  t.same(backendsOn(cluster, 'n2', 'shop.lan'), ['here:3000', 'n1:3000'])
-  t.same(backendsOn(cluster, 'n1', 'shop.lan'), ['here:3000', 'n2:3000'])
-})
+t.test(
+  'a detected port is kept after a second port opens, an agent restarts and the leader changes',
+  async (t) => {
+    const cluster = open('n2')
+    cluster.listen('good', [3000])
+    const id = create(cluster, spec('good', {}, { mode: { type: 'global' } }))
+    cluster.advance(100_000)
+    t.same(cluster.worker('n2').watched, [])
+    update(cluster, id, named('shop.lan', { mode: { type: 'global' } }))
+    cluster.advance(2_000)
+    t.same(
+      backendsOn(cluster, 'n1', 'shop.lan'),
+      ['here:3000', 'n2:3000'],
+      'the label was added after the tasks started',
+    )
+    cluster.listen('good', [3000, 9229])
+    cluster.changeLeader()
+    cluster.advance(2_000)
+    cluster.restart('n2', { isReboot: false })
+    cluster.advance(2_000)
+    t.same(backendsOn(cluster, 'n2', 'shop.lan'), ['here:3000', 'n1:3000'])
+    t.same(backendsOn(cluster, 'n1', 'shop.lan'), ['here:3000', 'n2:3000'])
+  },
+)
 
-t.test('an update to a version with another port always leaves a task that answers', async (t) => {
+t.test('an update to a version with a different port always leaves a serving task', async (t) => {
   const cluster = open('n2', 'n3')
   cluster.listen('good', [3000])
   cluster.listen('well:1000', [8080])
@@ -130,7 +150,7 @@ t.test('an update to a version with another port always leaves a task that answe
 })
 
 t.test(
-  'only the nodes that the label names have site and key, as their labels change',
+  'only the nodes selected by the label have the site and its key, even when node labels change',
   async (t) => {
     const cluster = open('n2')
     cluster.listen('good', [80])
@@ -150,7 +170,7 @@ t.test(
   },
 )
 
-t.test('the key of a wildcard reaches no other node by a name below it', async (t) => {
+t.test("a name under a wildcard does not send the wildcard's key to other nodes", async (t) => {
   const cluster = open('n2')
   labelNode(cluster, 'n2', { site: 'berlin' })
   create(cluster, named('*.shop.lan:80', { options: berlin }))
@@ -159,10 +179,10 @@ t.test('the key of a wildcard reaches no other node by a name below it', async (
   signAll(cluster)
   t.ok(hasKey(cluster, 'n2', '*.shop.lan'))
   t.notOk(hasKey(cluster, 'n1', '*.shop.lan'))
-  t.ok(siteOn(cluster, 'n1', 'a.shop.lan')?.certificate, 'it has one of its own')
+  t.ok(siteOn(cluster, 'n1', 'a.shop.lan')?.certificate, 'the name has its own certificate')
 })
 
-t.test('after a power cut a node serves from its disk, with no manager', async (t) => {
+t.test('after a power failure, a node serves sites from its disk without a manager', async (t) => {
   const cluster = open('n2')
   cluster.listen('good', [3000])
   create(cluster, named('shop.lan', { mode: { type: 'global' } }))
@@ -176,7 +196,7 @@ t.test('after a power cut a node serves from its disk, with no manager', async (
 })
 
 t.test(
-  'keys that no disk may have are served from memory, and nothing in the clear without them',
+  'keys that may not be stored are served from memory, and their sites are not served without them',
   async (t) => {
     const cluster = open('n2')
     const secretId = makeSecret(cluster, 'tls', { 'skep.offline': 'false' })
@@ -207,7 +227,7 @@ t.test(
   },
 )
 
-t.test('a locked manager gets no key, and leaves to others what needs one', async (t) => {
+t.test('a locked manager gets no keys and does not serve sites that require HTTPS', async (t) => {
   const cluster = open('n2')
   cluster.locked.add('n2')
   cluster.startWorker('n2')
@@ -228,37 +248,40 @@ t.test('a locked manager gets no key, and leaves to others what needs one', asyn
   t.same(machine.namesWithoutKey, [])
 })
 
-t.test('an agent that knows no names gets no key and no new task, and it is said', async (t) => {
-  const cluster = open()
-  cluster.stateLevel = 1
-  cluster.startWorker('n2')
-  const id = create(cluster, spec('good', {}, { mode: { type: 'replicated', replicas: 2 } }))
-  cluster.advance(5_000)
-  update(cluster, id, named('shop.lan:80', { replicas: 4 }))
-  signAll(cluster)
-  cluster.advance(5_000)
-  t.same(places(cluster, id), ['good@n1', 'good@n1', 'good@n1', 'good@n2'])
-  t.same(backendsOn(cluster, 'n1', 'shop.lan'), ['here:80', 'here:80', 'here:80'])
-  t.equal(
-    portsOf(cluster)?.trouble,
-    'tasks of web on n2 get no requests for shop.lan: upgrade the agent there',
-  )
-  t.notOk(hasKey(cluster, 'n2', 'shop.lan'))
-  const all = named('all.lan:80', { name: 'all', mode: { type: 'global' } })
-  const { warnings } = cluster.submit({ type: 'service.create', spec: all })
-  t.match(warnings, [/^the agent of n2 knows no host names: until it is upgraded/])
-  t.match(cluster.view.pendingTasks(), [
-    { status: { error: /host names not known on 1 node.*upgrade the agent of n2/ } },
-  ])
-  cluster.stateLevel = 3
-  cluster.restart('n2', { isReboot: false })
-  cluster.advance(5_000)
-  t.ok(hasKey(cluster, 'n2', 'shop.lan'))
-  t.ok(backendsOn(cluster, 'n1', 'shop.lan')?.includes('n2:80'))
-  t.same(backendsOn(cluster, 'n1', 'all.lan'), ['here:80', 'n2:80'])
-})
+t.test(
+  'an agent without host name support gets no keys or new tasks, and this is reported',
+  async (t) => {
+    const cluster = open()
+    cluster.stateLevel = 1
+    cluster.startWorker('n2')
+    const id = create(cluster, spec('good', {}, { mode: { type: 'replicated', replicas: 2 } }))
+    cluster.advance(5_000)
+    update(cluster, id, named('shop.lan:80', { replicas: 4 }))
+    signAll(cluster)
+    cluster.advance(5_000)
+    t.same(places(cluster, id), ['good@n1', 'good@n1', 'good@n1', 'good@n2'])
+    t.same(backendsOn(cluster, 'n1', 'shop.lan'), ['here:80', 'here:80', 'here:80'])
+    t.equal(
+      portsOf(cluster)?.trouble,
+      'tasks of web on n2 get no requests for shop.lan: upgrade the agent there',
+    )
+    t.notOk(hasKey(cluster, 'n2', 'shop.lan'))
+    const all = named('all.lan:80', { name: 'all', mode: { type: 'global' } })
+    const { warnings } = cluster.submit({ type: 'service.create', spec: all })
+    t.match(warnings, [/^the agent of n2 knows no host names: until it is upgraded/])
+    t.match(cluster.view.pendingTasks(), [
+      { status: { error: /host names not known on 1 node.*upgrade the agent of n2/ } },
+    ])
+    cluster.stateLevel = 3
+    cluster.restart('n2', { isReboot: false })
+    cluster.advance(5_000)
+    t.ok(hasKey(cluster, 'n2', 'shop.lan'))
+    t.ok(backendsOn(cluster, 'n1', 'shop.lan')?.includes('n2:80'))
+    t.same(backendsOn(cluster, 'n1', 'all.lan'), ['here:80', 'n2:80'])
+  },
+)
 
-t.test('differences leave each node with what a new session would give it', async (t) => {
+t.test('incremental updates give each node the same table as a new session', async (t) => {
   const nodes = ['n1', 'n2', 'n3']
   const name = fc.constantFrom('a', 'b', 'c')
   const step = fc.oneof(

@@ -52,7 +52,7 @@ function lines(cluster: SmallCluster, id: ServiceId): string[] {
     .map((task) => `${task.slot || task.nodeId} ${task.desiredState}/${task.status.state}`)
 }
 
-t.test('a job runs as many at a time as it may until all have completed', async (t) => {
+t.test('a job runs up to its concurrency limit until all tasks have completed', async (t) => {
   const cluster = new SmallCluster()
   const id = create(cluster, job('done:1000', times(5, 2)))
   cluster.advance(1_000)
@@ -65,26 +65,29 @@ t.test('a job runs as many at a time as it may until all have completed', async 
     lines(cluster, id),
     [1, 2, 3, 4, 5].map((slot) => `${slot} complete/complete`),
   )
-  t.equal(cluster.worker('n1').startCount, 5, 'and no task more')
+  t.equal(cluster.worker('n1').startCount, 5, 'no extra task is started')
 })
 
-t.test('a task that fails is restarted by its policy, one that completed never', async (t) => {
-  const rows = [
-    { restart: { condition: 'any', maxAttempts: 2, delayNs: 0 }, image: 'crash:100', starts: 3 },
-    { restart: { condition: 'none' }, image: 'crash:100', starts: 1 },
-    { restart: { condition: 'on-failure', maxAttempts: 1 }, image: 'crash:100', starts: 2 },
-    { restart: { condition: 'any' }, image: 'done:100', starts: 1 },
-  ] as const
-  for (const { restart, image, starts } of rows) {
-    const cluster = new SmallCluster()
-    const id = create(cluster, job(image, times(1), { task: { restart } }))
-    cluster.advance(100_000)
-    t.equal(cluster.worker('n1').startCount, starts, JSON.stringify(restart))
-    t.equal(counts(cluster, id), `0/1 (${image === 'done:100' ? 1 : 0})`)
-  }
-})
+t.test(
+  'a failed task is restarted according to its policy, and a completed task is never restarted',
+  async (t) => {
+    const rows = [
+      { restart: { condition: 'any', maxAttempts: 2, delayNs: 0 }, image: 'crash:100', starts: 3 },
+      { restart: { condition: 'none' }, image: 'crash:100', starts: 1 },
+      { restart: { condition: 'on-failure', maxAttempts: 1 }, image: 'crash:100', starts: 2 },
+      { restart: { condition: 'any' }, image: 'done:100', starts: 1 },
+    ] as const
+    for (const { restart, image, starts } of rows) {
+      const cluster = new SmallCluster()
+      const id = create(cluster, job(image, times(1), { task: { restart } }))
+      cluster.advance(100_000)
+      t.equal(cluster.worker('n1').startCount, starts, JSON.stringify(restart))
+      t.equal(counts(cluster, id), `0/1 (${image === 'done:100' ? 1 : 0})`)
+    }
+  },
+)
 
-t.test('a task that failed for good makes room for the next', async (t) => {
+t.test('a task that has failed permanently lets the next task start', async (t) => {
   const cluster = new SmallCluster()
   const restart = { condition: 'none' } as const
   const id = create(cluster, job('crash:100', times(3, 1), { task: { restart } }))
@@ -92,7 +95,7 @@ t.test('a task that failed for good makes room for the next', async (t) => {
   t.same(lines(cluster, id), ['1 shutdown/failed', '2 shutdown/failed', '3 shutdown/failed'])
 })
 
-t.test('an update runs the job anew, one of labels alone does not', async (t) => {
+t.test('an update runs the job again unless it changes only labels', async (t) => {
   const cluster = new SmallCluster()
   const id = create(cluster, job('done:100', times(2)))
   cluster.advance(2_000)
@@ -115,7 +118,7 @@ t.test('an update runs the job anew, one of labels alone does not', async (t) =>
   t.equal(service(cluster, id).updateStatus, undefined)
 })
 
-t.test('what still runs of an earlier iteration ends before its slot is taken', async (t) => {
+t.test('a task of an earlier iteration is stopped before its slot is reused', async (t) => {
   const cluster = new SmallCluster()
   const id = create(cluster, job('done:60000', times(2)))
   cluster.advance(2_000)
@@ -124,7 +127,7 @@ t.test('what still runs of an earlier iteration ends before its slot is taken', 
   const running = [...cluster.worker('n1').containers.values()].filter(
     ({ state }) => state === 'running',
   )
-  t.equal(running.length, 2, 'the old ones are being stopped')
+  t.equal(running.length, 2, 'the old tasks are still stopping')
   t.equal(cluster.worker('n1').startCount, 2)
   cluster.advance(3_000)
   t.same(lines(cluster, id), ['1 complete/running'])
@@ -132,20 +135,23 @@ t.test('what still runs of an earlier iteration ends before its slot is taken', 
   t.equal(counts(cluster, id), '1/1 (0)')
 })
 
-t.test('a global job completes once on every node, also on one that joins later', async (t) => {
-  const cluster = new SmallCluster()
-  cluster.startWorker('n2')
-  const id = create(cluster, job('done:100', { type: 'global-job' }))
-  cluster.advance(3_000)
-  t.same(lines(cluster, id).sort(), ['n1 complete/complete', 'n2 complete/complete'])
-  t.equal(counts(cluster, id), '0/0 (2)')
-  cluster.startWorker('n3')
-  cluster.advance(3_000)
-  t.equal(counts(cluster, id), '0/0 (3)')
-})
+t.test(
+  'a global job completes once on every node, including a node that joins later',
+  async (t) => {
+    const cluster = new SmallCluster()
+    cluster.startWorker('n2')
+    const id = create(cluster, job('done:100', { type: 'global-job' }))
+    cluster.advance(3_000)
+    t.same(lines(cluster, id).sort(), ['n1 complete/complete', 'n2 complete/complete'])
+    t.equal(counts(cluster, id), '0/0 (2)')
+    cluster.startWorker('n3')
+    cluster.advance(3_000)
+    t.equal(counts(cluster, id), '0/0 (3)')
+  },
+)
 
 t.test(
-  'a task of a lost node is done by another, and counts once if it had completed',
+  'a task of a lost node is replaced, and counts only once if it also completed',
   async (t) => {
     const cluster = new SmallCluster()
     cluster.startWorker('n2')
@@ -164,7 +170,7 @@ t.test(
   },
 )
 
-t.test('a scheduled job waits for its times, and never runs beside itself', async (t) => {
+t.test('a scheduled job runs at its scheduled times, and its runs never overlap', async (t) => {
   const cluster = new SmallCluster()
   // Advance to 00:17 on 1 January 1970.
   cluster.advance((parseTime('1970-01-01T00:17:00Z') ?? 0) - cluster.nowMs)
@@ -172,7 +178,7 @@ t.test('a scheduled job waits for its times, and never runs beside itself', asyn
   const id = create(cluster, job('done:60000', times(1), { labels }))
   t.equal(service(cluster, id).job?.nextRunMs, parseTime('1970-01-01T00:20:00Z'))
   cluster.advance(170_000)
-  t.equal(cluster.worker('n1').startCount, 0, 'not when it is made')
+  t.equal(cluster.worker('n1').startCount, 0, 'the job does not run when it is created')
   cluster.advance(12_000)
   t.equal(counts(cluster, id), '1/1 (0)')
   t.equal(service(cluster, id).job?.lastExecutionMs, parseTime('1970-01-01T00:20:00Z'))
@@ -182,17 +188,17 @@ t.test('a scheduled job waits for its times, and never runs beside itself', asyn
   // This run takes longer than the interval between two runs.
   update(cluster, id, job('done:900000', times(1), { labels }))
   cluster.advance(600_000)
-  t.equal(cluster.worker('n1').startCount, 3, 'the new spec is for the next run')
+  t.equal(cluster.worker('n1').startCount, 3, 'the new spec applies to the next run')
   cluster.advance(600_000)
-  t.equal(cluster.worker('n1').startCount, 3, 'the one after it waits')
+  t.equal(cluster.worker('n1').startCount, 3, 'the following run waits')
   cluster.advance(400_000)
-  t.equal(cluster.worker('n1').startCount, 4, 'and is made up for')
+  t.equal(cluster.worker('n1').startCount, 4, 'the delayed run starts afterwards')
   update(cluster, id, job('done:900000', times(1), { labels, task: { forceUpdate: 1 } }))
   cluster.advance(2_000)
-  t.equal(cluster.worker('n1').startCount, 5, 'and a forced update does not wait')
+  t.equal(cluster.worker('n1').startCount, 5, 'a forced update does not wait')
 })
 
-t.test('a schedule has the clock of its time zone, as long as the leader knows it', async (t) => {
+t.test('a schedule follows its time zone as long as the leader knows that zone', async (t) => {
   const cluster = new SmallCluster()
   const daily = (zone: string): ServiceSpec =>
     job('done:1000', times(1), { labels: { 'skep.schedule': `TZ=${zone} 0 7 * * *` } })
@@ -202,7 +208,11 @@ t.test('a schedule has the clock of its time zone, as long as the leader knows i
   })
   t.equal(cluster.view.cluster()?.stateLevel, undefined)
   const id = create(cluster, daily('Asia/Kathmandu'))
-  t.equal(cluster.view.cluster()?.stateLevel, 2, 'an older manager would take it for damage')
+  t.equal(
+    cluster.view.cluster()?.stateLevel,
+    2,
+    'an older manager would treat the schedule as damaged data',
+  )
   t.equal(service(cluster, id).job?.nextRunMs, parseTime('1970-01-01T01:15:00Z'))
   cluster.zones.clear()
   cluster.advance(2 * 3_600_000)
@@ -210,6 +220,6 @@ t.test('a schedule has the clock of its time zone, as long as the leader knows i
   cluster.zones.set('Asia/Kathmandu', 20_700_000)
   cluster.changeLeader()
   cluster.advance(1_000)
-  t.equal(cluster.worker('n1').startCount, 1, 'one that knows it carries on')
+  t.equal(cluster.worker('n1').startCount, 1, 'a leader that knows the zone resumes the schedule')
   t.equal(service(cluster, id).job?.nextRunMs, parseTime('1970-01-02T01:15:00Z'))
 })

@@ -47,7 +47,7 @@ function sent(cluster: SmallCluster): Readonly<Record<string, string | undefined
 }
 
 t.test(
-  'a task gets the login of its registry; one that came with the service goes first',
+  "a task gets the credentials for its registry, and the service's own credentials take precedence",
   async (t) => {
     const cluster = new SmallCluster()
     cluster.advance(1_000)
@@ -60,9 +60,17 @@ t.test(
     cluster.submit(set('docker.io', 'ann'))
     const all = { hub: authOf('ann'), private: authOf('bee'), own: authOf('eve'), other: undefined }
     t.same(sent(cluster), all)
-    t.notMatch(JSON.stringify(cluster.view.all('task')), authOf('bee'), 'no task keeps it')
+    t.notMatch(
+      JSON.stringify(cluster.view.all('task')),
+      authOf('bee'),
+      'no stored task contains the credentials',
+    )
     cluster.submit(set('reg.example:5000', 'cat'))
-    t.same(sent(cluster), { ...all, private: authOf('cat') }, 'changed in one place')
+    t.same(
+      sent(cluster),
+      { ...all, private: authOf('cat') },
+      'one command changes the credentials for all tasks',
+    )
     cluster.submit({ type: 'login.remove', registry: 'reg.example:5000' })
     t.same(sent(cluster), { ...all, private: empty })
     t.throws(() => cluster.submit({ type: 'login.remove', registry: 'reg.example:5000' }), {
@@ -72,7 +80,7 @@ t.test(
   },
 )
 
-t.test('a change of a login is told to the nodes that pull with it', async (t) => {
+t.test('changed credentials are sent to the nodes that use them', async (t) => {
   const cluster = new SmallCluster()
   cluster.advance(1_000)
   create(cluster, { name: 'web', image: 'reg.example/good' })
@@ -91,7 +99,7 @@ t.test('a change of a login is told to the nodes that pull with it', async (t) =
 })
 
 t.test(
-  'no thief of a disk gets it, and no task waits for it while managers are locked',
+  'credentials are not stored unencrypted, and no task waits for them while managers are locked',
   async (t) => {
     const cluster = new SmallCluster()
     cluster.advance(1_000)
@@ -109,7 +117,7 @@ t.test(
   },
 )
 
-t.test('nothing of it is written before all managers know it', async (t) => {
+t.test('no credentials are stored until all managers support them', async (t) => {
   const cluster = new SmallCluster()
   cluster.stateLevel = 1
   cluster.restart('n1', { isReboot: false })
@@ -121,7 +129,7 @@ t.test('nothing of it is written before all managers know it', async (t) => {
   t.equal(cluster.view.cluster()?.stateLevel, undefined)
 })
 
-t.test('what is no registry, or too much, is refused', async (t) => {
+t.test('an invalid registry name or oversized credentials are rejected', async (t) => {
   const cluster = new SmallCluster()
   cluster.advance(1_000)
   for (const registry of ['', 'a b', 'reg.example/app', 'x'.repeat(300)]) {
@@ -131,7 +139,7 @@ t.test('what is no registry, or too much, is refused', async (t) => {
   t.throws(() => cluster.submit({ ...set('docker.io', 'ann'), auth }), { code: 'too-large' })
 })
 
-t.test('after a logout no node keeps it, nor with a task that has ended', async (t) => {
+t.test('after a logout, no node keeps the credentials, even for a stopped task', async (t) => {
   const cluster = new SmallCluster()
   cluster.submit(set('docker.io', 'ann'))
   create(cluster, { name: 'web', image: 'good' })

@@ -37,7 +37,7 @@ function membersOf(made: SeveralManagers): readonly string[] {
   return members.filter(({ isVoter }) => isVoter).map(({ id }) => id)
 }
 
-t.test('a demoted manager leaves raft, and its host learns why', async (t) => {
+t.test('a demoted manager leaves Raft and reports the reason to its host', async (t) => {
   const made = new SeveralManagers(['n1', 'n2', 'n3'])
   t.same(membersOf(made), ['n1', 'n2', 'n3'])
   made.submit('n1', setRole(made, 'n3', 'worker'))
@@ -47,7 +47,7 @@ t.test('a demoted manager leaves raft, and its host learns why', async (t) => {
   t.equal(made.manager('n3').machine.raft.role, 'stopped')
 })
 
-t.test('promoted again at once, it is not held to the key that it had', async (t) => {
+t.test('a manager that is demoted and immediately promoted can register a new key', async (t) => {
   const made = new SeveralManagers(['n1', 'n2', 'n3'])
   const nodeId = asId<NodeId>('n3')
   const keyOf = (): unknown => made.leader().machine.view.get('node', nodeId)?.keys.manager
@@ -71,13 +71,17 @@ t.test('promoted again at once, it is not held to the key that it had', async (t
   made.advance(2_000)
   made.submit('n1', setRole(made, 'n3', 'manager'))
   openSession(old)
-  t.equal(keyOf(), undefined, 'it has not heard of all that yet')
+  t.equal(
+    keyOf(),
+    undefined,
+    'the old key is ignored, because the node does not yet know about the demotion',
+  )
   const next = new Uint8Array(32).fill(3)
   openSession(next)
   t.same(keyOf(), next)
 })
 
-t.test('a leader that is demoted lets another one lead, which removes it', async (t) => {
+t.test('a demoted leader transfers leadership and is removed by the new leader', async (t) => {
   const made = new SeveralManagers(['n1', 'n2', 'n3'])
   made.submit('n1', setRole(made, 'n1', 'worker'))
   made.advance(3_000)
@@ -85,28 +89,32 @@ t.test('a leader that is demoted lets another one lead, which removes it', async
   t.same([...membersOf(made)].sort(), ['n2', 'n3'])
 })
 
-t.test('what was on its way to a manager when its line ended is sent again', async (t) => {
+t.test('entries in flight are sent again after the connection to a manager is lost', async (t) => {
   const made = new SeveralManagers(['n1', 'n2', 'n3'])
   const stateOf = (): unknown =>
     made.leader().machine.raft.followers.find(({ id }) => id === 'n2')?.state
   t.equal(stateOf(), 'replicate')
   made.post('n1', config('lost'))
   made.loseLine('n1', 'n2')
-  t.equal(stateOf(), 'probe', 'nothing is sent ahead before it is known what it has')
+  t.equal(stateOf(), 'probe', "the leader probes the follower's log before it sends more entries")
   made.advance(1_000)
   t.equal(stateOf(), 'replicate')
   const names = [...made.manager('n2').machine.view.all('config')].map(({ spec }) => spec.name)
   t.same(names, ['lost'])
 })
 
-t.test('what a leader has in its log when it hands over is answered all the same', async (t) => {
+t.test("a command in the leader's log gets a response despite a leadership transfer", async (t) => {
   const made = new SeveralManagers(['n1', 'n2', 'n3'])
   const before = made.post('n1', config('before'))
   made.handOver('n1')
   const during = made.post('n1', config('during'))
   const refusal = made.answer('n1', during)
   t.ok(refusal instanceof CodedError)
-  t.match(refusal, { code: 'no-leader', detail: { isUntried: true } }, 'it may be tried elsewhere')
+  t.match(
+    refusal,
+    { code: 'no-leader', detail: { isUntried: true } },
+    'the command may be retried on another manager',
+  )
   made.advance(2_000)
   t.not(made.leader().id, 'n1')
   t.match(made.answer('n1', before), { warnings: [] })
@@ -114,19 +122,22 @@ t.test('what a leader has in its log when it hands over is answered all the same
   t.same(names, ['before'])
 })
 
-t.test('what a cut-off leader took is known to be undone once it hears', async (t) => {
-  const made = new SeveralManagers(['n1', 'n2', 'n3'])
-  made.manager('n1').isCut = true
-  const lost = made.post('n1', config('lost'))
-  made.advance(5_000)
-  t.equal(made.answer('n1', lost), undefined, 'nobody knows yet')
-  made.submit(made.leader().id, config('other'))
-  made.manager('n1').isCut = false
-  made.advance(3_000)
-  t.match(made.answer('n1', lost), { code: 'no-leader', detail: { isUntried: true } })
-})
+t.test(
+  'a disconnected leader reports its command as not applied after it reconnects',
+  async (t) => {
+    const made = new SeveralManagers(['n1', 'n2', 'n3'])
+    made.manager('n1').isCut = true
+    const lost = made.post('n1', config('lost'))
+    made.advance(5_000)
+    t.equal(made.answer('n1', lost), undefined, 'the outcome is still unknown')
+    made.submit(made.leader().id, config('other'))
+    made.manager('n1').isCut = false
+    made.advance(3_000)
+    t.match(made.answer('n1', lost), { code: 'no-leader', detail: { isUntried: true } })
+  },
+)
 
-t.test('a refusal is told when what it rests on is committed', async (t) => {
+t.test('a rejection is sent only after the state that caused it is committed', async (t) => {
   const made = new SeveralManagers(['n1', 'n2', 'n3'])
   const first = made.post('n1', config('web'))
   const second = made.post('n1', config('web'))
@@ -137,24 +148,27 @@ t.test('a refusal is told when what it rests on is committed', async (t) => {
   t.match(made.answer('n1', second), { code: 'already-exists' })
 })
 
-t.test('so is an answer that changes nothing', async (t) => {
-  const made = new SeveralManagers(['n1', 'n2', 'n3'])
-  const [from, keys] = [{ worker: new Uint8Array(32) }, { worker: new Uint8Array(32).fill(9) }]
-  const rekey = { type: 'node.rekey', id: asId<NodeId>('n1'), from, keys } as const
-  made.post('n1', rekey)
-  const again = made.post('n1', rekey)
-  t.equal(made.answer('n1', again), undefined)
-  made.advance(1_000)
-  t.match(made.answer('n1', again), { id: 'n1' })
-})
+t.test(
+  'a command that changes nothing gets its response only after earlier commands are committed',
+  async (t) => {
+    const made = new SeveralManagers(['n1', 'n2', 'n3'])
+    const [from, keys] = [{ worker: new Uint8Array(32) }, { worker: new Uint8Array(32).fill(9) }]
+    const rekey = { type: 'node.rekey', id: asId<NodeId>('n1'), from, keys } as const
+    made.post('n1', rekey)
+    const again = made.post('n1', rekey)
+    t.equal(made.answer('n1', again), undefined)
+    made.advance(1_000)
+    t.match(made.answer('n1', again), { id: 'n1' })
+  },
+)
 
-t.test('a manager that is alone refuses at once where nothing is on its way', async (t) => {
+t.test('a single manager rejects a command immediately if no entry is uncommitted', async (t) => {
   const made = new SeveralManagers(['n1'])
   made.submit('n1', config('web'))
   t.match(made.answer('n1', made.post('n1', config('web'))), { code: 'already-exists' })
 })
 
-t.test('nobody is refused for what never happened', async (t) => {
+t.test('no command is rejected because of an entry that is never committed', async (t) => {
   const made = new SeveralManagers(['n1', 'n2', 'n3'])
   made.isLost = ({ type }) => type === 'append'
   const lost = made.post('n1', config('web'))
@@ -163,13 +177,13 @@ t.test('nobody is refused for what never happened', async (t) => {
   t.equal(
     made.answer('n1', refused),
     undefined,
-    'others follow it, but have not heard of the first',
+    'the followers have not received the first command',
   )
   made.isLost = () => false
   made.manager('n1').isCut = true
   made.advance(5_000)
   const untried = { code: 'no-leader', detail: { isUntried: true } }
-  t.match(made.answer('n1', refused), untried, 'it may ask the next leader')
+  t.match(made.answer('n1', refused), untried, 'the client may retry on the next leader')
   t.equal(made.answer('n1', lost), undefined)
   made.submit(made.leader().id, config('other'))
   made.manager('n1').isCut = false
@@ -178,7 +192,7 @@ t.test('nobody is refused for what never happened', async (t) => {
   t.match(made.answer('n1', lost), untried)
 })
 
-t.test('who leads no more, and does not know it, refuses nothing', async (t) => {
+t.test('a deposed leader does not reject commands based on its stale state', async (t) => {
   const made = new SeveralManagers(['n1', 'n2', 'n3'])
   const { id } = made.submit('n1', config('web'))
   Object.assign(made.manager('n1'), { isCut: true, isTimeless: true })
@@ -186,14 +200,14 @@ t.test('who leads no more, and does not know it, refuses nothing', async (t) => 
   made.submit(made.leader().id, { type: 'config.remove', id: asId<ConfigId>(id) })
   const refused = made.post('n1', config('web'))
   made.advance(1_000)
-  t.ok(made.manager('n1').machine.isReady, 'it believes that it leads')
+  t.ok(made.manager('n1').machine.isReady, 'the manager still believes that it is the leader')
   t.equal(made.answer('n1', refused), undefined)
   Object.assign(made.manager('n1'), { isCut: false, isTimeless: false })
   made.advance(1_000)
   t.match(made.answer('n1', refused), { code: 'no-leader', detail: { isUntried: true } })
 })
 
-t.test('refusals that wait are no more than a thousand', async (t) => {
+t.test('at most 1,000 rejections wait for a commit', async (t) => {
   const made = new SeveralManagers(['n1', 'n2', 'n3'])
   made.isLost = ({ type }) => type === 'append'
   made.post('n1', config('web'))
@@ -207,55 +221,58 @@ t.test('refusals that wait are no more than a thousand', async (t) => {
   t.match(made.answer('n1', made.post('n1', config(''))), { code: 'invalid-argument' })
 })
 
-t.test('one manager goes on alone in a new epoch, the others are none any more', async (t) => {
-  const made = new SeveralManagers(['n1', 'n2', 'n3'])
-  made.submit('n1', config('kept'))
-  for (const id of ['n2', 'n3']) made.manager(id).isCut = true
-  made.advance(5_000)
-  const recovered = recoverState(made.stored('n1'), {
-    id: 'n1',
-    address: 'n1.example:2377',
-    epochId: 'f',
-  })
-  made.remove('n1')
-  made.add('n1', { restored: recovered })
-  made.advance(5_000)
-  const { view, raft } = made.leader().machine
-  t.same(
-    [...view.all('node')].map(({ id, spec }) => [id, spec.role]),
-    [
-      ['n1', 'manager'],
-      ['n2', 'worker'],
-      ['n3', 'worker'],
-    ],
-  )
-  t.same(
-    raft.membership.members.map(({ id }) => id),
-    ['n1'],
-    'nobody was taken in again',
-  )
-  t.same(view.cluster()?.epoch, { counter: 2, isForced: false })
-  t.equal([...view.all('config')].length, 1)
-  // The membership must also survive a restart.
-  const stored = made.stored('n1')
-  made.remove('n1')
-  made.add('n1', { restored: stored })
-  made.advance(5_000)
-  t.equal(made.leader().machine.raft.membership.members.length, 1)
-  for (const id of ['n2', 'n3']) made.manager(id).isCut = false
-  made.advance(5_000)
-  t.match(
-    made.manager('n2').stopReason ?? made.manager('n3').stopReason,
-    { type: 'superseded', epoch: { counter: 2, id: 'f', parent: 'e' } },
-    'the old ones are told, and do not disturb the new one',
-  )
-  t.same(
-    made.manager('n1').machine.raft.membership.members.map(({ id }) => id),
-    ['n1'],
-  )
-})
+t.test(
+  'a recovered manager continues alone in a new epoch, and the other managers become workers',
+  async (t) => {
+    const made = new SeveralManagers(['n1', 'n2', 'n3'])
+    made.submit('n1', config('kept'))
+    for (const id of ['n2', 'n3']) made.manager(id).isCut = true
+    made.advance(5_000)
+    const recovered = recoverState(made.stored('n1'), {
+      id: 'n1',
+      address: 'n1.example:2377',
+      epochId: 'f',
+    })
+    made.remove('n1')
+    made.add('n1', { restored: recovered })
+    made.advance(5_000)
+    const { view, raft } = made.leader().machine
+    t.same(
+      [...view.all('node')].map(({ id, spec }) => [id, spec.role]),
+      [
+        ['n1', 'manager'],
+        ['n2', 'worker'],
+        ['n3', 'worker'],
+      ],
+    )
+    t.same(
+      raft.membership.members.map(({ id }) => id),
+      ['n1'],
+      'no former manager was added again',
+    )
+    t.same(view.cluster()?.epoch, { counter: 2, isForced: false })
+    t.equal([...view.all('config')].length, 1)
+    // The membership must also survive a restart.
+    const stored = made.stored('n1')
+    made.remove('n1')
+    made.add('n1', { restored: stored })
+    made.advance(5_000)
+    t.equal(made.leader().machine.raft.membership.members.length, 1)
+    for (const id of ['n2', 'n3']) made.manager(id).isCut = false
+    made.advance(5_000)
+    t.match(
+      made.manager('n2').stopReason ?? made.manager('n3').stopReason,
+      { type: 'superseded', epoch: { counter: 2, id: 'f', parent: 'e' } },
+      'the former managers learn of the new epoch and do not disturb it',
+    )
+    t.same(
+      made.manager('n1').machine.raft.membership.members.map(({ id }) => id),
+      ['n1'],
+    )
+  },
+)
 
-t.test('a newcomer whose answer was lost asks again with a new manager key', async (t) => {
+t.test('a node whose join response was lost can join again with a new manager key', async (t) => {
   const made = new SeveralManagers(['n1'])
   const first = joinOf('n9')
   made.submit('n1', first)
@@ -263,16 +280,16 @@ t.test('a newcomer whose answer was lost asks again with a new manager key', asy
   const key = new Uint8Array(32).fill(7)
   made.submit('n1', { ...first, keys: { ...first.keys, manager: key } })
   const { view } = made.leader().machine
-  t.equal([...view.all('node')].length, 2, 'no second node')
+  t.equal([...view.all('node')].length, 2, 'no second node is created')
   t.same(view.get('node', asId<NodeId>('n9'))?.keys.manager, key)
   t.throws(
     () => made.submit('n1', { ...first, keys: { worker: new Uint8Array(32).fill(9) } }),
     { code: 'already-exists' },
-    'another one of that id',
+    'a different node with the same ID is rejected',
   )
 })
 
-t.test('a join that nobody followed up is taken back after a while', async (t) => {
+t.test('a join is undone if the node never connects', async (t) => {
   const made = new SeveralManagers(['n1', 'n2', 'n3'])
   // These nodes never receive the response to their join, and they do not retry.
   made.submit('n1', joinOf('n8'))
@@ -285,7 +302,7 @@ t.test('a join that nobody followed up is taken back after a while', async (t) =
   made.advance(pendingJoinMsMax - 60_000)
   t.same(ids(), ['n1', 'n2', 'n3', 'n8', 'n9'])
   made.advance(72_000)
-  t.same(ids(), ['n1', 'n2', 'n3'], 'voters are there, sessions or not')
+  t.same(ids(), ['n1', 'n2', 'n3'], 'voters are kept even without a session')
   t.same(
     made.leader().machine.raft.membership.members.map(({ id }) => id),
     ['n1', 'n2', 'n3'],
@@ -293,7 +310,7 @@ t.test('a join that nobody followed up is taken back after a while', async (t) =
 })
 
 t.test(
-  'a silent manager is reachable for 2 s, on a long line as long as elections wait',
+  'an unresponsive manager counts as reachable for 2 s, or for the election timeout on a slow link',
   async (t) => {
     for (const { lineMs, want } of [
       { lineMs: 0, want: [false, false] },
@@ -307,12 +324,12 @@ t.test(
         made.advance(ms)
         return made.manager('n1').machine.isReachable('n3')
       })
-      t.same(seen, want, `a line of ${lineMs} ms`)
+      t.same(seen, want, `a link latency of ${lineMs} ms`)
     }
   },
 )
 
-t.test('the time of the cluster never goes back, whatever the clock of its leader', async (t) => {
+t.test("the cluster time never goes backwards, regardless of the leader's clock", async (t) => {
   const made = new SeveralManagers(['n1', 'n2'], { n1: 10 * yearMs, n2: -10 * yearMs })
   made.submit('n1', config('first'))
   made.handOver('n1')
@@ -326,10 +343,10 @@ t.test('the time of the cluster never goes back, whatever the clock of its leade
   t.ok((second?.createdAtMs ?? 0) - (first?.createdAtMs ?? 0) < 60_000)
   const wakeAtMs = made.leader().machine.wakeAtMs
   const isOwn = wakeAtMs === undefined || wakeAtMs < made.nowMs - 9 * yearMs
-  t.ok(isOwn, "and it is woken by its host's own clock")
+  t.ok(isOwn, "the wake-up time uses the host's own clock")
 })
 
-t.test("what a worker says is taken by the cluster's clock, not by its own", async (t) => {
+t.test("times in a worker's reports are converted to the cluster time", async (t) => {
   const made = new SmallCluster()
   made.startWorker('n2', { aheadMs: -10 * yearMs })
   made.startWorker('n3', { aheadMs: 10 * yearMs })
@@ -350,15 +367,18 @@ t.test("what a worker says is taken by the cluster's clock, not by its own", asy
   const next = { ...spec, task: { ...task, forceUpdate: 1 } }
   made.submit({ type: 'service.update', id, version: version ?? 0, spec: next, rollback: false })
   made.advance(60_000)
-  t.equal(made.view.get('service', id)?.updateStatus?.state, 'completed', 'an update goes on')
+  t.equal(made.view.get('service', id)?.updateStatus?.state, 'completed', 'the update completes')
 })
 
-t.test('a manager that joined and never came holds up no other change of members', async (t) => {
-  const made = new SeveralManagers(['n1', 'n2', 'n3'])
-  made.submit('n1', joinOf('n8'))
-  made.submit('n1', joinOf('n9'))
-  made.submit('n1', setRole(made, 'n3', 'worker'))
-  made.advance(10_000)
-  const ids = made.leader().machine.raft.membership.members.map(({ id }) => id)
-  t.same(ids, ['n1', 'n2', 'n8', 'n9'])
-})
+t.test(
+  'a manager that joined but never connected does not block other membership changes',
+  async (t) => {
+    const made = new SeveralManagers(['n1', 'n2', 'n3'])
+    made.submit('n1', joinOf('n8'))
+    made.submit('n1', joinOf('n9'))
+    made.submit('n1', setRole(made, 'n3', 'worker'))
+    made.advance(10_000)
+    const ids = made.leader().machine.raft.membership.members.map(({ id }) => id)
+    t.same(ids, ['n1', 'n2', 'n8', 'n9'])
+  },
+)

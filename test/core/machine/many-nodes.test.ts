@@ -15,7 +15,7 @@ import type { Change } from '../../../core/store/change.ts'
 import { Store } from '../../../core/store/store.ts'
 import { SmallCluster } from './support/small-cluster.ts'
 
-t.test('a join and its session make the leader walk no list of nodes', async (t) => {
+t.test('a join and its session do not make the leader iterate over all nodes', async (t) => {
   const cluster = new SmallCluster()
   cluster.startWorker('first')
   cluster.advance(100)
@@ -36,7 +36,7 @@ t.test('a join and its session make the leader walk no list of nodes', async (t)
 })
 
 t.test(
-  'a service on all of many nodes is looked at once for those that join together',
+  'a global service in a large cluster is reconciled once for nodes that join together',
   async (t) => {
     const cluster = new SmallCluster()
     for (let at = 0; at < 100; at++) cluster.startWorker(`old${at}`)
@@ -55,7 +55,7 @@ t.test(
   },
 )
 
-t.test('all who come to a new leader are sent one reading of the published ports', async (t) => {
+t.test('a new leader reads the published ports once for all sessions', async (t) => {
   const cluster = new SmallCluster()
   const task = { container: { image: 'good' }, networks: [], forceUpdate: 0 }
   const spec = { name: 'web', labels: {}, mode: { type: 'replicated', replicas: 0 }, task } as const
@@ -78,7 +78,7 @@ t.test('all who come to a new leader are sent one reading of the published ports
   t.equal(readsWith(2), readsWith(20))
 })
 
-t.test('a new session has no other grace computed than its own', async (t) => {
+t.test('a new session does not recompute the grace periods of other nodes', async (t) => {
   const lookedAt = (count: number): number => {
     let graces = 0
     const graceHeartbeats = (): number => {
@@ -97,58 +97,61 @@ t.test('a new session has no other grace computed than its own', async (t) => {
   t.equal(lookedAt(100), lookedAt(1))
 })
 
-t.test('nodes come, change and go: each knows of the others what a new table says', async (t) => {
-  const cluster = new SmallCluster()
-  const ipam = { driver: { name: 'default', options: {} }, configs: [] }
-  const flags = { ipv6: false, internal: false, attachable: true, ingress: false }
-  const networks = ['a', 'b', 'c'].map((name) => {
-    const spec = { name, labels: {}, driver: { name: 'overlay', options: {} }, ...flags, ipam }
-    return asId<NetworkId>(cluster.submit({ type: 'network.create', spec }).id)
-  })
-  const [manager] = cluster.view.all('node') as [Node]
-  const store = new Store()
-  store.restore(1, [...cluster.view.all('cluster'), ...cluster.view.all('network')])
-  const table = new OverlayTable(store.committed)
-  const known = new Map<NodeId, OverlayState>()
-  const random = numberedRandom(3)
-  const draw = (count: number): number => random.uint32() % count
-  const drawEntry = (): readonly Change[] => {
-    const [nodeId, id] = [asId<NodeId>(`n${draw(8)}`), `a${draw(10)}`]
-    const spec = { ...manager.spec, role: draw(5) === 0 ? 'manager' : 'worker' } as const
-    const status = { state: draw(4) === 0 ? 'down' : 'ready', address: '10.0.0.9' } as const
-    const place = { networkId: networks[draw(3)], addresses: [`10.9.0.${draw(200)}/24`] }
-    const attachment = { kind: 'attachment', id, nodeId, ...place, aliases: [], name: id }
-    const put = { type: 'put', object: { ...manager, id: nodeId, spec, status } } as const
-    const own = store.committed.all('attachment').filter((each) => each.nodeId === nodeId)
-    const entries: readonly (readonly Change[])[] = [
-      [put],
-      [
-        ...(store.committed.get('node', nodeId) === undefined ? [put] : []),
-        { type: 'put', object: attachment as unknown as Attachment },
-      ],
-      [{ type: 'remove', kind: 'attachment', id }],
-      [...own, put.object].map(({ kind, id }) => ({ type: 'remove', kind, id })),
-    ]
-    return entries[draw(7) % 4] ?? []
-  }
-  let told = 0
-  for (let index = 0; index < 1_000; index++) {
-    const apply = () => store.apply(store.appliedIndex + 1, drawEntry())
-    const changes = table.take(Array.from({ length: 1 + draw(3) }, apply).flat())
-    const fresh = new OverlayTable(store.committed)
-    for (const id of known.keys())
-      if (store.committed.get('node', id) === undefined) known.delete(id)
-    for (const { id } of store.committed.all('node')) {
-      const [had, change] = [known.get(id), changes.get(id)]
-      if (had === undefined) known.set(id, applyOverlay(emptyOverlay, table.open(id), true))
-      else if (change !== undefined) known.set(id, applyOverlay(had, change, false))
-      told += change?.nodes.length ?? 0
-      const [is, want] = [
-        known.get(id)?.nodes,
-        applyOverlay(emptyOverlay, fresh.open(id), true).nodes,
+t.test(
+  'incremental updates match a new overlay table as nodes are added, changed and removed',
+  async (t) => {
+    const cluster = new SmallCluster()
+    const ipam = { driver: { name: 'default', options: {} }, configs: [] }
+    const flags = { ipv6: false, internal: false, attachable: true, ingress: false }
+    const networks = ['a', 'b', 'c'].map((name) => {
+      const spec = { name, labels: {}, driver: { name: 'overlay', options: {} }, ...flags, ipam }
+      return asId<NetworkId>(cluster.submit({ type: 'network.create', spec }).id)
+    })
+    const [manager] = cluster.view.all('node') as [Node]
+    const store = new Store()
+    store.restore(1, [...cluster.view.all('cluster'), ...cluster.view.all('network')])
+    const table = new OverlayTable(store.committed)
+    const known = new Map<NodeId, OverlayState>()
+    const random = numberedRandom(3)
+    const draw = (count: number): number => random.uint32() % count
+    const drawEntry = (): readonly Change[] => {
+      const [nodeId, id] = [asId<NodeId>(`n${draw(8)}`), `a${draw(10)}`]
+      const spec = { ...manager.spec, role: draw(5) === 0 ? 'manager' : 'worker' } as const
+      const status = { state: draw(4) === 0 ? 'down' : 'ready', address: '10.0.0.9' } as const
+      const place = { networkId: networks[draw(3)], addresses: [`10.9.0.${draw(200)}/24`] }
+      const attachment = { kind: 'attachment', id, nodeId, ...place, aliases: [], name: id }
+      const put = { type: 'put', object: { ...manager, id: nodeId, spec, status } } as const
+      const own = store.committed.all('attachment').filter((each) => each.nodeId === nodeId)
+      const entries: readonly (readonly Change[])[] = [
+        [put],
+        [
+          ...(store.committed.get('node', nodeId) === undefined ? [put] : []),
+          { type: 'put', object: attachment as unknown as Attachment },
+        ],
+        [{ type: 'remove', kind: 'attachment', id }],
+        [...own, put.object].map(({ kind, id }) => ({ type: 'remove', kind, id })),
       ]
-      if (!isDeepStrictEqual(is, want)) t.same(is, want, `${id} after step ${index}`)
+      return entries[draw(7) % 4] ?? []
     }
-  }
-  t.ok(told > 500, `${told} nodes were told of`)
-})
+    let told = 0
+    for (let index = 0; index < 1_000; index++) {
+      const apply = () => store.apply(store.appliedIndex + 1, drawEntry())
+      const changes = table.take(Array.from({ length: 1 + draw(3) }, apply).flat())
+      const fresh = new OverlayTable(store.committed)
+      for (const id of known.keys())
+        if (store.committed.get('node', id) === undefined) known.delete(id)
+      for (const { id } of store.committed.all('node')) {
+        const [had, change] = [known.get(id), changes.get(id)]
+        if (had === undefined) known.set(id, applyOverlay(emptyOverlay, table.open(id), true))
+        else if (change !== undefined) known.set(id, applyOverlay(had, change, false))
+        told += change?.nodes.length ?? 0
+        const [is, want] = [
+          known.get(id)?.nodes,
+          applyOverlay(emptyOverlay, fresh.open(id), true).nodes,
+        ]
+        if (!isDeepStrictEqual(is, want)) t.same(is, want, `${id} after step ${index}`)
+      }
+    }
+    t.ok(told > 500, `${told} node updates were sent`)
+  },
+)

@@ -49,21 +49,24 @@ function places(cluster: SmallCluster, hostname: string): readonly string[] | un
     .sort()
 }
 
-t.test('every node has the port, its own tasks by address, the others by their node', async (t) => {
-  const cluster = start()
-  create(cluster, 2)
-  const all = ['n1', 'n2', 'n3'].map((node) => places(cluster, node))
-  for (const list of all) t.equal(list?.length, 2)
-  t.equal(all.filter((list) => list?.includes('here')).length, 2, 'one node has none of its own')
-})
+t.test(
+  'every node opens the port, reaching local tasks by address and remote tasks through their node',
+  async (t) => {
+    const cluster = start()
+    create(cluster, 2)
+    const all = ['n1', 'n2', 'n3'].map((node) => places(cluster, node))
+    for (const list of all) t.equal(list?.length, 2)
+    t.equal(all.filter((list) => list?.includes('here')).length, 2, 'one node has no local task')
+  },
+)
 
-t.test('a node that is lost is taken out, and its port too when it is unpublished', async (t) => {
+t.test('a lost node is removed from the backends, and an unpublished port is closed', async (t) => {
   const cluster = start()
   const id = create(cluster, 3)
   t.same(places(cluster, 'n1'), ['here', 'n2', 'n3'])
   cluster.cut('n3')
   cluster.advance(4_500)
-  t.notOk(places(cluster, 'n1')?.includes('n3'), 'nobody is sent to it')
+  t.notOk(places(cluster, 'n1')?.includes('n3'), 'no connection is sent to the lost node')
   cluster.repair('n3')
   cluster.advance(10_000)
   const service = cluster.view.get('service', id)
@@ -73,19 +76,22 @@ t.test('a node that is lost is taken out, and its port too when it is unpublishe
   for (const node of ['n1', 'n2', 'n3']) t.equal(places(cluster, node), undefined)
 })
 
-t.test('a port stays open between two tasks, and closes with its service', async (t) => {
-  const cluster = start()
-  const id = create(cluster, 1)
-  const { version = 0 } = cluster.view.get('service', id) ?? {}
-  cluster.submit({ type: 'service.update', rollback: false, id, version, spec: spec(0) })
-  cluster.advance(20_000)
-  t.same(places(cluster, 'n2'), [], 'clients are held until there is one')
-  cluster.submit({ type: 'service.remove', id })
-  cluster.advance(1_000)
-  t.equal(places(cluster, 'n2'), undefined)
-})
+t.test(
+  'a port stays open while its service has no tasks, and closes when the service is removed',
+  async (t) => {
+    const cluster = start()
+    const id = create(cluster, 1)
+    const { version = 0 } = cluster.view.get('service', id) ?? {}
+    cluster.submit({ type: 'service.update', rollback: false, id, version, spec: spec(0) })
+    cluster.advance(20_000)
+    t.same(places(cluster, 'n2'), [], 'clients wait until there is a task')
+    cluster.submit({ type: 'service.remove', id })
+    cluster.advance(1_000)
+    t.equal(places(cluster, 'n2'), undefined)
+  },
+)
 
-t.test('a node that starts without a manager knows the ports that it knew', async (t) => {
+t.test('a node stores its published ports so that it can start without a manager', async (t) => {
   const cluster = start()
   create(cluster, 3)
   const { memory } = cluster.worker('n2')
@@ -93,24 +99,27 @@ t.test('a node that starts without a manager knows the ports that it knew', asyn
   t.equal(memory.mesh.services[0]?.tasks.length, 3)
 })
 
-t.test('what the labels wish reaches every node, and an update of them changes it', async (t) => {
-  const cluster = start()
-  const wish = (text: string): ServiceSpec => ({
-    ...spec(2),
-    labels: { 'skep.ingress.prefer': text },
-  })
-  const made = cluster.submit({ type: 'service.create', spec: wish('local') })
-  const id = made.id as ServiceId
-  cluster.advance(10_000)
-  const policies = (): readonly unknown[] =>
-    ['n1', 'n2', 'n3'].map((node) => cluster.worker(node).rows[0]?.policy)
-  t.same(policies(), Array(3).fill({ ...defaultIngressPolicy, prefer: 'local' }))
-  const { version = 0 } = cluster.view.get('service', id) ?? {}
-  cluster.submit({ type: 'service.update', rollback: false, id, version, spec: wish('even') })
-  cluster.advance(1_000)
-  t.same(policies(), Array(3).fill(defaultIngressPolicy))
-  t.throws(() => cluster.submit({ type: 'service.create', spec: { ...wish('x'), name: 'b' } }), {
-    code: 'invalid-argument',
-    message: 'label skep.ingress.prefer=x: invalid value, give even or local',
-  })
-})
+t.test(
+  'the ingress policy in the labels reaches every node and changes with the labels',
+  async (t) => {
+    const cluster = start()
+    const wish = (text: string): ServiceSpec => ({
+      ...spec(2),
+      labels: { 'skep.ingress.prefer': text },
+    })
+    const made = cluster.submit({ type: 'service.create', spec: wish('local') })
+    const id = made.id as ServiceId
+    cluster.advance(10_000)
+    const policies = (): readonly unknown[] =>
+      ['n1', 'n2', 'n3'].map((node) => cluster.worker(node).rows[0]?.policy)
+    t.same(policies(), Array(3).fill({ ...defaultIngressPolicy, prefer: 'local' }))
+    const { version = 0 } = cluster.view.get('service', id) ?? {}
+    cluster.submit({ type: 'service.update', rollback: false, id, version, spec: wish('even') })
+    cluster.advance(1_000)
+    t.same(policies(), Array(3).fill(defaultIngressPolicy))
+    t.throws(() => cluster.submit({ type: 'service.create', spec: { ...wish('x'), name: 'b' } }), {
+      code: 'invalid-argument',
+      message: 'label skep.ingress.prefer=x: invalid value, give even or local',
+    })
+  },
+)

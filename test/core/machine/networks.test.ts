@@ -93,7 +93,7 @@ function checkTold(t: Test, cluster: SmallCluster, hostnames: readonly string[])
   for (const hostname of hostnames) {
     const { id, overlay } = cluster.worker(hostname)
     const whole = applyOverlay(emptyOverlay, table.open(id), true)
-    t.same(sorted(overlay), sorted(whole), `${hostname} knows what it must`)
+    t.same(sorted(overlay), sorted(whole), `${hostname} has the expected overlay state`)
   }
 }
 
@@ -113,94 +113,118 @@ function sorted(state: typeof emptyOverlay): unknown {
   }
 }
 
-t.test('a service gets a VIP, its tasks addresses, and nodes hear of each other', async (t) => {
-  const cluster = new SmallCluster()
-  cluster.startWorker('n2')
-  cluster.startWorker('n3')
-  const net = makeNetwork(cluster, 'uber-net')
-  const network = cluster.view.get('network', net)
-  t.same(network?.ipam, [{ subnet: '10.0.1.0/24', gateway: '10.0.1.1' }])
-  t.equal(network?.vni, 4097)
-  const web = makeService(cluster, serviceSpec('web', [net], { replicas: 2 }))
-  t.same(serviceOf(cluster, web).endpoint.virtualIps, [{ networkId: net, address: '10.0.1.2/24' }])
-  cluster.advance(1_000)
-  t.same(addresses(tasks(cluster, web)), ['10.0.1.3/24', '10.0.1.4/24'])
-  const on = tasks(cluster, web).map(({ nodeId }) => String(nodeId))
-  for (const hostname of on) {
-    const { overlay } = cluster.worker(hostname)
-    const state = overlay.networks.get(net)
-    t.match(state?.network, { name: 'uber-net', vni: 4097, isInternal: false })
-    t.same(
-      [...(state?.endpoints.values() ?? [])].map(({ addresses: [ip], mac, isServing }) => [
-        ip,
-        mac,
-        isServing,
-      ]),
-      [
-        ['10.0.1.3', '02:42:0a:00:01:03', true],
-        ['10.0.1.4', '02:42:0a:00:01:04', true],
-      ],
+t.test(
+  'a service gets a VIP, its tasks get addresses, and its nodes learn about each other',
+  async (t) => {
+    const cluster = new SmallCluster()
+    cluster.startWorker('n2')
+    cluster.startWorker('n3')
+    const net = makeNetwork(cluster, 'uber-net')
+    const network = cluster.view.get('network', net)
+    t.same(network?.ipam, [{ subnet: '10.0.1.0/24', gateway: '10.0.1.1' }])
+    t.equal(network?.vni, 4097)
+    const web = makeService(cluster, serviceSpec('web', [net], { replicas: 2 }))
+    t.same(serviceOf(cluster, web).endpoint.virtualIps, [
+      { networkId: net, address: '10.0.1.2/24' },
+    ])
+    cluster.advance(1_000)
+    t.same(addresses(tasks(cluster, web)), ['10.0.1.3/24', '10.0.1.4/24'])
+    const on = tasks(cluster, web).map(({ nodeId }) => String(nodeId))
+    for (const hostname of on) {
+      const { overlay } = cluster.worker(hostname)
+      const state = overlay.networks.get(net)
+      t.match(state?.network, { name: 'uber-net', vni: 4097, isInternal: false })
+      t.same(
+        [...(state?.endpoints.values() ?? [])].map(({ addresses: [ip], mac, isServing }) => [
+          ip,
+          mac,
+          isServing,
+        ]),
+        [
+          ['10.0.1.3', '02:42:0a:00:01:03', true],
+          ['10.0.1.4', '02:42:0a:00:01:04', true],
+        ],
+      )
+      t.same(
+        [...(state?.services.values() ?? [])],
+        [{ id: web, name: 'web', aliases: [], vips: ['10.0.1.2'] }],
+      )
+    }
+    checkTold(t, cluster, ['n1', 'n2', 'n3'])
+    const idle = ['n1', 'n2', 'n3'].find((each) => !on.includes(each)) ?? ''
+    t.equal(
+      cluster.worker(idle).overlay.networks.size,
+      0,
+      'a node without a task on the network does not receive the network',
     )
-    t.same(
-      [...(state?.services.values() ?? [])],
-      [{ id: web, name: 'web', aliases: [], vips: ['10.0.1.2'] }],
+    const { spec } = serviceOf(cluster, web)
+    update(cluster, web, { ...spec, labels: { 'skep.dns': 'all' } })
+    cluster.advance(1_000)
+    for (const hostname of on) {
+      const service = cluster.worker(hostname).overlay.networks.get(net)?.services.get(web)
+      t.equal(service?.isNamingAll, true, 'a label that is added later also reaches the node')
+    }
+    cluster.submit({ type: 'service.remove', id: web })
+    cluster.advance(2_000)
+    for (const hostname of on) t.equal(cluster.worker(hostname).overlay.networks.size, 0)
+    checkTold(t, cluster, ['n1', 'n2', 'n3'])
+  },
+)
+
+t.test(
+  'subnet allocation skips conflicting routes, and names them when the pool is exhausted',
+  async (t) => {
+    const cluster = new SmallCluster()
+    cluster.startWorker('n1', {
+      network: {
+        ...plainNetwork,
+        routes: [
+          { destination: '10.0.0.0/15', interface: 'lan0' },
+          { destination: '10.2.1.0/24', interface: 'sk-abcdefghij' },
+          { destination: '128.0.0.0/1', interface: 'vpn0' },
+        ],
+      },
+    })
+    const first = makeNetwork(cluster, 'first')
+    t.equal(cluster.view.get('network', first)?.ipam[0]?.subnet, '10.2.0.0/24')
+    const second = makeNetwork(cluster, 'second')
+    t.equal(
+      cluster.view.get('network', second)?.ipam[0]?.subnet,
+      '10.2.1.0/24',
+      "the route of Skep's own bridge is not a conflict",
     )
-  }
-  checkTold(t, cluster, ['n1', 'n2', 'n3'])
-  const idle = ['n1', 'n2', 'n3'].find((each) => !on.includes(each)) ?? ''
-  t.equal(cluster.worker(idle).overlay.networks.size, 0, 'who is not on it knows nothing of it')
-  const { spec } = serviceOf(cluster, web)
-  update(cluster, web, { ...spec, labels: { 'skep.dns': 'all' } })
-  cluster.advance(1_000)
-  for (const hostname of on) {
-    const service = cluster.worker(hostname).overlay.networks.get(net)?.services.get(web)
-    t.equal(service?.isNamingAll, true, 'a label that comes later is heard of, too')
-  }
-  cluster.submit({ type: 'service.remove', id: web })
-  cluster.advance(2_000)
-  for (const hostname of on) t.equal(cluster.worker(hostname).overlay.networks.size, 0)
-  checkTold(t, cluster, ['n1', 'n2', 'n3'])
-})
+    cluster.submit({ type: 'network.remove', id: first })
+    const third = makeNetwork(cluster, 'third')
+    t.equal(
+      cluster.view.get('network', third)?.ipam[0]?.subnet,
+      '10.2.2.0/24',
+      'a freed subnet is not reused immediately',
+    )
+    t.throws(() => makeNetwork(cluster, 'x', subnets('10.1.0.0/16')), {
+      message:
+        'Pool overlaps with other one on this address space: 10.1.0.0/16 of network x overlaps route 10.0.0.0/15 on lan0 of node n1; choose another --subnet',
+    })
+    cluster.startWorker('n1', {
+      network: { ...plainNetwork, routes: [{ destination: '10.0.0.0/8', interface: 'wg0' }] },
+    })
+    t.throws(() => makeNetwork(cluster, 'x'), {
+      code: 'resource-exhausted',
+      message: /no \/24 of 10.0.0.0\/8 is free.*route 10.0.0.0\/8 on wg0 of node n1.*--subnet/,
+    })
+    makeNetwork(cluster, 'far', subnets('192.168.7.0/24'))
+  },
+)
 
-t.test('pools: what is in the way is passed over, and named when nothing is left', async (t) => {
-  const cluster = new SmallCluster()
-  cluster.startWorker('n1', {
-    network: {
-      ...plainNetwork,
-      routes: [
-        { destination: '10.0.0.0/15', interface: 'lan0' },
-        { destination: '10.2.1.0/24', interface: 'sk-abcdefghij' },
-        { destination: '128.0.0.0/1', interface: 'vpn0' },
-      ],
-    },
-  })
-  const first = makeNetwork(cluster, 'first')
-  t.equal(cluster.view.get('network', first)?.ipam[0]?.subnet, '10.2.0.0/24')
-  const second = makeNetwork(cluster, 'second')
-  t.equal(cluster.view.get('network', second)?.ipam[0]?.subnet, '10.2.1.0/24', 'our own bridge')
-  cluster.submit({ type: 'network.remove', id: first })
-  const third = makeNetwork(cluster, 'third')
-  t.equal(cluster.view.get('network', third)?.ipam[0]?.subnet, '10.2.2.0/24', 'what was used rests')
-  t.throws(() => makeNetwork(cluster, 'x', subnets('10.1.0.0/16')), {
-    message:
-      'Pool overlaps with other one on this address space: 10.1.0.0/16 of network x overlaps route 10.0.0.0/15 on lan0 of node n1; choose another --subnet',
-  })
-  cluster.startWorker('n1', {
-    network: { ...plainNetwork, routes: [{ destination: '10.0.0.0/8', interface: 'wg0' }] },
-  })
-  t.throws(() => makeNetwork(cluster, 'x'), {
-    code: 'resource-exhausted',
-    message: /no \/24 of 10.0.0.0\/8 is free.*route 10.0.0.0\/8 on wg0 of node n1.*--subnet/,
-  })
-  makeNetwork(cluster, 'far', subnets('192.168.7.0/24'))
-})
-
-t.test('routes of a worker keep networks off itself, and off nobody else', async (t) => {
+t.test("a worker's conflicting routes keep a network off that worker only", async (t) => {
   const cluster = new SmallCluster()
   const lan = { destination: '10.0.0.0/9', interface: 'lan0' }
   cluster.startWorker('n2', { network: { ...plainNetwork, routes: [lan] } })
   const first = makeNetwork(cluster, 'first')
-  t.equal(cluster.view.get('network', first)?.ipam[0]?.subnet, '10.128.0.0/24', 'gone round')
+  t.equal(
+    cluster.view.get('network', first)?.ipam[0]?.subnet,
+    '10.128.0.0/24',
+    'the allocator avoids the route',
+  )
   const all = ['10.0.0.0/9', '10.128.0.0/9', '172.16.0.0/12', '192.168.0.0/16', 'fd00::/8']
   const routes = all.map((destination) => ({ destination, interface: 'lan0' }))
   cluster.startWorker('n2', { network: { ...plainNetwork, routes } })
@@ -222,7 +246,7 @@ t.test('routes of a worker keep networks off itself, and off nobody else', async
   )
 })
 
-t.test('IPv6: a network of the cluster has its own part of fd00::/8', async (t) => {
+t.test('an IPv6 network gets its own subnet of fd00::/8', async (t) => {
   const cluster = new SmallCluster()
   const net = makeNetwork(cluster, 'six', { ipv6: true })
   const [, six] = cluster.view.get('network', net)?.ipam ?? []
@@ -241,7 +265,7 @@ t.test('IPv6: a network of the cluster has its own part of fd00::/8', async (t) 
   )
 })
 
-t.test('a subnet that is full says so in service ps, and goes on when there is room', async (t) => {
+t.test('tasks report a full subnet, and start when addresses become free', async (t) => {
   const cluster = new SmallCluster()
   const net = makeNetwork(cluster, 'tiny', subnets('10.9.0.0/29'))
   const web = makeService(cluster, serviceSpec('web', [net], { replicas: 6 }))
@@ -260,40 +284,43 @@ t.test('a subnet that is full says so in service ps, and goes on when there is r
   )
 })
 
-t.test('a node in whose way a network is does not get it, and its tasks say why', async (t) => {
-  const cluster = new SmallCluster()
-  cluster.startWorker('n2')
-  const net = makeNetwork(cluster, 'uber-net')
-  const web = makeService(cluster, serviceSpec('web', [net], { replicas: 2 }))
-  cluster.advance(1_000)
-  t.same(
-    living(cluster, web)
-      .map(({ nodeId }) => String(nodeId))
-      .sort(),
-    ['n1', 'n2'],
-  )
-  const routes = [{ destination: '10.0.0.0/22', interface: 'eth0' }]
-  cluster.startWorker('n2', { network: { ...plainNetwork, routes } })
-  cluster.advance(5_000)
-  t.same(
-    living(cluster, web).map(({ nodeId, status }) => [String(nodeId), status.state]),
-    [
-      ['n1', 'running'],
-      ['n1', 'running'],
-    ],
-    'its tasks went elsewhere',
-  )
-  t.equal(cluster.worker('n2').overlay.networks.size, 0)
-  cluster.startWorker('n1', { network: { ...plainNetwork, missing: ['no /dev/net/tun: x'] } })
-  cluster.advance(5_000)
-  const errors = living(cluster, web).map(({ status }) => status.error)
-  t.match(errors[0], /^no suitable node \(network not possible on 2 nodes\): /)
-  t.match(errors[0], /node n1 can have no overlay network: no \/dev\/net\/tun: x/)
-  t.match(errors[0], /network uber-net overlaps 10.0.0.0\/22 on eth0 of node n2/)
-})
+t.test(
+  'a node with a conflicting route does not get the network, and pending tasks report the reason',
+  async (t) => {
+    const cluster = new SmallCluster()
+    cluster.startWorker('n2')
+    const net = makeNetwork(cluster, 'uber-net')
+    const web = makeService(cluster, serviceSpec('web', [net], { replicas: 2 }))
+    cluster.advance(1_000)
+    t.same(
+      living(cluster, web)
+        .map(({ nodeId }) => String(nodeId))
+        .sort(),
+      ['n1', 'n2'],
+    )
+    const routes = [{ destination: '10.0.0.0/22', interface: 'eth0' }]
+    cluster.startWorker('n2', { network: { ...plainNetwork, routes } })
+    cluster.advance(5_000)
+    t.same(
+      living(cluster, web).map(({ nodeId, status }) => [String(nodeId), status.state]),
+      [
+        ['n1', 'running'],
+        ['n1', 'running'],
+      ],
+      'the tasks moved to another node',
+    )
+    t.equal(cluster.worker('n2').overlay.networks.size, 0)
+    cluster.startWorker('n1', { network: { ...plainNetwork, missing: ['no /dev/net/tun: x'] } })
+    cluster.advance(5_000)
+    const errors = living(cluster, web).map(({ status }) => status.error)
+    t.match(errors[0], /^no suitable node \(network not possible on 2 nodes\): /)
+    t.match(errors[0], /node n1 can have no overlay network: no \/dev\/net\/tun: x/)
+    t.match(errors[0], /network uber-net overlaps 10.0.0.0\/22 on eth0 of node n2/)
+  },
+)
 
 t.test(
-  'networks of a service come and go as it is updated; a VIP stays as long as it',
+  "an update adds and removes a service's networks, and a VIP is kept while its network is in use",
   async (t) => {
     const cluster = new SmallCluster()
     const [one, two] = [makeNetwork(cluster, 'one'), makeNetwork(cluster, 'two')]
@@ -307,7 +334,7 @@ t.test(
     t.same(vips(), ['10.0.1.2/24', '10.0.2.2/24'])
     t.equal(living(cluster, web)[0]?.networks.length, 2)
     update(cluster, web, serviceSpec('web', [two]))
-    t.same(vips(), ['10.0.1.2/24', '10.0.2.2/24'], 'its task is still there')
+    t.same(vips(), ['10.0.1.2/24', '10.0.2.2/24'], 'the old task still uses the network')
     cluster.advance(10_000)
     t.same(vips(), ['10.0.2.2/24'])
     t.throws(() => cluster.submit({ type: 'network.remove', id: two }), {
@@ -322,7 +349,7 @@ t.test(
   },
 )
 
-t.test("an address of a node that is lost is nobody else's until it is back", async (t) => {
+t.test('the addresses of a lost node are not reused until the node returns', async (t) => {
   const cluster = new SmallCluster()
   cluster.startWorker('n2')
   const net = makeNetwork(cluster, 'small', subnets('10.9.0.0/28'))
@@ -332,10 +359,14 @@ t.test("an address of a node that is lost is nobody else's until it is back", as
   cluster.cut('n2')
   cluster.advance(10_000)
   const state = cluster.worker('n1').overlay.networks.get(net)
-  t.equal(state?.endpoints.has(lost?.id ?? ''), false, "a dead node's tasks leave at once")
+  t.equal(
+    state?.endpoints.has(lost?.id ?? ''),
+    false,
+    "a lost node's endpoints are removed immediately",
+  )
   cluster.submit({ type: 'service.remove', id: web })
   cluster.advance(10_000)
-  t.ok(cluster.view.get('task', lost?.id ?? ''), 'the task is remembered for its addresses')
+  t.ok(cluster.view.get('task', lost?.id ?? ''), 'the task is kept to reserve its addresses')
   // The 14 host addresses are used by the gateway, the lost task, the VIP and 11 tasks.
   const full = makeService(cluster, serviceSpec('full', [net], { replicas: 12 }))
   cluster.advance(2_000)
@@ -345,11 +376,11 @@ t.test("an address of a node that is lost is nobody else's until it is back", as
   cluster.repair('n2')
   cluster.advance(5_000)
   t.equal(cluster.view.get('task', lost?.id ?? ''), undefined)
-  t.equal(addresses(living(cluster, full)).length, 12, 'it is back, and its address free')
+  t.equal(addresses(living(cluster, full)).length, 12, 'the address is free after the node returns')
   checkTold(t, cluster, ['n1', 'n2'])
 })
 
-t.test('what ran on a node that was removed is gone, and its addresses are free', async (t) => {
+t.test('removing a node removes its tasks and frees their addresses', async (t) => {
   const cluster = new SmallCluster()
   cluster.startWorker('n2')
   const net = makeNetwork(cluster, 'small', subnets('10.9.0.0/29'))
@@ -359,7 +390,7 @@ t.test('what ran on a node that was removed is gone, and its addresses are free'
   cluster.cut('n2')
   cluster.submit({ type: 'service.remove', id: web })
   cluster.advance(10_000)
-  t.equal(tasks(cluster, web).length, 2, 'nobody knows what became of them')
+  t.equal(tasks(cluster, web).length, 2, 'the state of the lost tasks is unknown')
   cluster.submit({ type: 'node.remove', id: asId<NodeId>('n2'), force: true })
   cluster.advance(100)
   t.equal(tasks(cluster, web).length, 0)
@@ -377,12 +408,12 @@ t.test('what ran on a node that was removed is gone, and its addresses are free'
   t.same(
     living(cluster, more).map(({ nodeId, status }) => `${nodeId} ${status.state}`),
     Array(6).fill('n1 running'),
-    'one that was Ready is replaced at once',
+    'the tasks of a node that was Ready are replaced immediately',
   )
   for (const { id } of lost) t.equal(cluster.view.get('task', id)?.status.state, 'orphaned')
 })
 
-t.test('tasks that an older manager has left behind with their node are reaped', async (t) => {
+t.test('tasks of a removed node that an older manager left behind are deleted', async (t) => {
   const store = new Store()
   const draft = store.draft({ index: 1, nowMs: 1_000 })
   const [serviceId, networkId] = [asId<ServiceId>('gone'), asId<NetworkId>('net')]
@@ -406,7 +437,7 @@ t.test('tasks that an older manager has left behind with their node are reaped',
 })
 
 t.test(
-  'plain containers get addresses on attachable networks, until they or their node go',
+  'standalone containers keep addresses on attachable networks until they or their node are removed',
   async (t) => {
     const cluster = new SmallCluster()
     cluster.startWorker('n2')
@@ -427,7 +458,7 @@ t.test(
       message: 'network closed not manually attachable',
     })
     const id = attach('n2', net)
-    t.equal(attach('n2', net), id, 'asked again it is the same')
+    t.equal(attach('n2', net), id, 'a repeated request returns the same attachment')
     t.throws(() => attach('n1', net, ['10.0.1.2']), {
       code: 'conflict',
       message: 'Address already in use',
@@ -455,24 +486,25 @@ t.test(
     t.equal(cluster.view.get('attachment', id), undefined)
     const state = cluster.worker('n1').overlay
     t.equal(state.networks.get(net)?.endpoints.size, 1)
-    t.equal(state.nodes.has(asId<NodeId>('n2')), false, 'a node that was removed is known no more')
+    t.equal(
+      state.nodes.has(asId<NodeId>('n2')),
+      false,
+      'the removed node is no longer in the overlay state',
+    )
   },
 )
 
-t.test(
-  'driver options that a service gives for a network are named as without effect',
-  async (t) => {
-    const cluster = new SmallCluster()
-    const target = makeNetwork(cluster, 'net1')
-    const wanted = serviceSpec('web', [])
-    const networks = [{ target, driverOptions: { a: '1', b: '2' } }]
-    const spec = { ...wanted, task: { ...wanted.task, networks } }
-    const { warnings } = cluster.submit({ type: 'service.create', spec })
-    t.same(warnings, ['driver options of network net1 have no effect: a, b'])
-  },
-)
+t.test("a service's network driver options cause a warning that they have no effect", async (t) => {
+  const cluster = new SmallCluster()
+  const target = makeNetwork(cluster, 'net1')
+  const wanted = serviceSpec('web', [])
+  const networks = [{ target, driverOptions: { a: '1', b: '2' } }]
+  const spec = { ...wanted, task: { ...wanted.task, networks } }
+  const { warnings } = cluster.submit({ type: 'service.create', spec })
+  t.same(warnings, ['driver options of network net1 have no effect: a, b'])
+})
 
-t.test('a node with an address for overlay traffic is known by that one alone', async (t) => {
+t.test('other nodes receive only the data path address of a node that has one', async (t) => {
   const cluster = new SmallCluster()
   const addresses = ['192.168.0.2', '10.9.0.2']
   const network = { ...plainNetwork, addresses, dataPathAddress: '10.9.0.2' }

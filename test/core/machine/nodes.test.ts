@@ -56,29 +56,35 @@ function setAvailability(
 
 const replicated = (replicas: number): ServiceMode => ({ type: 'replicated', replicas })
 
-t.test('a global service has one task on each node, also on one that joins later', async (t) => {
-  const made = cluster('n2')
-  const id = create(made, { type: 'global' })
-  made.advance(1_000)
-  t.same(running(made, id), { n1: 1, n2: 1 })
-  made.startWorker('n3')
-  made.advance(1_000)
-  t.same(running(made, id), { n1: 1, n2: 1, n3: 1 })
-})
+t.test(
+  'a global service has one task on each node, including a node that joins later',
+  async (t) => {
+    const made = cluster('n2')
+    const id = create(made, { type: 'global' })
+    made.advance(1_000)
+    t.same(running(made, id), { n1: 1, n2: 1 })
+    made.startWorker('n3')
+    made.advance(1_000)
+    t.same(running(made, id), { n1: 1, n2: 1, n3: 1 })
+  },
+)
 
-t.test('a global service leaves a drained node and comes back', async (t) => {
-  const made = cluster('n2')
-  const id = create(made, { type: 'global' })
-  made.advance(1_000)
-  setAvailability(made, 'n2', 'drain')
-  made.advance(2_000)
-  t.same(running(made, id), { n1: 1 })
-  setAvailability(made, 'n2', 'active')
-  made.advance(2_000)
-  t.same(running(made, id), { n1: 1, n2: 1 })
-})
+t.test(
+  'a global service leaves a drained node and returns when the node is active again',
+  async (t) => {
+    const made = cluster('n2')
+    const id = create(made, { type: 'global' })
+    made.advance(1_000)
+    setAvailability(made, 'n2', 'drain')
+    made.advance(2_000)
+    t.same(running(made, id), { n1: 1 })
+    setAvailability(made, 'n2', 'active')
+    made.advance(2_000)
+    t.same(running(made, id), { n1: 1, n2: 1 })
+  },
+)
 
-t.test('a global service keeps to its constraints', async (t) => {
+t.test('a global service respects its constraints', async (t) => {
   const made = cluster('n2')
   const id = create(made, { type: 'global' }, { placement: { constraints: ['node.hostname==n2'] } })
   made.advance(1_000)
@@ -100,14 +106,18 @@ t.test('a paused node keeps its tasks and gets no new ones', async (t) => {
   t.same(running(made, id), { n1: 5, n2: 1 })
 })
 
-t.test('the tasks of a node that falls silent are replaced after the grace', async (t) => {
+t.test('the tasks of an unreachable node are replaced after the grace period', async (t) => {
   const made = cluster('n2', 'n3', 'n4')
   const id = create(made, replicated(4))
   made.advance(1_000)
   t.same(running(made, id), { n1: 1, n2: 1, n3: 1, n4: 1 })
   made.cut('n2')
   made.advance(2_500)
-  t.equal(made.view.get('node', 'n2')?.status.state, 'ready', 'not before the grace is over')
+  t.equal(
+    made.view.get('node', 'n2')?.status.state,
+    'ready',
+    'the node is ready until the grace period expires',
+  )
   made.advance(2_000)
   t.equal(made.view.get('node', 'n2')?.status.state, 'down')
   const counts = running(made, id)
@@ -118,7 +128,7 @@ t.test('the tasks of a node that falls silent are replaced after the grace', asy
   )
 })
 
-t.test('a node that comes back stops the replaced copy and nothing else', async (t) => {
+t.test('a node that returns stops only the tasks that were replaced', async (t) => {
   const made = cluster('n2', 'n3', 'n4')
   const id = create(made, replicated(8))
   made.advance(1_000)
@@ -140,7 +150,7 @@ t.test('a node that comes back stops the replaced copy and nothing else', async 
   t.equal(made.worker('n3').startCount + made.worker('n4').startCount, before)
 })
 
-t.test('a node that is back before its tasks found another place keeps them', async (t) => {
+t.test('a node keeps its tasks if it returns before they are scheduled elsewhere', async (t) => {
   const made = cluster('n2', 'n3', 'n4')
   const placement = { constraints: ['node.hostname==n2'] }
   const id = create(made, replicated(2), { placement })
@@ -151,30 +161,33 @@ t.test('a node that is back before its tasks found another place keeps them', as
   made.repair('n2')
   made.advance(2_000)
   t.same(running(made, id), { n2: 2 })
-  t.equal(made.worker('n2').startCount, 2, 'none was started anew')
+  t.equal(made.worker('n2').startCount, 2, 'no task was restarted')
 })
 
-t.test('when many nodes fall silent together nothing is moved for a while', async (t) => {
-  const made = cluster('n2', 'n3', 'n4')
-  const id = create(made, replicated(4))
-  made.advance(1_000)
-  made.cut('n2')
-  made.cut('n3')
-  made.advance(6_000)
-  t.equal(made.view.get('node', 'n2')?.status.state, 'unknown')
-  t.equal(tasks(made, id).length, 4)
-  made.repair('n2')
-  made.repair('n3')
-  made.advance(20_000)
-  t.same(running(made, id), { n1: 1, n2: 1, n3: 1, n4: 1 })
-  made.cut('n2')
-  made.cut('n3')
-  made.advance(25_000)
-  t.equal(made.view.get('node', 'n3')?.status.state, 'down')
-  t.same(running(made, id), { n1: 2, n4: 2 })
-})
+t.test(
+  'tasks are moved only after a delay when many nodes become unreachable together',
+  async (t) => {
+    const made = cluster('n2', 'n3', 'n4')
+    const id = create(made, replicated(4))
+    made.advance(1_000)
+    made.cut('n2')
+    made.cut('n3')
+    made.advance(6_000)
+    t.equal(made.view.get('node', 'n2')?.status.state, 'unknown')
+    t.equal(tasks(made, id).length, 4)
+    made.repair('n2')
+    made.repair('n3')
+    made.advance(20_000)
+    t.same(running(made, id), { n1: 1, n2: 1, n3: 1, n4: 1 })
+    made.cut('n2')
+    made.cut('n3')
+    made.advance(25_000)
+    t.equal(made.view.get('node', 'n3')?.status.state, 'down')
+    t.same(running(made, id), { n1: 2, n4: 2 })
+  },
+)
 
-t.test('a node that was called down and was not is given a longer grace', async (t) => {
+t.test('a node that was wrongly marked as down gets a longer grace period', async (t) => {
   const made = cluster('n2', 'n3', 'n4', 'n5')
   made.cut('n2')
   made.advance(4_000)
@@ -219,7 +232,7 @@ t.test('a global service keeps no task of a node that was removed', async (t) =>
   )
 })
 
-t.test('the last manager is not demoted', async (t) => {
+t.test('the last manager cannot be demoted', async (t) => {
   const made = cluster('n2')
   const node = made.view.get('node', 'n1')
   if (node === undefined) throw new Error('no node')
@@ -231,7 +244,7 @@ t.test('the last manager is not demoted', async (t) => {
 })
 
 t.test(
-  'a node cut off restarts what crashes there, and nothing is moved when it is back',
+  'a disconnected node restarts crashed tasks, and no task is moved when it reconnects',
   async (t) => {
     const made = cluster('n2', 'n3', 'n4')
     const placement = { constraints: ['node.hostname==n2'] }
@@ -240,18 +253,18 @@ t.test(
     made.cut('n2')
     made.kill('web.1', 137)
     made.advance(3_000)
-    t.equal(made.worker('n2').startCount, 2, 'for a while a manager may still say what to do')
+    t.equal(made.worker('n2').startCount, 2, 'the node first waits for instructions from a manager')
     made.advance(4_000)
     t.equal(made.worker('n2').startCount, 3)
     made.repair('n2')
     made.advance(3_000)
     t.same(running(made, id), { n2: 2 })
     t.equal(made.worker('n2').startCount, 3)
-    t.equal(tasks(made, id).length, 2, 'the same tasks, no new ones')
+    t.equal(tasks(made, id).length, 2, 'no new task was created')
   },
 )
 
-t.test('a restart policy holds on a node cut off, too', async (t) => {
+t.test('the restart policy also applies on a disconnected node', async (t) => {
   const made = cluster('n2', 'n3', 'n4')
   const placement = { constraints: ['node.hostname==n2'] }
   create(made, replicated(1), { placement, restart: { condition: 'none' } })
@@ -262,7 +275,7 @@ t.test('a restart policy holds on a node cut off, too', async (t) => {
   t.equal(made.worker('n2').startCount, 1)
 })
 
-t.test('a service that wants no copy on a node cut off has none there', async (t) => {
+t.test('a service with on-disconnect=stop is stopped on a disconnected node', async (t) => {
   const made = cluster('n2', 'n3', 'n4')
   const spec: ServiceSpec = {
     name: 'one',
@@ -284,7 +297,7 @@ t.test('a service that wants no copy on a node cut off has none there', async (t
   )
 })
 
-t.test('a leased task never has two copies, however long its node is cut off', async (t) => {
+t.test('a leased task never has two copies, however long its node is disconnected', async (t) => {
   for (const cutMs of [1_000, 2_900, 3_100, 4_000, 6_000, 7_500, 20_000]) {
     const made = cluster('n2', 'n3', 'n4')
     const spec: ServiceSpec = {
@@ -312,16 +325,16 @@ t.test('a leased task never has two copies, however long its node is cut off', a
       }
       most = Math.max(most, ...slots.values())
     }
-    t.equal(most, 1, `cut for ${cutMs} ms`)
+    t.equal(most, 1, `disconnected for ${cutMs} ms`)
     t.equal(
       Object.values(running(made, id)).reduce((a, b) => a + b),
       4,
-      `all run again after ${cutMs} ms`,
+      `all tasks run again after a disconnection of ${cutMs} ms`,
     )
   }
 })
 
-t.test('a leased task is replaced when its node has had the time to stop it', async (t) => {
+t.test('a leased task is replaced only after its node has had time to stop it', async (t) => {
   const made = cluster('n2', 'n3', 'n4')
   const spec: ServiceSpec = {
     name: 'one',
@@ -343,7 +356,7 @@ t.test('a leased task is replaced when its node has had the time to stop it', as
   )
 })
 
-t.test('those that are lost together are given up in batches', async (t) => {
+t.test('nodes that are lost together are marked as down in batches', async (t) => {
   const lost = ['n2', 'n3', 'n4', 'n5', 'n6', 'n7']
   const made = cluster(...lost, 'n8', 'n9', 'n10')
   for (const hostname of lost) made.cut(hostname)
@@ -355,7 +368,7 @@ t.test('those that are lost together are given up in batches', async (t) => {
   t.same([...new Set(downs)], [0, 2, 4, 6])
 })
 
-t.test('the tasks of a node that left in good order are started elsewhere at once', async (t) => {
+t.test('the tasks of a node that left cleanly are started elsewhere immediately', async (t) => {
   const made = cluster('n2', 'n3', 'n4')
   const id = create(made, replicated(4))
   made.advance(1_000)
@@ -373,7 +386,7 @@ t.test('the tasks of a node that left in good order are started elsewhere at onc
   t.same(messages, ['node left', 'machine was shut down'])
 })
 
-t.test('on a metered link a node is given 20 s', async (t) => {
+t.test('a node on a metered link has a grace period of 20 s', async (t) => {
   const made = cluster('n2', 'n3', 'n4')
   const found = made.view.cluster()
   if (found === undefined) throw new Error('no cluster')
@@ -398,7 +411,7 @@ t.test('on a metered link a node is given 20 s', async (t) => {
   t.equal(made.view.get('node', 'n2')?.status.state, 'down')
 })
 
-t.test('sessions that open again write nothing where nothing is new', async (t) => {
+t.test('reopening a session does not write an unchanged node', async (t) => {
   const made = cluster('n2', 'n3')
   const before = ['n2', 'n3'].map((id) => made.view.get('node', id)?.version)
   for (const hostname of ['n2', 'n3']) made.startWorker(hostname)

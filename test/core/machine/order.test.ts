@@ -63,7 +63,7 @@ function sinceMs(cluster: SmallCluster, id: ServiceId): number {
 }
 
 t.test(
-  'a service starts when what it depends on is healthy, and says for what it waits',
+  'a service reports its dependency while waiting, and starts when the dependency is healthy',
   async (t) => {
     const cluster = open('n2')
     const web = create(cluster, named('web', 'good', { dependsOn: 'db:healthy' }))
@@ -81,7 +81,7 @@ t.test(
 )
 
 t.test(
-  'a new version waits for the job of this deployment, and the old one serves on',
+  'a new version waits for the job of the same deployment while the old version keeps serving',
   async (t) => {
     for (const order of ['stop-first', 'start-first'] as const) {
       const cluster = open('n2')
@@ -102,7 +102,7 @@ t.test(
 )
 
 t.test(
-  'a job that fails stops the update by name, and one that succeeds then lets it go on',
+  'a failed job pauses the update and is named, and a later success resumes the update',
   async (t) => {
     const cluster = open('n2')
     const task: TaskChange = { restart: { condition: 'none' } }
@@ -122,7 +122,7 @@ t.test(
     t.same(lines(cluster, web), ['good running', `good:2 ready ${why}`])
     cluster.kill('web.1', 137)
     cluster.advance(3_000)
-    t.same(lines(cluster, web)[0], 'good running', 'the old version is healed meanwhile')
+    t.same(lines(cluster, web)[0], 'good running', 'the old version is restarted in the meantime')
     update(cluster, migrate, job('done:1000'))
     cluster.advance(20_000)
     t.same(lines(cluster, web), ['good:2 running'])
@@ -130,7 +130,7 @@ t.test(
   },
 )
 
-t.test('a job waits for the new version of what is updated with it', async (t) => {
+t.test('a job waits for the new version of a dependency that is updated with it', async (t) => {
   const cluster = open('n2')
   const job = (image: string): ServiceSpec =>
     named('migrate', image, { mode: once, dependsOn: 'db:healthy' })
@@ -150,7 +150,7 @@ t.test('a job waits for the new version of what is updated with it', async (t) =
   t.equal(lines(cluster, migrate).at(-1), 'done:500 complete')
 })
 
-t.test('a node that reaches no manager keeps the order among its own tasks', async (t) => {
+t.test('a node without a manager starts its own tasks in dependency order', async (t) => {
   const cluster = open('n2')
   const task: TaskChange = { placement: { constraints: ['node.hostname==n2'] } }
   const web = create(cluster, named('web', 'good', { dependsOn: 'db:healthy', task }))
@@ -170,11 +170,11 @@ t.test('a node that reaches no manager keeps the order among its own tasks', asy
   t.same([isUp(db), isUp(web)], [true, false])
   cluster.advance(10_000)
   t.same([isUp(db), isUp(web)], [true, true])
-  t.equal(cluster.worker('n2').startCount, 4, 'each once')
+  t.equal(cluster.worker('n2').startCount, 4, 'each task was restarted once')
   t.ok(running(cluster, web).length === 1 && running(cluster, db).length === 1)
 })
 
-t.test('after a power cut all start in their order again', async (t) => {
+t.test('after a power failure, all services start in dependency order', async (t) => {
   for (const first of ['n1', 'n2'] as const) {
     const cluster = open('n2')
     const on = (name: string): TaskChange => ({
@@ -206,15 +206,45 @@ t.test('after a power cut all start in their order again', async (t) => {
   }
 })
 
-t.test('what need only have started, or is optional, is no reason to stay down', async (t) => {
+t.test('a plain or optional dependency does not block a service permanently', async (t) => {
   const optional = 'db:healthy:optional'
   const rows = [
-    { name: 'it starts first', dependsOn: 'db', db: 'well:5000', fromMs: 300, toMs: 1_000 },
-    { name: 'not for ever', dependsOn: 'db', db: 'slow:90000', fromMs: 59_000, toMs: 61_000 },
-    { name: 'it cannot start', dependsOn: 'db', db: 'broken', fromMs: 300, toMs: 20_000 },
-    { name: 'it comes', dependsOn: optional, db: 'well:5000', fromMs: 5_000, toMs: 6_000 },
-    { name: 'it fails', dependsOn: optional, db: 'sick', fromMs: 1_000, toMs: 20_000 },
-    { name: 'nobody has it', dependsOn: optional, fromMs: 0, toMs: 1_000 },
+    {
+      name: 'the dependency starts first',
+      dependsOn: 'db',
+      db: 'well:5000',
+      fromMs: 300,
+      toMs: 1_000,
+    },
+    {
+      name: 'the wait is limited',
+      dependsOn: 'db',
+      db: 'slow:90000',
+      fromMs: 59_000,
+      toMs: 61_000,
+    },
+    {
+      name: 'the dependency cannot start',
+      dependsOn: 'db',
+      db: 'broken',
+      fromMs: 300,
+      toMs: 20_000,
+    },
+    {
+      name: 'the optional dependency becomes healthy',
+      dependsOn: optional,
+      db: 'well:5000',
+      fromMs: 5_000,
+      toMs: 6_000,
+    },
+    {
+      name: 'the optional dependency fails',
+      dependsOn: optional,
+      db: 'sick',
+      fromMs: 1_000,
+      toMs: 20_000,
+    },
+    { name: 'the optional dependency does not exist', dependsOn: optional, fromMs: 0, toMs: 1_000 },
   ]
   for (const { name, dependsOn, db, fromMs, toMs } of rows) {
     const cluster = open('n2')
@@ -227,7 +257,7 @@ t.test('what need only have started, or is optional, is no reason to stay down',
   }
 })
 
-t.test('who is failing is told by name, and nobody is kept waiting without a word', async (t) => {
+t.test('a waiting service names the dependency that is failing or has no replicas', async (t) => {
   const none: ServiceMode = { type: 'replicated', replicas: 0 }
   const rows = [
     { given: named('db', 'sick'), why: /^waits for db to be healthy, which keeps failing: task: / },
@@ -242,7 +272,7 @@ t.test('who is failing is told by name, and nobody is kept waiting without a wor
     const web = create(cluster, named('web', 'good', { dependsOn: 'db:healthy' }))
     cluster.advance(60_000)
     const { state, message = '' } = service(cluster, web).updateStatus ?? {}
-    t.equal(state, 'paused', 'so that clients do not wait either')
+    t.equal(state, 'paused', 'the update is paused so that clients stop waiting')
     t.match(message.replace('update paused because it ', ''), why)
     t.match(lines(cluster, web)[0]?.replace('good ready ', ''), why)
     update(cluster, db, named('db', 'good'))
@@ -252,27 +282,30 @@ t.test('who is failing is told by name, and nobody is kept waiting without a wor
   }
 })
 
-t.test('a job with a schedule has to have run with its present spec', async (t) => {
-  const cluster = open('n2')
-  const spec = named('import', 'done:500', { mode: once })
-  const hourly = { ...spec, labels: { 'skep.schedule': '0 * * * *' } }
-  const job = create(cluster, hourly)
-  const why = (time: string): readonly string[] => [
-    `good ready waits for import to complete, which runs at 1970-01-01T${time}:00Z`,
-  ]
-  const web = create(cluster, named('web', 'good', { dependsOn: 'import:completed' }))
-  cluster.advance(5_000)
-  t.same(lines(cluster, web), why('01:00'))
-  cluster.advance(3_600_000)
-  t.same(lines(cluster, web), ['good running'])
-  update(cluster, job, { ...hourly, task: { ...spec.task, container: { image: 'done:600' } } })
-  const next = create(cluster, named('next', 'good', { dependsOn: 'import:completed' }))
-  cluster.advance(5_000)
-  t.same(lines(cluster, next), why('02:00'))
-})
+t.test(
+  'a scheduled job satisfies a dependency only after it has run with its current spec',
+  async (t) => {
+    const cluster = open('n2')
+    const spec = named('import', 'done:500', { mode: once })
+    const hourly = { ...spec, labels: { 'skep.schedule': '0 * * * *' } }
+    const job = create(cluster, hourly)
+    const why = (time: string): readonly string[] => [
+      `good ready waits for import to complete, which runs at 1970-01-01T${time}:00Z`,
+    ]
+    const web = create(cluster, named('web', 'good', { dependsOn: 'import:completed' }))
+    cluster.advance(5_000)
+    t.same(lines(cluster, web), why('01:00'))
+    cluster.advance(3_600_000)
+    t.same(lines(cluster, web), ['good running'])
+    update(cluster, job, { ...hourly, task: { ...spec.task, container: { image: 'done:600' } } })
+    const next = create(cluster, named('next', 'good', { dependsOn: 'import:completed' }))
+    cluster.advance(5_000)
+    t.same(lines(cluster, next), why('02:00'))
+  },
+)
 
 t.test(
-  'a service that runs stays up, and is healed, while another one is down for long',
+  'a running service stays up and is restarted while its dependency is down for a long time',
   async (t) => {
     const cluster = open('n2')
     const db = create(cluster, named('db', 'good'))
@@ -288,7 +321,7 @@ t.test(
   },
 )
 
-t.test('services that would wait for each other are refused by name', async (t) => {
+t.test('a dependency cycle is rejected with the names of its services', async (t) => {
   const cluster = open()
   create(cluster, named('web', 'good', { dependsOn: 'api' }))
   create(cluster, named('api', 'good', { dependsOn: 'db:healthy' }))
@@ -298,7 +331,7 @@ t.test('services that would wait for each other are refused by name', async (t) 
   })
 })
 
-t.test('a version that an older leader has let start is one that serves', async (t) => {
+t.test('a version that an older leader allowed to start counts as serving', async (t) => {
   const cluster = open('n2')
   const web = create(cluster, named('web', 'good', { dependsOn: 'db:healthy:optional' }))
   cluster.advance(10_000)
@@ -323,7 +356,7 @@ t.test('a version that an older leader has let start is one that serves', async 
   t.same(states.sort(), ['good running', 'good:2 ready'])
 })
 
-t.test('thousands of services in a row are no trouble', async (t) => {
+t.test('cycle detection handles a chain of 20,000 services', async (t) => {
   const labels = (at: number): Labels => ({ [dependsOnLabel]: `s${at + 1}` })
   const named = (_: 'service', name: string): unknown => ({
     spec: { labels: labels(Number(name.slice(1)) % 20_000) },
@@ -333,7 +366,7 @@ t.test('thousands of services in a row are no trouble', async (t) => {
   t.equal(findCircle(view, 's1', dependenciesOf(labels(1)))?.length, 20_001)
 })
 
-t.test('a job has not failed between two of its tasks', async (t) => {
+t.test('a job does not count as failed between two of its tasks', async (t) => {
   const cluster = open('n2')
   const mode = { ...once, totalCompletions: 3 }
   const rest = {
@@ -349,7 +382,7 @@ t.test('a job has not failed between two of its tasks', async (t) => {
   t.same(lines(cluster, web), ['good:2 running'])
 })
 
-t.test('a job with nothing to do has completed', async (t) => {
+t.test('a job that requires zero completions counts as completed', async (t) => {
   const cluster = open()
   create(cluster, named('migrate', 'done:500', { mode: { ...once, totalCompletions: 0 } }))
   const web = create(cluster, named('web', 'good', { dependsOn: 'migrate:completed' }))
@@ -357,7 +390,7 @@ t.test('a job with nothing to do has completed', async (t) => {
   t.same(lines(cluster, web), ['good running'])
 })
 
-t.test('a global job completes without the node that was drained meanwhile', async (t) => {
+t.test('a global job completes even if a node is drained during the run', async (t) => {
   const cluster = open('n2')
   create(cluster, named('prepare', 'done:5000', { mode: { type: 'global-job' } }))
   const web = create(cluster, named('web', 'good', { dependsOn: 'prepare:completed' }))
@@ -367,7 +400,7 @@ t.test('a global job completes without the node that was drained meanwhile', asy
   t.same(lines(cluster, web), ['good running'])
 })
 
-t.test('who is scaled up before what it depends on keeps its version', async (t) => {
+t.test('a service that is scaled up before its dependency is not rolled back', async (t) => {
   const cluster = open()
   const none = { mode: { type: 'replicated', replicas: 0 } } as const
   const rest = {
@@ -390,7 +423,7 @@ t.test('who is scaled up before what it depends on keeps its version', async (t)
   t.same(lines(cluster, web), ['good:2 running'])
 })
 
-t.test('failures of long ago are not held against who has lost its node', async (t) => {
+t.test('old failures do not mark a dependency as failing when it loses its node', async (t) => {
   const cluster = open('n2', 'n3')
   const task = { placement: { constraints: ['node.hostname!=n1'] } }
   const db = create(cluster, named('db', 'well:10000', { task }))

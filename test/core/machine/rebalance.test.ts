@@ -21,22 +21,26 @@ function counts(cluster: SmallCluster, id: ServiceId): Record<string, number> {
   return { n1: on('n1'), n2: on('n2') }
 }
 
-t.test('a node that joins gets tasks of a service that wants it', async (t) => {
+t.test('a new node gets tasks of a service with rebalancing enabled', async (t) => {
   const cluster = new SmallCluster()
   const id = create(cluster, { 'skep.rebalance': 'true' })
   cluster.advance(10_000)
   cluster.startWorker('n2')
   cluster.advance(20_000)
-  t.same(counts(cluster, id), { n1: 6, n2: 0 }, 'not before it has stayed for a while')
+  t.same(
+    counts(cluster, id),
+    { n1: 6, n2: 0 },
+    'no task moves until the node has been up for a while',
+  )
   cluster.advance(11_500)
-  t.same(counts(cluster, id), { n1: 5, n2: 1 }, 'one by one')
+  t.same(counts(cluster, id), { n1: 5, n2: 1 }, 'tasks move one at a time')
   cluster.advance(60_000)
   t.same(counts(cluster, id), { n1: 3, n2: 3 })
   const starts = cluster.worker('n1').startCount + cluster.worker('n2').startCount
-  t.equal(starts, 9, 'and no task more than needed')
+  t.equal(starts, 9, 'no more tasks are moved than necessary')
 })
 
-t.test('others stay where they are until somebody asks, and that holds once', async (t) => {
+t.test('other services are rebalanced only on request, once per request', async (t) => {
   const cluster = new SmallCluster()
   const id = create(cluster, {})
   cluster.advance(10_000)

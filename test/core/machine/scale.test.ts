@@ -67,60 +67,61 @@ function rowsOf(effects: readonly WorkerEffect[]): readonly object[] {
   })
 }
 
-t.test(
-  'a worker looks only at the task that has ended, and at the name that is another',
-  async (t) => {
-    const { memory } = crowd().worker('n1')
-    const visits = new Visits()
-    const tasks = memory.tasks.map((task) => visits.watch(task, task.serviceName))
-    const sites = new Map(
-      [...present(memory.sites, 'sites').sites].map(([name, site]) => [
-        name,
-        visits.watch(site, name),
-      ]),
-    )
-    const [taskId, site] = [
-      present(tasks[7], 'a task').id,
-      { ...present(sites.get('s3.lan'), 'a site') },
-    ]
-    const machine = new WorkerMachine()
-    const containers = new Map(tasks.map((task, at) => [task.id, runningContainer(task, at)]))
-    const known = new Set([
-      ...rowsOf(machine.step({ type: 'restored', nowMs: 0, ...memory, tasks, sites: { sites } })),
-      ...rowsOf(machine.step({ type: 'listed', nowMs: 1, containers })),
-    ])
-    machine.step({ type: 'sessionOpened', nowMs: 2 })
-    visits.take()
+t.test('a worker reads only the task that exited and the host name that changed', async (t) => {
+  const { memory } = crowd().worker('n1')
+  const visits = new Visits()
+  const tasks = memory.tasks.map((task) => visits.watch(task, task.serviceName))
+  const sites = new Map(
+    [...present(memory.sites, 'sites').sites].map(([name, site]) => [
+      name,
+      visits.watch(site, name),
+    ]),
+  )
+  const [taskId, site] = [
+    present(tasks[7], 'a task').id,
+    { ...present(sites.get('s3.lan'), 'a site') },
+  ]
+  const machine = new WorkerMachine()
+  const containers = new Map(tasks.map((task, at) => [task.id, runningContainer(task, at)]))
+  const known = new Set([
+    ...rowsOf(machine.step({ type: 'restored', nowMs: 0, ...memory, tasks, sites: { sites } })),
+    ...rowsOf(machine.step({ type: 'listed', nowMs: 1, containers })),
+  ])
+  machine.step({ type: 'sessionOpened', nowMs: 2 })
+  visits.take()
 
-    const exit = { exitCode: 1, isOomKilled: false }
-    const rows = rowsOf(machine.step({ type: 'exited', nowMs: 3, taskId, exit }))
-    t.same(visits.take(), ['s7'])
-    t.equal(rows.length, 4 * count)
-    t.equal(rows.filter((row) => !known.has(row)).length, 3, 'its port, its upstream, its network')
+  const exit = { exitCode: 1, isOomKilled: false }
+  const rows = rowsOf(machine.step({ type: 'exited', nowMs: 3, taskId, exit }))
+  t.same(visits.take(), ['s7'])
+  t.equal(rows.length, 4 * count)
+  t.equal(
+    rows.filter((row) => !known.has(row)).length,
+    3,
+    'only the port, upstream and network of the task are rebuilt',
+  )
 
-    const none = {
-      tasks: [],
-      removed: [],
-      files: [],
-      removedFiles: [],
-      overlay: noOverlayChange,
-      mesh: noMeshChange,
-    }
-    const other = packSites({
-      sites: [{ ...site, isOrdered: true }],
-      removedSites: [],
-      accountThumbprint: undefined,
-    })
-    machine.step({
-      type: 'assigned',
-      nowMs: 4,
-      assignments: { ...none, isComplete: false, sites: other },
-    })
-    t.same(visits.take(), ['s3', 's3.lan'])
-  },
-)
+  const none = {
+    tasks: [],
+    removed: [],
+    files: [],
+    removedFiles: [],
+    overlay: noOverlayChange,
+    mesh: noMeshChange,
+  }
+  const other = packSites({
+    sites: [{ ...site, isOrdered: true }],
+    removedSites: [],
+    accountThumbprint: undefined,
+  })
+  machine.step({
+    type: 'assigned',
+    nowMs: 4,
+    assignments: { ...none, isComplete: false, sites: other },
+  })
+  t.same(visits.take(), ['s3', 's3.lan'])
+})
 
-t.test("the leader reads no other name's certificate for a new one", async (t) => {
+t.test('the leader reads no other certificate when a host name is added', async (t) => {
   const visits = new Visits()
   const { put } = Layer.prototype
   t.teardown(() => {
@@ -143,7 +144,7 @@ t.test("the leader reads no other name's certificate for a new one", async (t) =
   t.ok(siteOn(cluster, 'n1', `s${count}.lan`)?.certificate)
 })
 
-t.test('a service is found by its name without a walk through all', async (t) => {
+t.test('a service is found by name without iterating over all services', async (t) => {
   const view = { ...crowd().view, all: () => [] }
   t.equal(findService(view, 's7').spec.name, 's7')
 })

@@ -48,7 +48,7 @@ function lines(cluster: SmallCluster, id: ServiceId): string[] {
 }
 
 t.test(
-  'three replicas run, and cost one entry for the command and one for the tasks',
+  'a service with three replicas starts with one log entry for the command and one for the tasks',
   async (t) => {
     const cluster = new SmallCluster()
     cluster.advance(1_000)
@@ -64,7 +64,7 @@ t.test(
   },
 )
 
-t.test('a name that is taken is refused in the words of Swarm', async (t) => {
+t.test("a duplicate name is rejected with Swarm's message", async (t) => {
   const cluster = new SmallCluster()
   create(cluster, spec('web', 'good', 1))
   t.throws(() => create(cluster, spec('web', 'good', 1)), {
@@ -72,22 +72,25 @@ t.test('a name that is taken is refused in the words of Swarm', async (t) => {
   })
 })
 
-t.test('scaling up keeps what runs, scaling down drops the highest slots', async (t) => {
-  const cluster = new SmallCluster()
-  const id = create(cluster, spec('web', 'good', 2))
-  cluster.advance(1_000)
-  update(cluster, id, spec('web', 'good', 4))
-  cluster.advance(1_000)
-  t.equal(cluster.worker('n1').startCount, 4)
-  update(cluster, id, spec('web', 'good', 1))
-  cluster.advance(2_000)
-  t.same(lines(cluster, id), ['web.1 good running/running'])
-  t.equal(cluster.worker('n1').startCount, 4)
-  t.equal(cluster.worker('n1').containers.size, 1)
-  t.equal(service(cluster, id).updateStatus, undefined)
-})
+t.test(
+  'scaling up keeps the running tasks, and scaling down removes the highest slots',
+  async (t) => {
+    const cluster = new SmallCluster()
+    const id = create(cluster, spec('web', 'good', 2))
+    cluster.advance(1_000)
+    update(cluster, id, spec('web', 'good', 4))
+    cluster.advance(1_000)
+    t.equal(cluster.worker('n1').startCount, 4)
+    update(cluster, id, spec('web', 'good', 1))
+    cluster.advance(2_000)
+    t.same(lines(cluster, id), ['web.1 good running/running'])
+    t.equal(cluster.worker('n1').startCount, 4)
+    t.equal(cluster.worker('n1').containers.size, 1)
+    t.equal(service(cluster, id).updateStatus, undefined)
+  },
+)
 
-t.test('a first crash is mended at once', async (t) => {
+t.test('a task is restarted immediately after its first crash', async (t) => {
   const cluster = new SmallCluster()
   const id = create(cluster, spec('web', 'good', 1))
   cluster.advance(60_000)
@@ -99,27 +102,27 @@ t.test('a first crash is mended at once', async (t) => {
   ])
 })
 
-t.test('a crash loop is restarted later and later, and says so', async (t) => {
+t.test('a crash loop is restarted with increasing delays, which the task reports', async (t) => {
   const cluster = new SmallCluster()
   const id = create(cluster, spec('web', 'crash:100', 1))
   cluster.advance(3_000)
-  t.equal(cluster.worker('n1').startCount, 2, 'the first time at once')
+  t.equal(cluster.worker('n1').startCount, 2, 'the first restart is immediate')
   t.match(
     lines(cluster, id)[0],
     /^web.1 crash:100 ready\/ready task: non-zero exit \(1\); failed 2 times in a row: restarts after 5s/,
   )
   cluster.advance(4_000)
-  t.equal(cluster.worker('n1').startCount, 3, 'then after the delay')
+  t.equal(cluster.worker('n1').startCount, 3, 'the second restart waits for the delay')
   cluster.advance(8_000)
   t.equal(cluster.worker('n1').startCount, 3)
   cluster.advance(4_000)
-  t.equal(cluster.worker('n1').startCount, 4, 'then after twice the delay')
+  t.equal(cluster.worker('n1').startCount, 4, 'the third restart waits twice as long')
   cluster.advance(600_000)
   t.ok(cluster.worker('n1').startCount < 20)
-  t.equal(lines(cluster, id).length, 5, 'the history has its limit')
+  t.equal(lines(cluster, id).length, 5, 'the task history is limited')
 })
 
-t.test('a task that cannot even be prepared is not tried again and again', async (t) => {
+t.test('a task that cannot be prepared is retried with increasing delays', async (t) => {
   const cluster = new SmallCluster()
   const id = create(cluster, spec('web', 'broken', 1))
   cluster.advance(60_000)
@@ -131,7 +134,7 @@ t.test('a task that cannot even be prepared is not tried again and again', async
   )
 })
 
-t.test('a restart policy is kept', async (t) => {
+t.test('restarts follow the restart policy', async (t) => {
   const rows = [
     { restart: { condition: 'none' }, image: 'crash:100', starts: 1 },
     { restart: { condition: 'on-failure' }, image: 'done:100', starts: 1 },
@@ -151,7 +154,7 @@ t.test('a restart policy is kept', async (t) => {
   }
 })
 
-t.test('an update goes on as many at a time as it may, with the delay between', async (t) => {
+t.test('an update respects its parallelism and delay', async (t) => {
   const cluster = new SmallCluster()
   const config = { parallelism: 2, delayNs: 20e9 }
   const id = create(cluster, spec('web', 'good', 5))
@@ -171,7 +174,7 @@ t.test('an update goes on as many at a time as it may, with the delay between', 
   t.match(service(cluster, id).updateStatus, { state: 'completed', message: 'update completed' })
 })
 
-t.test('a broken image stops the update before any task that works is stopped', async (t) => {
+t.test('a broken image pauses the update before any working task is stopped', async (t) => {
   const cluster = new SmallCluster()
   const id = create(cluster, spec('web', 'good', 4))
   cluster.advance(10_000)
@@ -188,7 +191,7 @@ t.test('a broken image stops the update before any task that works is stopped', 
   t.ok(lines(cluster, id).some((line) => line.endsWith('shutdown/rejected No such image: broken')))
 })
 
-t.test('a broken update rolls back by itself, to the last spec that was healthy', async (t) => {
+t.test('a failed update automatically rolls back to the last healthy spec', async (t) => {
   const cluster = new SmallCluster()
   const id = create(cluster, spec('web', 'good', 3))
   cluster.advance(10_000)
@@ -197,7 +200,11 @@ t.test('a broken update rolls back by itself, to the last spec that was healthy'
   const rollBack = { parallelism: 1, failureAction: 'rollback' } as const
   update(cluster, id, spec('web', 'crash:100', 3, { update: rollBack }))
   cluster.advance(60_000)
-  t.equal(service(cluster, id).spec.task.container.image, 'good', 'not to the broken one before')
+  t.equal(
+    service(cluster, id).spec.task.container.image,
+    'good',
+    'the earlier broken spec is skipped',
+  )
   t.match(service(cluster, id).updateStatus, { state: 'rollback_completed' })
   const running = lines(cluster, id).filter((line) => line.includes(' good running/running'))
   t.equal(running.length, 3)
@@ -221,7 +228,7 @@ t.test('start-first starts the new task before it stops the old one', async (t) 
 })
 
 t.test(
-  'with start-first the old task works until the new one has been healthy for a while',
+  'with start-first, the old task runs until the new task has been healthy for a while',
   async (t) => {
     const cluster = new SmallCluster()
     const id = create(cluster, spec('web', 'good', 1))
@@ -237,7 +244,7 @@ t.test(
   },
 )
 
-t.test('a new leader carries on in the middle of an update, and does nothing twice', async (t) => {
+t.test('a new leader continues an update without repeating any step', async (t) => {
   const cluster = new SmallCluster()
   const id = create(cluster, spec('web', 'good', 5))
   cluster.advance(10_000)
@@ -255,35 +262,38 @@ t.test('a new leader carries on in the middle of an update, and does nothing twi
   t.equal(cluster.worker('n1').startCount, 10, 'each task was replaced once')
 })
 
-t.test('failures count within the monitoring time, and up to the ratio', async (t) => {
-  const rows = [
-    { image: 'crash:2000', update: { monitorNs: 1e9 }, state: 'completed' },
-    { image: 'crash:2000', update: { monitorNs: 4e9 }, state: 'paused' },
-    { image: 'broken', update: { maxFailureRatio: 0.25 }, state: 'paused', updated: 2 },
-    { image: 'broken', update: { maxFailureRatio: 1 }, state: 'completed' },
-  ] as const
-  for (const { image, update: config, state, ...row } of rows) {
-    const cluster = new SmallCluster()
-    const id = create(cluster, spec('web', 'good', 4))
-    cluster.advance(10_000)
-    const restart = { condition: 'none' } as const
-    const change = { update: { parallelism: 1, ...config }, task: { restart } }
-    update(cluster, id, spec('web', image, 4, change))
-    cluster.advance(15_000)
-    const name = `${image} ${JSON.stringify(config)}`
-    t.equal(service(cluster, id).updateStatus?.state, state, name)
-    if (!('updated' in row)) continue
-    const slots = new Set(
-      cluster.view
-        .tasksOfService(id)
-        .filter((task) => task.spec.container.image === image)
-        .map(({ slot }) => slot),
-    )
-    t.equal(slots.size, row.updated, name)
-  }
-})
+t.test(
+  'an update counts failures within the monitoring period and tolerates them up to the ratio',
+  async (t) => {
+    const rows = [
+      { image: 'crash:2000', update: { monitorNs: 1e9 }, state: 'completed' },
+      { image: 'crash:2000', update: { monitorNs: 4e9 }, state: 'paused' },
+      { image: 'broken', update: { maxFailureRatio: 0.25 }, state: 'paused', updated: 2 },
+      { image: 'broken', update: { maxFailureRatio: 1 }, state: 'completed' },
+    ] as const
+    for (const { image, update: config, state, ...row } of rows) {
+      const cluster = new SmallCluster()
+      const id = create(cluster, spec('web', 'good', 4))
+      cluster.advance(10_000)
+      const restart = { condition: 'none' } as const
+      const change = { update: { parallelism: 1, ...config }, task: { restart } }
+      update(cluster, id, spec('web', image, 4, change))
+      cluster.advance(15_000)
+      const name = `${image} ${JSON.stringify(config)}`
+      t.equal(service(cluster, id).updateStatus?.state, state, name)
+      if (!('updated' in row)) continue
+      const slots = new Set(
+        cluster.view
+          .tasksOfService(id)
+          .filter((task) => task.spec.container.image === image)
+          .map(({ slot }) => slot),
+      )
+      t.equal(slots.size, row.updated, name)
+    }
+  },
+)
 
-t.test('the size of /dev/shm outlives updates by clients that do not know it', async (t) => {
+t.test('the size of /dev/shm survives updates by clients that do not know the field', async (t) => {
   const cluster = new SmallCluster()
   const sized = (shmBytes?: number): ServiceSpec => {
     const container = { image: 'good', ...(shmBytes === undefined ? {} : { shmBytes }) }
@@ -302,51 +312,57 @@ t.test('the size of /dev/shm outlives updates by clients that do not know it', a
   t.notOk('shmBytes' in service(cluster, id).spec.task.container)
 })
 
-t.test('a rollback by hand goes to the previous spec, and another one undoes it', async (t) => {
-  const cluster = new SmallCluster()
-  const id = create(cluster, spec('web', 'good', 2))
-  cluster.advance(10_000)
-  const roll = (): void => {
-    const { version } = service(cluster, id)
-    cluster.submit({
-      type: 'service.update',
-      id,
-      version,
-      spec: spec('web', 'good', 2),
-      rollback: true,
+t.test(
+  'a manual rollback restores the previous spec, and a second rollback undoes the first',
+  async (t) => {
+    const cluster = new SmallCluster()
+    const id = create(cluster, spec('web', 'good', 2))
+    cluster.advance(10_000)
+    const roll = (): void => {
+      const { version } = service(cluster, id)
+      cluster.submit({
+        type: 'service.update',
+        id,
+        version,
+        spec: spec('web', 'good', 2),
+        rollback: true,
+      })
+    }
+    t.throws(roll, { message: /does not have a previous spec/ })
+    update(cluster, id, spec('web', 'good:2', 2))
+    cluster.advance(30_000)
+    roll()
+    t.match(service(cluster, id).updateStatus, {
+      state: 'rollback_started',
+      message: 'manually requested rollback',
     })
-  }
-  t.throws(roll, { message: /does not have a previous spec/ })
-  update(cluster, id, spec('web', 'good:2', 2))
-  cluster.advance(30_000)
-  roll()
-  t.match(service(cluster, id).updateStatus, {
-    state: 'rollback_started',
-    message: 'manually requested rollback',
-  })
-  cluster.advance(30_000)
-  t.equal(service(cluster, id).updateStatus?.state, 'rollback_completed')
-  t.ok(lines(cluster, id).some((line) => line === 'web.2 good running/running'))
-  roll()
-  cluster.advance(30_000)
-  t.ok(lines(cluster, id).some((line) => line === 'web.2 good:2 running/running'))
-})
+    cluster.advance(30_000)
+    t.equal(service(cluster, id).updateStatus?.state, 'rollback_completed')
+    t.ok(lines(cluster, id).some((line) => line === 'web.2 good running/running'))
+    roll()
+    cluster.advance(30_000)
+    t.ok(lines(cluster, id).some((line) => line === 'web.2 good:2 running/running'))
+  },
+)
 
-t.test('scaling keeps the story of an update that runs, not of one that is over', async (t) => {
-  const cluster = new SmallCluster()
-  const id = create(cluster, spec('web', 'good', 2))
-  cluster.advance(10_000)
-  update(cluster, id, spec('web', 'good:2', 2))
-  cluster.advance(100)
-  update(cluster, id, spec('web', 'good:2', 3))
-  t.match(service(cluster, id).updateStatus, { state: 'updating' })
-  cluster.advance(30_000)
-  t.match(service(cluster, id).updateStatus, { state: 'completed' })
-  update(cluster, id, spec('web', 'good:2', 4))
-  t.equal(service(cluster, id).updateStatus, undefined)
-})
+t.test(
+  'scaling keeps the status of a running update and clears the status of a finished update',
+  async (t) => {
+    const cluster = new SmallCluster()
+    const id = create(cluster, spec('web', 'good', 2))
+    cluster.advance(10_000)
+    update(cluster, id, spec('web', 'good:2', 2))
+    cluster.advance(100)
+    update(cluster, id, spec('web', 'good:2', 3))
+    t.match(service(cluster, id).updateStatus, { state: 'updating' })
+    cluster.advance(30_000)
+    t.match(service(cluster, id).updateStatus, { state: 'completed' })
+    update(cluster, id, spec('web', 'good:2', 4))
+    t.equal(service(cluster, id).updateStatus, undefined)
+  },
+)
 
-t.test('a task that no node can take says why and what would help', async (t) => {
+t.test('a task that cannot be scheduled reports the reason', async (t) => {
   const cluster = new SmallCluster()
   const reservations = { memoryBytes: 900 * 2 ** 30 }
   const id = create(cluster, spec('big', 'good', 1, { task: { resources: { reservations } } }))
@@ -404,7 +420,7 @@ t.test('a drained node loses its tasks and gets them back', async (t) => {
 })
 
 t.test(
-  'published ports: conflicts are refused, open ones chosen, and they follow the tasks',
+  'published ports are checked for conflicts, allocated if unspecified, and routed to the tasks',
   async (t) => {
     const cluster = new SmallCluster()
     const port = { protocol: 'tcp', targetPort: 80, publishMode: 'ingress' } as const
@@ -439,7 +455,7 @@ t.test(
   },
 )
 
-t.test('a worker that starts anew adopts its containers and starts none twice', async (t) => {
+t.test('a restarted worker adopts its containers and starts none of them twice', async (t) => {
   const cluster = new SmallCluster()
   const id = create(cluster, spec('web', 'good', 3))
   cluster.advance(250)
@@ -449,14 +465,14 @@ t.test('a worker that starts anew adopts its containers and starts none twice', 
   t.equal(cluster.worker('n1').startCount, 3)
 })
 
-t.test('a sick task is stopped and replaced', async (t) => {
+t.test('an unhealthy task is stopped and replaced', async (t) => {
   const cluster = new SmallCluster()
   const id = create(cluster, spec('web', 'sick', 1))
   cluster.advance(2_000)
   t.ok(lines(cluster, id).some((line) => line.includes('unhealthy container')))
 })
 
-t.test('tasks that are too large for one entry of the log come in several', async (t) => {
+t.test('tasks that do not fit in one log entry are created in several entries', async (t) => {
   const cluster = new SmallCluster()
   const container = { image: 'good', env: [`TEXT=${'x'.repeat(30_000)}`] }
   const id = create(cluster, spec('large', 'good', 200, { task: { container } }))
@@ -464,7 +480,7 @@ t.test('tasks that are too large for one entry of the log come in several', asyn
   t.equal(cluster.view.tasksOfService(id).length, 200)
 })
 
-t.test('a task knows what its own image was, also when the service has moved on', async (t) => {
+t.test('a task keeps its own image ID after its service is updated', async (t) => {
   const cluster = new SmallCluster()
   const [first, second] = ['1', '2'].map((digit) => `sha256:${digit.repeat(64)}`) as [
     string,
@@ -490,24 +506,27 @@ t.test('a task knows what its own image was, also when the service has moved on'
   t.same(service(cluster, serviceId).imageIds, { good: first, 'good:2': second })
 })
 
-t.test('what an update writes to its service is no conflict for who read it before', async (t) => {
-  const cluster = new SmallCluster()
-  const id = create(cluster, spec('web', 'good:1', 1))
-  cluster.advance(20_000)
-  update(cluster, id, spec('web', 'good:2', 1))
-  const { version } = service(cluster, id)
-  cluster.advance(20_000)
-  t.ok(service(cluster, id).version > version, 'the end of the update is noted')
-  const next = { type: 'service.update', id, version, rollback: false } as const
-  cluster.submit({ ...next, spec: spec('web', 'good:3', 1) })
-  t.equal(service(cluster, id).spec.task.container.image, 'good:3')
-  t.throws(
-    () => cluster.submit({ ...next, spec: spec('web', 'good:4', 1) }),
-    /update out of sequence/,
-  )
-})
+t.test(
+  "an update's status changes do not conflict with a client that read the service earlier",
+  async (t) => {
+    const cluster = new SmallCluster()
+    const id = create(cluster, spec('web', 'good:1', 1))
+    cluster.advance(20_000)
+    update(cluster, id, spec('web', 'good:2', 1))
+    const { version } = service(cluster, id)
+    cluster.advance(20_000)
+    t.ok(service(cluster, id).version > version, 'the completion of the update was stored')
+    const next = { type: 'service.update', id, version, rollback: false } as const
+    cluster.submit({ ...next, spec: spec('web', 'good:3', 1) })
+    t.equal(service(cluster, id).spec.task.container.image, 'good:3')
+    t.throws(
+      () => cluster.submit({ ...next, spec: spec('web', 'good:4', 1) }),
+      /update out of sequence/,
+    )
+  },
+)
 
-t.test('a template that prints a number which is no letter does not end the leader', async (t) => {
+t.test('a template that formats an invalid code point does not crash the leader', async (t) => {
   const cluster = new SmallCluster()
   const container = { image: 'good', env: ['A={{printf "%c %q" -1 1114112}}'] }
   const task = { container, networks: [], forceUpdate: 0 }

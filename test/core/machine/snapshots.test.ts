@@ -44,7 +44,7 @@ for (const [count, want] of [
   [100, 10_000],
   [12_000, 12_000],
 ] as const) {
-  t.test(`started from ${count} objects, it waits for ${want} entries`, async (t) => {
+  t.test(`a manager that starts with ${count} objects waits for ${want} entries`, async (t) => {
     const objects = configs(count)
     t.equal(
       entriesUntilNext((context) => new Snapshots(context, { index, objects })),
@@ -52,29 +52,39 @@ for (const [count, want] of [
     )
   })
 
-  t.test(`and so it does when its leader has sent ${count}`, async (t) => {
-    const entries = entriesUntilNext((context) => {
-      const snapshots = new Snapshots(context)
-      snapshots.read({ id: 's', index } as Snapshot)
-      snapshots.finishRead('s', count)
-      return snapshots
-    })
-    t.equal(entries, want)
-  })
+  t.test(
+    `a manager that receives ${count} objects from its leader waits for ${want} entries`,
+    async (t) => {
+      const entries = entriesUntilNext((context) => {
+        const snapshots = new Snapshots(context)
+        snapshots.read({ id: 's', index } as Snapshot)
+        snapshots.finishRead('s', count)
+        return snapshots
+      })
+      t.equal(entries, want)
+    },
+  )
 }
 
-t.test('a large store that grows waits, but for no more entries than it has objects', async (t) => {
-  const objects = configs(42_000)
-  const [had, made] = [objects.slice(0, 12_000), objects.slice(12_000)]
-  const open = (context: ManagerContext): Snapshots => {
-    context.store.restore(index, had)
-    return new Snapshots(context, { index, objects: had })
-  }
-  t.equal(entriesUntilNext(open, made), objects.length)
-  t.equal(entriesUntilNext(open), had.length, 'one that does not grow waits as long as ever')
-})
+t.test(
+  'a large, growing store postpones its snapshot for at most as many entries as it has objects',
+  async (t) => {
+    const objects = configs(42_000)
+    const [had, made] = [objects.slice(0, 12_000), objects.slice(12_000)]
+    const open = (context: ManagerContext): Snapshots => {
+      context.store.restore(index, had)
+      return new Snapshots(context, { index, objects: had })
+    }
+    t.equal(entriesUntilNext(open, made), objects.length)
+    t.equal(
+      entriesUntilNext(open),
+      had.length,
+      'a store that is not growing does not postpone its snapshot',
+    )
+  },
+)
 
-t.test('what was put off is not taken while that of a leader is read', async (t) => {
+t.test("a postponed snapshot is not taken while the leader's snapshot is being read", async (t) => {
   const store = new Store()
   const effects: string[] = []
   const emit = ({ type }: { readonly type: string }): void => void effects.push(type)
@@ -86,7 +96,7 @@ t.test('what was put off is not taken while that of a leader is read', async (t)
   t.same(effects, ['readSnapshot'])
 })
 
-t.test('it is taken five seconds after the store has stopped growing', async (t) => {
+t.test('a postponed snapshot is taken five seconds after the store stops growing', async (t) => {
   const cluster = new SmallCluster()
   const create = (name: string): Command => ({
     type: 'config.create',

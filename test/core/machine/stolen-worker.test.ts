@@ -333,36 +333,39 @@ function say(said: Message): void {
   }
 }
 
-t.test('what a stolen worker says changes nothing for others, and ends nobody', async (t) => {
-  const before = JSON.stringify(property())
-  let refused = 0
-  for (const [at, said] of fc.sample(message, { seed, numRuns: messages }).entries()) {
-    try {
-      say(said)
-    } catch (error) {
-      if (!(error instanceof CodedError)) {
-        t.fail(`message ${at} of seed ${seed}: ${JSON.stringify(said)}`, { error })
-        return
+t.test(
+  'messages from a compromised worker neither affect other nodes nor crash them',
+  async (t) => {
+    const before = JSON.stringify(property())
+    let refused = 0
+    for (const [at, said] of fc.sample(message, { seed, numRuns: messages }).entries()) {
+      try {
+        say(said)
+      } catch (error) {
+        if (!(error instanceof CodedError)) {
+          t.fail(`message ${at} of seed ${seed}: ${JSON.stringify(said)}`, { error })
+          return
+        }
+        refused++
       }
-      refused++
+      cluster.hear({ type: 'heard', nowMs: cluster.nowMs, nodeId: stolen })
+      cluster.advance(100)
+      const [isStolen, isChanged] = [thefts().length > 0, JSON.stringify(property()) !== before]
+      if (!isStolen && !isChanged) continue
+      const what = `message ${at} of seed ${seed}: ${JSON.stringify(said)}`
+      t.same(thefts(), [], what)
+      t.same(property(), JSON.parse(before), what)
+      return
     }
-    cluster.hear({ type: 'heard', nowMs: cluster.nowMs, nodeId: stolen })
-    cluster.advance(100)
-    const [isStolen, isChanged] = [thefts().length > 0, JSON.stringify(property()) !== before]
-    if (!isStolen && !isChanged) continue
-    const what = `message ${at} of seed ${seed}: ${JSON.stringify(said)}`
-    t.same(thefts(), [], what)
-    t.same(property(), JSON.parse(before), what)
-    return
-  }
-  t.comment(`${refused} of ${messages} were refused`)
-  t.ok(refused < messages / 2, 'most are taken')
-  const { memory, overlay } = cluster.worker('n2')
-  const places = memory.mesh.nodes.flatMap((node) => node.addresses)
-  const hosts = [...overlay.nodes.values()].flatMap((node) => node.addresses)
-  for (const place of places) t.ok(parseNodeAddress(place), place)
-  for (const host of hosts) {
-    const ip = parseIp(host)
-    t.ok(ip !== undefined && isCallable(ip), host)
-  }
-})
+    t.comment(`${refused} of ${messages} messages were rejected`)
+    t.ok(refused < messages / 2, 'most messages are accepted')
+    const { memory, overlay } = cluster.worker('n2')
+    const places = memory.mesh.nodes.flatMap((node) => node.addresses)
+    const hosts = [...overlay.nodes.values()].flatMap((node) => node.addresses)
+    for (const place of places) t.ok(parseNodeAddress(place), place)
+    for (const host of hosts) {
+      const ip = parseIp(host)
+      t.ok(ip !== undefined && isCallable(ip), host)
+    }
+  },
+)

@@ -13,11 +13,11 @@ const testMs = 4_000
 
 const stories = [
   {
-    name: 'whatever happens to a service, it stays up as far as it can',
+    name: 'a service stays as available as possible in random scenarios',
     tell: tellStory,
   },
   {
-    name: 'whatever happens to a stack, its services start in their order',
+    name: 'the services of a stack start in dependency order in random scenarios',
     tell: tellOrderStory,
   },
 ]

@@ -69,38 +69,41 @@ function upgrade(cluster: SmallCluster, stateLevel: number): void {
   cluster.advance(1_000)
 }
 
-t.test('a task waits for its node, and a person may give up what is there', async (t) => {
-  const cluster = open()
-  const id = create(cluster)
-  cluster.advance(2_000)
-  t.equal(state(cluster, id), 'n2 running')
-  t.throws(() => cluster.submit({ type: 'volume.remove', name: 'data' }), {
-    code: 'conflict',
-    message:
-      'remove data: volume is in use by pg.1 on n2: remove the service, or scale it to 0, first',
-  })
-  cluster.cut('n2')
-  cluster.advance(20_000)
-  const waits =
-    'waits for n2 (down), which has volume data; "agent volume rm -f data" gives it up and starts empty'
-  t.equal(state(cluster, id), waits)
-  cluster.submit({ type: 'volume.remove', name: 'data' })
-  cluster.advance(2_000)
-  t.equal(state(cluster, id), 'n3 running')
-  cluster.repair('n2')
-  cluster.advance(20_000)
-  t.equal(state(cluster, id), 'n3 running')
-  const running = [...cluster.worker('n2').containers.values()].filter(
-    (container) => container.state === 'running',
-  )
-  t.same(running, [], 'what came back has ended')
-  t.throws(() => cluster.submit({ type: 'volume.remove', name: 'other' }), {
-    code: 'not-found',
-    message: 'get other: no such volume',
-  })
-})
+t.test(
+  'a task waits for the node that has its volume until the operator abandons the volume',
+  async (t) => {
+    const cluster = open()
+    const id = create(cluster)
+    cluster.advance(2_000)
+    t.equal(state(cluster, id), 'n2 running')
+    t.throws(() => cluster.submit({ type: 'volume.remove', name: 'data' }), {
+      code: 'conflict',
+      message:
+        'remove data: volume is in use by pg.1 on n2: remove the service, or scale it to 0, first',
+    })
+    cluster.cut('n2')
+    cluster.advance(20_000)
+    const waits =
+      'waits for n2 (down), which has volume data; "agent volume rm -f data" gives it up and starts empty'
+    t.equal(state(cluster, id), waits)
+    cluster.submit({ type: 'volume.remove', name: 'data' })
+    cluster.advance(2_000)
+    t.equal(state(cluster, id), 'n3 running')
+    cluster.repair('n2')
+    cluster.advance(20_000)
+    t.equal(state(cluster, id), 'n3 running')
+    const running = [...cluster.worker('n2').containers.values()].filter(
+      (container) => container.state === 'running',
+    )
+    t.same(running, [], 'the task on the returned node has stopped')
+    t.throws(() => cluster.submit({ type: 'volume.remove', name: 'other' }), {
+      code: 'not-found',
+      message: 'get other: no such volume',
+    })
+  },
+)
 
-t.test('a task whose disk is not mounted starts when it is', async (t) => {
+t.test('a task waits until its disk is mounted', async (t) => {
   const cluster = open()
   const id = create(cluster)
   cluster.advance(2_000)
@@ -119,7 +122,7 @@ t.test('a task whose disk is not mounted starts when it is', async (t) => {
   t.equal(state(cluster, other), 'n2 running')
 })
 
-t.test('a node that reaches no manager makes no empty volume after a reboot', async (t) => {
+t.test('a node without a manager does not create an empty volume after a reboot', async (t) => {
   const cluster = open()
   const id = create(cluster)
   cluster.advance(2_000)
@@ -139,7 +142,7 @@ t.test('a node that reaches no manager makes no empty volume after a reboot', as
   t.equal(state(cluster, id), 'n2 running')
 })
 
-t.test('a disk that was emptied by a person is given up on a node that is there', async (t) => {
+t.test('a volume that the operator deleted can be abandoned while its node is up', async (t) => {
   const cluster = open()
   const id = create(cluster)
   cluster.advance(2_000)
@@ -159,7 +162,7 @@ t.test('a disk that was emptied by a person is given up on a node that is there'
 })
 
 t.test(
-  'who writes to a volume has no second one beside it, unless the service says so',
+  'two tasks of a slot never write to a volume concurrently, unless the service allows it',
   async (t) => {
     for (const labels of [{}, { 'skep.volume.shared': 'true' }]) {
       const cluster = open()
@@ -180,7 +183,7 @@ t.test(
   },
 )
 
-t.test('a volume that was made while nobody heard of it binds all the same', async (t) => {
+t.test('a volume binds its task even if its creation was never reported', async (t) => {
   const cluster = open()
   const id = create(cluster)
   cluster.advance(50)
@@ -198,7 +201,7 @@ t.test('a volume that was made while nobody heard of it binds all the same', asy
   t.match(state(cluster, id), /^waits for n2 \(pause\), which has volume data/)
 })
 
-t.test('nobody waits for a volume that was never made', async (t) => {
+t.test('no task waits for a volume that was never created', async (t) => {
   const cluster = open()
   const wanted = spec()
   const { container } = wanted.task
@@ -216,7 +219,7 @@ t.test('nobody waits for a volume that was never made', async (t) => {
 })
 
 t.test(
-  'an agent that starts again knows who still writes, though the service is gone',
+  'a restarted agent knows which container still writes to a volume after its service is removed',
   async (t) => {
     const cluster = open()
     const busy = (): ServiceSpec => {
@@ -245,7 +248,7 @@ t.test(
 )
 
 t.test(
-  'a crashed task that its node renews ends with its service, whenever the node is back',
+  'a crashed task that its node restarts is stopped with its service, whenever the node reconnects',
   async (t) => {
     const left: number[] = []
     for (let ms = 4_950; ms <= 5_100; ms += 10) {
@@ -266,40 +269,46 @@ t.test(
   },
 )
 
-t.test('who asks for what volumes do not allow is told so', async (t) => {
-  const cluster = open()
-  const warnings = (given: Given): readonly string[] =>
-    cluster.submit({ type: 'service.create', spec: spec(given) }).warnings
-  t.same(warnings({}), [
-    'service pg writes to volumes, so a task ends before the next one starts, not start-first; label skep.volume.shared=true lets both write',
-  ])
-  t.same(warnings({ name: 'shared', labels: { 'skep.volume.shared': 'true' } }), [])
-  t.same(warnings({ name: 'reader', mount: { readOnly: true } }), [])
-  const { id = asId<ServiceId>('') } = cluster.view.named('service', 'pg') ?? {}
-  t.throws(() => cluster.submit({ type: 'service.rebalance', id }), {
-    message: 'service pg has volumes: its tasks stay on the nodes where these are',
-  })
-})
+t.test(
+  'start-first causes a warning and rebalancing is rejected for a service that writes to volumes',
+  async (t) => {
+    const cluster = open()
+    const warnings = (given: Given): readonly string[] =>
+      cluster.submit({ type: 'service.create', spec: spec(given) }).warnings
+    t.same(warnings({}), [
+      'service pg writes to volumes, so a task ends before the next one starts, not start-first; label skep.volume.shared=true lets both write',
+    ])
+    t.same(warnings({ name: 'shared', labels: { 'skep.volume.shared': 'true' } }), [])
+    t.same(warnings({ name: 'reader', mount: { readOnly: true } }), [])
+    const { id = asId<ServiceId>('') } = cluster.view.named('service', 'pg') ?? {}
+    t.throws(() => cluster.submit({ type: 'service.rebalance', id }), {
+      message: 'service pg has volumes: its tasks stay on the nodes where these are',
+    })
+  },
+)
 
-t.test('after an upgrade the tasks that run say where their volumes are', async (t) => {
-  const cluster = open()
-  upgrade(cluster, 1)
-  const id = create(cluster)
-  cluster.advance(2_000)
-  t.same(cluster.view.all('volume'), [])
-  const { id: task } = newest(cluster, id)
-  upgrade(cluster, 2)
-  t.equal(newest(cluster, id).id, task, 'nothing is restarted')
-  t.equal(cluster.worker('n2').startCount, 1)
-  t.match(cluster.view.all('volume'), [
-    { name: 'data', places: [{ nodeId: 'n2', slots: ['pg.1'], isMade: true }] },
-  ])
-  cluster.cut('n2')
-  cluster.advance(20_000)
-  t.match(state(cluster, id), /^waits for n2 \(down\)/)
-})
+t.test(
+  'after an upgrade, the locations of volumes are learned from the running tasks',
+  async (t) => {
+    const cluster = open()
+    upgrade(cluster, 1)
+    const id = create(cluster)
+    cluster.advance(2_000)
+    t.same(cluster.view.all('volume'), [])
+    const { id: task } = newest(cluster, id)
+    upgrade(cluster, 2)
+    t.equal(newest(cluster, id).id, task, 'nothing is restarted')
+    t.equal(cluster.worker('n2').startCount, 1)
+    t.match(cluster.view.all('volume'), [
+      { name: 'data', places: [{ nodeId: 'n2', slots: ['pg.1'], isMade: true }] },
+    ])
+    cluster.cut('n2')
+    cluster.advance(20_000)
+    t.match(state(cluster, id), /^waits for n2 \(down\)/)
+  },
+)
 
-t.test('a volume that its node calls one of the network binds nobody', async (t) => {
+t.test('a volume that its node reports as network storage does not bind its task', async (t) => {
   for (const isUpgraded of [false, true]) {
     const cluster = open()
     for (const name of ['n2', 'n3']) {
@@ -317,7 +326,7 @@ t.test('a volume that its node calls one of the network binds nobody', async (t)
   }
 })
 
-t.test('a machine that leaves and joins anew has its tasks again', async (t) => {
+t.test('a machine that leaves and joins again gets its tasks back', async (t) => {
   for (const isHeard of [true, false]) {
     const cluster = open()
     const id = create(cluster)
@@ -342,7 +351,7 @@ t.test('a machine that leaves and joins anew has its tasks again', async (t) => 
 })
 
 t.test(
-  'a node that is removed leaves its disk to nobody who has another of that name',
+  "a task of a removed node does not switch to another node's volume of the same name",
   async (t) => {
     const cluster = open()
     const id = create(cluster)
@@ -361,60 +370,73 @@ t.test(
   },
 )
 
+t.test('an existing volume binds the first task, even if its node is down', async (t) => {
+  const cluster = open()
+  cluster.submit({ type: 'volumes.track' })
+  const { disk } = cluster.worker('n3')
+  disk.make(['data', 'old'])
+  cluster.lookAtDisk('n3')
+  cluster.advance(500)
+  t.match(cluster.view.get('volume', 'data'), { places: [{ nodeId: 'n3', isUnclaimed: true }] })
+  disk.remove('old')
+  cluster.lookAtDisk('n3')
+  cluster.advance(500)
+  t.equal(
+    cluster.view.get('volume', 'old'),
+    undefined,
+    'a deleted volume that was never used is forgotten',
+  )
+  const entries = cluster.entryCount
+  cluster.changeLeader()
+  cluster.lookAtDisk('n3')
+  cluster.advance(500)
+  t.ok(cluster.entryCount <= entries + 1, 'known volumes are not written again')
+  cluster.cut('n3')
+  cluster.advance(20_000)
+  const id = create(cluster)
+  cluster.advance(1_000)
+  t.match(state(cluster, id), /^waits for n3 \(down\), which has volume data/)
+  cluster.repair('n3')
+  cluster.advance(2_000)
+  t.equal(state(cluster, id), 'n3 running')
+})
+
 t.test(
-  'a volume that somebody has made draws the first task, also to a node that is away',
+  'a volume that only a global service used on a node is forgotten when the node is removed',
   async (t) => {
-    const cluster = open()
-    cluster.submit({ type: 'volumes.track' })
-    const { disk } = cluster.worker('n3')
-    disk.make(['data', 'old'])
-    cluster.lookAtDisk('n3')
-    cluster.advance(500)
-    t.match(cluster.view.get('volume', 'data'), { places: [{ nodeId: 'n3', isUnclaimed: true }] })
-    disk.remove('old')
-    cluster.lookAtDisk('n3')
-    cluster.advance(500)
-    t.equal(cluster.view.get('volume', 'old'), undefined, 'nobody has had it')
-    const entries = cluster.entryCount
-    cluster.changeLeader()
-    cluster.lookAtDisk('n3')
-    cluster.advance(500)
-    t.ok(cluster.entryCount <= entries + 1, 'what is known is not written again')
-    cluster.cut('n3')
-    cluster.advance(20_000)
-    const id = create(cluster)
-    cluster.advance(1_000)
-    t.match(state(cluster, id), /^waits for n3 \(down\), which has volume data/)
-    cluster.repair('n3')
-    cluster.advance(2_000)
-    t.equal(state(cluster, id), 'n3 running')
+    const cases = [
+      { name: 'the global service writes', readOnly: false, hasReader: false, want: ['n3'] },
+      { name: 'the global service reads', readOnly: true, hasReader: false, want: ['n3'] },
+      {
+        name: 'a replicated service also reads the volume',
+        readOnly: false,
+        hasReader: true,
+        want: ['n2', 'n3'],
+      },
+    ]
+    for (const { name, readOnly, hasReader, want } of cases) {
+      const cluster = open()
+      const global = { ...spec({ mount: { readOnly } }), mode: { type: 'global' } } as const
+      cluster.submit({ type: 'service.create', spec: global })
+      cluster.advance(2_000)
+      const reader = {
+        name: 'backup',
+        mount: { readOnly: true },
+        constraints: ['node.hostname==n2'],
+      }
+      if (hasReader) create(cluster, reader)
+      cluster.advance(2_000)
+      cluster.cut('n2')
+      cluster.advance(20_000)
+      cluster.submit({ type: 'node.remove', id: cluster.worker('n2').id, force: false })
+      cluster.advance(2_000)
+      const places = cluster.view.get('volume', 'data')?.places ?? []
+      t.same(places.map(({ nodeId }) => nodeId).toSorted(), want, name)
+    }
   },
 )
 
-t.test('what only a global service had on a node is forgotten with the node', async (t) => {
-  const cases = [
-    { name: 'it writes', readOnly: false, hasReader: false, want: ['n3'] },
-    { name: 'it reads', readOnly: true, hasReader: false, want: ['n3'] },
-    { name: 'a replica reads there too', readOnly: false, hasReader: true, want: ['n2', 'n3'] },
-  ]
-  for (const { name, readOnly, hasReader, want } of cases) {
-    const cluster = open()
-    const global = { ...spec({ mount: { readOnly } }), mode: { type: 'global' } } as const
-    cluster.submit({ type: 'service.create', spec: global })
-    cluster.advance(2_000)
-    const reader = { name: 'backup', mount: { readOnly: true }, constraints: ['node.hostname==n2'] }
-    if (hasReader) create(cluster, reader)
-    cluster.advance(2_000)
-    cluster.cut('n2')
-    cluster.advance(20_000)
-    cluster.submit({ type: 'node.remove', id: cluster.worker('n2').id, force: false })
-    cluster.advance(2_000)
-    const places = cluster.view.get('volume', 'data')?.places ?? []
-    t.same(places.map(({ nodeId }) => nodeId).toSorted(), want, name)
-  }
-})
-
-t.test('a version that only reads starts beside the one that writes', async (t) => {
+t.test('a read-only version can start while the writing version is running', async (t) => {
   const cluster = open()
   const id = create(cluster)
   cluster.advance(10_000)
@@ -424,7 +446,7 @@ t.test('a version that only reads starts beside the one that writes', async (t) 
   t.equal(cluster.view.get('service', id)?.updateStatus?.state, 'completed')
 })
 
-t.test('a move that has failed leaves a slot with the disk that it writes to', async (t) => {
+t.test('a slot keeps its original volume after a failed move', async (t) => {
   const cluster = open()
   const id = create(cluster)
   cluster.advance(10_000)
@@ -442,7 +464,7 @@ t.test('a move that has failed leaves a slot with the disk that it writes to', a
   t.equal(state(cluster, id), 'n2 running')
 })
 
-t.test('volumes are written down when the last older manager is demoted', async (t) => {
+t.test('volumes are recorded when the last older manager is demoted', async (t) => {
   const cluster = new SmallCluster()
   const setRole = (role: 'manager' | 'worker'): void => {
     const { id, version, spec } = present(cluster.view.get('node', 'old'), 'the node')
@@ -461,30 +483,33 @@ t.test('volumes are written down when the last older manager is demoted', async 
   t.match(cluster.view.get('volume', 'data'), { places: [{ nodeId: 'n2', slots: ['pg.1'] }] })
 })
 
-t.test('what nodes have is written down for the first service with volumes', async (t) => {
-  for (const isUpgraded of [false, true]) {
+t.test(
+  "the nodes' existing volumes are recorded when the first service with volumes is created",
+  async (t) => {
+    for (const isUpgraded of [false, true]) {
+      const cluster = open()
+      if (isUpgraded) upgrade(cluster, 1)
+      cluster.worker('n3').disk.make(['data'])
+      cluster.lookAtDisk('n3')
+      cluster.advance(1_000)
+      if (isUpgraded) upgrade(cluster, 2)
+      t.same(cluster.view.all('volume'), [])
+      t.equal(cluster.view.cluster()?.stateLevel, undefined, 'a downgrade is still possible')
+      const id = create(cluster)
+      cluster.advance(1_000)
+      t.equal(state(cluster, id), 'n3 running')
+    }
     const cluster = open()
-    if (isUpgraded) upgrade(cluster, 1)
     cluster.worker('n3').disk.make(['data'])
     cluster.lookAtDisk('n3')
     cluster.advance(1_000)
-    if (isUpgraded) upgrade(cluster, 2)
-    t.same(cluster.view.all('volume'), [])
-    t.equal(cluster.view.cluster()?.stateLevel, undefined, 'the way back is open')
-    const id = create(cluster)
-    cluster.advance(1_000)
-    t.equal(state(cluster, id), 'n3 running')
-  }
-  const cluster = open()
-  cluster.worker('n3').disk.make(['data'])
-  cluster.lookAtDisk('n3')
-  cluster.advance(1_000)
-  cluster.submit({ type: 'volumes.track' })
-  cluster.advance(100)
-  t.match(cluster.view.all('volume'), [{ name: 'data', places: [{ nodeId: 'n3' }] }])
-})
+    cluster.submit({ type: 'volumes.track' })
+    cluster.advance(100)
+    t.match(cluster.view.all('volume'), [{ name: 'data', places: [{ nodeId: 'n3' }] }])
+  },
+)
 
-t.test('no fault gives a slot another disk, or two writers', async (t) => {
+t.test('no fault gives a slot a different disk or two writers', async (t) => {
   const first = Number(process.env['VOLUME_SEED'] ?? Math.floor(performance.timeOrigin) % 1e9)
   // This seed once started two tasks of a slot together after both had waited for a disk.
   t.equal(volumeFault(363_401_706), undefined)
@@ -496,5 +521,5 @@ t.test('no fault gives a slot another disk, or two writers', async (t) => {
     t.fail(`seed ${seed}: ${fault}; repeat: node test/soak/volumes.soak.ts ${seed}`)
     return
   }
-  t.pass(`${seed - first} stories from seed ${first}`)
+  t.pass(`${seed - first} scenarios from seed ${first}`)
 })

@@ -47,30 +47,37 @@ const container: ContainerFacts = {
   },
 }
 
-t.test('told to end a task before the engine has answered: its container is stopped', async (t) => {
-  const { task, memory } = runningTask()
-  for (const told of ['the task is to shut down', 'the task is no longer here'] as const) {
-    const machine = new WorkerMachine()
-    machine.step({ type: 'restored', nowMs: 0, ...memory, tasks: [task] })
-    machine.step({ type: 'sessionOpened', nowMs: 5 })
-    const isGone = told === 'the task is no longer here'
-    machine.step(assign(isGone ? [] : [{ ...task, desiredState: 'shutdown' }]))
-    const taskId = task.id
-    machine.step({ type: 'healthChanged', nowMs: 11, taskId, health: 'healthy' })
-    t.match(machine.reports(), [{ status: { state: 'running' } }], `${told}: nobody knows yet`)
-    const containers = new Map([[taskId, container]])
-    const effects = machine.step({ type: 'listed', nowMs: 12, containers })
-    t.match(
-      effects.filter(({ type }) => type === 'run'),
-      [{ operation: 'stop' }],
-      told,
-    )
-    machine.step({ type: 'operationEnded', nowMs: 13, taskId, result: { type: 'stopped' } })
-    t.match(machine.reports(), [{ status: { state: 'shutdown' } }])
-  }
-})
+t.test(
+  'a container is stopped if its task was shut down before the engine listed its containers',
+  async (t) => {
+    const { task, memory } = runningTask()
+    for (const told of ['the task is to shut down', 'the task is no longer here'] as const) {
+      const machine = new WorkerMachine()
+      machine.step({ type: 'restored', nowMs: 0, ...memory, tasks: [task] })
+      machine.step({ type: 'sessionOpened', nowMs: 5 })
+      const isGone = told === 'the task is no longer here'
+      machine.step(assign(isGone ? [] : [{ ...task, desiredState: 'shutdown' }]))
+      const taskId = task.id
+      machine.step({ type: 'healthChanged', nowMs: 11, taskId, health: 'healthy' })
+      t.match(
+        machine.reports(),
+        [{ status: { state: 'running' } }],
+        `${told}: the state of the container is still unknown`,
+      )
+      const containers = new Map([[taskId, container]])
+      const effects = machine.step({ type: 'listed', nowMs: 12, containers })
+      t.match(
+        effects.filter(({ type }) => type === 'run'),
+        [{ operation: 'stop' }],
+        told,
+      )
+      machine.step({ type: 'operationEnded', nowMs: 13, taskId, result: { type: 'stopped' } })
+      t.match(machine.reports(), [{ status: { state: 'shutdown' } }])
+    }
+  },
+)
 
-t.test('a container whose task was called ended is stopped all the same', async (t) => {
+t.test('a running container is stopped even if its task is recorded as stopped', async (t) => {
   const { task, memory } = runningTask()
   const machine = new WorkerMachine()
   const ended = { ...task, desiredState: 'shutdown', status: { ...task.status, state: 'shutdown' } }
@@ -86,19 +93,22 @@ t.test('a container whose task was called ended is stopped all the same', async 
   )
 })
 
-t.test('what a task runs without stands in its status for as long as it runs', async (t) => {
-  const { task } = runningTask()
-  const fresh = newDriver({ ...task, status: { ...task.status, state: 'ready' } })
-  const warning = 'memory limit discarded'
-  const started = { ...present(container.started, 'a start'), warning }
-  const runs = adopt(fresh, { ...container, started }, 5)
-  t.match(runs.status, { state: 'running', error: warning })
-  const { status } = exited(runs, { exitCode: 0, isOomKilled: false }, 6)
-  t.equal(status.state, 'complete')
-  t.equal(status.error, undefined)
-})
+t.test(
+  'a warning about a discarded setting stays in the task status while the task runs',
+  async (t) => {
+    const { task } = runningTask()
+    const fresh = newDriver({ ...task, status: { ...task.status, state: 'ready' } })
+    const warning = 'memory limit discarded'
+    const started = { ...present(container.started, 'a start'), warning }
+    const runs = adopt(fresh, { ...container, started }, 5)
+    t.match(runs.status, { state: 'running', error: warning })
+    const { status } = exited(runs, { exitCode: 0, isOomKilled: false }, 6)
+    t.equal(status.state, 'complete')
+    t.equal(status.error, undefined)
+  },
+)
 
-t.test('managers are told of no more volumes than they take', async (t) => {
+t.test('a worker reports no more volumes than the managers accept', async (t) => {
   const machine = new WorkerMachine()
   const names = Array.from({ length: limits.volumesPerNodeMax }, (_, at) => `data-${at}`)
   machine.step({ type: 'volumesListed', nowMs: 0, names, missing: ['away'] })
@@ -107,14 +117,17 @@ t.test('managers are told of no more volumes than they take', async (t) => {
   t.equal(told.at(-1), 'away')
 })
 
-t.test('a task that was ended from outside is not said to have a wrong exit code', async (t) => {
-  const runs = adopt(newDriver(runningTask().task), container, 5)
-  const error = 'this machine was shut down'
-  for (const [exitCode, want] of [
-    [0, `task: ${error}`],
-    [143, `task: non-zero exit (143): ${error}`],
-  ] as const) {
-    const { status } = exited(runs, { exitCode, isOomKilled: false, error }, 6)
-    t.match(status, { state: 'failed', error: want })
-  }
-})
+t.test(
+  'a task that was stopped externally reports the cause, and its exit code only if that is not zero',
+  async (t) => {
+    const runs = adopt(newDriver(runningTask().task), container, 5)
+    const error = 'this machine was shut down'
+    for (const [exitCode, want] of [
+      [0, `task: ${error}`],
+      [143, `task: non-zero exit (143): ${error}`],
+    ] as const) {
+      const { status } = exited(runs, { exitCode, isOomKilled: false, error }, 6)
+      t.match(status, { state: 'failed', error: want })
+    }
+  },
+)

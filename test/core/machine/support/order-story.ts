@@ -99,7 +99,7 @@ class Story {
       // Dependencies are checked when a task is created, so they may stop while the task is being
       // scheduled.
       if (Math.min(db, migrate) < Math.min(startedMs - lateMs, createdAtMs)) {
-        return `${version} ran first at ${status.runningSinceMs}, db was there at ${db}, its migration at ${migrate}`
+        return `${version} first ran at ${status.runningSinceMs}, but db was last healthy at ${db} and the migration was last complete at ${migrate}`
       }
     }
     return undefined
@@ -112,7 +112,7 @@ class Story {
       status.state === 'ready' &&
       !/(^|; )(waits for|failed)/.test(status.error ?? '')
     const found = (Object.keys(images) as Name[]).find((name) => this.tasks(name).some(isSilent))
-    return found === undefined ? undefined : `${found} waits without a word`
+    return found === undefined ? undefined : `${found} is waiting without giving a reason`
   }
 
   /** Reports whether every service is running or has completed. */
@@ -254,5 +254,5 @@ export function tellOrderStory(seed: number): string | undefined {
   }
   for (const name of ['db', 'cache', 'migrate', 'web'] as const) story.deploy(name, images[name][0])
   cluster.advance(200_000)
-  return story.isUp() ? undefined : spoilt('not all of it runs with good versions')
+  return story.isUp() ? undefined : spoilt('the stack did not come up with good versions')
 }

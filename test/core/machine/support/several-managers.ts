@@ -106,7 +106,7 @@ export class SeveralManagers {
   leader(): Manager {
     const all = [...this.#managers.values()]
     const found = all.find(({ machine, isCut }) => machine.isReady && !isCut)
-    if (found === undefined) throw new Error('nobody leads')
+    if (found === undefined) throw new Error('there is no leader')
     return found
   }
 

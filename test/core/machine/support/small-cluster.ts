@@ -720,7 +720,7 @@ export class SmallCluster {
       this.nowMs = next.atMs
       next.run()
     }
-    throw new Error('the small cluster does not come to rest')
+    throw new Error('the small cluster never becomes idle')
   }
 }
 

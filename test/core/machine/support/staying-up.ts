@@ -66,13 +66,13 @@ export class UptimeRules {
       const isLeftTo = (mate: Task): boolean =>
         slotKey(mate) === slotKey(task) && this.#isBetter(now, mate, task)
       if (served.some(isLeftTo) || this.#mayEnd(now, task, order)) continue
-      return `${nameOf(task)} served and was told to end (${order})\n${describe(tasks)}`
+      return `${nameOf(task)} was serving and was asked to stop (${order})\n${describe(tasks)}`
     }
     this.#before = new Map(tasks.map((task) => [task.id, task]))
     if (servedBefore > 1 && servedBefore === ended.length && !tasks.some(isServing)) {
       const isAsked = this.#isDraining() || !this.#hasRoom(now)
       if (order === 'start-first' && !isAsked)
-        return `all that served were told to end at once\n${describe(tasks)}`
+        return `all serving tasks were asked to stop at once\n${describe(tasks)}`
     }
     this.#last = tasks.findLast(isServing) ?? this.#last
     if (tasks.some(isServing) || !this.#isOwed(now)) this.#servedAtMs = nowMs
@@ -80,7 +80,7 @@ export class UptimeRules {
     if (tasks.some((task) => isWanted(task) && (task.startAtMs ?? 0) > nowMs))
       this.#servedAtMs = nowMs
     if (nowMs - this.#servedAtMs <= gapMsMax) return undefined
-    return `nobody has served for ${gapMsMax} ms\n${describe(tasks)}`
+    return `no task has served for ${gapMsMax} ms\n${describe(tasks)}`
   }
 
   /**
@@ -168,12 +168,12 @@ export function faultAtRest(cluster: SmallCluster, id: ServiceId, room: Room): s
     )
       continue
     if ((task.startAtMs ?? 0) > cluster.nowMs) continue
-    return `${nameOf(task)} waits for nothing: ${error}\n${describe(tasks)}`
+    return `${nameOf(task)} is waiting without a reason: ${error}\n${describe(tasks)}`
   }
   const wanted = now.spec.mode.type === 'replicated' ? now.spec.mode.replicas : 0
   const places = roomOf(cluster, now.spec, room)
   if (places >= wanted && places > 0 && /finds no node/.test(status?.message ?? ''))
-    return `there is room, but ${status?.message}\n${describe(tasks)}`
+    return `there is enough capacity, but ${status?.message}\n${describe(tasks)}`
   if (!isFit(now.spec.task) || /paused/.test(status?.state ?? '')) return undefined
   const expected = wanted === 0 ? places : Math.min(wanted, places)
   const found = running(cluster, id).length

@@ -244,7 +244,7 @@ class VolumeStory {
         else cluster.rejoin(name)
         // Wait until the node has reported its volumes.
         this.#advance(500)
-        return `${name} joins anew${isCut ? ', unheard' : ''}`
+        return `${name} joins again${isCut ? ' after leaving without notice' : ''}`
       case 12:
         this.#removeGone()
         return 'remove nodes that are gone'
@@ -288,7 +288,7 @@ class VolumeStory {
         const content = this.#cluster.worker(node).disk.content(name)
         const last = this.#written.get(`${slot} ${name}`)
         if (last !== content?.get(slot)) {
-          this.#fault ??= `${slot} has another ${name} on ${node} than it wrote`
+          this.#fault ??= `${slot} does not find its last write in ${name} on ${node}`
         }
         content?.set(slot, this.#writes)
         this.#written.set(`${slot} ${name}`, this.#writes)
