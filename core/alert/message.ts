@@ -106,8 +106,9 @@ export function statusMessage({ conditions, moreCount }: Conditions, sender: Sen
 type Words = Pick<AlertMessage, 'title' | 'text'>
 
 function wordsOf(alert: Alert, view: Pick<View, 'get'>): Words {
-  const { state, subject, sinceMs, goneAtMs = alert.turnMs } = alert
+  const { state, sinceMs, goneAtMs = alert.turnMs } = alert
   if (state === 'begun') return alert
+  const subject = sentenceSubjectOf(alert)
   if (state === 'flapping') {
     const title = `${subject} is flapping (failing and recovering repeatedly)`
     return { title, text: `${title}. ${alert.text}` }
@@ -132,10 +133,14 @@ function endWords({ kind, nodeId, serviceId }: Alert, view: Pick<View, 'get'>): 
 }
 
 function missedWords(alert: Alert, sender: Sender): Words {
-  const { subject, kind, sinceMs, goneAtMs = alert.turnMs } = alert
-  const title = `${subject} ${ruleOf(kind)?.was ?? 'had a problem'}`
+  const { kind, sinceMs, goneAtMs = alert.turnMs } = alert
+  const title = `${sentenceSubjectOf(alert)} ${ruleOf(kind)?.was ?? 'had a problem'}`
   const [from, to] = [sinceMs, goneAtMs].map((atMs) => formatClock(atMs, sender))
   return { title, text: `${title} from ${from} to ${to}.` }
+}
+
+function sentenceSubjectOf({ kind, subject }: Alert): string {
+  return ruleOf(kind)?.sentenceSubject ?? subject
 }
 
 function titleAndText(said: readonly Words[]): Words {

@@ -19,8 +19,10 @@ export const flappingMs = hourMs
 export interface AlertRule {
   /** How long the condition must last before the alert fires. */
   readonly delayMs: number
-  /** Overrides the subject of the condition. */
+  /** Overrides the subject of the condition. Receivers may match on it, so it must not change. */
   readonly subject?: string
+  /** Replaces the subject at the start of a sentence. */
+  readonly sentenceSubject?: string
   /** The phrases that follow the subject, as in "edge-3 is up again" and "edge-3 was down". */
   readonly over: string
   readonly was: string
@@ -31,7 +33,8 @@ const rules: Readonly<Record<ConditionKind, AlertRule | undefined>> = {
   node: { delayMs: minuteMs, over: 'is up again', was: 'was down' },
   leader: {
     delayMs: 2 * minuteMs,
-    subject: 'The leader',
+    subject: 'the leader',
+    sentenceSubject: 'The leader',
     over: 'is available again',
     was: 'was unavailable',
   },
@@ -49,7 +52,12 @@ const rules: Readonly<Record<ConditionKind, AlertRule | undefined>> = {
     over: 'is listening on its port again',
     was: 'could not listen on a port',
   },
-  backup: { delayMs: 0, over: 'is up to date again', was: 'was out of date' },
+  backup: {
+    delayMs: 0,
+    sentenceSubject: 'The last backup',
+    over: 'is up to date again',
+    was: 'was out of date',
+  },
   certificate: {
     delayMs: 0,
     over: 'has a current certificate again',

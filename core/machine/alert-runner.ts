@@ -230,7 +230,7 @@ export class AlertRunner {
    */
   #noLeader(nowMs: number): readonly Condition[] {
     const node = this.#view.get('node', nodeOfMember(this.#context.raft.id))
-    const source = node === undefined ? '' : `; this is what ${nodeName(node)} knows`
+    const source = node === undefined ? '' : ` This alert was sent by ${nodeName(node)}.`
     return this.#conditions(nowMs)
       .conditions.filter(({ kind }) => kind === 'leader')
       .map((condition) => ({ ...condition, message: condition.message + source }))

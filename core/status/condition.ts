@@ -85,9 +85,12 @@ export interface Consequence {
    */
   readonly id: string
   readonly kind: ConditionKind
-  /** The display name of the affected object, such as "edge-3" or "shop_report.1". */
+  /**
+   * The affected object, such as "edge-3", "shop_report.1" or "the last backup". This is a metric
+   * label and a JSON field, so existing values must not change.
+   */
   readonly subject: string
-  /** One line of complete sentences that starts with the subject. */
+  /** One line of complete sentences. If the subject is a name, the message starts with it. */
   readonly message: string
   /** The affected node and service, if any. A port condition has both. */
   readonly nodeId?: NodeId

@@ -94,8 +94,13 @@ function bounded({ id, kind }: Found, follows: readonly Consequence[]): readonly
   const last = follows.filter((each) => each.kind === 'managers')
   const rest = follows.filter((each) => each.kind !== 'managers')
   if (rest.length <= limits.consequencesMax) return [...rest, ...last]
-  const subject = `${rest.length - limits.consequencesMax + 1} more problems`
-  const count = { id: `${id}:rest`, kind, subject, message: `${subject} have the same cause.` }
+  const moreCount = rest.length - limits.consequencesMax + 1
+  const count = {
+    id: `${id}:rest`,
+    kind,
+    subject: `${moreCount} more things`,
+    message: `${moreCount} more problems have the same cause.`,
+  }
   return [...rest.slice(0, limits.consequencesMax - 1), count, ...last]
 }
 
@@ -134,14 +139,13 @@ const backupDaysMax = 30
 function findOldBackup(view: View, { nowMs }: Circumstances): readonly Found[] {
   const atMs = view.cluster()?.lastBackupMs
   if (atMs === undefined || nowMs - atMs < backupDaysMax * dayMs) return []
-  const subject = 'The last backup'
   return [
     {
       id: 'backup',
       kind: 'backup',
-      subject,
-      title: `${subject} is out of date`,
-      message: `${subject} is ${Math.floor((nowMs - atMs) / dayMs)} days old.`,
+      subject: 'the last backup',
+      title: 'The last backup is out of date',
+      message: `The last backup is ${Math.floor((nowMs - atMs) / dayMs)} days old.`,
       sinceMs: atMs + backupDaysMax * dayMs,
       isUrgent: false,
       follows: [],

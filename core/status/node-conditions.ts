@@ -52,23 +52,23 @@ function hasFault({ status }: Node): boolean {
 }
 
 function nodeDown(node: Node, circumstances: Circumstances): Found {
-  const subject = displayName(node)
+  const name = displayName(node)
   const sinceMs = downSinceMs(node)
   const { message = silentMessage } = node.status
   const why = message === silentMessage || message === '' ? '' : `: ${message}`
   return {
     id: `node:${node.id}`,
     kind: 'node',
-    subject,
+    subject: nodeName(node),
     nodeId: node.id,
-    title: `${subject} is down`,
-    message: `${subject} has been down since ${formatClock(sinceMs, circumstances)}${why}`,
+    title: `${name} is down`,
+    message: `${name} has been down since ${formatClock(sinceMs, circumstances)}${why}`,
     sinceMs,
     isUrgent: true,
     follows: [],
     ...(hasFault(node)
       ? commandOn(node, 'info')
-      : { help: `${subject} rejoins automatically when it has power and a network connection.` }),
+      : { help: `${name} rejoins automatically when it has power and a network connection.` }),
   }
 }
 
@@ -83,13 +83,13 @@ export function commandOn(node: Node, words: string): Pick<Found, 'command'> {
 }
 
 function managerSilent(view: View, node: Node, sinceMs: number): Found {
-  const subject = displayName(node)
-  const title = `${subject} is unreachable as a manager`
+  const name = displayName(node)
+  const title = `${name} is unreachable as a manager`
   const behind = levelFault(view, agentOf(node))
   return {
     id: `manager:${node.id}`,
     kind: 'managers',
-    subject,
+    subject: nodeName(node),
     nodeId: node.id,
     title,
     message: behind === undefined ? title : `${title}: ${behind}`,
@@ -140,14 +140,13 @@ function noLeader(
   managers: readonly Node[],
   { sinceMs, ...circumstances }: Circumstances & { readonly sinceMs: number },
 ): Found {
-  const subject = 'The cluster'
   const { detail, remedy } = explainQuorum(managers, circumstances.silentManagers)
   return {
     id: 'leader',
     kind: 'leader',
-    subject,
-    title: `${subject} has no leader`,
-    message: `${subject} has had no leader since ${formatClock(sinceMs, circumstances)}${detail}. Containers keep running, but you cannot make changes.`,
+    subject: 'no manager',
+    title: 'The cluster has no leader',
+    message: `The cluster has had no leader since ${formatClock(sinceMs, circumstances)}${detail}. Containers keep running, but you cannot make changes.`,
     sinceMs,
     isUrgent: true,
     follows: [],

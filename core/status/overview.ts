@@ -187,7 +187,7 @@ export interface ConsequenceRow {
   readonly ID: string
   readonly Kind: ConditionKind
   readonly Subject: string
-  /** The message, which starts with the subject. */
+  /** The message. If the subject is a name, the message starts with it. */
   readonly Message: string
   readonly NodeID?: string
   readonly ServiceID?: string

@@ -56,7 +56,7 @@ const table: Readonly<Record<ConditionKind, readonly string[]>> = {
   update: ['10 x is bad', '900 x no longer has a paused update after 10 min.'],
   disk: ['300 x is bad', '900 x has enough disk space again after 10 min.'],
   port: ['60 x is bad', '900 x is listening on its port again after 10 min.'],
-  backup: ['10 x is bad', '900 x is up to date again after 10 min.'],
+  backup: ['10 x is bad', '900 The last backup is up to date again after 10 min.'],
   certificate: ['10 x is bad', '900 x has a current certificate again after 10 min.'],
   host: ['300 x is bad', '900 x is working again after 10 min.'],
   managers: [],

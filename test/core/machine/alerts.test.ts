@@ -13,7 +13,7 @@ import { Inbox, targetOf } from './support/inbox.ts'
 import { SeveralManagers } from './support/several-managers.ts'
 import { SmallCluster } from './support/small-cluster.ts'
 
-const noRoute = { reason: 'no route leads there', isRefusal: false }
+const noRoute = { reason: 'there is no route to it', isRefusal: false }
 
 function open(...targets: readonly string[]): { cluster: SmallCluster; inbox: Inbox } {
   const [cluster, inbox] = [new SmallCluster(), new Inbox()]
@@ -87,13 +87,13 @@ t.test(
       subject: 'n3',
       title: 'n3 is down',
       isUrgent: true,
-      text: /^n3 is down since 00:17\. report\.1 waits for it/,
+      text: /^n3 has been down since 00:17\. report\.1 is pending until n3 returns/,
     })
     cluster.repair('n3')
     cluster.advance(5 * minuteMs - 1)
     t.equal(inbox.arrivals.length, 1)
     pass(cluster, 70)
-    t.same(inbox.texts().slice(1), ['n3 is back after 31 min'])
+    t.same(inbox.texts().slice(1), ['n3 is up again after 31 min.'])
     t.match(inbox.messages()[1], { state: 'over', isUrgent: false, conditions: ['node:n3'] })
     t.same(clusterOf(cluster).told?.alerts, [], 'the alert is deleted an hour later')
   },
@@ -129,7 +129,9 @@ t.test('a node that was shut down triggers an alert if a task cannot run without
   cluster.advance(1_000)
   cluster.leave('n3', { isShutDown: true })
   pass(cluster, 2)
-  t.match(inbox.texts(), [/^n3 is down since 00:17: machine was shut down\. report\.1 waits/])
+  t.match(inbox.texts(), [
+    /^n3 has been down since 00:17: machine was shut down\. report\.1 is pending/,
+  ])
 })
 
 t.test('a drained or removed node is not reported as recovered', async (t) => {
@@ -141,7 +143,7 @@ t.test('a drained or removed node is not reported as recovered', async (t) => {
   drain(cluster, 'n3')
   cluster.submit({ type: 'node.remove', id: asId<NodeId>('n4'), force: true })
   pass(cluster, 6)
-  t.same(inbox.texts().slice(2), ['n3 was drained after 4 min\nn4 was removed after 2 min'])
+  t.same(inbox.texts().slice(2), ['n3 was drained after 4 min.\nn4 was removed after 2 min.'])
 })
 
 t.test('alerts within 10 s share one message, and later alerts get another', async (t) => {
@@ -153,7 +155,7 @@ t.test('alerts within 10 s share one message, and later alerts get another', asy
   pass(cluster, 2)
   const titles = inbox.messages().map(({ title }) => title)
   t.same(titles, ['n2 is down, and 1 more', 'n4 is down'])
-  t.equal(inbox.texts()[0], 'n2 is down since 00:17\nn3 is down since 00:17')
+  t.equal(inbox.texts()[0], 'n2 has been down since 00:17.\nn3 has been down since 00:17.')
 })
 
 t.test('a crash loop sends one message, and a pending task is reported after 60 s', async (t) => {
@@ -163,10 +165,10 @@ t.test('a crash loop sends one message, and a pending task is reported after 60 
   cluster.advance(59_000)
   t.match(inbox.texts(), [/^bad\.1 has failed \d times: .*\nagent service logs/])
   pass(cluster, 30)
-  t.match(inbox.texts()[1], /^picky\.1 waits/)
+  t.match(inbox.texts()[1], /^picky\.1 is pending/)
   cluster.submit({ type: 'service.remove', id })
   pass(cluster, 6)
-  t.same(inbox.texts().slice(2), ['bad.1 was removed after 31 min'])
+  t.same(inbox.texts().slice(2), ['bad.1 was removed after 31 min.'])
 })
 
 function flap(
@@ -188,11 +190,11 @@ t.test(
   async (t) => {
     const { cluster, inbox } = open('phone')
     flap(cluster, { times: 12, upMinutes: 8 })
-    const twice = ['n3 is down', 'n3 is back', 'n3 is down', 'n3 is back']
+    const twice = ['n3 is down', 'n3 is up again', 'n3 is down', 'n3 is up again']
     pass(cluster, 51)
-    t.same(titlesOf(inbox), [...twice, 'n3 comes and goes'])
+    t.same(titlesOf(inbox), [...twice, 'n3 is flapping (failing and recovering repeatedly)'])
     pass(cluster, 2)
-    t.same(titlesOf(inbox).slice(5), ['n3 is back'])
+    t.same(titlesOf(inbox).slice(5), ['n3 is up again'])
     flap(cluster, { times: 1, upMinutes: 0 })
     t.same(titlesOf(inbox).slice(6), ['n3 is down'])
   },
@@ -205,9 +207,9 @@ t.test(
     flap(cluster, { times: 4, upMinutes: 1 })
     cluster.cut('n3')
     pass(cluster, 59)
-    t.same(titlesOf(inbox), ['n3 is down', 'n3 comes and goes'])
+    t.same(titlesOf(inbox), ['n3 is down', 'n3 is flapping (failing and recovering repeatedly)'])
     pass(cluster, 2)
-    t.same(inbox.texts().slice(2), ['n3 is down since 00:29'])
+    t.same(inbox.texts().slice(2), ['n3 has been down since 00:29.'])
   },
 )
 
@@ -225,16 +227,23 @@ t.test(
     cluster.changeLeader()
     pass(cluster, 10)
     const { conditions } = conditionsOf(cluster.view, cluster)
-    t.match(conditions.at(-1)?.message, 'phone gets no alerts since 00:18: no route leads there')
+    t.match(
+      conditions.at(-1)?.message,
+      'phone is not receiving alerts (since 00:18): there is no route to it.',
+    )
     t.ok(inbox.tries.length < 40, `retries back off: ${inbox.tries.length} attempts in 41 minutes`)
     inbox.faults.clear()
     pass(cluster, 3)
     t.same(inbox.texts('chat'), [
-      ...['n3 is down since 00:17', 'n4 is down since 00:20', 'n3 is back after 21 min'],
+      ...[
+        'n3 has been down since 00:17.',
+        'n4 has been down since 00:20.',
+        'n3 is up again after 21 min.',
+      ],
     ])
     t.same(inbox.texts(), [
-      'n4 is down since 00:20 (not told before: no route leads there)',
-      'n3 was down from 00:17 to 00:38 (not told before: no route leads there)',
+      'n4 has been down since 00:20. (This alert was delayed: there is no route to it.)',
+      'n3 was down from 00:17 to 00:38. (This alert was delayed: there is no route to it.)',
     ])
     t.same(
       conditionsOf(cluster.view, cluster).conditions.map(({ id }) => id),
@@ -248,15 +257,15 @@ t.test(
   async (t) => {
     const { cluster, inbox } = open('chat')
     const id = asId<SecretId>(cluster.submit(targetOf('phone')).id)
-    inbox.faults.set('phone', { reason: 'it answers 404', isRefusal: true })
+    inbox.faults.set('phone', { reason: 'the server responded with HTTP 404', isRefusal: true })
     cluster.cut('n3')
     cluster.advance(66_000)
     const last = () => conditionsOf(cluster.view, cluster).conditions.at(-1)?.message
-    t.equal(last(), 'phone refuses alerts since 00:18: it answers 404')
+    t.equal(last(), 'phone is rejecting alerts (since 00:18): the server responded with HTTP 404.')
     cluster.submit({ type: 'secret.remove', id })
     const { length } = inbox.tries
     pass(cluster, 15)
-    t.equal(last(), 'n3 is down since 00:17')
+    t.equal(last(), 'n3 has been down since 00:17.')
     t.equal(inbox.tries.length, length)
   },
 )
@@ -345,18 +354,18 @@ t.test(
     const name = (text: string) => () =>
       updateLabels(cluster, { 'skep.name': text }, clusterOf(cluster).version)
     for (const bad of ['a\nb', ' a', 'a'.repeat(64)])
-      t.throws(name(bad), /a name is one line of 63/)
+      t.throws(name(bad), /a name must be one line of at most 63/)
     t.doesNotThrow(name('Köln Süd'))
     cluster.stateLevel = 2
     cluster.changeLeader()
-    t.throws(name('berlin'), /not all managers know the label skep.name: upgrade/)
+    t.throws(name('berlin'), /not all managers support the label skep.name: upgrade/)
   },
 )
 
 t.test('the 17th target is rejected, even if its label is added later', async (t) => {
   const { cluster } = open(...Array.from({ length: 16 }, (_, at) => `t${at}`))
   const command = targetOf('more')
-  t.throws(() => cluster.submit(command), /has 16 targets of alerts, and 16 are allowed: remove/)
+  t.throws(() => cluster.submit(command), /has 16 alert targets, and the limit is 16: remove/)
   cluster.submit(targetOf('more', ''))
   for (const [name, isRefused] of [
     ['more', true],
@@ -366,7 +375,7 @@ t.test('the 17th target is rejected, even if its label is added later', async (t
     const labels = { 'skep.alert': 'ntfy' }
     const update = () =>
       cluster.submit({ type: 'secret.update', id, version, spec: { ...spec, labels } })
-    if (isRefused) t.throws(update, /16 are allowed/)
+    if (isRefused) t.throws(update, /the limit is 16/)
     else t.doesNotThrow(update)
   }
 })
@@ -392,15 +401,20 @@ t.test(
     managers.advance(119_000)
     t.same(inbox.messages(), [])
     pass(managers, 8)
-    t.match(inbox.texts(), [/^no manager leads since 00:16: what runs/, /^no manager leads/])
-    const sources = inbox.texts().map((text) => /this is what (\w+) knows/.exec(text)?.[1])
+    t.match(inbox.texts(), [
+      /^The cluster has had no leader since 00:16\. Containers keep running/,
+      /^The cluster has had no leader/,
+    ])
+    const sources = inbox
+      .texts()
+      .map((text) => /changes\. This alert was sent by (\w+)\. /.exec(text)?.[1])
     t.same(sources.toSorted(), ['n1', 'n2'])
     t.equal(new Set(inbox.messages().map(({ id }) => id)).size, 2)
     t.equal(inbox.arrivals.filter(({ target }) => target === 'watch').length, 1)
     managers.manager('n2').isCut = false
     managers.add('n3', { restored: stored })
     pass(managers, 6)
-    const back = 'the leader is back after 10 min'
+    const back = 'The leader is available again after 10 min.'
     t.same(
       ofLeader(inbox)
         .slice(2)

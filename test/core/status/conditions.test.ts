@@ -239,16 +239,35 @@ const table: readonly {
   },
 ]
 
+/** How the messages start for the kinds whose subject is not a name. */
+const openings: Readonly<Record<string, string>> = {
+  leader: 'The cluster',
+  backup: 'The last backup',
+}
+
 for (const { name, given, circumstances, want } of table) {
   t.test(name, async (t) => {
     const all = { nowMs, ...circumstances }
     t.same(linesOf(viewOf(given), all), want)
     t.same(linesOf(viewOf(given.toReversed()), all), want, 'the order of the store does not matter')
     for (const each of conditionsOf(viewOf(given), all).conditions) {
-      for (const { message, subject } of [each, ...each.follows]) t.ok(message.startsWith(subject))
+      for (const { kind, message, subject } of [each, ...each.follows]) {
+        t.ok(message.startsWith(openings[kind] ?? subject))
+      }
     }
   })
 }
+
+t.test('subjects keep their released values, because they are metric labels', async (t) => {
+  const { description: _, ...undescribed } = worker('n2', downFor(1))
+  const status = { ...undescribed.status, address: '10.0.0.9' }
+  const backedUp = cluster({ lastBackupMs: nowMs - 34 * dayMs })
+  const subjectsOf = (given: readonly ClusterObject[], more: Partial<Circumstances> = {}) =>
+    conditionsOf(viewOf(given), { nowMs, ...more }).conditions.map(({ subject }) => subject)
+  t.same(subjectsOf([backedUp]), ['the last backup'])
+  t.same(subjectsOf(three, { leaderlessSinceMs: minutesAgo(1) }), ['no manager'])
+  t.same(subjectsOf([{ ...undescribed, status }]), [undescribed.id])
+})
 
 t.test('conditions beyond a hundred and consequences beyond ten are only counted', async (t) => {
   const nodes = Array.from({ length: 130 }, (_, at) => worker(`n${at}`, downFor(200 - at)))
@@ -259,6 +278,7 @@ t.test('conditions beyond a hundred and consequences beyond ten are only counted
   })
   t.same([conditions.length, moreCount, conditions[0]?.follows.length], [100, 30, 10])
   t.equal(conditions[0]?.follows.at(-1)?.message, '6 more problems have the same cause.')
+  t.equal(conditions[0]?.follows.at(-1)?.subject, '6 more things')
 })
 
 const wrongIn = ({ view, nowMs }: Pick<SmallCluster, 'view' | 'nowMs'>) => linesOf(view, { nowMs })
@@ -432,7 +452,7 @@ t.test('a certificate from a secret is reported ten days before it expires', asy
       sinceMs: world.nowMs - dayMs,
     },
   ])
-  t.match(on(31), [{ kind: 'certificate', isUrgent: true, message: 'ended on 2027-01-19' }])
+  t.match(on(31), [{ kind: 'certificate', isUrgent: true, message: 'expired on 2027-01-19' }])
 })
 
 t.test('a paused update counts updated tasks even if they are all failing', async (t) => {
