@@ -69,6 +69,7 @@ export class ManagerKeys {
       throw new CodedError(
         'damaged-data',
         `${place.directory}/manager.key is missing: restore it from a backup of the state directory; if there is no backup, uninstall the agent, which erases its state, and join again`,
+        { detail: { reason: 'it is missing' } },
       )
     }
     return new ManagerKeys(place, found.type === 'open' ? found.keys : undefined)

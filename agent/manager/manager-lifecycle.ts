@@ -14,7 +14,7 @@ import type { Restored } from '../../core/raft/types.ts'
 import type { Applied } from '../../core/store/change.ts'
 import type { NodeIdentity } from '../keys/identity.ts'
 import { ManagerKeys } from '../keys/manager-keys.ts'
-import { type Damages, isUnreadable } from '../storage/damage.ts'
+import { type Damage, type Damages, faultOf, isUnreadable } from '../storage/damage.ts'
 import { realDisk } from '../storage/disk.ts'
 import { type KeyPlace, removeManagerKeys } from '../storage/keystore.ts'
 import { forgetStarts } from '../storage/starts.ts'
@@ -40,18 +40,31 @@ export async function findManagerKeys(
     return await ManagerKeys.load(place)
   } catch (error) {
     if (!isUnreadable(error)) throw error
-    const path = `${place.directory}/manager.key`
-    damages.report({ path, reason: reasonOf(error), remedy: managerRemedy })
+    damages.report(managerDamage(`${place.directory}/manager.key`, error))
     return undefined
   }
 }
 
 /**
+ * Describes an unreadable file of a manager with exactly one remedy. The error keeps its own advice
+ * if `managerRemedy` would be wrong, for example because a newer agent wrote the file. Such an error
+ * has the code `not-supported` or sets `detail.hasOwnRemedy`.
+ */
+export function managerDamage(defaultPath: string, error: unknown): Damage {
+  const detail = error instanceof CodedError ? error.detail : {}
+  const path = typeof detail['path'] === 'string' ? detail['path'] : defaultPath
+  return hasCode(error, 'not-supported') || detail['hasOwnRemedy'] === true
+    ? { path, reason: reasonOf(error), remedy: withoutVote }
+    : { path, reason: faultOf(error), remedy: managerRemedy }
+}
+
+const withoutVote = 'this manager does not vote, but its containers keep running'
+
+/**
  * The advice for a manager whose log or keys are unreadable. Such a manager must not vote, because
  * it may have forgotten earlier votes and acknowledgements.
  */
-export const managerRemedy =
-  'this manager does not vote, but its containers keep running; restore the file from a backup of the state directory, or demote this node from another manager and promote it again; if it is the only manager, the last resort is "agent uninstall" followed by "agent restore", which removes the containers and state of this node, needs a file from "agent backup", and loses all cluster changes made since that backup'
+export const managerRemedy = `${withoutVote}; restore the file from a backup of the state directory, or demote this node from another manager and promote it again; if it is the only manager, the last resort is "agent uninstall" followed by "agent restore", which removes the containers and state of this node, needs a file from "agent backup", and loses all cluster changes made since that backup`
 
 export interface ManagerLifecycleOptions
   extends Pick<

@@ -306,6 +306,7 @@ async function restore(storage: RaftStorage, options: ManagerOptions): Promise<R
     throw new CodedError(
       'damaged-data',
       `${options.directory}: ${start.rewound}; the disk holds an older state than this node had before, so the node may have forgotten votes that it cast; remove the node from the cluster and join it again`,
+      { detail: { hasOwnRemedy: true } },
     )
   }
   const { initialState, recovery } = options

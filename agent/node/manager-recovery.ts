@@ -2,7 +2,7 @@
 // manager of a new epoch after quorum is lost. A manager whose log or keys are unreadable does not
 // vote.
 
-import { CodedError, reasonOf } from '../../core/base/error.ts'
+import { CodedError } from '../../core/base/error.ts'
 import { makeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { seededRandom } from '../../core/base/random.ts'
@@ -16,6 +16,7 @@ import type { Manager } from '../manager/manager.ts'
 import {
   type ManagerLifecycle,
   type ManagerStart,
+  managerDamage,
   managerRemedy,
 } from '../manager/manager-lifecycle.ts'
 import { type Damages, isUnreadable } from '../storage/damage.ts'
@@ -116,13 +117,9 @@ export class ManagerRecovery {
   #doWithoutVote(error: unknown): void {
     if (!isUnreadable(error)) throw error
     const { stateDirectory, membership, damages } = this.#options
-    const damage = {
-      path: `${stateDirectory}/raft`,
-      reason: reasonOf(error),
-      remedy: managerRemedy,
-    }
+    const damage = managerDamage(`${stateDirectory}/raft`, error)
     damages.report(damage)
-    membership.managerTrouble = `${damage.reason}: ${managerRemedy}`
+    membership.managerTrouble = `${damage.path} cannot be read (${damage.reason}): ${damage.remedy}`
   }
 }
 

@@ -38,6 +38,6 @@ export function findDataKey(keys: DataKeys, sealedBy: { id: string; path: string
     'damaged-data',
     `${sealedBy.path}: encrypted with data key ${sealedBy.id}, but the key file holds ${known}; ` +
       'restore manager.key and raft/ from the same backup, or join the cluster again',
-    { detail: { path: sealedBy.path, keyId: sealedBy.id } },
+    { detail: { path: sealedBy.path, keyId: sealedBy.id, hasOwnRemedy: true } },
   )
 }

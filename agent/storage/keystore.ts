@@ -258,5 +258,5 @@ function isKey(value: unknown): value is Uint8Array {
 
 function badKeyFile(path: string, why: string): CodedError {
   const text = `${path} ${why}; restore the state directory from a backup, or join the cluster again as a new node`
-  return new CodedError('damaged-data', text, { detail: { path } })
+  return new CodedError('damaged-data', text, { detail: { path, reason: `it ${why}` } })
 }

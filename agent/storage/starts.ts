@@ -86,5 +86,6 @@ function checkRecord(value: unknown, path: string): StartRecord {
   throw new CodedError(
     'damaged-data',
     `${path} lacks a field; restore the state directory from a backup`,
+    { detail: { path, reason: 'it lacks a field' } },
   )
 }

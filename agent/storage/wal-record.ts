@@ -126,7 +126,9 @@ export function damaged(place: WalPlace, why: string): CodedError {
     `${place.path}: offset ${place.offset}: ${why}; nothing was changed; first make a copy of the state directory; ` +
       'if the other managers have a quorum, run "agent node rm --force" for this node on one of them, clear its raft directory and join again, which keeps the cluster state but stops the tasks of this node; ' +
       'if this was the only manager, the last resort is "agent restore", which loses all cluster changes made since the backup',
-    { detail: { path: place.path, offset: place.offset } },
+    {
+      detail: { path: place.path, offset: place.offset, reason: `offset ${place.offset}: ${why}` },
+    },
   )
 }
 

@@ -641,5 +641,8 @@ function ioError(path: string, error: unknown): CodedError {
   const text =
     `${path}: ${shortReasonOf(error)}; the state of the disk is unknown, so the agent must exit; ` +
     'check the disk (dmesg, smartctl) and start the agent again, which rereads and verifies the log'
-  return new CodedError('damaged-data', text, { detail: { path }, cause: error })
+  return new CodedError('damaged-data', text, {
+    detail: { path, hasOwnRemedy: true },
+    cause: error,
+  })
 }
