@@ -140,7 +140,7 @@ const refusals: readonly {
   {
     said: /no space left on device/,
     text: ({ name }) =>
-      `the node has no disk space left for ${name}: free some by running "agent image prune --all" on that node, which deletes its unused images`,
+      `the node has no disk space left for ${name}: free up space on that node or enlarge its disk; if its images can be pulled or imported again, "agent image prune --all" there deletes all unused images`,
   },
 ]
 
