@@ -236,10 +236,8 @@ const statusRow: CliCommand = {
   ],
   run: async (call) => {
     if (call.flags.isSet('test-alert')) {
-      // `tellTarget` may read the flag by its former name.
-      const text = (name: string): string => call.flags.text(name === 'tell' ? 'test-alert' : name)
       const { tellTarget } = await import('../cli/status/tell.ts')
-      return tellTarget({ ...call, flags: { ...call.flags, text } })
+      return tellTarget(call)
     }
     const { showStatus } = await import('../cli/status/status.ts')
     return showStatus(call, () => examineWithoutAgent(call))

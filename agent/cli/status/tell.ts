@@ -6,7 +6,7 @@ import { writeLine } from '../messages.ts'
 
 /** Sends the test alert. Throws with the reason if delivery fails. */
 export async function tellTarget({ api, flags, io }: CommandContext): Promise<undefined> {
-  const secret = flags.text('tell')
+  const secret = flags.text('test-alert')
   if (secret === '')
     throw exitError('--test-alert requires the name of a secret with the label skep.alert', 1)
   if (flags.isSet('format')) throw exitError('--test-alert cannot be combined with --format', 1)
