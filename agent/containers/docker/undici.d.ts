@@ -1,5 +1,5 @@
-// Types of the two deep entries of undici that docker-client.ts loads. The package has types for
-// its front door only; loading that costs 5.5 MB of memory more than these two files.
+// Declares types for the two internal undici modules that docker-client.ts imports. undici provides
+// types only for its main entry point, which uses 5.5 MB more memory than these two modules.
 
 declare module 'undici/lib/dispatcher/pool.js' {
   import type { Pool } from 'undici'
