@@ -1,6 +1,7 @@
 // Tests the API server's socket permissions, stale socket handling and error handling.
 
-import { mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { once } from 'node:events'
+import { mkdtempSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { request } from 'node:http'
 import { connect, createServer } from 'node:net'
 import { tmpdir } from 'node:os'
@@ -70,6 +71,24 @@ t.test(
     t.throws(() => statSync(path), 'closing removes the file')
   },
 )
+
+t.test('the server replaces a stale socket that a dead daemon left behind', async (t) => {
+  const directory = directoryOf(t)
+  const [original, path] = [join(directory, 'dead.sock'), join(directory, 'agent.sock')]
+  // Closing a listener deletes only its original path, so the renamed socket file remains.
+  const dead = createServer()
+  await new Promise<void>((resolve) => dead.listen(original, resolve))
+  renameSync(original, path)
+  await new Promise((resolve) => dead.close(resolve))
+  t.ok(statSync(path).isSocket())
+  await t.rejects(once(connect(path), 'connect'), { code: 'ECONNREFUSED' })
+
+  const server = serverAt(path)
+  await server.listen()
+  t.teardown(() => server.close())
+  const ping = 'GET /_ping HTTP/1.1\r\nHost: agent\r\nConnection: close\r\n\r\n'
+  t.match(await exchange(t, path, ping), /^HTTP\/1\.1 200 /)
+})
 
 t.test('an unusable socket path is rejected with the reason', async (t) => {
   await t.rejects(serverAt(`/${'x'.repeat(110)}`).listen(), {
