@@ -25,7 +25,7 @@ const container = 'TaskTemplate.ContainerSpec'
 t.test('an invalid service is rejected with the path of the invalid field', async (t) => {
   const rows: readonly { readonly at: string; readonly value: unknown; readonly want: RegExp }[] = [
     { at: 'Name', value: 'a'.repeat(64), want: /63/ },
-    { at: 'Name', value: 7, want: /Spec\.Name: must be a string, is a number/ },
+    { at: 'Name', value: 7, want: /Spec\.Name: must be a string, but is a number/ },
     { at: 'Labels', value: ['a'], want: /Spec\.Labels: must be/ },
     { at: 'Labels', value: { a: 'b'.repeat(70_000) }, want: /65536/ },
     {
@@ -36,9 +36,9 @@ t.test('an invalid service is rejected with the path of the invalid field', asyn
     { at: `${container}.Env`, value: Array(10_001).fill('A=1'), want: /10000/ },
     { at: `${container}.Mounts`, value: [{ Type: 'floppy' }], want: /invalid MountType: "floppy"/ },
     { at: `${container}.Image`, value: 'UPPER:1', want: /UPPER/ },
-    { at: 'Mode.Replicated.Replicas', value: -1, want: /Replicas: must be a whole number of 0/ },
+    { at: 'Mode.Replicated.Replicas', value: -1, want: /Replicas: must be an integer from 0/ },
     { at: 'Mode.Replicated.Replicas', value: 1e9, want: /10000/ },
-    { at: 'Mode.Replicated.Replicas', value: 1.5, want: /must be a whole number.*is 1\.5/ },
+    { at: 'Mode.Replicated.Replicas', value: 1.5, want: /must be an integer.*is 1\.5/ },
     { at: 'Mode.Global', value: {}, want: /only one service mode/ },
     { at: 'EndpointSpec.Ports', value: [{ TargetPort: 99_999 }], want: /99999/ },
     { at: 'TaskTemplate', value: 'x', want: /Spec\.TaskTemplate: must be/ },

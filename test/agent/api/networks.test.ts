@@ -283,15 +283,15 @@ t.test('an invalid network is rejected with the reason', async (t) => {
     ],
     [
       overlay('x', { Options: { nope: '1' } }),
-      '501 --opt nope: unknown option of driver overlay; it knows encrypted, com.docker.network.driver.overlay.vxlanid_list, com.docker.network.driver.mtu',
+      '501 --opt nope: unknown option of driver overlay; the options are encrypted, com.docker.network.driver.overlay.vxlanid_list, com.docker.network.driver.mtu',
     ],
     [
       overlay('x', { Ingress: true }),
-      '501 --ingress: the routing mesh needs no network: every node answers on published ports by itself; leave --ingress out',
+      '501 --ingress: the routing mesh does not need a network, because every node serves published ports directly; remove --ingress',
     ],
     [
       { Name: 'x', Driver: 'macvlan', Scope: 'swarm' },
-      '501 --driver macvlan: networks of the cluster are of driver overlay; use --driver overlay',
+      '501 --driver macvlan: cluster networks support only the overlay driver; use --driver overlay',
     ],
   ]
   for (const [body, want] of rows) {

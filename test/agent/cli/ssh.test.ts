@@ -37,7 +37,7 @@ t.test('a command reaches the remote agent through ssh', { skip }, async (t) => 
 
 t.test('an unreachable machine or agent causes an error', { skip }, async (t) => {
   const { err, exitCode } = await run(['-H', 'ssh://nowhere', 'secret', 'ls'])
-  t.match(err, /ssh ended with code 255/)
+  t.match(err, /ssh exited with code 255/)
   t.equal(exitCode, 1)
   const ended = spawnSync('ssh', ['far', 'agent', '-H', 'unix:///nowhere', 'dial-stdio'])
   t.match(String(ended.stderr), /^Cannot connect to the Skep agent at unix:\/\/\/nowhere\. .*\n$/)

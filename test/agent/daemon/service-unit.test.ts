@@ -58,7 +58,7 @@ t.test('with SELinux enforcing, the unit uses an executable that systemd may sta
   writeFileSync(place, 'something else')
   t.throws(() => startableProgram(program, host), {
     code: 'conflict',
-    message: /is another one: run "cp .*home\/agent .*bin\/agent"/,
+    message: /is a different program: run "cp .*home\/agent .*bin\/agent"/,
   })
   t.equal(readFileSync(place, 'utf8'), 'something else')
 })

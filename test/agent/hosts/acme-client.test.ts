@@ -162,7 +162,7 @@ t.test('an invalid ACME response fails the step with a specific message', async 
       () => ({ status: 301, headers: { location: '/x' } }),
       /it responded with status 301/,
     ],
-    ['directory', body('x'.repeat(100_000)), /answers with over 64 kB/],
+    ['directory', body('x'.repeat(100_000)), /response is larger than 64 kB/],
     ['new-order', (reply) => ({ ...reply, headers: {} }), /no https URL for the order/],
     ['order', body(null), /an order without a known status/],
     ['order', withFields({ authorizations: Array(5).fill('') }), /5 authorizations for one name/],
@@ -194,7 +194,10 @@ t.test('an untrusted, unresponsive or unreachable CA is reported with the reason
   const { authority, trusted } = await open(t)
   const reason = (text: RegExp | string) => ({ fault: { type: 'unreachable', reason: text } })
   const wary = openClient(t, { ...trusted, root: makeRoot('Another').certificate }).client
-  await t.rejects(wary.directory(never), reason(/not trusted; put its root into .*\/ca\.crt$/))
+  await t.rejects(
+    wary.directory(never),
+    reason(/not trusted; copy its CA certificate to .*\/ca\.crt$/),
+  )
 
   let expire = (): void => undefined
   const after = (_: number, callback: () => void): (() => void) => {
@@ -234,7 +237,7 @@ t.test("the registry proxy is used, and the CA's certificate is still verified",
     return openClient(t, trusted, { proxies }).client.directory(never)
   }
   t.match(await ask('acme.test'), { profiles: ['classic', 'shortlived'] })
-  await t.rejects(ask('other.test'), /its certificate is for other names/)
-  await t.rejects(ask('barred.test'), /the proxy 127.0.0.1:\d+ does not lead there/)
+  await t.rejects(ask('other.test'), /its certificate is not valid for this host name/)
+  await t.rejects(ask('barred.test'), /the proxy 127.0.0.1:\d+ did not connect to it/)
   t.same(wanted, ['acme.test:443', 'other.test:443', 'barred.test:443'])
 })

@@ -184,7 +184,7 @@ t.test(
     const { view } = manager.cluster
     for (const each of ['panel.lan', '192.168.1.20']) {
       const { summary, served } = await manager.status(each)
-      t.match(summary, /^of this cluster, until/)
+      t.match(summary, /^from the internal CA, until/)
       const made = new X509Certificate(served?.chain ?? '')
       t.ok(made.verify(new X509Certificate(view.cluster()?.hostRoot?.certificate ?? '').publicKey))
       t.equal(made.validToDate.getTime(), served?.endMs)
@@ -204,7 +204,7 @@ t.test('a certificate in a secret is served, or reported as unusable', async (t)
   }
   manager.serve(name, { 'skep.host.https': 'secret:good' })
   manager.serve('other.example', { 'skep.host.https': 'secret:half' })
-  t.match(await manager.status(), { summary: /^of secret good, until/, served: { chain } })
+  t.match(await manager.status(), { summary: /^from secret good, until/, served: { chain } })
   t.match((await manager.status('other.example')).trouble, /^secret half has no private key/)
 })
 
@@ -302,7 +302,7 @@ t.test('a step that hangs times out, and its order is reused', async (t) => {
   manager.serve(name)
   await manager.untilWaits(25_000)
   manager.pass(90_000)
-  t.match((await manager.status()).trouble, 'no manager reaches 127.0.0.1 (n1: timeout)')
+  t.match((await manager.status()).trouble, 'no manager can reach 127.0.0.1 (n1: timeout)')
   authority.intercept = (_, answer) => answer()
   manager.pass(minuteMs)
   t.match((await manager.status()).summary, /^until /)
@@ -315,7 +315,7 @@ t.test('CA data that the leader rejects is recorded as a failure', async (t) => 
     if (what === 'certificate.ordered') throw new CodedError('invalid-argument', 'no such URL')
   }
   manager.serve(name)
-  t.match((await manager.status()).trouble, /refuses shop.example: no such URL/)
+  t.match((await manager.status()).trouble, /rejected shop.example: no such URL/)
 })
 
 t.test(

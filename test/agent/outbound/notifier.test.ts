@@ -74,17 +74,20 @@ const answers: readonly [string, Handler, unknown][] = [
   [
     'answers 500',
     (_, response) => response.writeHead(500).end(),
-    { reason: 'it answers 500', isRefusal: false },
+    { reason: 'the server responded with HTTP 500', isRefusal: false },
   ],
   [
     'answers 404, with the path',
     (request, response) => response.writeHead(404, request.url).end(request.url),
-    { reason: 'it answers 404', isRefusal: true },
+    { reason: 'the server responded with HTTP 404', isRefusal: true },
   ],
   [
     'redirects',
     (_, response) => response.writeHead(307, { Location: '/other' }).end(),
-    { reason: 'it answers 307, and no redirect is followed', isRefusal: true },
+    {
+      reason: 'the server responded with HTTP 307, and redirects are not followed',
+      isRefusal: true,
+    },
   ],
   [
     'drops the connection',

@@ -51,7 +51,7 @@ for (const { why, name, https = '', isOff = false } of [
     world.run(1_000)
     t.equal(world.served(name), `${name} of the root`)
     t.match(world.status(name), {
-      summary: 'of this cluster, until 2027-12-20',
+      summary: 'from the internal CA, until 2027-12-20',
       trouble: undefined,
       isPending: false,
     })
@@ -90,8 +90,8 @@ t.test(
     }
     world.serve('panel.lan')
     world.run(1_000)
-    t.equal(restart(0), 'of this cluster, until 2027-12-20')
-    t.equal(restart(-beginMs), 'of this cluster, until 2027-12-20')
+    t.equal(restart(0), 'from the internal CA, until 2027-12-20')
+    t.equal(restart(-beginMs), 'from the internal CA, until 2027-12-20')
   },
 )
 
@@ -116,7 +116,7 @@ t.test(
     t.equal(world.served('*.shop.example'), '*.shop.example of the root')
     t.match(
       world.status('*.shop.example').trouble,
-      /port 80 cannot prove a wildcard: bring one with skep\.host\.https=secret:NAME/,
+      /wildcards cannot be validated over port 80: supply a certificate with skep\.host\.https=secret:NAME/,
     )
     t.same(
       world.authority.orders.map(({ name }) => name),
@@ -138,7 +138,7 @@ t.test(
       ['bought', '*.shop.lan of the root', 'b.a.shop.lan of the root'],
     )
     t.match(world.status('a.shop.example'), {
-      summary: 'of secret tls, until 2027-01-19',
+      summary: 'from secret tls, until 2027-01-19',
       wildcard: '*.shop.example',
     })
     t.same(
@@ -174,7 +174,7 @@ const unusable: readonly (readonly [SecretFinding, string])[] = [
     found('x', ['www.shop.example', '*.shop.example']),
     'has a certificate for www.shop.example, *.shop.example, not for shop.example',
   ],
-  [found('x', [shop], -1), 'has a certificate that ended on 2026-12-19'],
+  [found('x', [shop], -1), 'has a certificate that expired on 2026-12-19'],
   [found('x'.repeat(70_000), [shop]), 'has a chain or key of more than 65536 characters'],
 ]
 for (const [finding, reason] of unusable) {
@@ -190,7 +190,7 @@ for (const [finding, reason] of unusable) {
         [summary, trouble, isPending],
         [
           `none yet: secret tls ${reason}`,
-          `secret tls ${reason}: make it of a valid chain and its key, in PEM`,
+          `secret tls ${reason}: create it from a valid certificate chain and its key, in PEM format`,
           false,
         ],
       )
@@ -217,7 +217,7 @@ t.test('the newest usable version of a secret is served', async (t) => {
   world.pass(41 * dayMs)
   t.match(
     world.status(shop).trouble,
-    'secret tls has a certificate that ended on 2027-01-29: make it',
+    'secret tls has a certificate that expired on 2027-01-29: create it',
   )
   world.serve(shop, { https: 'local' })
   t.notMatch(JSON.stringify(world.certificate(shop)), 'third', 'the key is removed with the label')
@@ -293,21 +293,24 @@ t.test('a client without ACME support neither removes nor sees the ACME settings
 
 t.test('invalid ACME settings are rejected, and no error message contains a key', async (t) => {
   const world = new CertificateWorld()
-  const form = 'is no URL of the form https://HOST[:PORT]/PATH'
+  const form = 'is not a URL of the form https://HOST[:PORT]/PATH'
   const binding =
-    '--acme-eab is KID:KEY as the authority has given them, the key in base64url, of 2048 characters at most'
+    '--acme-eab must be KID:KEY as issued by the certificate authority, with the key in base64url and at most 2048 characters in total'
   for (const [settings, message] of [
     [{ directoryUrl: 'http://ca.example/dir' }, `--acme: "http://ca.example/dir" ${form}`],
     [{ directoryUrl: 'https://ca.example:70000/' }, `--acme: "https://ca.example:70000/" ${form}`],
     [{ directoryUrl: 'https://ca.example/a\r\nb' }, `--acme: "https://ca.example/a  b" ${form}`],
     [
       { directoryUrl: 'https://ann:honey@ca.example/' },
-      "--acme has a user's name, which ACME does not use: leave it out",
+      '--acme contains a user name, which ACME does not use: remove it',
     ],
-    [{ directoryUrl: otherCa.padEnd(3_000, 'x') }, '--acme has 3000 characters, 2048 are allowed'],
+    [
+      { directoryUrl: otherCa.padEnd(3_000, 'x') },
+      '--acme has 3000 characters, but the limit is 2048',
+    ],
     [
       { binding: { keyId: 'kid', key: 'honey' } },
-      '--acme-eab needs an authority: give --acme URL too',
+      '--acme-eab requires an ACME server: also specify --acme URL',
     ],
     [{ directoryUrl: otherCa, binding: { keyId: 'kid', key: 'ho ney' } }, binding],
     [{ directoryUrl: otherCa, binding: { keyId: '', key: 'honey' } }, binding],

@@ -229,7 +229,7 @@ t.test(
     world.run(2_000)
     t.match(world.status(shop), {
       summary: /^none yet: shop\.example has no address in DNS$/,
-      trouble: `shop.example has no address in DNS: let it lead to a node (${nodeAddress})`,
+      trouble: `shop.example has no address in DNS: add a record that points to a node (${nodeAddress})`,
       failure: { kind: 'no-dns', tries: 1, detail: 'DNS problem: NXDOMAIN' },
       isPending: false,
       served: { isStandIn: true },
@@ -280,7 +280,10 @@ t.test('host retry orders immediately, at most three times per hour', async (t) 
   world.authority.refusal = problemOf('rateLimited', '', { retryAfterMs: dayMs })
   world.serve(`${shop},panel.lan`)
   const retry = (name = shop): unknown => world.submit({ type: 'certificate.retry', name })
-  t.same(retry(), { id: shop, warnings: ['shop.example is being ordered already'] })
+  t.same(retry(), {
+    id: shop,
+    warnings: ['A certificate for shop.example is already being ordered.'],
+  })
   world.run(1_000)
   for (const count of [2, 3, 4]) {
     retry()
@@ -289,7 +292,7 @@ t.test('host retry orders immediately, at most three times per hour', async (t) 
   }
   t.throws(retry, {
     code: 'resource-exhausted',
-    message: /3 times within an hour.*try after 13:01 UTC$/,
+    message: /3 times within an hour.*try again after 13:01 UTC$/,
   })
   t.throws(() => retry('panel.lan'), { code: 'failed-precondition' })
   t.throws(() => retry('none.example'), { code: 'not-found' })
@@ -322,11 +325,11 @@ t.test(
     )
     t.equal(
       world.status(shop).trouble,
-      'no manager reaches acme-v02.api.letsencrypt.org (n1: timeout, n2: timeout, n3: timeout); the certificate is good until 2027-03-20',
+      'no manager can reach acme-v02.api.letsencrypt.org (n1: timeout, n2: timeout, n3: timeout); the certificate is valid until 2027-03-20',
     )
     t.match(
       world.status(shop).summary,
-      /^until 2027-03-20, not renewed: no manager reaches .* n3: timeout\)$/,
+      /^until 2027-03-20, not renewed: no manager can reach .* n3: timeout\)$/,
     )
     t.equal(world.served(shop), 'shop.example number 0')
     world.authority.isUp = true
@@ -463,7 +466,7 @@ t.test(
     t.equal(world.served(nodeAddress), '203.0.113.7 of the root, standing in')
     t.match(
       world.status(nodeAddress).trouble,
-      /\(n1: timeout\); the certificate ended on 2026-12-30, and one of the cluster's own is served$/,
+      /\(n1: timeout\); the certificate expired on 2026-12-30, so a certificate from the internal CA is served$/,
     )
     world.authority.isUp = true
     world.pass(hourMs)
@@ -519,7 +522,7 @@ t.test('a leader whose clock is a year ahead renews nothing and reports the cloc
   )
   t.match(
     world.status(shop).trouble,
-    /^the clock of n1 is 12 months ahead of that of letsencrypt\.org: set it; the certificate is good/,
+    /^the clock of n1 is 12 months ahead of that of letsencrypt\.org: correct the system time; the certificate is valid/,
   )
   t.same(
     [shop, nodeAddress].map((name) => world.authority.validated(name).length),

@@ -96,7 +96,8 @@ t.test('tolerated failures do not block the update of other tasks', async (t) =>
   cluster.advance(60_000)
   t.match(service(cluster, id).updateStatus, {
     state: 'completed',
-    message: 'update completed, but for 3 tasks that failed: service ps says why',
+    message:
+      'update completed, except for 3 tasks that failed: see "agent service ps" for the reason',
   })
 })
 
@@ -284,7 +285,7 @@ t.test('an update whose tasks cannot be scheduled finishes and reports the reaso
       t.equal(leastRunning(cluster, id, 90_000), 2)
       const status = service(cluster, id).updateStatus
       t.equal(status?.state, ends[failureAction], `${order}, ${failureAction}`)
-      if (failureAction === 'pause') t.match(status?.message, /finds no node: .*disk==ssd/)
+      if (failureAction === 'pause') t.match(status?.message, /could not be scheduled: .*disk==ssd/)
     }
   }
 })
@@ -300,7 +301,8 @@ t.test('replicas that were never scheduled do not block an update', async (t) =>
   t.same(places(cluster, id), ['good:2@n1', 'good:2@n2'])
   t.match(service(cluster, id).updateStatus, {
     state: 'completed',
-    message: 'update completed, but for 2 tasks that find no node: service ps says why',
+    message:
+      'update completed, except for 2 tasks that could not be scheduled: see "agent service ps" for the reason',
   })
 })
 

@@ -45,7 +45,7 @@ t.test('a route is served only while another service defines its middleware', as
   set(cluster, 'traefik')
   const id = create(cluster, labelled('shop', `${shop}\nR.r.middlewares=m`))
   cluster.advance(5_000)
-  t.match(foreignTroubles(cluster.view, { id }), [/m is defined in no service's labels/])
+  t.match(foreignTroubles(cluster.view, { id }), [/m is not defined in the labels of any service/])
   const other = create(cluster, labelled('guard', 'M.m.basicauth.users=ali:HASH'))
   cluster.advance(1_000)
   t.same(backendsOn(cluster, 'n2', 'shop.lan'), ['n1:81'])

@@ -91,7 +91,7 @@ t.test(
     t.same(backendsOn(cluster, 'n1', 'shop.lan'), [])
     t.match(portsOf(cluster), {
       ports: [],
-      trouble: 'web listens on no TCP port yet',
+      trouble: 'web is not listening on any TCP port yet',
       mayPass: true,
     })
     cluster.listen('good', [], [3000])
@@ -103,7 +103,7 @@ t.test(
     t.same(backendsOn(cluster, 'n1', 'shop.lan'), [], 'the port is ambiguous')
     t.equal(
       portsOf(cluster)?.trouble,
-      'web listens on 3000 and 9229: say which, as in skep.host=shop.lan:3000/app',
+      'web listens on 3000 and 9229: specify which port to use, as in skep.host=shop.lan:3000/app',
     )
   },
 )
@@ -263,14 +263,14 @@ t.test(
     t.same(backendsOn(cluster, 'n1', 'shop.lan'), ['here:80', 'here:80', 'here:80'])
     t.equal(
       portsOf(cluster)?.trouble,
-      'tasks of web on n2 get no requests for shop.lan: upgrade the agent there',
+      'tasks of web on n2 receive no requests for shop.lan: upgrade the agent on those nodes',
     )
     t.notOk(hasKey(cluster, 'n2', 'shop.lan'))
     const all = named('all.lan:80', { name: 'all', mode: { type: 'global' } })
     const { warnings } = cluster.submit({ type: 'service.create', spec: all })
-    t.match(warnings, [/^the agent of n2 knows no host names: until it is upgraded/])
+    t.match(warnings, [/^The agent on n2 does not support host names\. Until it is upgraded/])
     t.match(cluster.view.pendingTasks(), [
-      { status: { error: /host names not known on 1 node.*upgrade the agent of n2/ } },
+      { status: { error: /host names not supported on 1 node.*upgrade the agent of n2/ } },
     ])
     cluster.stateLevel = 3
     cluster.restart('n2', { isReboot: false })

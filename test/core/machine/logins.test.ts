@@ -75,7 +75,7 @@ t.test(
     t.same(sent(cluster), { ...all, private: empty })
     t.throws(() => cluster.submit({ type: 'login.remove', registry: 'reg.example:5000' }), {
       code: 'not-found',
-      message: 'the cluster has no login for reg.example:5000',
+      message: 'the cluster has no credentials for reg.example:5000',
     })
   },
 )

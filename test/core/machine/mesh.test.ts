@@ -119,7 +119,7 @@ t.test(
     t.same(policies(), Array(3).fill(defaultIngressPolicy))
     t.throws(() => cluster.submit({ type: 'service.create', spec: { ...wish('x'), name: 'b' } }), {
       code: 'invalid-argument',
-      message: 'label skep.ingress.prefer=x: invalid value, give even or local',
+      message: 'label skep.ingress.prefer=x: invalid value, expected even or local',
     })
   },
 )

@@ -233,7 +233,7 @@ t.test("a worker's conflicting routes keep a network off that worker only", asyn
   const spec = networkSpec('third', subnets('10.7.0.0/24'))
   const { id, warnings } = cluster.submit({ type: 'network.create', spec })
   t.same(warnings, [
-    'network third overlaps routes of nodes, which get no tasks on it: n2 (10.0.0.0/9 on lan0)',
+    'Network third overlaps the routes of these nodes, which cannot run tasks on it: n2 (10.0.0.0/9 on lan0).',
   ])
   const web = makeService(cluster, serviceSpec('web', [second, asId(id)], { replicas: 2 }))
   cluster.advance(1_000)
@@ -274,7 +274,10 @@ t.test('tasks report a full subnet, and start when addresses become free', async
   t.equal(tasks(cluster, web).filter(({ status }) => status.state === 'running').length, 4)
   const waiting = tasks(cluster, web).filter(({ status }) => status.state === 'pending')
   t.equal(waiting.length, 2)
-  t.match(waiting[0]?.status.error, /^network tiny has no free address: its 6 of 10.9.0.0\/29/)
+  t.match(
+    waiting[0]?.status.error,
+    /^network tiny has no free address: all 6 addresses of 10.9.0.0\/29/,
+  )
   update(cluster, web, serviceSpec('web', [net], { replicas: 1 }))
   const other = makeService(cluster, serviceSpec('other', [net], { replicas: 2 }))
   cluster.advance(3_000)
@@ -313,8 +316,8 @@ t.test(
     cluster.startWorker('n1', { network: { ...plainNetwork, missing: ['no /dev/net/tun: x'] } })
     cluster.advance(5_000)
     const errors = living(cluster, web).map(({ status }) => status.error)
-    t.match(errors[0], /^no suitable node \(network not possible on 2 nodes\): /)
-    t.match(errors[0], /node n1 can have no overlay network: no \/dev\/net\/tun: x/)
+    t.match(errors[0], /^no suitable node \(network not available on 2 nodes\): /)
+    t.match(errors[0], /node n1 does not support overlay networks: no \/dev\/net\/tun: x/)
     t.match(errors[0], /network uber-net overlaps 10.0.0.0\/22 on eth0 of node n2/)
   },
 )
@@ -501,7 +504,7 @@ t.test("a service's network driver options cause a warning that they have no eff
   const networks = [{ target, driverOptions: { a: '1', b: '2' } }]
   const spec = { ...wanted, task: { ...wanted.task, networks } }
   const { warnings } = cluster.submit({ type: 'service.create', spec })
-  t.same(warnings, ['driver options of network net1 have no effect: a, b'])
+  t.same(warnings, ['These driver options of network net1 have no effect: a, b.'])
 })
 
 t.test('other nodes receive only the data path address of a node that has one', async (t) => {

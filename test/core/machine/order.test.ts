@@ -69,7 +69,7 @@ t.test(
     const web = create(cluster, named('web', 'good', { dependsOn: 'db:healthy' }))
     cluster.advance(1_000)
     t.same(lines(cluster, web), [
-      'good ready waits for db to be healthy, and there is no such service yet',
+      'good ready waits for db to be healthy, but that service does not exist yet',
     ])
     const db = create(cluster, named('db', 'well:3000'))
     cluster.advance(2_000)
@@ -114,7 +114,7 @@ t.test(
     update(cluster, migrate, job('crash:500'))
     update(cluster, web, named('web', 'good:2', { dependsOn }))
     cluster.advance(5_000)
-    const why = 'waits for migrate to complete, which has ended: task: non-zero exit (1)'
+    const why = 'waits for migrate to complete, which has stopped: task: non-zero exit (1)'
     t.match(service(cluster, web).updateStatus, {
       state: 'paused',
       message: `update paused because it ${why}`,

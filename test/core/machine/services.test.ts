@@ -367,7 +367,7 @@ t.test('a task that cannot be scheduled reports the reason', async (t) => {
   const reservations = { memoryBytes: 900 * 2 ** 30 }
   const id = create(cluster, spec('big', 'good', 1, { task: { resources: { reservations } } }))
   t.same(lines(cluster, id), [
-    'big.1 good running/pending no suitable node (insufficient resources on 1 node): 921600 MiB asked, n1 has 8192 MiB and 4 CPUs unreserved',
+    'big.1 good running/pending no suitable node (insufficient resources on 1 node): it reserves 900 GiB of memory, but n1 has only 8 GiB available. Reduce --reserve-memory or add a node',
   ])
   const other = create(
     cluster,

@@ -79,12 +79,12 @@ t.test(
     t.throws(() => cluster.submit({ type: 'volume.remove', name: 'data' }), {
       code: 'conflict',
       message:
-        'remove data: volume is in use by pg.1 on n2: remove the service, or scale it to 0, first',
+        'remove data: volume is in use by pg.1 on n2: first remove the service or scale it to 0',
     })
     cluster.cut('n2')
     cluster.advance(20_000)
     const waits =
-      'waits for n2 (down), which has volume data; "agent volume rm -f data" gives it up and starts empty'
+      'waits for n2 (down), which stores its volume data. The task starts automatically when n2 rejoins. If n2 is permanently lost, you can start the task WITHOUT THE EXISTING DATA by running "agent volume rm -f data".'
     t.equal(state(cluster, id), waits)
     cluster.submit({ type: 'volume.remove', name: 'data' })
     cluster.advance(2_000)
@@ -110,11 +110,12 @@ t.test('a task waits until its disk is mounted', async (t) => {
   cluster.worker('n2').disk.unmount()
   cluster.restart('n2', { isReboot: true })
   cluster.advance(20_000)
-  const text = 'waits for volume data: its node had it and has it no more; is a disk not mounted?'
+  const text =
+    'waits for volume data: the volume is missing from its node; check whether a disk is not mounted'
   t.equal(state(cluster, id), text)
   const other = create(cluster, { name: 'new', source: 'new', constraints: ['node.hostname==n2'] })
   cluster.advance(2_000)
-  t.match(state(cluster, other), /^waits for volume new: its node has none of the volumes/)
+  t.match(state(cluster, other), /^waits for volume new: all volumes of its node are missing/)
   cluster.worker('n2').disk.mountAll()
   cluster.lookAtDisk('n2')
   cluster.advance(2_000)
@@ -198,7 +199,7 @@ t.test('a volume binds its task even if its creation was never reported', async 
   cluster.restart('n2', { isReboot: true })
   cluster.repair('n2')
   cluster.advance(10_000)
-  t.match(state(cluster, id), /^waits for n2 \(pause\), which has volume data/)
+  t.match(state(cluster, id), /^waits for n2 \(pause\), which stores its volume data/)
 })
 
 t.test('no task waits for a volume that was never created', async (t) => {
@@ -276,13 +277,14 @@ t.test(
     const warnings = (given: Given): readonly string[] =>
       cluster.submit({ type: 'service.create', spec: spec(given) }).warnings
     t.same(warnings({}), [
-      'service pg writes to volumes, so a task ends before the next one starts, not start-first; label skep.volume.shared=true lets both write',
+      'Service pg writes to volumes, so start-first is ignored and each task stops before its replacement starts. Set the label skep.volume.shared=true to let both tasks write at the same time.',
     ])
     t.same(warnings({ name: 'shared', labels: { 'skep.volume.shared': 'true' } }), [])
     t.same(warnings({ name: 'reader', mount: { readOnly: true } }), [])
     const { id = asId<ServiceId>('') } = cluster.view.named('service', 'pg') ?? {}
     t.throws(() => cluster.submit({ type: 'service.rebalance', id }), {
-      message: 'service pg has volumes: its tasks stay on the nodes where these are',
+      message:
+        'service pg cannot be rebalanced: its tasks must stay on the nodes that store its volumes',
     })
   },
 )
@@ -339,7 +341,10 @@ t.test('a machine that leaves and joins again gets its tasks back', async (t) =>
     const before = cluster.rejoin('n2')
     cluster.advance(20_000)
     if (!isHeard) {
-      t.match(state(cluster, id), /its disk is on n2 now.*: "agent node rm n2" lets it start there/)
+      t.match(
+        state(cluster, id),
+        /rejoined as n2 with the same disk\. To start the task there with its data, run "agent node rm n2"/,
+      )
       cluster.submit({ type: 'node.remove', id: before, force: false })
       cluster.advance(2_000)
     }
@@ -362,7 +367,7 @@ t.test(
     cluster.advance(20_000)
     cluster.submit({ type: 'node.remove', id: cluster.worker('n2').id, force: false })
     cluster.advance(2_000)
-    const waits = `waits for node n2 (removed), which has volume data; "agent volume rm -f --node n2 data" gives it up there and goes on with what n3 has`
+    const waits = `waits for node n2 (removed), which stores its volume data. To keep the data, join that machine to the cluster again. If the machine is permanently lost, you can start the task WITHOUT THE EXISTING DATA, using the separate volume on n3, by running "agent volume rm -f --node n2 data".`
     t.equal(state(cluster, id), waits)
     cluster.submit({ type: 'volume.remove', name: 'data', nodeId: cluster.worker('n2').id })
     cluster.advance(2_000)
@@ -395,7 +400,7 @@ t.test('an existing volume binds the first task, even if its node is down', asyn
   cluster.advance(20_000)
   const id = create(cluster)
   cluster.advance(1_000)
-  t.match(state(cluster, id), /^waits for n3 \(down\), which has volume data/)
+  t.match(state(cluster, id), /^waits for n3 \(down\), which stores its volume data/)
   cluster.repair('n3')
   cluster.advance(2_000)
   t.equal(state(cluster, id), 'n3 running')

@@ -160,9 +160,9 @@ t.test('invalid ACME settings are rejected and change nothing', async (t) => {
   const rows = [
     [{}, /"Directory/],
     [{ Directory: 1 }, /"Directory/],
-    [{ Directory: '' }, /is no URL/],
-    [{ Directory: 'http://acme.example/' }, /is no URL/],
-    [{ Directory: 'off', EABKeyID: 'kid', EABKey: 'a2V5' }, /needs an authority/],
+    [{ Directory: '' }, /is not a URL/],
+    [{ Directory: 'http://acme.example/' }, /is not a URL/],
+    [{ Directory: 'off', EABKeyID: 'kid', EABKey: 'a2V5' }, /requires an ACME server/],
     [{ ...authority, EABKeyID: 'kid' }, /KID:KEY/],
   ] as const
   for (const [settings, body] of rows) {
@@ -176,10 +176,16 @@ t.test('info lists the host names for which this node has no keys, with the reme
   const warning = async (): Promise<string> => (await api.json('GET', '/info')).Warnings.at(-1)
   t.notMatch(await warning(), 'HTTPS')
   Object.assign(api.backend, { namesWithoutKey: () => ['c.lan', 'a.lan', 'b.lan'] })
-  t.match(await warning(), /serves no HTTPS for a\.lan and 2 more: .* reaches a manager$/)
+  t.match(
+    await warning(),
+    /cannot serve HTTPS for a\.lan and 2 more until it reaches a manager and receives the keys\.$/,
+  )
   const state = { ...api.backend.state(), state: 'locked' }
   Object.assign(api.backend, { state: () => state })
-  t.match(await warning(), /is locked, and serves no HTTPS for a\.lan and 2 more: "agent unlock"/)
+  t.match(
+    await warning(),
+    /is locked, so it cannot serve HTTPS for a\.lan and 2 more\. Run "agent unlock"/,
+  )
 })
 
 t.test(

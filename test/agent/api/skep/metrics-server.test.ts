@@ -63,8 +63,11 @@ t.test('the error for an address that is in use names the flag', async (t) => {
   t.teardown(() => other.close())
   const { port } = other.address() as { port: number }
   await t.rejects(openMetricsServer({ host: '127.0.0.1', port }, log), {
-    message: `cannot listen on 127.0.0.1:${port}: another program has this address; choose another --metrics-addr`,
+    message: `cannot listen on 127.0.0.1:${port}: address already in use; choose another --metrics-addr`,
   })
   writeFileSync(join(directory, 'file'), '')
-  await t.rejects(openMetricsServer(join(directory, 'file'), log), /no socket: .* --metrics-addr/)
+  await t.rejects(
+    openMetricsServer(join(directory, 'file'), log),
+    /is not a socket: .* --metrics-addr/,
+  )
 })

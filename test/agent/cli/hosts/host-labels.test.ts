@@ -18,7 +18,7 @@ shop.example         shop:3000   yes       everybody
 shop.example/admin   admin       yes       users with a password
 `
 const sentence =
-  "WARNING: service wiki: router wiki is not served: middleware sso@file is defined in no service's labels\n"
+  'WARNING: service wiki: router wiki is not served: middleware sso@file is not defined in the labels of any service\n'
 const turnOn = 'swarm update --host-labels traefik'
 
 async function start(t: Test) {

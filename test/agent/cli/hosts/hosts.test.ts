@@ -15,7 +15,8 @@ const agentAt =
   (line, options) =>
     run(['-H', host, ...line.split(' ')], options)
 const create = 'service create --no-resolve-image --name'
-const noDns = /^WARNING: (new\.example has no address in DNS: let it lead to a node.*)\n$/
+const noDns =
+  /^WARNING: (new\.example has no address in DNS: add a record that points to a node.*)\n$/
 
 async function start(t: Test): Promise<{ readonly cluster: HostCluster; readonly agent: Agent }> {
   const cluster = await HostCluster.start()
@@ -72,7 +73,7 @@ t.test(
     await cluster.failDns('new.example')
     await cluster.listen('blog', [3000, 9229])
     const [{ Certificate, Routes }] = (await cluster.api.json('GET', '/skep/hosts')).Hosts
-    t.match(Routes[0].Trouble, 'blog listens on 3000 and 9229: say which')
+    t.match(Routes[0].Trouble, 'blog listens on 3000 and 9229: specify which port to use')
     const lines = [Certificate.Trouble, Routes[0].Trouble].map((text) => `WARNING: ${text}\n`)
     for (const line of [
       'host ls',
@@ -127,7 +128,7 @@ t.test('service create waits for the certificate and then prints the URL', async
     onSleep,
   })
   t.match(out, new RegExp(`converged\nhttps://shop.example: certificate until ${issuedEnd}\n$`))
-  t.match(err, /^certificates come from acme\.example, .* terms of service; /)
+  t.match(err, /^Certificates will be requested from acme\.example, .* terms of service\. /)
   t.equal(sleptMs, 8_000)
 })
 
@@ -207,11 +208,11 @@ t.test(
       await cluster.failDns('new.example')
       t.same(await agent('host retry new.example'), { exitCode: 0, out: 'new.example\n', err: '' })
     }
-    t.match((await agent('host retry new.example')).err, /^WARNING: .*being ordered already/)
+    t.match((await agent('host retry new.example')).err, /^WARNING: .*already being ordered/)
     await cluster.failDns('new.example')
     t.match(await agent('host retry new.example panel.lan none.example'), {
       exitCode: 1,
-      err: /3 times within an hour.*\n.*no authority is asked for panel\.lan.*\n.*no service has the host none\.example\n$/,
+      err: /3 times within an hour.*\n.*panel\.lan does not get its certificate from an ACME server.*\n.*no service uses the host name none\.example\n$/,
     })
     t.match(await agent('host inspect '), { exitCode: 1, err: /value is empty/ })
   },
@@ -243,10 +244,10 @@ t.test(
     const want = { Directory: 'https://b.example/d', EABKeyID: 'kid', TaskHistoryRetentionLimit: 2 }
     t.has(await settings(), want)
     const rows = [
-      ['--acme b.example', /is no URL of the form/],
-      ['--acme=', /is no URL of the form/],
+      ['--acme b.example', /is not a URL of the form/],
+      ['--acme=', /is not a URL of the form/],
       ['--acme-eab kid:a2V5', /add --acme URL/],
-      ['--acme off --acme-eab kid:a2V5', /give --acme URL too/],
+      ['--acme off --acme-eab kid:a2V5', /also specify --acme URL/],
       ['--acme https://c.example/ --acme-eab a2V5', /KID:KEY/],
       ['--acme off --link thin', /invalid link/],
     ] as const
@@ -271,7 +272,7 @@ t.test('init accepts --acme, and creates no cluster if the value is invalid', as
   const api = await startApi()
   t.teardown(api.close)
   const agent = agentAt(`unix://${api.socket}`)
-  t.match(await agent('swarm init --acme nonsense'), { exitCode: 1, err: /is no URL/ })
+  t.match(await agent('swarm init --acme nonsense'), { exitCode: 1, err: /is not a URL/ })
   t.equal(api.backend.state().state, 'inactive')
   const { init } = api.backend
   Object.assign(api.backend, {

@@ -85,9 +85,15 @@ t.test('pull prints the default tag and its progress', async (t) => {
 
 t.test("a failed pull suggests a fix that Docker's message lacks", async (t) => {
   for (const [message, want] of [
-    ['unauthorized: authentication required', /^docker.io wants a login for a:1.*agent login/],
-    ['toomanyrequests: slow down', /^docker.io has had too many pulls/],
-    ['failed to register layer: write /f: no space left on device', /^no room for a:1/],
+    [
+      'unauthorized: authentication required',
+      /^docker.io requires credentials for a:1.*agent login/,
+    ],
+    ['toomanyrequests: slow down', /^the pull rate limit of docker.io has been reached/],
+    [
+      'failed to register layer: write /f: no space left on device',
+      /^the node has no disk space left for a:1/,
+    ],
   ] as const) {
     const routes = { 'POST /images/create': () => ({ status: 500, body: { message } }) }
     t.match(await ask(t, routes, 'pull', 'a:1'), { exitCode: 1, err: want })

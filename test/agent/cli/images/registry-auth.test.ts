@@ -97,7 +97,7 @@ t.test('the error names the credential helper or file that failed', async (t) =>
   const cases = [
     [
       { credsStore: 'locked' },
-      /docker-credential-locked.*ends with code 2: the keychain is locked/,
+      /docker-credential-locked.*exited with code 2: the keychain is locked/,
     ],
     [{ credsStore: 'odd' }, /docker-credential-odd.*did not print JSON/],
     [
@@ -112,7 +112,7 @@ t.test('the error names the credential helper or file that failed', async (t) =>
     await t.rejects(asked, { code: 'invalid-argument', message }, String(message))
   }
   const slow = await runProgram(['sh', '-c', 'sleep 1 & sleep 1'], { input: '', timeoutMs: 100 })
-  t.equal(slow.failure, 'has not answered within 0.1 s')
+  t.equal(slow.failure, 'did not respond within 0.1 seconds')
 })
 
 t.test('a public image is pulled even if the credential helper fails', async (t) => {

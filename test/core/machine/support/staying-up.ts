@@ -172,7 +172,11 @@ export function faultAtRest(cluster: SmallCluster, id: ServiceId, room: Room): s
   }
   const wanted = now.spec.mode.type === 'replicated' ? now.spec.mode.replicas : 0
   const places = roomOf(cluster, now.spec, room)
-  if (places >= wanted && places > 0 && /finds no node/.test(status?.message ?? ''))
+  if (
+    places >= wanted &&
+    places > 0 &&
+    /task \w+ could not be scheduled/.test(status?.message ?? '')
+  )
     return `there is enough capacity, but ${status?.message}\n${describe(tasks)}`
   if (!isFit(now.spec.task) || /paused/.test(status?.state ?? '')) return undefined
   const expected = wanted === 0 ? places : Math.min(wanted, places)

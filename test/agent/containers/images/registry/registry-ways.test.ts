@@ -134,7 +134,8 @@ t.test(
   'an unreachable registry is reported once, and an invalid address is rejected',
   async (t) => {
     await t.rejects(clientFor(t).manifest(web('127.0.0.1:1'), '1', nobody), {
-      message: /^127\.0\.0\.1:1 refuses connections: check that it runs, and its port$/,
+      message:
+        /^127\.0\.0\.1:1 refuses connections: check that it is running and that the port is correct$/,
     })
     await t.rejects(clientFor(t).manifest(web('reg:99999'), '1', nobody), {
       message: /^invalid registry "reg:99999": expected HOST or HOST:PORT/,
@@ -155,7 +156,7 @@ t.test('an error from a proxy names the proxy and the remedy', async (t) => {
   // The proxy accepts this request, but the server behind it does not support TLS.
   await t.rejects(ask(`bob:p%40ss@${proxy.host}`), { message: /server gave HTTP response/ })
   await t.rejects(ask('127.0.0.1:1'), {
-    message: /proxy 127.0.0.1:1 refuses connections.*on the way to/,
+    message: /proxy 127.0.0.1:1 refuses connections.*while connecting to/,
   })
 })
 
