@@ -1,4 +1,5 @@
-// The labels of Traefik in a cluster: read when it is told to, and never beside a service on port 80 or 443.
+// Tests Traefik labels in a cluster. The labels are read only when that is enabled, which is
+// impossible while a service publishes port 80 or 443.
 
 import t from 'tap'
 import type { HostLabels } from '../../../core/object/cluster.ts'
@@ -22,7 +23,7 @@ function publishing(publishedPort: number, publishMode: 'ingress' | 'host'): Ser
   return spec('good', {}, { name: 'proxy', endpoint: { mode: 'vip', ports } })
 }
 
-t.test('names come and go with the setting', async (t) => {
+t.test('host names are added and removed when the setting changes', async (t) => {
   const cluster = open('n2')
   create(cluster, labelled('shop', shop))
   cluster.advance(5_000)
@@ -39,12 +40,12 @@ t.test('names come and go with the setting', async (t) => {
   t.same(cluster.worker('n1').hosts.upstreams, [])
 })
 
-t.test("a route comes and goes with another service's middleware", async (t) => {
+t.test('a route is served only while another service defines its middleware', async (t) => {
   const cluster = open('n2')
   set(cluster, 'traefik')
   const id = create(cluster, labelled('shop', `${shop}\nR.r.middlewares=m`))
   cluster.advance(5_000)
-  t.match(foreignTroubles(cluster.view, { id }), [/m is defined in no service's labels/])
+  t.match(foreignTroubles(cluster.view, { id }), [/m is not defined in the labels of any service/])
   const other = create(cluster, labelled('guard', 'M.m.basicauth.users=ali:HASH'))
   cluster.advance(1_000)
   t.same(backendsOn(cluster, 'n2', 'shop.lan'), ['n1:81'])
@@ -56,7 +57,7 @@ t.test("a route comes and goes with another service's middleware", async (t) => 
   t.same(cluster.worker('n1').hosts.upstreams, [])
 })
 
-t.test('a taken name refuses no foreign label, but ours', async (t) => {
+t.test('a host name conflict rejects a skep.host label but not a Traefik label', async (t) => {
   const cluster = open('n2')
   set(cluster, 'traefik')
   const first = create(cluster, labelled('shop', shop))

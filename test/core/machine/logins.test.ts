@@ -1,4 +1,5 @@
-// One login for the cluster: it is given to the tasks that pull from its registry, and to no others.
+// Tests that the cluster's registry credentials are sent only with tasks that pull from that
+// registry.
 
 import t from 'tap'
 import { asId, type NodeId, type ServiceId } from '../../../core/base/id.ts'
@@ -16,7 +17,7 @@ const authOf = (user: string): string =>
 const set = (registry: string, user: string) =>
   ({ type: 'login.set', registry, user, auth: authOf(user) }) as const
 
-/** A service of one task; `registryAuth` as its client has sent it. */
+/** Creates a service with one task. `registryAuth` holds the credentials that the client sent. */
 function create(
   cluster: SmallCluster,
   service: { readonly name: string; readonly image: string; readonly registryAuth?: string },
@@ -36,7 +37,7 @@ function create(
   return asId<ServiceId>(id)
 }
 
-/** The login that the node is sent for each service. */
+/** Returns the credentials that the node receives for each service. */
 function sent(cluster: SmallCluster): Readonly<Record<string, string | undefined>> {
   const { tasks } = completeAssignments(cluster.view, n1, {
     overlay: noOverlayChange,
@@ -46,7 +47,7 @@ function sent(cluster: SmallCluster): Readonly<Record<string, string | undefined
 }
 
 t.test(
-  'a task gets the login of its registry; one that came with the service goes first',
+  "a task gets the credentials for its registry, and the service's own credentials take precedence",
   async (t) => {
     const cluster = new SmallCluster()
     cluster.advance(1_000)
@@ -59,19 +60,27 @@ t.test(
     cluster.submit(set('docker.io', 'ann'))
     const all = { hub: authOf('ann'), private: authOf('bee'), own: authOf('eve'), other: undefined }
     t.same(sent(cluster), all)
-    t.notMatch(JSON.stringify(cluster.view.all('task')), authOf('bee'), 'no task keeps it')
+    t.notMatch(
+      JSON.stringify(cluster.view.all('task')),
+      authOf('bee'),
+      'no stored task contains the credentials',
+    )
     cluster.submit(set('reg.example:5000', 'cat'))
-    t.same(sent(cluster), { ...all, private: authOf('cat') }, 'changed in one place')
+    t.same(
+      sent(cluster),
+      { ...all, private: authOf('cat') },
+      'one command changes the credentials for all tasks',
+    )
     cluster.submit({ type: 'login.remove', registry: 'reg.example:5000' })
     t.same(sent(cluster), { ...all, private: empty })
     t.throws(() => cluster.submit({ type: 'login.remove', registry: 'reg.example:5000' }), {
       code: 'not-found',
-      message: 'the cluster has no login for reg.example:5000',
+      message: 'the cluster has no credentials for reg.example:5000',
     })
   },
 )
 
-t.test('a change of a login is told to the nodes that pull with it', async (t) => {
+t.test('changed credentials are sent to the nodes that use them', async (t) => {
   const cluster = new SmallCluster()
   cluster.advance(1_000)
   create(cluster, { name: 'web', image: 'reg.example/good' })
@@ -90,7 +99,7 @@ t.test('a change of a login is told to the nodes that pull with it', async (t) =
 })
 
 t.test(
-  'no thief of a disk gets it, and no task waits for it while managers are locked',
+  'credentials are not stored unencrypted, and no task waits for them while managers are locked',
   async (t) => {
     const cluster = new SmallCluster()
     cluster.advance(1_000)
@@ -108,7 +117,7 @@ t.test(
   },
 )
 
-t.test('nothing of it is written before all managers know it', async (t) => {
+t.test('no credentials are stored until all managers support them', async (t) => {
   const cluster = new SmallCluster()
   cluster.stateLevel = 1
   cluster.restart('n1', { isReboot: false })
@@ -120,7 +129,7 @@ t.test('nothing of it is written before all managers know it', async (t) => {
   t.equal(cluster.view.cluster()?.stateLevel, undefined)
 })
 
-t.test('what is no registry, or too much, is refused', async (t) => {
+t.test('an invalid registry name or oversized credentials are rejected', async (t) => {
   const cluster = new SmallCluster()
   cluster.advance(1_000)
   for (const registry of ['', 'a b', 'reg.example/app', 'x'.repeat(300)]) {
@@ -130,7 +139,7 @@ t.test('what is no registry, or too much, is refused', async (t) => {
   t.throws(() => cluster.submit({ ...set('docker.io', 'ann'), auth }), { code: 'too-large' })
 })
 
-t.test('after a logout no node keeps it, nor with a task that has ended', async (t) => {
+t.test('after a logout, no node keeps the credentials, even for a stopped task', async (t) => {
   const cluster = new SmallCluster()
   cluster.submit(set('docker.io', 'ann'))
   create(cluster, { name: 'web', image: 'good' })
