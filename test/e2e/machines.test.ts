@@ -1,5 +1,6 @@
-// The product on real machines, as somebody uses it who has read the README: systemd, firewalls, reboots and
-// power cuts are real. `make test` has one kind of machine, `make machines` all of scripts/lab/machines.ts.
+// Follows the README on virtual machines with real systemd, firewalls, reboots and power cuts.
+// `make test` uses one kind of machine, and `make machines` uses all kinds in
+// scripts/lab/machines.ts.
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -40,7 +41,10 @@ if (unknown !== undefined) {
   throw new Error(`MACHINES: "${unknown}" is neither "all" nor one of ${all.join(', ')}`)
 }
 const web = 'nigelpoulton/ddd-web:1.0'
-/** Notes its end, and answers by UDP: with the machine's Perl, for busybox has no such server. */
+/**
+ * A script that records SIGTERM and runs a UDP echo server. It uses the machine's Perl because
+ * busybox has no such server.
+ */
 const keeper = `#!/bin/sh
 trap 'echo told >>/notes/log; exit 0' TERM
 lib=/machine/lib/x86_64-linux-gnu
@@ -49,16 +53,16 @@ PERL5LIB=$lib/perl-base $lib/ld-linux-x86-64.so.2 --library-path $lib /machine/b
   while (defined $socket->recv(my $text, 99)) { $socket->send("heard $text") }' &
 sleep 1000000 & wait
 `
-/** All kinds are asked for, and there is time. */
+/** Whether MACHINES is set, in which case there is time for the slower checks. */
 const isThorough = process.env['MACHINES'] !== undefined
 
 const skip = machineLack() ?? (await releasedLack()) ?? false
 
-t.setTimeout(0) // The runner's limit holds.
+t.setTimeout(0) // The test runner's time limit still applies.
 
 const wanted = known.filter((name) => asked.includes('all') || asked.includes(name))
 for (const name of wanted) await t.test(machineKinds[name].about, { skip }, (t) => tell(t, name))
-// `make machines` for those of test/machines alone.
+// This happens when `make machines` selects only machines that test/machines covers.
 if (wanted.length === 0) t.test('usual machines', { skip: 'not asked for' })
 
 async function tell(t: Test, name: UsualMachine): Promise<void> {
@@ -81,7 +85,7 @@ async function tell(t: Test, name: UsualMachine): Promise<void> {
     const from = performance.now()
     await first.copy(agent, '/usr/local/bin/agent')
     note('the file is copied')
-    // A hardened machine: what is in memory alone may not be run, unless it was made for that.
+    // This hardens the machine: a memfd is executable only if it was explicitly created that way.
     if (name === 'debian') await first.must('sysctl vm.memfd_noexec=1')
     await openPorts(t, first, await first.run('agent init'))
     const dial = ['timeout', '20', 'bash', '-c', `exec 3<>/dev/tcp/${first.address}/2377`]
@@ -90,7 +94,8 @@ async function tell(t: Test, name: UsualMachine): Promise<void> {
     await first.copy(images, 'images.tar')
     await first.must('agent image load -i images.tar')
     await first.must(`agent service create --detach --name web-fe -p 8080:8080 --replicas 5 ${web}`)
-    await awaitServers(first, 5) // By then the port is published, and can be named.
+    // By then the port is published, so `agent info` can warn about it.
+    await awaitServers(first, 5)
     await openPorts(t, first, await first.run('agent info'))
     t.match(await awaitPage(lab, first), 'ddd-web version 1.0 on')
     t.comment(
@@ -134,7 +139,8 @@ async function tell(t: Test, name: UsualMachine): Promise<void> {
     }
   })
 
-  // `make test` has no time for it, and to other kinds a second machine is nothing new.
+  // These checks are too slow for `make test`, and would show nothing new on other kinds of
+  // machine.
   const isWhole = name === 'debian' && isThorough
   if (isWhole) {
     const spent = 'grep usage_usec /sys/fs/cgroup/system.slice/skep.service/cpu.stat'
@@ -220,12 +226,12 @@ interface Scene {
   readonly lab: Lab
   readonly first: Machine
   readonly parts: MachineParts
-  /** Path of the executable. */
+  /** The path of the executable. */
   readonly agent: string
   readonly note: (done: string) => void
 }
 
-/** What takes a second machine, which is gone at the end. */
+/** Runs the tests that need a second machine, and powers that machine off afterwards. */
 async function withSecond(t: Test, { lab, first, parts, agent, note }: Scene): Promise<void> {
   const second = await startMachine(lab, { number: 2, parts })
   note('the second machine is up')
@@ -251,7 +257,8 @@ async function withSecond(t: Test, { lab, first, parts, agent, note }: Scene): P
 
   await t.test('after a power cut all is back, also where nobody limits memory', async (t) => {
     await second.powerOff()
-    await second.powerOn('cgroup_disable=memory') // As the firmware of a Raspberry Pi has it.
+    // The firmware of a Raspberry Pi sets this kernel parameter.
+    await second.powerOn('cgroup_disable=memory')
     note('it has power again')
     t.match(await awaitPage(lab, second), 'version 1.0')
     await awaitKeeper(second)
@@ -297,7 +304,7 @@ async function withPackage(t: Test, machine: Machine, note: Scene['note']): Prom
   })
 }
 
-/** Types the commands that it has named for ports that its firewall keeps closed. */
+/** Runs the firewall commands that the agent's output suggests for opening blocked ports. */
 async function openPorts(t: Test, machine: Machine, said: Ended): Promise<void> {
   const text = `${said.stdout}${said.stderr}`
   if (said.code !== 0) throw new Error(`${said.timedOut ? 'it took too long: ' : ''}${text}`)
@@ -307,7 +314,10 @@ async function openPorts(t: Test, machine: Machine, said: Ended): Promise<void> 
   }
 }
 
-/** Waits until containers get out, and a stranger is answered by UDP: by the ingress, and by the host's own port. */
+/**
+ * Waits until containers can connect out and an external client gets UDP replies through both the
+ * ingress port and the host-mode port.
+ */
 async function awaitTraffic(lab: Lab, machine: Machine): Promise<void> {
   const what = `way out of ${machine.name}`
   const get = inKeeper('wget -q -O - http://10.99.0.1:8000/outside')
@@ -324,19 +334,19 @@ async function awaitTraffic(lab: Lab, machine: Machine): Promise<void> {
   }
 }
 
-/** A line of shell that runs these words in keeper's container there. */
+/** Returns a shell command that runs `words` in the local container of the keeper service. */
 function inKeeper(words: string): string {
   return `agent exec $(agent service ps --quiet --filter node=self --filter desired-state=running keeper | head -n 1) ${words}`
 }
 
-/** Waits until the agent there has logged such an event since it was started. */
+/** Waits until the machine's agent has logged the event. */
 async function awaitLog(machine: Machine, event: string): Promise<void> {
   await waitFor({ what: event, ...patience }, () =>
     machine.must(`journalctl -u skep | grep -F ${event}`),
   )
 }
 
-/** Waits until so many containers with the page run there. */
+/** Waits until exactly `count` web server containers run on the machine. */
 async function awaitServers(machine: Machine, count: number): Promise<void> {
   const what = `${count} pages on ${machine.name}`
   await waitFor({ what, ...patience }, async () => {

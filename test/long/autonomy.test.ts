@@ -1,5 +1,5 @@
-// Workers without a manager: what they keep, restart and remember by themselves, also over a reboot;
-// and what may run only on a lease, which never has two copies.
+// Checks that a worker without a manager keeps its tasks running and restarts them, even after a
+// reboot. It also checks that a task that requires a lease never runs twice at the same time.
 
 import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -10,7 +10,9 @@ import { shell } from '../e2e/support/one-node.ts'
 import { waitFor } from '../support/wait.ts'
 
 const cluster = await openCluster(t, { managers: 1, workers: 3 })
-/** Where what is pinned runs, and where the lease is put to the test. */
+/**
+ * The indexes of the host that runs the pinned services and of the host on which leases are tested.
+ */
 const [home, field] = [1, 2]
 const homeHost = cluster.lab.host(home)
 const password = 'correct horse battery staple'
@@ -33,13 +35,13 @@ async function awaitCopies(service: string, count: number): Promise<readonly str
   return idsOf(service)
 }
 
-/** The pid of a container's process, on its host. */
+/** Returns the PID of a container's process on its host. */
 async function pidOf(container: string): Promise<number> {
   const json = await cluster.engines[home]?.json({ path: `/containers/${container}/json` })
   return (json as { State: { Pid: number } }).State.Pid
 }
 
-/** What the node logged last, since the mark. */
+/** Returns the agent's log from the offset `mark` onward. */
 function logSince(mark: number): string {
   return cluster.agent(home).log().slice(mark)
 }
@@ -159,7 +161,10 @@ t.test('what runs on a lease never has two copies', async (t) => {
     }
   })()
   const host = cluster.lab.host(field)
-  /** Moves a copy to the field, if there is none, and waits until all is well. */
+  /**
+   * Starts a scenario. It ensures that the `field` host runs a task and waits until the service is
+   * stable.
+   */
   const begin = async (name: string): Promise<void> => {
     scene = `${name}, before`
     await awaitStatus(field, 'Ready')

@@ -1,5 +1,5 @@
-// Nodes at the edge: behind a router that translates addresses, and on lines that are long, thin and
-// lose packets, with kernels that slow down at each loss.
+// Tests edge nodes behind NAT and on links with high latency, low bandwidth and packet loss. The
+// hosts use Reno congestion control, which slows down after every loss.
 
 import { randomBytes } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
@@ -20,7 +20,7 @@ const cluster = await openCluster(t, {
 const edge = 3
 const edgeHost = cluster.lab.host(edge)
 
-/** What `agent node ls` said of each state that is not as it should be, for so long. */
+/** Polls `agent node ls` for the given time and returns every unhealthy node state that it saw. */
 async function trouble(seconds: number): Promise<readonly string[]> {
   const found: string[] = []
   const until = Date.now() + seconds * 1_000
@@ -34,11 +34,11 @@ async function trouble(seconds: number): Promise<readonly string[]> {
   return found
 }
 
-/** A config of so many bytes that nothing makes smaller. */
+/** Creates a config with the given amount of incompressible data. */
 async function createConfig(name: string, bytes: number): Promise<void> {
   const file = join(cluster.lab.directory, name)
   writeFileSync(file, randomBytes(bytes))
-  // On a busy machine there may be no leader for a moment.
+  // On a busy machine, the cluster may briefly have no leader.
   await waitFor({ what: `config ${name}`, timeoutMs: 20_000 }, async () => {
     const { code, stderr } = await cluster.cli(0, 'config', 'create', name, file)
     return code === 0 || stderr.includes('already exists')
@@ -57,7 +57,8 @@ t.test('a thousand half-open connections to a manager keep it from nothing', asy
   await waitFor({ what: 'the crowd', timeoutMs: 20_000 }, () => crowd.log().includes('all'))
   t.same(await trouble(5), [])
   await createConfig('crowded', 1_000)
-  // Who comes anew must get through the hall, where all seats are taken all the time.
+  // A new connection must get through even though the limit on pending handshakes is constantly
+  // reached.
   const token = await cluster.must(0, 'token', 'worker', '-q')
   const wrong = `${token.split('-').slice(0, 4).join('-').slice(0, -4)}aaaa`
   const { stderr } = await cluster.cli(edge, 'swarm', 'join', '--token', wrong, `${address}:2377`)
@@ -171,7 +172,7 @@ t.test('a manager on a thin line causes no election', async (t) => {
   })
   for (const index of [0, 1, 2]) {
     const log = cluster.agent(index).log().slice(mark[index])
-    // Its pre-votes are refused, and cost nothing.
+    // The slow manager's pre-votes are rejected and do no harm.
     t.notMatch(log, /raft\.role role=(candidate|leader)/, `no election by manager ${index + 1}`)
   }
   t.equal(await cluster.leader(), leader)

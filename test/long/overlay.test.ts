@@ -1,5 +1,5 @@
-// Overlay networks where the way is not smooth: a narrow router, no UDP, another address, a router
-// that translates; and that hundreds of networks that come and go leave nothing behind.
+// Tests overlay networks with a small MTU, blocked UDP, an address change and NAT. It also checks
+// that creating and removing hundreds of networks leaks nothing.
 
 import { readdirSync } from 'node:fs'
 import t from 'tap'
@@ -12,13 +12,13 @@ import { waitFor } from '../support/wait.ts'
 const network = 'rough-net'
 const megabyte = 1024 * 1024
 const rounds = 200
-/** The first of them are those that all later ones are compared with: by then all is loaded. */
+/** The number of warm-up rounds before the baseline is measured. By then, all code is loaded. */
 const roundsFirst = 20
 const roundsAtOnce = 4
-/** What a heap takes more or less from one look to the next. */
+/** The allowance for normal variation in heap size between measurements. */
 const growthBytesMax = 8 * megabyte
 
-// n1 and n2 are on one switch, n3 is behind the router.
+// n1 and n2 are on the same switch, and n3 is behind the router.
 const cluster = await openCluster(t, { managers: 1, workers: 2, farHosts: 1 })
 t.setTimeout(3_600_000)
 await cluster.must(0, 'swarm', 'update', '--dispatcher-heartbeat', '30s')
@@ -37,7 +37,7 @@ function addressOf(spot: Spot): string {
   return spot.addresses[network] ?? ''
 }
 
-/** Pings, then datagrams and megabytes, each way; what did not arrive. */
+/** Sends pings, TCP data and UDP datagrams in both directions, and describes any losses. */
 async function talk(one: Spot, other: Spot): Promise<readonly string[]> {
   const lost: string[] = []
   for (const [from, to] of [
@@ -96,7 +96,7 @@ interface Traces {
   readonly memoryBytes: number
 }
 
-/** What networks leave on a host, if they do. */
+/** Counts the resources that networks could leak on a host. */
 async function traces(place: number): Promise<Traces> {
   const host = cluster.lab.host(place)
   const count = async (script: string): Promise<number> =>
@@ -156,14 +156,14 @@ t.test(`${rounds} networks come and go`, async (t) => {
     for (const what of ['neighbors', 'tables', 'namespaces'] as const) {
       t.equal(is[what], was[what], `${what} on n${place + 1}`)
     }
-    // An idle daemon gives back what it does not need.
+    // An idle daemon releases unused memory.
     const most = was.memoryBytes + growthBytesMax
     const { pid = 0 } = cluster.agent(place)
     await waitFor({ what: `less than ${most} bytes`, timeoutMs: 60_000, everyMs: 1_000 }, () => {
       return memoryOf(pid).anonymousBytes < most
     })
     t.comment(`n${place + 1}: ${was.memoryBytes} bytes, now ${memoryOf(pid).anonymousBytes}`)
-    // Connections to peers and clients come and go.
+    // The margin allows for short-lived connections to peers and clients.
     t.ok(is.descriptors <= was.descriptors + 8, `${was.descriptors} descriptors, ${is.descriptors}`)
   }
 })

@@ -1,5 +1,5 @@
-// A slow worker: its agent has a tenth of one processor, as on a small board. It starts what it is told, and its
-// heartbeats go on meanwhile: nobody takes it for dead.
+// Limits a worker's agent to a tenth of a CPU, as on a small board. The worker must start its tasks
+// and keep sending heartbeats, so that it is never marked Down.
 
 import { existsSync, mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -10,10 +10,16 @@ import { type Lab, openLab } from '../support/lab.ts'
 import { lateHeartbeats, openSlowScene } from '../support/machines/slow-worker.ts'
 
 t.setTimeout(600_000)
-/** Heartbeats leave each second; `heartbeat.late` says how much later than that one did. */
+/**
+ * Heartbeats are sent every second. The `heartbeat.late` event reports how far a heartbeat was
+ * overdue.
+ */
 const lateMsMax = 1_000
 
-/** Gives a process and its children a tenth of a processor, by cgroups v1 or v2. The lab removes its cgroups. */
+/**
+ * Limits a process and its children to a tenth of a CPU with cgroups v1 or v2. The lab removes the
+ * cgroup.
+ */
 function slowDown(lab: Lab, pid: number): void {
   const isUnified = existsSync('/sys/fs/cgroup/cgroup.controllers')
   const path = join('/sys/fs/cgroup', ...(isUnified ? [] : ['cpu']), lab.label)

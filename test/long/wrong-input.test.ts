@@ -1,4 +1,4 @@
-// The same for ten minutes: test/e2e/api/wrong-input.test.ts says what.
+// Runs test/e2e/api/wrong-input.test.ts for about ten minutes.
 
 process.env['SURFACES_SECONDS'] ??= '500'
 await import('../e2e/api/wrong-input.test.ts')

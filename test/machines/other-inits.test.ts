@@ -1,5 +1,5 @@
-// The product on real machines that are unlike the usual ones: without systemd, with SELinux, on arm64 with large
-// pages. `make machines` has them; MACHINES names some.
+// Tests Skep on less common virtual machines: without systemd, with SELinux, and on arm64 with
+// large pages. `make machines` runs these tests, and MACHINES selects among them.
 
 import { writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -38,7 +38,7 @@ const programs = {
   arm64: '/usr/bin/agent',
 } as const
 
-t.setTimeout(0) // The runner's limit holds.
+t.setTimeout(0) // The test runner's time limit still applies.
 
 for (const name of otherInits) {
   const isAsked = asked.includes('all') || asked.includes(name)
@@ -68,7 +68,7 @@ for (const name of otherInits) {
     else if (name === 'sysvinit') await checkScript(t, lab, machine, said.stderr)
     else await checkArm64(t, machine, said.stderr)
 
-    // An init that the agent does not know does not start it again.
+    // The arm64 machine has no supported init system, so its agent would not start after a reboot.
     if (name !== 'arm64') {
       const from = machine.console().length
       await machine.reboot()
@@ -96,7 +96,7 @@ interface Scene {
   readonly name: (typeof otherInits)[number]
 }
 
-/** A page of three, and one that notes its end. */
+/** Starts a web service with three replicas and a service that records SIGTERM. */
 async function runServices(t: Test, { lab, machine, parts, name }: Scene): Promise<void> {
   const images = join(lab.directory, 'images.tar')
   const plan = webImage('1.0')
@@ -125,7 +125,10 @@ async function runServices(t: Test, { lab, machine, parts, name }: Scene): Promi
   t.equal(`${await machine.must('agent service logs --raw narrow')}\n`, narrowOutput)
 }
 
-/** Debian's policy forbids what every program with a compiler inside does; docs/install.md has the command. */
+/**
+ * Allows executable memory, which Debian's policy denies to every program with a JIT compiler.
+ * docs/install.md documents the command.
+ */
 async function allowCompiledCode(t: Test, machine: Machine, program: string): Promise<void> {
   t.match((await machine.run(`${program} version`)).stderr, 'Check failed: 12 == ')
   await machine.must('setsebool -P allow_execmem on', waitMs)

@@ -1,4 +1,5 @@
-// What is checked on the machine that enforces SELinux, once it is a cluster and has the image of README's page.
+// Checks for the machine that enforces SELinux. They run after it has formed a cluster and loaded
+// the README's web image.
 
 import type { Test } from 'tap'
 import type { Machine } from '../support/machines/machine.ts'
@@ -10,7 +11,7 @@ const confined = 'system_u:system_r:skep_container_t:s0'
 const agents = 'system_u:system_r:initrc_t:s0'
 const ownContext = 'cat /proc/self/attr/current'
 
-/** Each sleeps for a time of its own, by which the host finds it. */
+/** Each service sleeps for a different duration, which identifies its process on the host. */
 const services = {
   plain: {
     image: web,
@@ -40,7 +41,7 @@ const services = {
   },
 }
 
-/** Lines of shell in `plain`. */
+/** Shell commands to run in the `plain` service, and whether the policy must allow them. */
 const deeds = [
   { name: 'a secret', line: 'cat /run/secrets/word', isAllowed: true },
   { name: 'a file of the image', line: 'echo >>/version', isAllowed: true },
@@ -54,7 +55,7 @@ const deeds = [
   { name: 'another context', line: `echo ${agents} >/proc/self/attr/current`, isAllowed: false },
 ]
 
-/** `said`: what `agent init` has written to standard error. */
+/** Checks that containers are confined. `said` is the standard error of `agent init`. */
 export async function checkSelinux(t: Test, machine: Machine, said: string): Promise<void> {
   t.equal(await machine.must('cat /sys/fs/selinux/enforce'), '1')
   t.match(said, 'Copied this file to /usr/local/bin/agent')
@@ -68,7 +69,7 @@ export async function checkSelinux(t: Test, machine: Machine, said: string): Pro
     t.match(await machine.must(`cat /proc/${pid}/attr/current`), want, Object.keys(services)[index])
     pids.push(pid)
   }
-  // A task with a health check runs once that has passed.
+  // A task with a health check counts as running only after the check has passed.
   await awaitLine(machine, 'agent service ls | grep "se_plain .* 1/1"')
   const script = deeds.map(({ line }) => `(${line}) 2>&1 >/dev/null; echo "=$?"`).join('; ')
   const results = (await machine.must(`agent exec se_plain.1 sh -c '${script}'`)).split(
@@ -87,7 +88,10 @@ export async function checkSelinux(t: Test, machine: Machine, said: string): Pro
   await machine.must('agent stack rm se')
 }
 
-/** Containers of `dockerd --selinux-enabled` read files of that type only, where the policy has it. */
+/**
+ * Checks that secrets have the type container_file_t if the policy defines it. Containers of
+ * `dockerd --selinux-enabled` can read only that type.
+ */
 async function checkSecretLabel(t: Test, machine: Machine): Promise<void> {
   const label = 'system_u:object_r:container_file_t:s0'
   const isKnown = (await machine.run(`printf ${label} >/sys/fs/selinux/context`)).code === 0
@@ -108,11 +112,11 @@ async function deployServices(machine: Machine): Promise<void> {
   await machine.must('agent stack deploy --detach -c se.yml se')
 }
 
-/** Waits until that line of shell succeeds; returns what it printed. */
+/** Waits until the shell command succeeds, and returns its output. */
 function awaitLine(machine: Machine, line: string): Promise<string> {
   const describe = async (): Promise<string> =>
     (await machine.run('agent stack ps --no-trunc se; dmesg | grep avc: | tail')).stdout
-  // The longest is semodule, which compiles the whole policy.
+  // The longest wait is for semodule, which compiles the whole policy.
   const wait = { what: line, timeoutMs: 3 * waitMs, everyMs: 3000, describe }
   return waitFor(wait, () => machine.must(line))
 }

@@ -1,5 +1,5 @@
-// A slow worker as a real machine, with udev, modules that are not loaded yet and one emulated processor: it starts
-// its first network and 20 containers, and nobody takes it for dead.
+// Runs a slow worker on a virtual machine with udev, unloaded kernel modules and one emulated CPU.
+// The worker must start its first network and 20 containers without being marked Down.
 
 import t from 'tap'
 import { freshAgent } from '../../scripts/build/fresh-agent.ts'
@@ -11,7 +11,7 @@ import { lateHeartbeats, openSlowScene } from '../support/machines/slow-worker.t
 const isAsked = /\b(all|debian)\b/.test(process.env['MACHINES'] ?? '')
 const skip = machineLack() ?? (isAsked ? false : 'part of "make machines"')
 
-t.setTimeout(0) // The runner's limit holds.
+t.setTimeout(0) // The test runner's time limit still applies.
 
 t.test('a slow machine is not called down for its first containers', { skip }, async (t) => {
   const [agent, parts] = [await freshAgent(), await machineParts('debian')]
@@ -36,7 +36,7 @@ t.test('a slow machine is not called down for its first containers', { skip }, a
   const nice = await machine.must('ps -o ni= -C httpd,launcher | sort -u')
   t.equal(nice, '0', "the agent's priority is its own")
 
-  // The profiler's signals come while the kernel checks a container's device filter.
+  // The profiler's signals arrive while the kernel verifies a container's device filter.
   const report = machine.run('agent doctor --save report.tar.gz')
   await machine.must(
     `for i in 1 2 3 4; do agent container run --rm nigelpoulton/ddd-web:1.0 true || exit; done`,

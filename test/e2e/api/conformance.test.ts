@@ -1,6 +1,6 @@
-// Conformance: the life of a cluster as raw HTTP, once in each version of the API that matters, on a
-// node with Docker and on a bare one. Each documented route that is ours is called, and each answer is
-// held against Docker's own document.
+// Runs through the life cycle of a cluster with raw HTTP requests, in each important API version,
+// on a node with Docker and on a node without Docker. The test calls every documented route that
+// the agent implements and validates each response against Docker's API specification.
 
 import { cpSync } from 'node:fs'
 import { join } from 'node:path'
@@ -20,21 +20,24 @@ const pushed = '127.0.0.1:5000/skep/shell:1'
 await docker.engineMust('tag', shell, pushed)
 await docker.engineMust('push', pushed)
 const bare = await openBareNode(docker.lab, docker.client)
-// A registry that needs no TLS is one on loopback: the bare node gets a copy of it.
+// A registry may omit TLS only on loopback, so the node without Docker runs its own copy of the
+// registry.
 const [from, to] = [docker.host, bare.host].map(({ directory }) => join(directory, 'registry'))
 cpSync(`${from}`, `${to}`, { recursive: true })
 await startRegistry(bare.host)
 
-/** JSON as a test reads it. */
+/** Parsed JSON that the test reads without type checks. */
 // biome-ignore lint/suspicious/noExplicitAny: answers are compared, not used
 type Json = any
 
 interface Ask {
-  /** What stands for `{id}` or `{name}`. */
+  /** The value that replaces `{id}` or `{name}` in the route. */
   readonly id?: string
   readonly query?: Readonly<Record<string, string | number>>
   readonly body?: unknown
-  /** Default: the first success of the document. */
+  /**
+   * The expected status. The default is 201 for a create route and any success status otherwise.
+   */
   readonly status?: number
 }
 
@@ -50,7 +53,7 @@ class Client {
     this.#version = version
   }
 
-  /** Calls a documented route, and holds status and body against the document. */
+  /** Calls a documented route and validates the status and body against the API specification. */
   async ask(route: string, { id = '', query = {}, body, status }: Ask = {}): Promise<Json> {
     const [method = '', template = ''] = route.split(' ')
     const path = template.replace(/\{\w+\}/, id)
@@ -75,7 +78,7 @@ function read({ headers, body }: Answer): Json {
   return isJson && !body.includes('}\n{') ? JSON.parse(body || 'null') : body
 }
 
-/** Something of every part of a spec. */
+/** Returns a service spec that sets fields in every section. */
 const spec = (name: string, more: object = {}): Json => ({
   Name: name,
   Labels: { team: 'bees' },

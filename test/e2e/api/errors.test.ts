@@ -1,5 +1,5 @@
-// Errors: what is refused is refused in the words of a real Swarm, with its exit code, by the docker
-// CLI and by ours, and changes nothing.
+// Checks that invalid commands change nothing and fail with the same message and exit code as in
+// Docker Swarm, with both the docker CLI and the agent's CLI.
 
 import t from 'tap'
 import { hasRecordedWords } from '../../support/docker-cli.ts'
@@ -8,7 +8,7 @@ import { normalise, printed } from '../support/transcript.ts'
 
 interface Row {
   readonly args: readonly string[]
-  /** As printed by docker; ours says agent where it says docker. */
+  /** The output of the docker CLI. The agent's CLI prints "agent" in place of "docker". */
   readonly want: string
 }
 
@@ -26,7 +26,7 @@ const noRollback = daemon(
   'rpc error: code = FailedPrecondition desc = service <id> does not have a previous spec',
 )
 
-/** Transcripts 02, 03 and 09 of a real Swarm, as far as one node goes. */
+/** The cases from transcripts 02, 03 and 09 of a real Swarm that need only one node. */
 const rows: readonly Row[] = [
   {
     args: create('--name', 'e1', web1),
@@ -225,12 +225,12 @@ t.test('what cannot be placed says why', async (t) => {
   t.pass('a task that waited for a label starts when it comes')
 })
 
-/** The line of the exit status, with which each of these ends. */
+/** Returns a pattern for the exit status line at the end of the expected output. */
 function exitOf(text: string): RegExp {
   return new RegExp(`\\(${/exit status \d+/.exec(text)?.[0]}\\)\n$`)
 }
 
-/** Usage lines name the program; the daemon's sentences are the same in both. */
+/** Converts docker's expected output to the agent's by replacing the program name in commands. */
 function inOurWords(text: string): string {
   return text
     .replaceAll('docker service', 'agent service')
@@ -238,7 +238,7 @@ function inOurWords(text: string): string {
     .replace(/^docker: /, 'agent: ')
 }
 
-/** Every service's spec and version. */
+/** Returns the spec and version of every service as JSON. */
 async function specs(): Promise<string> {
   const services = (await node.agent.json({ path: '/services' })) as readonly object[]
   return JSON.stringify(services)

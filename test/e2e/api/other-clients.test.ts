@@ -1,5 +1,6 @@
-// Real clients on a manager's socket, for tasks that run on another node: the docker CLI, our own,
-// dockerode, and the requests that Traefik, Prometheus and Portainer make of a swarm.
+// Connects real clients to a manager's socket while the tasks run on another node. The clients are
+// the docker CLI, the agent's CLI and dockerode. The test also sends the requests that Traefik,
+// Prometheus and Portainer send to a swarm.
 
 import { spawn } from 'node:child_process'
 import { createRequire } from 'node:module'
@@ -32,7 +33,7 @@ if (task === undefined || other === undefined) throw new Error('two tasks run')
 const container = `far.${task.Slot}.${task.ID}`
 const containerId = task.Status.ContainerStatus?.ContainerID ?? ''
 
-/** Runs a command with a terminal of its own, and types the keys once it has said `ready`. */
+/** Runs a command in its own terminal and types `keys` once the command has printed `ready`. */
 function onTerminal(
   command: string,
   keys = '',
@@ -73,7 +74,7 @@ t.test('docker looks into a container on another node, and talks to it', async (
   const tty = await onTerminal(`docker exec -it ${container} sh -c "tty; exit 4"`)
   t.match(tty, { code: 4, stdout: /\/dev\/pts\/0/ })
   t.match(await docker('exec', 'nobody', 'true'), { code: 1, stderr: /No such container: nobody/ })
-  // What ends a container is the service's affair.
+  // Only the service may stop its containers, so `kill` is not forwarded to the other node.
   t.match(await docker('kill', container), { code: 1, stderr: /No such container/ })
 })
 
@@ -170,7 +171,7 @@ t.test('dockerode makes, follows, changes and removes a service', async (t) => {
   ;(events as unknown as PassThrough).destroy()
 })
 
-/** JSON as a test reads it. */
+/** Parsed JSON that the test reads without type checks. */
 // biome-ignore lint/suspicious/noExplicitAny: answers are compared, not used
 type Json = any
 
@@ -220,7 +221,7 @@ t.test('Prometheus finds tasks, with all addresses in a form that it reads', asy
   for (const { NetworksAttachments, Status, NodeID, ServiceID } of tasks) {
     for (const { Addresses } of NetworksAttachments ?? []) t.match(Addresses, [cidr])
     t.ok(nodes.some(({ ID }: Json) => ID === NodeID))
-    // Those of a service that was just removed are still ending.
+    // The tasks of a service that was just removed may still be shutting down.
     if (!services.some(({ ID }: Json) => ID === ServiceID)) continue
     const { Config } = await get(`${v}/containers/${Status.ContainerStatus.ContainerID}/json`)
     t.equal(Config.Labels['com.docker.swarm.service.name'], 'far', 'also on the other node')

@@ -1,5 +1,6 @@
-// The Docker Engine API on the agent's socket, as raw HTTP in four versions, and what is passed
-// through to the engine: streams, upgrades and archives, byte for byte.
+// Tests the Docker Engine API on the agent's socket with raw HTTP requests in several API versions.
+// It also checks that streams, connection upgrades and archives are proxied to the engine
+// unchanged.
 
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -194,7 +195,7 @@ t.test('events are told while they happen', async (_t) => {
   const follower = node.host.start('events', [
     ...['docker', '--host', node.agent.url, 'events', '--format', '{{.Type}} {{.Action}}'],
   ])
-  // The first event that is seen shows that the stream is open.
+  // The first event that arrives proves that the stream is open.
   await waitFor({ what: 'open stream of events', timeoutMs: 20_000, everyMs: 200 }, async () => {
     await node.must('service', 'update', '--detach', '--label-add', `x=${Date.now()}`, 'web')
     return follower.log().includes('service update')

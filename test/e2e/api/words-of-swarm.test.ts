@@ -1,7 +1,7 @@
-// The lines of fixtures/words.txt, typed to a real Swarm and to us, by docker's CLI and by ours: the
-// words, columns, streams and exit codes are the same. What we say otherwise stands behind the line, as
-// `# differs: WHY`, or `# agent differs: WHY` where only our CLI does: a line that says the same
-// again has to lose the remark.
+// Runs the commands in fixtures/words.txt against a real Swarm and against Skep, with both CLIs,
+// and checks that the text, columns, output streams and exit codes match. A command whose output
+// differs on purpose ends with `# differs: WHY`, or with `# agent differs: WHY` if only the agent's
+// CLI differs. The test also fails if a marked command no longer differs.
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -18,7 +18,7 @@ const steps = readTranscript(
 )
 
 const node = await openOneNode(t)
-// Every line is typed three times.
+// Every command runs three times.
 t.setTimeout(900_000)
 const swarm = await startEngine(node.client)
 await importTestImages(swarm)
@@ -28,7 +28,8 @@ function player({ host, socket }: { host: Player['machine']; socket: string }): 
   return { machine: host, socket, start: async () => {} }
 }
 
-// A real Swarm and ours are asked at the same time, by docker's CLI; then ours by its own.
+// The docker CLI runs against the real Swarm and Skep concurrently. The agent's CLI runs
+// afterwards.
 const [wanted, toDocker] = await Promise.all([
   replay([player(swarm)], 'docker', steps),
   replay([player(node.agent)], 'docker', steps),

@@ -1,10 +1,10 @@
-// All that an agent hears from outside, wrong in some way that is drawn from a seed: clients, strangers,
-// other nodes, containers, a registry, an engine, the kernel. Each may end its own request, connection or
-// task. The test fails when the agent ends, when an error reaches its last handler, when it no longer
-// answers, when a bug shows in its log, and when memory or descriptors stay behind.
+// Sends seeded random invalid input to an agent from every external source: API clients, unknown
+// peers, other nodes, containers, a registry, an engine and the kernel. Invalid input may only fail
+// its own request, connection or task. The test fails if the agent exits, hits its uncaught error
+// handler, stops responding, logs a programming error, or leaks memory or file descriptors.
 //
-// SURFACES_SEED=N takes another seed (`make soak` a new one), SURFACES_ONLY=WORDS one part of it,
-// SURFACES_SECONDS=S makes it longer.
+// SURFACES_SEED=N selects the seed (`make soak` picks a new one). SURFACES_ONLY=WORDS runs only the
+// parts whose names contain WORDS. SURFACES_SECONDS=S sets the duration.
 
 import { readdirSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
@@ -35,12 +35,12 @@ const support = (name: string): string => join(import.meta.dirname, '../../suppo
 const [node = '', ...flags] = sourceCommand.slice(0, -2)
 const entry = sourceCommand.slice(-2)
 
-/** The agent with a program loaded before it. */
+/** Returns the command that starts the agent with a test program preloaded. */
 function agentWith(program: string): readonly string[] {
   return [node, ...flags, '--import', support(program), ...entry]
 }
 
-/** Starts a program of the tests on a host; resolves when it has said that it is ready. */
+/** Starts a test program on a host and waits until it prints "ready". */
 async function startProgram(host: Host, name: string, ...args: readonly string[]): Promise<Daemon> {
   const label = `${name}-${args.at(-1)?.replaceAll(/\W/g, '') ?? ''}`
   const daemon = host.start(label, [node, ...flags, support(`${name}.program.ts`), ...args])
@@ -50,7 +50,7 @@ async function startProgram(host: Host, name: string, ...args: readonly string[]
   return daemon
 }
 
-/** An agent that is watched: what became of it since it was last looked at. */
+/** Tracks the process ID and log of an agent between health checks. */
 class Patient {
   readonly agent: Agent
   #pid: number | undefined
@@ -61,7 +61,7 @@ class Patient {
     this.#pid = agent.pid
   }
 
-  /** Any answer will do, also none. */
+  /** Sends a request and returns the response body, or an empty string if the request fails. */
   async ask(method: string, path: string, body?: unknown): Promise<string> {
     const ask = { method, path, body, timeoutMs: 2_000 }
     return this.agent.request(ask).then(
@@ -70,7 +70,10 @@ class Patient {
     )
   }
 
-  /** Fails the test by what is wrong with it, and heals it for the next one. */
+  /**
+   * Fails the test if the agent is unhealthy, and restarts an agent that has exited for the next
+   * test.
+   */
   async examine(t: Test): Promise<void> {
     const repeat = `SURFACES_SEED=${seed} SURFACES_ONLY='${t.name}' make test FILES=test/e2e/api/wrong-input.test.ts`
     const what = { what: 'answer', timeoutMs: 10_000 }
@@ -90,7 +93,10 @@ class Patient {
   }
 }
 
-/** One part of the test, with all that there is to be asked for. */
+/**
+ * Runs one part of the test. It creates the test objects first and checks the agent's health
+ * afterwards.
+ */
 async function surface(name: string, run: (t: Test) => Promise<void>): Promise<void> {
   if (!name.includes(only)) return
   await t.test(name, async (t) => {
@@ -100,7 +106,10 @@ async function surface(name: string, run: (t: Test) => Promise<void>): Promise<v
   })
 }
 
-/** Does it again and again, so many at once, until the time is over; returns how often. */
+/**
+ * Calls `act` repeatedly from `atOnce` concurrent loops for a share of the total time. Returns the
+ * number of calls.
+ */
 async function repeatFor(
   share: number,
   atOnce: number,
@@ -121,7 +130,10 @@ const ports = [
   { TargetPort: 53, PublishedPort: 8053, Protocol: 'udp' },
 ]
 
-/** What there is to be asked for; what is there stays: a service on a network, ports, a container. */
+/**
+ * Creates the cluster, a network, a service with published ports and a container, unless they
+ * already exist.
+ */
 async function furnish(patient: Patient): Promise<void> {
   const isMember = (await patient.ask('GET', '/info')).includes('"LocalNodeState":"active"')
   if (!isMember) {
@@ -236,7 +248,7 @@ await surface('a member that lies', async () => {
   })
   await liar.mustCli('join', await patient.agent.mustCli('token', 'worker', '-q'))
   const { Swarm } = (await liar.json({ path: '/info' })) as { Swarm: { NodeID: string } }
-  // 0 would be this test and all around it.
+  // Falling back to process ID 0 would signal the whole process group of this test.
   if (liar.pid === undefined) throw new Error('the lying member has ended')
   process.kill(liar.pid, 'SIGUSR2')
   await repeatFor(0.15, 1, async (turn) => {
@@ -256,7 +268,7 @@ await surface('a member that lies', async () => {
   await liar.kill()
 })
 
-/** New tasks: there is more to be said of them. */
+/** Forces new tasks on every fifth turn, so that the nodes have more status changes to report. */
 async function redeploy(patient: Patient, turn: number): Promise<void> {
   const { Version, Spec } = JSON.parse((await patient.ask('GET', '/services/web')) || '{}')
   if (Spec === undefined || turn % 5 > 0) return
@@ -278,7 +290,7 @@ await surface('a kernel that refuses', async (t) => {
   t.comment(`${refused} calls refused in ${count} rounds`)
 })
 
-/** A container from its making to its end. */
+/** Creates, starts, uses and removes one container. */
 async function liveOnce(patient: Patient, turn: number): Promise<void> {
   const path = `/containers/life-${turn}`
   const HostConfig = {
@@ -296,7 +308,7 @@ async function liveOnce(patient: Patient, turn: number): Promise<void> {
   await patient.ask('DELETE', `${path}?force=1`)
 }
 
-/** All else that it does, at once. */
+/** Exercises the agent's other features concurrently. */
 async function look(patient: Patient): Promise<void> {
   const config = { Name: `c${performance.now()}`, Data: 'YQ==' }
   await Promise.all([
@@ -341,7 +353,7 @@ await surface('nothing of all that stays in memory', async (t) => {
   const turns = 150
   const sizes = []
   for (let round = 0; round < 5; round++) {
-    // The same ones: what they have made is there, and is not made again.
+    // Every round repeats the same requests, so objects from the first round are not created again.
     let turn = 0
     const client = async (): Promise<void> => {
       while (turn < turns) await sendWrong(patient.agent.socket, numberedRandom(seed + turn++))
@@ -350,13 +362,14 @@ await surface('nothing of all that stays in memory', async (t) => {
     sizes.push(await measure())
   }
   t.comment(JSON.stringify(sizes))
-  // What is made once (code, pools) is there after two rounds.
+  // One-time allocations, such as compiled code and pools, are complete after two rounds.
   const [, , early, , late] = sizes
   const [grown, opened] = [
     (late?.megabytes ?? Infinity) - (early?.megabytes ?? 0),
     (late?.files ?? Infinity) - (early?.files ?? 0),
   ]
-  // 10 kB for each request; what they have changed stands in the log.
+  // The limit allows 10 kB per request, because the changes that the requests make stay in the Raft
+  // log.
   t.ok(grown < 3, `${grown} MB more after ${2 * turns} requests`)
   t.ok(opened < 5, `${opened} more files are open`)
 })

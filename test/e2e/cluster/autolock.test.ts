@@ -1,5 +1,6 @@
-// Autolock: a restarted manager waits for its key and says so in Swarm's words; meanwhile its
-// containers run on and are restarted when they crash. And what its disk is worth to a thief.
+// Tests autolock. A restarted manager waits for its unlock key and reports that with Swarm's
+// message, while its containers keep running and are restarted after a crash. The last tests check
+// that a stolen disk reveals no sensitive data.
 
 import { spawn, spawnSync } from 'node:child_process'
 import { cpSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
@@ -43,8 +44,9 @@ t.test('turning it on says the key and how to use it', async (t) => {
 t.test('locked, it answers nothing but unlock, info and ping', async (t) => {
   await node.create('web', '--replicas', '2', web1)
   await node.awaitRunning('web', { count: 2 })
-  // The worker stores its assignments a second after they change: on the disk, and whole in memory, each by a timer
-  // of its own. Both files are there before, with the few bytes of an empty list.
+  // One second after a change, the worker stores its assignments on disk and, in full, on a tmpfs.
+  // Each copy has its own timer. Both files already exist with an empty list, so the test checks
+  // their size.
   const directories = [node.agent.stateDirectory, dirname(node.agent.socket)]
   await waitFor({ what: 'stored assignments', timeoutMs: 10_000 }, async () => {
     const found = await node.host.run([
@@ -132,12 +134,15 @@ t.test('turned off, a restart needs no key', async (t) => {
   await node.awaitRunning('web', { count: 2 })
 })
 
-// A node without Docker has all of its containers in its own folder.
+// A node without Docker keeps all container data in its own state directory.
 
 const bare = await openBareNode(node.lab, node.client)
 const kinds = ['secret', 'config', 'env', 'arg', 'health', 'label', 'login'] as const
 
-/** A service with a word of its own in each place that may hold a password. */
+/**
+ * Creates a service with a unique marker in each field that could hold a password, and returns the
+ * markers.
+ */
 async function plant(name: string): Promise<readonly string[]> {
   const word = (kind: string): string => `${name}-${kind}-horse`
   for (const kind of ['secret', 'config'] as const) {
@@ -174,14 +179,17 @@ async function plant(name: string): Promise<readonly string[]> {
   return kinds.map(word)
 }
 
-/** Ids of the service's containers that run. */
+/** Returns the IDs of the service's running containers. */
 async function runningOf(name: string): Promise<readonly string[]> {
   const filter = `label=com.docker.swarm.service.name=${name}`
   const ids = await bare.engineMust('ps', '--quiet', '--filter', filter)
   return ids.split('\n').filter((id) => id !== '')
 }
 
-/** Ends the service's container; resolves when another one has counted the letters of its word. */
+/**
+ * Kills the service's container and waits until its replacement has printed the length of the WORD
+ * variable.
+ */
 async function crash(name: string): Promise<void> {
   const [before = ''] = await runningOf(name)
   await bare.engineMust('kill', before)

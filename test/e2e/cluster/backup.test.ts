@@ -1,4 +1,5 @@
-// What a cluster is must outlive its machines: a backup becomes a manager on an empty one.
+// Checks that a cluster survives the loss of its manager when a backup is restored on an empty
+// machine.
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'

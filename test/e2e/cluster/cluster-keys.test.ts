@@ -1,5 +1,5 @@
-// The keys of a cluster of several nodes: the cluster's own, that nodes follow when it is rotated, and
-// the one that managers lock with.
+// Tests key management in a cluster of several nodes: rotation of the cluster key, rotation of node
+// keys, and the autolock key of the managers.
 
 import { X509Certificate } from 'node:crypto'
 import { readdirSync, readFileSync, statSync } from 'node:fs'
@@ -28,7 +28,7 @@ function dockerAt(index: number, ...args: readonly string[]): Promise<string> {
   return mustDocker({ host: cluster.agent(index).url }, ...args)
 }
 
-/** What the docker CLI makes of each node's root of trust, by host name. */
+/** Returns the TLS status that the docker CLI shows for each node, by host name. */
 async function trustOf(index = 0): Promise<Record<string, string>> {
   const text = await dockerAt(index, 'node', 'ls', '--format', '{{.Hostname}} {{.TLSStatus}}')
   return Object.fromEntries(text.split('\n').map((line) => [line.split(' ')[0], line.slice(3)]))
@@ -88,7 +88,7 @@ t.test('nodes follow a rotation, one that was away when it is back', async (t) =
 
 const hourMs = 3_600_000
 
-/** What the node finds when it starts: keys that it has had for so long. */
+/** Backdates the stored keys of a stopped node by `ms`, and returns its private key. */
 async function age(index: number, ms: number): Promise<Uint8Array> {
   const place = { disk: realDisk, directory: cluster.agent(index).stateDirectory }
   const ring = await loadNodeKeys(place)
@@ -117,7 +117,7 @@ t.test('nodes change their own keys before those are an hour old', async (t) => 
   await cluster.must(0, 'swarm', 'update', '--cert-expiry', '1h')
   const places = [0, 1, 2, 4]
   const managers = await Promise.all([0, 1, 2].map(managerKeyOf))
-  // All managers: one of them leads while it does it.
+  // All managers are included, so one of them rotates its keys while it is the leader.
   await Promise.all(places.map((index) => cluster.agent(index).stop()))
   const before = await Promise.all(places.map((index) => age(index, 2 * hourMs)))
   await Promise.all(places.map((index) => cluster.agent(index).start()))
@@ -132,7 +132,7 @@ t.test('nodes change their own keys before those are an hour old', async (t) => 
   t.notOk(after.some((key, at) => key === undefined || isEqual(key, before[at] ?? key)))
   for (const index of [0, 1, 2]) t.notSame(await managerKeyOf(index), managers[index])
   await cluster.awaitNodes((lines) => lines.every(({ status }) => status === 'Ready'))
-  // Connections under the old keys end meanwhile, and new ones take their place.
+  // During this time, connections that use the old keys are closed and replaced.
   const leader = await cluster.leader()
   const untilMs = performance.now() + 9_000
   while (performance.now() < untilMs) {
@@ -158,7 +158,7 @@ const locked =
 const planted = 'correct horse battery staple'
 let key = ''
 
-/** `agent unlock`, or docker's, with the key on standard input. */
+/** Runs the unlock command of either CLI with the key on standard input. */
 function unlock(index: number, words: readonly string[], text: string): Promise<Ended> {
   const { host, url } = cluster.agent(index)
   const [program = '', ...rest] = [...host.enter, ...words]
@@ -199,7 +199,7 @@ t.test('managers lock: those that are there, and one that comes to be', async (t
   await cluster.awaitNodes((lines) =>
     lines.some(({ hostname, manager }) => hostname === 'n6' && manager === 'Reachable'),
   )
-  // Its keys are sealed once it has read in the log that they are to be.
+  // The new manager encrypts its keys once it has read the autolock setting from the Raft log.
   await waitFor({ what: 'sealed keys of n6', timeoutMs: 30_000 }, () =>
     cluster.agent(5).log().includes('manager.keys-sealed'),
   )
@@ -209,7 +209,7 @@ t.test('managers lock: those that are there, and one that comes to be', async (t
     const refused = await cluster.cli(index, 'node', 'ls')
     t.equal(refused.code, 1)
     t.match(refused.stderr, locked.replace('docker swarm unlock', 'agent unlock'))
-    // Two of four that are locked at once are too many for a quorum.
+    // With two of four managers locked, the cluster would lose quorum.
     if (index !== 5) continue
     t.equal((await unlock(5, [...agentCommand(), 'swarm', 'unlock'], key)).code, 0)
     await cluster.awaitNodes((lines) => lines.filter(isReachable).length === 4)
@@ -273,7 +273,8 @@ t.test('nothing that makes a manager can be read on its disk', async (t) => {
     const keys = [managerKey, clusterKey].flatMap((pair) => pair?.privateKey ?? [])
     const hidden = [...secrets, unlockKey, ...keys, ...dataKeys.map((each) => each.key)]
     const state = cluster.agent(index).stateDirectory
-    // The agent runs: a file that it is just writing may have another name by the time that it is read.
+    // The agent is running and may rename a file between the listing and the read, so the read is
+    // retried.
     const files = await waitFor({ what: `all files of ${state}`, timeoutMs: 20_000 }, () =>
       readdirSync(state, { recursive: true, encoding: 'utf8' })
         .map((name) => join(state, name))
@@ -333,7 +334,7 @@ t.test(
   },
 )
 
-/** What the worker of the node would go on with if it were cut off. */
+/** Loads the assignments that the node's worker would use if it were disconnected. */
 async function memoryOf(index: number): ReturnType<ReturnType<typeof createWorkerStore>['load']> {
   const directory = cluster.agent(index).stateDirectory
   const storageKey = (await loadNodeKeys({ disk: realDisk, directory }))?.storageKey

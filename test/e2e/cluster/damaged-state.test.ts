@@ -1,5 +1,6 @@
-// A node without Docker whose files cannot be read: nothing of them is deleted, the agent starts, says what
-// is wrong, and all else runs. A manager without its log or keys does not vote. And what uninstall leaves.
+// Corrupts the state files of a node without Docker. The agent must still start, keep the corrupt
+// files, report the problem and run everything else. A manager that cannot read its log or keys
+// must not vote. The last test checks which files `uninstall` keeps.
 
 import { existsSync, globSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -49,7 +50,10 @@ const spoils = {
   garbage: (bytes) => bytes.map((byte) => byte ^ 0xa5),
 } satisfies Record<string, Spoil>
 
-/** Spoils these files of the state folder while no agent runs; returns what they are then. */
+/**
+ * Stops the agent, corrupts the matching state files and starts the agent again. Returns the
+ * corrupt contents by path.
+ */
 async function spoil(
   patterns: readonly string[],
   how: Spoil,
@@ -63,7 +67,10 @@ async function spoil(
   return spoilt
 }
 
-/** Each is somewhere under the state folder, and told of in the log and by `info`. */
+/**
+ * Checks that each corrupt file is kept in the state directory and is reported in the log and by
+ * `info`.
+ */
 async function checkKept(t: Test, spoilt: ReadonlyMap<string, Buffer>): Promise<void> {
   const { Warnings } = (await agent.json({ path: '/info' })) as { Warnings: readonly string[] }
   const all = globSync(join(state, '**/*')).filter((path) => statSync(path).isFile())
@@ -99,7 +106,7 @@ t.test('after a loss of power they come back, networks and all', async (t) => {
   await host.powerOff()
   await host.powerOn()
   await agent.start()
-  // Their policy is lost with the request; what they are is not.
+  // The restart policy was in the corrupt request file, so the containers must be started manually.
   for (const name of ['plain', 'linked', 'lost']) await must('start', name)
   await awaitRunning('lost', 'linked', 'plain', 'web')
   t.match(await must('exec', 'linked', 'ip', 'route'), /^default via 172\./)

@@ -1,5 +1,5 @@
-// An agent is killed on its way to be a manager: by a join, a promotion or a restore. When it is back it is one,
-// or the same command makes it one.
+// Kills an agent while it is becoming a manager through a join, a promotion or a restore. After a
+// restart, the agent must either be a manager or become one when the command is repeated.
 
 import { watch, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -16,7 +16,7 @@ const first = await startAgent(lab.host(0), { flags })
 const second = await startAgent(lab.host(1), { flags })
 await first.mustCli('init')
 
-/** Kills the second agent as soon as it has written that, and starts it again. */
+/** Kills the second agent as soon as it writes `file`, and then restarts it. */
 async function killAt(file: string, ask: () => Promise<unknown>): Promise<void> {
   const { promise: killed, resolve } = Promise.withResolvers<void>()
   const { pid, stateDirectory } = second
@@ -34,7 +34,7 @@ function info(field: string): Promise<string> {
   return second.mustCli('info', '--format', `{{.Swarm.${field}}}`)
 }
 
-/** Waits until it is a manager that has a vote, and makes it an empty machine again. */
+/** Waits until the second agent is a voting manager, and then makes it leave the cluster. */
 async function awaitVoteAndLeave(): Promise<void> {
   const describe = (): string => second.log().slice(-1_500)
   const format = ['--format', '{{.Self}} {{.Status}} {{.ManagerStatus}}']

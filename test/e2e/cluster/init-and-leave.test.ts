@@ -1,4 +1,5 @@
-// Swarm: from a fresh daemon through init, its flags and its settings, to leave, and what remains.
+// Follows a new daemon through `init`, changes to the swarm's settings and `leave`, and checks what
+// remains afterwards.
 
 import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -1,5 +1,6 @@
-// A node whose machine starts by scripts: sysvinit or OpenRC of Debian as the first process of a host, with its
-// runlevels. `init 6` ends all there, as a reboot does.
+// Tests a node on a machine that boots with init scripts. Debian's sysvinit or OpenRC runs as
+// process 1 of a lab host, with its runlevels. `init 6` stops every process on the host, as a
+// reboot would.
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -14,13 +15,13 @@ import { waitFor } from '../../support/wait.ts'
 
 const web = 'nigelpoulton/ddd-web:1.0'
 const keeper = "trap 'echo told >>/notes/log; exit 0' TERM; sleep 1000000 & wait"
-/** The last two are what tests call, and what the pinned Node needs. */
+/** The tests need procps, and the pinned Node.js needs libatomic1. */
 const sysvinit = ['sysvinit-core', 'orphan-sysvinit-scripts', 'procps', 'libatomic1']
 const waitMs = 120_000
 
 /**
- * Makes a folder the root of a machine that has this one's devices, network and cgroups. What its scripts would do to
- * hardware is left out, and so is its engine.
+ * A script that boots a directory as the root file system of a machine that shares this machine's
+ * devices, network and cgroups. It removes the init scripts that touch hardware or start Docker.
  */
 const boot = `
 root=$1 work=$2; shift 2; new=$work/new
@@ -40,7 +41,7 @@ pivot_root . old
 umount -l old
 exec /sbin/init`
 
-t.setTimeout(20 * 60_000) // The first run builds the root folders.
+t.setTimeout(20 * 60_000) // The first run builds the root file systems.
 
 const first = await rootOf(sysvinit, await engineRoot('trixie'))
 await t.test('sysvinit', (t) => live(t, first))
@@ -88,7 +89,7 @@ async function live(t: Test, root: string): Promise<void> {
       must(host, 'pgrep -f "^sleep 1000000"'),
     )
   const before = await keeperPid()
-  // A second agent that comes to nothing takes back what it has done itself, and no more.
+  // A second agent whose init fails must undo only its own changes.
   const second =
     '--no-service --state-dir /run/second --socket /run/second.sock --listen-addr 0.0.0.0:2400'
   const refused = await must(host, `! ${agent} init ${second} --default-addr-pool 10.0.0.0/30 2>&1`)
@@ -113,7 +114,7 @@ async function live(t: Test, root: string): Promise<void> {
   t.equal(await must(host, `${left} 2>/dev/null || true`), '')
 }
 
-/** What a line of shell prints on the machine; it has to succeed. */
+/** Runs a shell command on the machine and returns its output. Throws if the command fails. */
 async function must(host: Host, line: string): Promise<string> {
   const pid = (await host.run(['pgrep', '-x', 'init'])).stdout.trim()
   const enter = ['nsenter', `--target=${pid}`, '--mount', '--pid', '--uts', '--root', '--wd']

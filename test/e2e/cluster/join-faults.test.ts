@@ -1,5 +1,6 @@
-// Joining that cannot work: each time the node says why, within seconds, and is as if nothing had
-// been tried. And joining by docker's own client.
+// Tests joins that must fail. Each time, the node reports the reason within seconds and keeps no
+// state from the attempt. The file also tests joining with the docker CLI and across protocol
+// versions.
 
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
@@ -16,7 +17,7 @@ const { address } = cluster.lab.host(0)
 const worker = await cluster.must(0, 'token', 'worker', '-q')
 const manager = await cluster.must(0, 'token', 'manager', '-q')
 
-/** The token of Swarm's own form: without addresses. */
+/** Returns the token in Swarm's format, without the manager addresses. */
 function bare(token: string): string {
   return token.split('-').slice(0, 4).join('-')
 }
@@ -25,7 +26,9 @@ function isManaging({ manager: is }: NodeLine): boolean {
   return is === 'Leader' || is === 'Reachable'
 }
 
-/** Tries to join, which fails; the node is left clean. */
+/**
+ * Runs a join that must fail, checks that it leaves no state behind, and returns the error message.
+ */
 async function refused(t: Test, ...args: readonly string[]): Promise<string> {
   const beganMs = performance.now()
   const ended = await spare.cli('join', ...args)
@@ -40,7 +43,9 @@ async function refused(t: Test, ...args: readonly string[]): Promise<string> {
   return ended.stderr.trim()
 }
 
-/** The agent answers within 5 s; starting a client of it takes its time on a busy machine. */
+/**
+ * The agent responds within 5 s. This factor allows for the CLI's start-up time on a busy machine.
+ */
 const slowness = 2
 
 t.test('tokens that cannot be, or are not for this cluster', async (t) => {
@@ -141,8 +146,8 @@ t.test('nobody joins while there is no quorum, and hears why', async (t) => {
   t.match(ended.stderr, /The swarm does not have a leader/)
   t.ok(tookMs < 5_000 * slowness, `it took ${Math.round(tookMs)} ms`)
   await spare.start()
-  // The managers are choosing a leader, and have the first try in hand still: it is the same node, with the
-  // same keys, whichever of the two comes last.
+  // The managers are electing a leader and may still process the first attempt. Both attempts use
+  // the same node ID and keys, so their order does not matter.
   await cluster.must(2, 'join', manager)
   const lines = await cluster.awaitNodes(
     (all) => all.filter(({ manager: is }) => is === 'Reachable').length === 2,
@@ -151,7 +156,10 @@ t.test('nobody joins while there is no quorum, and hears why', async (t) => {
   t.equal(lines.filter(({ hostname }) => hostname === '').length, 0, 'no ghost')
 })
 
-/** An agent on that host, with the state that is there, which speaks these versions. */
+/**
+ * Replaces the agent on a host with one that supports the given protocol versions and uses the same
+ * state.
+ */
 async function startOther(index: number, versions: string): Promise<Agent> {
   await cluster.agent(index).stop()
   const engine = cluster.engines[index]
@@ -169,13 +177,14 @@ async function startOther(index: number, versions: string): Promise<Agent> {
 t.test(
   'agents of two protocol versions are one cluster, whoever dials, whoever leads',
   async (t) => {
-    // As in a rolling upgrade: one manager comes back newer.
+    // As in a rolling upgrade, one manager restarts with a newer version.
     const newer = await startOther(1, '1-2')
     await cluster.awaitNodes((lines) => lines.filter(isManaging).length === 3)
     const create = ['service', 'create', '--detach', '--mode', 'global', '--name', 'all']
     await cluster.must(0, ...create, shell)
     await cluster.awaitRunning('all', 3)
-    // Who leads hands over when it stops, to either of the others.
+    // A leader that stops transfers leadership to either of the others, so this repeats until the
+    // newer manager leads.
     await waitFor({ what: 'newer leader', timeoutMs: 120_000 }, async () => {
       const leader = await cluster.leader(1)
       if (leader !== 1) await cluster.agent(leader).restart()

@@ -1,5 +1,5 @@
-// Survival: whatever ends the agent, and however full its disk is, what was acknowledged is there
-// afterwards, containers run on meanwhile, and none is started twice.
+// Kills the agent and fills its disk. Every acknowledged change must survive, containers must keep
+// running in the meantime, and no container may be started twice.
 
 import { join } from 'node:path'
 import t from 'tap'
@@ -10,7 +10,9 @@ import { OneNode, openOneNode, shell, web1 } from '../support/one-node.ts'
 const node = await openOneNode(t)
 const url = `http://${node.host.address}:8080/`
 
-/** Names of the containers that the engine has started, in order, since the time. */
+/**
+ * Returns the names of the containers that the engine has started since the given time, in order.
+ */
 async function starts(sinceSeconds: number): Promise<readonly string[]> {
   const until = Math.floor(Date.now() / 1000) + 1
   const text = await node.engineMust(
@@ -20,7 +22,7 @@ async function starts(sinceSeconds: number): Promise<readonly string[]> {
   return text === '' ? [] : text.split('\n')
 }
 
-/** A service of no task, with a label so that its spec is not like the others'. */
+/** Returns the spec of a service with no replicas. A label makes each spec unique. */
 function tinySpec(name: string, ballastBytes = 0): object {
   const TaskTemplate = { ContainerSpec: { Image: shell, Env: ['A='.padEnd(ballastBytes, 'x')] } }
   return { Name: name, Labels: { at: name }, TaskTemplate, Mode: { Replicated: { Replicas: 0 } } }
@@ -31,7 +33,8 @@ t.test('kill -9 in the middle of a scale: it completes, and nothing starts twice
   await node.create('web', '--replicas', '2', '-p', '8080:8080', web1)
   await node.awaitRunning('web', { count: 2 })
   let replicas = 2
-  // At once; when the first containers are made; when the first of them run; near the end.
+  // The agent is killed immediately, after the first containers are created, after they start, and
+  // near the end.
   for (const seen of [0, 1, 3, 5]) {
     const before = (await node.containers('web')).length
     replicas += 6
@@ -177,12 +180,12 @@ t.test(
     await full.create('kept', web1)
     await full.awaitRunning('kept', { count: 1 })
 
-    // The daemon has its own mount namespace: the file is written there.
+    // The file must be written inside the daemon's mount namespace.
     const ballast = join(small.stateDirectory, 'ballast')
     const fill = ['sh', '-c', `busybox cat /dev/zero > ${ballast}; true`]
     const answered = new Map<string, string>()
     const create = async (name: string): Promise<{ status: number; body: string }> => {
-      // Large ones, for the log has a few MiB in hand.
+      // The specs are large because the Raft log has a few MiB of space in reserve.
       const ask = { method: 'POST', path: '/services/create', body: tinySpec(name, 50_000) }
       const answer = await small.request(ask)
       if (answer.status === 201) answered.set(name, (JSON.parse(answer.body) as { ID: string }).ID)

@@ -1,5 +1,5 @@
-// The majority of managers is lost, and one goes on alone; and nodes that come back where they do not
-// belong any more: removed, demoted while away, copied, or left behind by a recovery.
+// Tests recovery from a single manager after quorum is lost. It also tests nodes that return after
+// they were removed, demoted, copied, or excluded by a recovery.
 
 import { cpSync, rmSync } from 'node:fs'
 import t from 'tap'
@@ -22,7 +22,7 @@ async function swarmOf(index: number): Promise<Swarm> {
   return ((await cluster.agent(index).json({ path: '/info' })) as { Swarm: Swarm }).Swarm
 }
 
-/** Waits until the node says of itself what is wrong. */
+/** Waits until the node reports an error that matches `text`. */
 function awaitError(index: number, text: RegExp): Promise<unknown> {
   let last: unknown
   return waitFor(
@@ -35,7 +35,7 @@ function awaitError(index: number, text: RegExp): Promise<unknown> {
   )
 }
 
-/** Waits until no container of a task runs on the host. */
+/** Waits until no container runs on the host. */
 function awaitIdle(index: number): Promise<unknown> {
   return waitFor({ what: `idle engine ${index}`, timeoutMs: 60_000 }, async () => {
     return (await mustDocker({ host: cluster.engines[index]?.url ?? '' }, 'ps', '-q')) === ''

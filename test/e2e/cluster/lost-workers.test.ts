@@ -1,5 +1,5 @@
-// Workers that are lost, stand still, are cut off, and come back: what becomes of them, of their
-// tasks, and of everybody else's.
+// Tests workers that crash, freeze or are disconnected and then return. It checks their status,
+// their tasks, and that the tasks on other nodes are unaffected.
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -13,7 +13,7 @@ const managers = [0, 1, 2]
 const workers = [3, 4, 5]
 const cluster = await openCluster(t, { managers: managers.length, workers: workers.length })
 
-/** A command that ends when it is told to. */
+/** A command that runs until it receives SIGTERM. */
 const patient = ['sh', '-c', 'trap "exit 0" TERM; while :; do sleep 1 & wait $!; done']
 
 function lineOf(lines: readonly NodeLine[], place: number): NodeLine {
@@ -29,7 +29,7 @@ function awaitStatus(place: number, status: string, timeoutMs = 20_000): Promise
   return cluster.awaitNodes((lines) => lineOf(lines, place).status === status, { timeoutMs })
 }
 
-/** The containers of `web` on all places but these. */
+/** Returns the IDs of the containers of `web` on all hosts except the given ones. */
 async function elsewhere(places: readonly number[]): Promise<readonly string[]> {
   const all = await cluster.copies('web')
   return all
@@ -38,7 +38,7 @@ async function elsewhere(places: readonly number[]): Promise<readonly string[]> 
     .sort()
 }
 
-/** Waits until `web` has its six copies, each of a slot of its own, and as many tasks. */
+/** Waits until `web` has `count` running tasks and exactly one container for each slot. */
 async function settled(count = 6): Promise<readonly Copy[]> {
   await cluster.awaitRunning('web', count)
   let seen: readonly Copy[] = []
@@ -89,7 +89,7 @@ t.test(
 t.test('a worker whose machine is shut down ends its containers, then says so', async (t) => {
   const [place = 3] = workers
   const host = cluster.lab.host(place)
-  // What an agent sees of systemd while that takes the machine down.
+  // This simulates what the agent sees of systemd during a shutdown.
   const systemctl = join(host.directory, 'systemctl')
   writeFileSync(systemctl, '#!/bin/sh\necho stopping; exit 1\n', { mode: 0o755 })
   const stage = `mkdir -p /run/systemd/system; mount --bind ${systemctl} "$(command -v systemctl)"`
@@ -160,7 +160,7 @@ t.test(
 
 t.test('half of the nodes cut off at once are Unknown first, and nothing is moved', async (t) => {
   const lost = workers.slice(0, 2)
-  // What was lost before has left these nodes empty.
+  // The earlier tests left these nodes without tasks.
   await cluster.must(0, 'service', 'scale', '--detach', 'web=12')
   const copiesBefore = await settled(12)
   t.ok(copiesBefore.some(({ place }) => place === lost[0]))
@@ -251,7 +251,10 @@ t.test('an engine that is away for long makes its node Down, and is described an
   )
 })
 
-/** Writes as many configs as the cluster takes, by some clients of that manager, until told. */
+/**
+ * Creates configs as fast as possible from 16 clients of one manager. `stop` returns the number
+ * created.
+ */
 function writeAll(index: number): { readonly stop: () => Promise<number> } {
   let isOver = false
   let written = 0
@@ -288,7 +291,7 @@ t.test('the leader dies under load: nobody is called down, no task is moved', as
   const others = [...managers, ...workers].filter((place) => place !== leader)
   const isWell = (lines: readonly NodeLine[]): boolean =>
     others.every((place) => lineOf(lines, place).status === 'Ready')
-  // Longer than a grace, and than what a new leader gives.
+  // This is longer than both the normal grace period and the grace period that a new leader grants.
   const until = Date.now() + 6_000
   let wrong = 0
   while (Date.now() < until) {

@@ -1,4 +1,4 @@
-// A manager whose member table is behind, where no leader can be elected without it.
+// Tests elections that need the vote of a manager whose member table is out of date.
 
 import t from 'tap'
 import { realDisk } from '../../../agent/storage/disk.ts'
@@ -9,13 +9,16 @@ import { openCluster } from '../support/cluster.ts'
 const cluster = await openCluster(t, { managers: 3, workers: 0, spares: 1 })
 const yearMs = 365 * 24 * 3_600_000
 
-/** Waits until the manager answers for the cluster, which takes a leader. */
+/** Waits until the manager can list the nodes, and returns the leader's host name. */
 async function awaitLeader(index: number): Promise<string | undefined> {
   const lines = await cluster.awaitNodes(() => true, { index, timeoutMs: 90_000 })
   return lines.find(({ manager }) => manager === 'Leader')?.hostname
 }
 
-/** Waits until those managers make a quorum, and have all that is committed. */
+/**
+ * Waits until a write succeeds through each of these managers, which shows that they have quorum
+ * and are up to date.
+ */
 async function commitAt(...places: readonly number[]): Promise<void> {
   for (const index of places) {
     await waitFor({ what: `a change by way of n${index + 1}`, timeoutMs: 90_000 }, () =>

@@ -1,5 +1,5 @@
-// Managers that come and go: promoted, demoted, removed, leaving, stopped and started, moved to
-// another address. The cluster goes on, and says why when it must not.
+// Tests managers that are promoted, demoted, removed, restarted or moved to another address, or
+// that leave. The cluster must keep working, and must explain why it rejects an unsafe change.
 
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
@@ -13,7 +13,7 @@ import { openCluster } from '../support/cluster.ts'
 const cluster = await openCluster(t, { managers: 3, workers: 1 })
 const nodes = await cluster.nodes()
 
-/** Id of the node at that place. */
+/** Returns the ID of the node on the host with this index. */
 function idOf(index: number): string {
   const { name } = cluster.lab.host(index)
   const found = nodes.find(({ hostname }) => hostname === name)
@@ -21,7 +21,7 @@ function idOf(index: number): string {
   return found.id
 }
 
-/** Waits until that manager lists the other one so. */
+/** Waits until the manager at `index` lists the named node with the given manager status. */
 function awaitManager(name: string, status: string, index: number): Promise<unknown> {
   return cluster.awaitNodes(
     (lines) => lines.some(({ hostname, manager }) => hostname === name && manager === status),
@@ -142,7 +142,7 @@ t.test('all managers stop and start, and the cluster is back', async (t) => {
   t.match(await cluster.must(1, 'config', 'ls'), /while-away/)
 })
 
-/** The request that does it. */
+/** Returns the API request that performs the operation. */
 function requestOf(name: string, act: Act): { method: string; path: string; body?: unknown } {
   if (act.type === 'read') return { method: 'GET', path: `/configs/${name}` }
   if (act.type === 'remove') return { method: 'DELETE', path: `/configs/${act.target.id}` }
@@ -156,14 +156,15 @@ function requestOf(name: string, act: Act): { method: string; path: string; body
 
 let turn = 0
 
-/** Does it by the API of one manager after the other. */
+/** Performs the operation through the API, using each manager in turn. */
 async function askApi(name: string, act: Act): Promise<Answer> {
   const asked = { headers: { 'Skep-Read': 'strict' }, timeoutMs: 15_000, ...requestOf(name, act) }
   const answer = await cluster
     .agent(turn++ % 3)
     .request(asked)
     .catch((error: NodeJS.ErrnoException) => error)
-  // Nobody listens there, or the answer was lost.
+  // A refused connection means that the request was never sent. After any other error, the outcome
+  // is unknown.
   if (answer instanceof Error) return answer.code === 'ECONNREFUSED' ? 'untried' : undefined
   const { status, body } = answer
   if (act.type === 'read') {

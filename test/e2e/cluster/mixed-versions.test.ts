@@ -1,5 +1,6 @@
-// What was released keeps working: its state folders open, its agents and newer ones are one cluster, and
-// who puts the old file back goes on with all that there is, or is told what to do.
+// Tests compatibility with the released version. Its state directories must open, and its agents
+// must form one cluster with newer agents. A downgrade must either keep all data or explain what to
+// do.
 
 import { copyFileSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -17,17 +18,23 @@ import { shell, web1, web2 } from '../support/one-node.ts'
 
 t.setTimeout(560_000)
 
-/** What changes with time, with the machine, and with each start of a container. */
+/** Fields that change with time, with the machine or with each start of a container. */
 const passing = [
   ...['Version', 'UpdatedAt', 'NextExecution', 'Description'],
   ...['Pid', 'StartedAt', 'RestartCount'],
 ]
-/** Ages, what had not been yet, and why a task waits, which is told better by now. */
+/**
+ * Values that may differ: ages, unset timestamps, and scheduling errors, which are now more
+ * detailed.
+ */
 const passingText = /^Up | ago$|^0001-01-01T|^no suitable node /
 
-/** Where `now` does not say what `then` said, path by path. It may say more. */
+/**
+ * Lists the paths at which `now` lacks or changes a value of `then`. Additional fields in `now` are
+ * allowed.
+ */
 function lost(then: unknown, now: unknown, path = ''): readonly string[] {
-  // It said nothing.
+  // The old response had no value here.
   if (then === null) return []
   if (typeof then !== 'object') {
     const isPassing = typeof then === 'string' && passingText.test(then)
@@ -99,7 +106,7 @@ const skip = lack ?? false
 let cluster: MixedCluster
 t.teardown(() => cluster?.lab.close())
 
-/** What people do with a cluster, each word said to another manager. */
+/** Runs a typical workload and sends each command to a different manager in turn. */
 async function work(t: Test, name: string, port: number): Promise<void> {
   let turn = 0
   const ask = (...words: readonly string[]): Promise<string> => cluster.must(turn++ % 3, ...words)
@@ -144,7 +151,7 @@ async function work(t: Test, name: string, port: number): Promise<void> {
   await useVolumes(t, name)
 }
 
-/** While there are managers that know nothing of volumes, they are as they were. */
+/** Checks that volumes work as before while some managers are too old to track them. */
 async function useVolumes(t: Test, name: string): Promise<void> {
   await cluster.must(
     ...[0, 'service', 'create', '--detach', '--name', `${name}-db`, '--mode', 'global'],
@@ -155,7 +162,8 @@ async function useVolumes(t: Test, name: string): Promise<void> {
   const list = await cluster.must(1, 'volume', 'ls', '--filter', `name=${name}-data`)
   t.match(list, /n1 +In use by .*\n.* n2 +In use by .*\n.* n3 +In use by .*\n.* n4 +In use by/)
   await cluster.must(0, 'service', 'rm', `${name}-db`)
-  // Its containers end a moment later, and are not to be counted among those that run on.
+  // The containers stop a moment later. Wait for that, because later checks count the running
+  // containers.
   const path = `/containers/json?all=true&filters=${encodeURIComponent(JSON.stringify({ name: [`${name}-db`] }))}`
   for (const agent of cluster.agents) {
     await waitFor(
@@ -171,7 +179,7 @@ await t.test('newer managers and workers under a released leader', { skip }, asy
   await Promise.all(releases.map((release, place) => cluster.put(place, release)))
   await cluster.must(0, 'swarm', 'init', '--snapshot-interval', '100')
   await cluster.must(0, 'service', 'create', '--detach', '--name', 'idle', '--replicas', '0', shell)
-  // So many entries that whoever joins needs a snapshot.
+  // Write enough log entries that a joining manager needs a snapshot.
   const path = '/skep/services/idle/rebalance'
   for (let rounds = 0; rounds < 24; rounds++) {
     const asked = Array.from({ length: 50 }, () => cluster.agent(0).json({ method: 'POST', path }))
@@ -186,7 +194,10 @@ await t.test('newer managers and workers under a released leader', { skip }, asy
   await work(t, 'first', 8081)
 })
 
-/** Twenty clients one after the other, so that most find a tunnel; prints the answers. */
+/**
+ * A program that sends datagrams from 20 clients in sequence and prints the replies. Most clients
+ * find the tunnel already open.
+ */
 const askProgram = `
 const [address, port] = process.argv.slice(1)
 setTimeout(() => process.exit(1), 2000).unref()
@@ -239,7 +250,7 @@ await t.test('released managers and workers under a newer leader', { skip }, asy
 })
 
 await t.test('upgraded one after the other, and back again', { skip }, async (t) => {
-  // With Docker and without, managers and a worker.
+  // This covers nodes with and without Docker, and both managers and a worker.
   for (const place of [3, 0]) await cluster.replace(t, place, 'present')
   for (const place of [3, 1, 0]) await cluster.replace(t, place, 'released')
   for (const name of ['first', 'second']) {
@@ -248,7 +259,7 @@ await t.test('upgraded one after the other, and back again', { skip }, async (t)
   }
 })
 
-/** Stores what only later agents know. */
+/** Stores an object of a kind that only the simulated future agent supports. */
 function storeParcel(place: number): Promise<Answer> {
   return cluster.agent(place).request({ method: 'POST', path: '/skep/parcels/a' })
 }
@@ -257,18 +268,21 @@ function parcels(place: number): Promise<unknown> {
   return cluster.agent(place).json({ path: '/skep/parcels' })
 }
 
-/** What the state folder says that an agent must know. */
+/** Returns the format version that an agent must support to open the node's state directory. */
 function versionOf(place: number): string {
   return readFileSync(join(cluster.agent(place).stateDirectory, 'version'), 'utf8').trim()
 }
 
-/** What is committed may be known to a manager before its own disk has it. */
+/**
+ * Waits for the format version, because a manager may learn of a commit before it has written it to
+ * disk.
+ */
 function awaitVersion(place: number, version: string): Promise<unknown> {
   const what = `version ${version} on n${place + 1}`
   return waitFor({ what, timeoutMs: 30_000 }, () => versionOf(place) === version)
 }
 
-/** Waits until the managers say of the node that its agent is too old to be one of them. */
+/** Waits until the managers report that the node's agent is too old to be a manager. */
 function awaitFault(name: string): Promise<void> {
   const fault = `the agent of ${name} (0.0.0-source) does not know all that the managers keep`
   return cluster.awaitNodesOn(1, (nodes) => {
@@ -279,7 +293,7 @@ function awaitFault(name: string): Promise<void> {
 await t.test('what a released manager would lose is not stored', { skip }, async (t) => {
   for (const place of [1, 2]) await cluster.replace(t, place, 'later')
   const { body } = await storeParcel(1)
-  // By the leader's word, whoever that is now.
+  // The message depends on which manager is currently the leader.
   t.match(
     body,
     /upgrade the agent of n1 \(0\.0\.0-source\)|leading manager does not know .* upgrade/,
@@ -287,7 +301,7 @@ await t.test('what a released manager would lose is not stored', { skip }, async
   const schedule = ['--label', 'skep.schedule=TZ=Europe/Berlin 0 3 * * *', '--mode', 'global-job']
   t.match(await cluster.cli(1, 'service', 'create', '--detach', ...schedule, shell), {
     code: 1,
-    // A released leader has its own words.
+    // A leader of the released version returns a different message.
     stderr: /upgrade the agent of n1 \(0\.0\.0-source\)|write an offset from UTC/,
   })
   t.same([0, 1, 2].map(versionOf), ['1', '1', '1'])
@@ -333,7 +347,7 @@ await t.test('such a cluster has no released managers, and they hear why', { ski
   await awaitVersion(3, '4')
   await cluster.must(1, 'node', 'demote', 'n4')
   await awaitVersion(3, '1')
-  // Promoted while it is away, and another agent starts.
+  // The node is promoted while it is offline, and then starts with the released agent.
   await cluster.agent(3).stop()
   await cluster.must(1, 'node', 'promote', 'n4')
   await cluster.put(3, 'released')

@@ -1,5 +1,6 @@
-// A real Swarm moves to Skep on the same three machines, by the steps of docs/from-swarm.md: the agents come
-// beside it, each stack is deployed anew and then removed from the Swarm, and last the machines leave it.
+// Migrates a real Swarm to Skep on the same three machines, following docs/from-swarm.md. The
+// agents are installed next to the Swarm. Each stack is deployed on Skep and removed from the
+// Swarm, and finally the machines leave the Swarm.
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -14,8 +15,8 @@ import { shell, web1 } from '../support/one-node.ts'
 
 t.setTimeout(300_000)
 
-// The ports are the nodes' own and names have no virtual address: a Swarm has its mesh and its VIPs only
-// where the kernel has IPVS.
+// The stacks use host-mode ports and DNS round robin, because Swarm's routing mesh and virtual IPs
+// need IPVS in the kernel.
 const shopFile = `
 version: "3.8"
 services:
@@ -56,7 +57,7 @@ const engines = await Promise.all(
   }),
 )
 
-/** The docker CLI on the engine of that place, as somebody types it there. */
+/** Runs the docker CLI directly against the engine of the given host. */
 function swarm(place: number, ...args: readonly string[]): Promise<string> {
   return mustDocker({ host: engines[place]?.url ?? '' }, ...args)
 }
@@ -66,7 +67,7 @@ function containerOf(service: string, place: number): Promise<string> {
   return swarm(place, 'ps', '--quiet', '--filter', filter, '--filter', 'status=running')
 }
 
-/** What has been written to the volume, from the first start on. */
+/** Returns everything that the database has written to its volume. */
 function rows(): Promise<string> {
   return swarm(1, 'run', '--rm', '--volume', 'shop_data:/data', shell, 'cat', '/data/starts')
 }
@@ -80,7 +81,7 @@ async function stateOf(stack: string): Promise<readonly string[]> {
   return text.split('\n').map((line) => line.split(' ')[0] ?? '')
 }
 
-/** Waits until so many containers of Skep are made and not started. */
+/** Waits until Skep has exactly `count` containers, all created but not started. */
 async function awaitMade(count: number): Promise<void> {
   await waitFor({ what: `${count} containers that wait`, timeoutMs: 50_000 }, async () => {
     const filters = ['--filter', 'label=skep.node', '--format', '{{.Status}}']

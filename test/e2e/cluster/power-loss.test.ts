@@ -1,5 +1,5 @@
-// The executable, as users have it, on a machine that loses its power, and killed while it works.
-// What starts it again is the line that its systemd unit executes.
+// Tests the shipped executable when its machine loses power and when it is killed while busy. The
+// agent is restarted with the command line from its systemd unit.
 
 import { existsSync } from 'node:fs'
 import t from 'tap'
@@ -10,7 +10,7 @@ import { openOneNode, shell, type TaskJson, web1 } from '../support/one-node.ts'
 const node = await openOneNode(t)
 const url = `http://${node.host.address}:8080/`
 
-/** What systemd would start: the words of ExecStart, for the daemon's own flags. */
+/** Returns the ExecStart command of the systemd unit for this agent's flags. */
 async function unitCommand(): Promise<readonly string[]> {
   const unit = await node.agent.mustCli(
     'service-unit',
@@ -21,7 +21,7 @@ async function unitCommand(): Promise<readonly string[]> {
   return /^ExecStart=(.+)$/m.exec(unit)?.[1]?.split(' ') ?? []
 }
 
-/** Starts the agent as the unit does, and waits until it answers. */
+/** Starts the agent with the unit's command and waits until it responds. */
 async function startByUnit(command: readonly string[]): Promise<Daemon> {
   const daemon = node.host.start('agent', command)
   await waitFor(
@@ -31,7 +31,7 @@ async function startByUnit(command: readonly string[]): Promise<Daemon> {
   return daemon
 }
 
-/** "web.3" of each running container, by the engine's own word. */
+/** Returns the slot name, such as "web.3", of each container that the engine reports as running. */
 async function runningSlots(): Promise<readonly string[]> {
   const names = await node.engineMust('ps', '--format', '{{.Names}}')
   return names
@@ -68,10 +68,10 @@ t.test('the power goes and comes back: so do the services, each slot once', asyn
 
   await node.host.powerOn()
   t.equal((await node.host.run(['ls', '/run/docker'])).stdout, '', 'and /run is empty')
-  daemon = await startByUnit(command) // Before its engine, as it may happen at a boot.
+  daemon = await startByUnit(command) // The agent starts before its engine, as can happen at boot.
   t.match(await node.must('service', 'ls'), 'late', 'what was answered last is there')
   await node.engine.start()
-  // Until the engine has told what became of them, tasks are as they were last seen.
+  // Tasks keep their last known state until the engine reports on their containers.
   const wanted = [...slotsOf('late', 3), ...slotsOf('quiet', 2), ...slotsOf('web', 5)].join(' ')
   const describe = (): Promise<string> => node.explain('web')
   await waitFor({ what: 'containers of all slots', timeoutMs: 40_000, describe }, async () => {

@@ -1,4 +1,5 @@
-// Several nodes: they join by token, run services together, and survive each other.
+// Checks that several nodes join with a token, run a service together and survive the loss of the
+// leader.
 
 import t from 'tap'
 import { openCluster } from '../support/cluster.ts'

@@ -1,5 +1,6 @@
-// A worker in wrong hands: one test for each row of the table in docs/security.md. A manager and an honest
-// worker run the agent; the third node is a test worker, which says what it likes and does nothing.
+// Tests what a compromised worker can do, with one test for each row of the table in
+// docs/security.md. A manager and an honest worker run the real agent. The third node is a test
+// worker that sends arbitrary reports and runs no containers.
 
 import t from 'tap'
 import { CodedError } from '../../../core/base/error.ts'
@@ -49,7 +50,7 @@ async function tasksOf(service: string): Promise<readonly Listed[]> {
   return (await manager.json({ path: `/tasks?filters=${filters}` })) as readonly Listed[]
 }
 
-/** The id of the honest node's, or the manager's, container of the service, once it runs. */
+/** Waits until the service runs on the given honest agent, and returns the container's ID. */
 async function containerOf(service: string, agent: Agent): Promise<string> {
   const own = (await agent.json({ path: '/info' })) as {
     readonly Swarm: { readonly NodeID: string }
@@ -63,14 +64,17 @@ async function containerOf(service: string, agent: Agent): Promise<string> {
   )
 }
 
-/** A task of the service that was given to the stolen worker. */
+/** Waits for a task of the service to be assigned to the compromised worker, and returns it. */
 async function ownTask(service: string): Promise<Task> {
   return await waitFor({ what: `${service} on the stolen worker`, timeoutMs: 60_000 }, async () => {
     return (await stolen.look()).tasks.find(({ serviceName }) => serviceName === service)
   })
 }
 
-/** Says that the task runs, and more; resolves when the managers have taken it over. */
+/**
+ * Reports the task as running, with extra status fields, and waits until the managers have stored
+ * the report.
+ */
 async function claim(task: Task, more: Partial<TaskStatus> = {}): Promise<Listed> {
   const message = `started ${claims++}`
   const status: TaskStatus = { state: 'running', atMs: Date.now(), message, ...more }

@@ -1,5 +1,6 @@
-// Clocks that are years off: a manager from the future and one from the past take turns as leader, a
-// worker lives long ago. Nobody's clock is believed, so nothing waits for years or moves for nothing.
+// Runs a cluster whose clocks are years apart. Managers whose clocks are ahead and behind take
+// turns as leader. No node trusts another node's clock, so the skew must not delay or reschedule
+// any task.
 
 import t from 'tap'
 import { sourceCommand } from '../../support/agent.ts'
@@ -7,11 +8,11 @@ import { openCluster } from '../support/cluster.ts'
 import { shell } from '../support/one-node.ts'
 
 const yearMs = 365 * 86_400_000
-/** By place: managers n1 to n3, workers n4 and n5. */
+/** The clock offset of each host: managers n1 to n3, then workers n4 and n5. */
 const aheadMs = [0, 10 * yearMs, -10 * yearMs, -20 * yearMs, 3 * yearMs]
 const managers = [0, 1, 2]
 
-/** The agent from its source, by another clock. */
+/** Returns the command that runs the agent from source with its clock shifted by `ms`. */
 function commandAt(ms: number): readonly string[] {
   const [node = '', ...rest] = sourceCommand
   const source = `const real = Date.now; Date.now = () => real() + ${ms}`
@@ -30,8 +31,8 @@ async function containers(): Promise<readonly string[]> {
 }
 
 /**
- * Makes that manager the leader: of the two that are there when the leader has gone, the other one
- * was away and lacks an entry.
+ * Makes the given manager the leader. The third manager is stopped during a write, so it lacks a
+ * log entry and cannot win the election after the current leader stops.
  */
 async function lead(place: number): Promise<void> {
   const leader = await cluster.leader()
@@ -60,7 +61,8 @@ t.test('all are Ready, and the daemons do live in other years', async (t) => {
 })
 
 t.test('whoever leads, tasks stay, and one that crashes is back as its policy says', async (t) => {
-  // However long a busy machine takes to start a daemon again, its node is not given up.
+  // A long heartbeat period keeps a node from being marked Down while its daemon restarts on a busy
+  // machine.
   await cluster.must(0, 'swarm', 'update', '--dispatcher-heartbeat', '20s')
   const flags = ['--detach', '--name', 'web', '--replicas', '5', '--restart-delay', '1s']
   await cluster.must(0, 'service', 'create', ...flags, shell, ...patient)
@@ -70,7 +72,8 @@ t.test('whoever leads, tasks stay, and one that crashes is back as its policy sa
     await lead(place)
     await cluster.awaitRunning('web', 5, { index: place })
     t.same(await containers(), before, `n${place + 1} leads and moves nothing`)
-    // The second crash of a slot has to wait for its delay, by the clock of whoever leads then.
+    // After a slot's second crash, the restart delay applies and is measured with the current
+    // leader's clock.
     for (const round of ['first', 'second']) {
       const [victim] = (await cluster.copies('web')).filter(({ slot }) => slot === 'web.1')
       if (victim === undefined) throw new Error('web.1 has no container')

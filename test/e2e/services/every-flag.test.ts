@@ -1,6 +1,6 @@
-// Every flag of `service create` and `service update`: the same words to a real Swarm, to our agent by
-// docker's CLI, and by our own CLI, make the same service and the same container. On a node
-// without Docker, too: what programs in a container see there is what they see in a Swarm's.
+// Passes every flag of `service create` and `service update` to a real Swarm, and to Skep through
+// both CLIs. All must produce the same service and the same container. On a node without Docker,
+// programs in the container must also see the same environment as in Swarm.
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -30,12 +30,12 @@ writeFileSync(file, 'text\n')
 
 type Run = (...args: readonly string[]) => Promise<string>
 
-/** One way to ask for a service. */
+/** A combination of a CLI and a cluster that creates the service. */
 interface Way {
   readonly name: string
   readonly run: Run
   readonly port: number
-  /** Docker's API of its containers, and the folder of its host. */
+  /** The Docker API that serves the containers, and the directory of its host. */
   readonly engine: { readonly url: string; readonly host: { readonly directory: string } }
 }
 
@@ -143,12 +143,13 @@ function updateFlags({ port }: Way): readonly string[] {
     ...['--secret-add', 'secret-two', '--secret-rm', 'secret-one'],
     ...['--config-add', 'config-two', '--config-rm', 'config-one'],
     ...['--update-parallelism', '1', '--update-delay', '0s', '--update-monitor', '2s'],
-    // Its tasks cannot start in every lab, and what is compared is the spec: it must not be taken back.
+    // The tasks cannot start in every lab. The test compares the spec, so a failure must not roll
+    // it back.
     ...['--update-failure-action', 'pause', '--rollback-order', 'stop-first', '--force'],
   ]
 }
 
-/** What the service asks for, without what differs from way to way. */
+/** Returns the service's spec without the names, IDs and ports that differ between the variants. */
 async function specOf({ name, run, port }: Way): Promise<unknown> {
   const text = await run('service', 'inspect', `all-${name}`, '--format', '{{json .Spec}}')
   const same = text
@@ -156,12 +157,12 @@ async function specOf({ name, run, port }: Way): Promise<unknown> {
     .replaceAll(/"(SecretID|ConfigID)":"\w{25}"/g, '"$1":""')
     .replaceAll(new RegExp(`${port}|${port + 10}`, 'g'), '1')
   const spec = JSON.parse(same) as { TaskTemplate: { ContainerSpec: { Env: string[] } } }
-  // Docker's client keeps the variables in a map while it changes them, so in no order.
+  // The docker CLI keeps the variables in a map while it updates them, so their order is arbitrary.
   spec.TaskTemplate.ContainerSpec.Env.sort()
   return spec
 }
 
-/** Words of ours in a container that a Swarm's has not: why they are there. */
+/** The container labels that Skep adds and Swarm does not, each with its purpose. */
 const added: Readonly<Record<string, string>> = {
   'skep.node': 'whose container it is',
   'skep.slot': 'for an agent that finds it after a restart',
@@ -183,7 +184,7 @@ interface MountJson {
   readonly Destination: string
 }
 
-/** The id of the service's newest container. */
+/** Returns the ID of the service's newest container. */
 async function newestOf({ name, engine }: Way, isFirst: boolean): Promise<string> {
   const filter = `label=com.docker.swarm.service.name=all-${name}`
   return await waitFor({ what: `a container of all-${name}`, timeoutMs: 30_000 }, async () => {
@@ -194,7 +195,7 @@ async function newestOf({ name, engine }: Way, isFirst: boolean): Promise<string
   })
 }
 
-/** That container, without what differs from way to way and on purpose. */
+/** Inspects the newest container and removes the fields that are expected to differ. */
 async function containerOf(way: Way, isFirst: boolean): Promise<ContainerJson> {
   const { port, engine } = way
   const text = (await mustDocker({ host: engine.url }, 'inspect', await newestOf(way, isFirst)))
@@ -204,7 +205,8 @@ async function containerOf(way: Way, isFirst: boolean): Promise<ContainerJson> {
   const labels = Object.entries(Config.Labels).filter(
     ([key]) => !(key in added) && !key.startsWith('com.docker.swarm.'),
   )
-  // Secrets and configs are mounts to the engine here, and come by a way of its own in a Swarm.
+  // Skep passes secrets and configs to the engine as mounts, whereas Swarm uses an internal
+  // mechanism.
   const isFile = (path: string): boolean => /^\/run\/secrets\/|^\/one$|^\/config-two$/.test(path)
   return {
     Path,
@@ -218,15 +220,16 @@ async function containerOf(way: Way, isFirst: boolean): Promise<ContainerJson> {
     HostConfig: {
       ...HostConfig,
       Mounts: HostConfig.Mounts.filter(({ Target }) => !isFile(Target)),
-      // Said in other words, meaning the same.
+      // These fields have different values with the same meaning.
       RestartPolicy: undefined,
       NetworkMode: undefined,
       Isolation: undefined,
-      // What is reserved is a soft limit here, and nothing to a Swarm's engines.
+      // Skep turns a memory reservation into a soft limit, whereas Swarm does not pass it to the
+      // engine.
       MemoryReservation: undefined,
       CgroupParent: undefined,
     },
-    // In the order of a map of the engine's.
+    // The engine returns the mounts in arbitrary order.
     Mounts: Mounts.filter(({ Destination }) => !isFile(Destination)).toSorted(byDestination),
   }
 }
@@ -235,12 +238,12 @@ function byDestination(a: MountJson, b: MountJson): number {
   return a.Destination < b.Destination ? -1 : 1
 }
 
-/** What the engines have of their own, and say of containers that were not asked for it. */
+/** Fields that an engine fills in with its own defaults. */
 const ofEngines = [
   ...['CgroupnsMode', 'IpcMode', 'Runtime', 'ConsoleSize', 'MaskedPaths', 'ReadonlyPaths'],
 ]
 
-/** What of a container is more than an engine's default. */
+/** Returns the container's settings without empty values and engine defaults. */
 function said(container: ContainerJson): unknown {
   const isEmpty = (value: unknown): boolean =>
     typeof value === 'object' && value !== null
@@ -253,7 +256,7 @@ function said(container: ContainerJson): unknown {
   })
 }
 
-/** What a program in the container finds out about itself. */
+/** A script that prints the environment as a program in the container sees it. */
 const look = `id; hostname; pwd; env | grep -v DOCKER_RESOURCE | sort
   grep -E '^(Uid|Gid|Groups|Cap|NoNewPrivs|Seccomp:)' /proc/self/status
   cat /proc/self/limits /etc/hosts /etc/resolv.conf
@@ -270,7 +273,7 @@ const look = `id; hostname; pwd; env | grep -v DOCKER_RESOURCE | sort
 async function seenIn(way: Way, isFirst: boolean): Promise<string> {
   const id = await newestOf(way, isFirst)
   const text = await mustDocker({ host: way.engine.url }, 'exec', id, 'sh', '-c', `(${look}) 2>&1`)
-  // Docker's runc raises the soft limit of files in programs that it starts later, at times.
+  // Docker's runc sometimes raises the soft limit on open files for programs started with exec.
   return text.replaceAll(/172\.17\.0\.\d+|(?<=Max open files +)\d+ +/g, 'OWN ')
 }
 
@@ -336,7 +339,7 @@ for (const on of [node, bareNode]) {
     const [first = ''] = await on.containers('shm')
     const look = ['df', '-k', '/dev/shm']
     t.match(await on.engineMust('exec', first, ...look), / 2048 /)
-    // Docker's client sends the spec back without what it does not know.
+    // The docker CLI sends the spec back without the fields that it does not know.
     await on.must('service', 'update', '-d', '--env-add', 'A=1', 'shm')
     const next = await waitFor({ what: 'new container', timeoutMs: 60_000 }, async () => {
       return (await on.containers('shm')).find((each) => each !== first)
@@ -354,7 +357,8 @@ for (const on of [node, bareNode]) {
     const [name = ''] = await on.containers('dev')
     t.match(await on.engineMust('exec', name, 'ls', '/dev'), /fuse[\s\S]*nothing/)
     await on.must('service', 'update', '-d', '--label-add', 'skep.privileged=true', 'dev')
-    // Whether it may run so is the machine's to say; it is asked for.
+    // The machine may not allow privileged containers, so the test checks only that the mode is
+    // requested.
     const next = await waitFor({ what: 'new container', timeoutMs: 60_000 }, async () => {
       return (await on.containers('dev')).find((each) => each !== name)
     })

@@ -1,4 +1,4 @@
-// Jobs on a real engine, told by docker's CLI and by ours as a real Swarm tells them.
+// Runs jobs on a real engine and checks that both CLIs report them as a real Swarm does.
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -10,7 +10,7 @@ import { normalise } from '../support/transcript.ts'
 const node = await openOneNode(t)
 const create = ['service', 'create', '--no-resolve-image', '--name'] as const
 
-/** MODE and REPLICAS of `service ls`. */
+/** Returns the MODE and REPLICAS columns of `service ls`. */
 function replicas(name: string): Promise<string> {
   const format = ['--filter', `name=${name}`, '--format', '{{.Mode}} {{.Replicas}}']
   return node.must('service', 'ls', ...format)
@@ -32,7 +32,7 @@ t.test('create waits until all have completed, one at a time', async (t) => {
   t.same(lines.slice(-2), ['active tasks: 0 out of 0 tasks', 'job complete'])
   t.equal(await replicas('j1'), 'replicated job 0/1 (3/3 completed)')
   const ps = await node.must('service', 'ps', '--format', '{{.Name}} {{.DesiredState}}', 'j1')
-  // As in Swarm, the first slot is called by its node.
+  // As in Swarm, the task in the first slot is named after its node.
   const rows = ps.split('\n').sort((a, b) => a.length - b.length || a.localeCompare(b))
   t.match(rows, ['j1.1 Complete', 'j1.2 Complete', /^j1\.\w{25} Complete$/])
   const { stdout } = await node.agent.cli(...create, 'j2', ...args, shell, 'true')
@@ -148,7 +148,7 @@ t.test('a stack waits for its migration, and keeps what it has when that fails',
   const third = await deploy(3, 'true')
   t.equal(third.code, 0, third.stderr)
   t.match(await running(), /^"sleep 3000"$/)
-  // As after a power cut: both are started again, in their order.
+  // Kill both containers, as a power cut would. They must restart in dependency order.
   for (const name of ['shop_db', 'shop_api']) {
     const [task] = await node.running(name)
     await node.engineMust('kill', task?.Status.ContainerStatus?.ContainerID ?? '')

@@ -1,4 +1,4 @@
-// What users of several nodes see: logs from everywhere, on any manager, with either CLI.
+// Checks that every manager shows logs, events and status from all nodes, with either CLI.
 
 import { spawn } from 'node:child_process'
 import { readFileSync } from 'node:fs'
@@ -14,7 +14,7 @@ import { withoutOurs } from '../support/ours-alone.ts'
 const cluster = await openCluster(t, { managers: 3, workers: 2 })
 const hostnames = cluster.lab.hosts.map(({ name }) => name)
 
-/** The node that each line of `service logs` says it is from. */
+/** Returns the sorted names of the nodes that appear in the output of `service logs`. */
 function nodesIn(text: string): string[] {
   const names = text.split('\n').flatMap((line) => /^\S+@(\S+)\s+\|/.exec(line)?.[1] ?? [])
   return [...new Set(names)].toSorted()
@@ -44,7 +44,7 @@ t.test('service logs show all nodes in order of time, on any manager', async (t)
   t.same((await cluster.must(2, ...newest)).split('\n'), all.split('\n').slice(-7), 'of them all')
   t.equal((await dockerAt(0, ...newest)).split('\n').length, 7)
   const since = times[7] ?? ''
-  // It counts in milliseconds, and two nodes may have written in one.
+  // `--since` has millisecond resolution, and two nodes may have logged in the same millisecond.
   const later = all.split('\n').filter((line) => line >= since.slice(0, 23))
   const ask = ['service', 'logs', '--timestamps', '--since', since, 'talk']
   t.same((await cluster.must(2, ...ask)).split('\n'), later, 'of all nodes, from then on')
@@ -161,7 +161,7 @@ t.test('both CLIs print the same, on every manager', async (t) => {
   ]
   for (const index of [0, 1, 2]) {
     for (const words of index === 1 ? questions : questions.slice(0, 1)) {
-      // The age of a task may change between the two.
+      // The age of a task may change between the two commands, so the comparison is retried.
       await waitFor({ what: `equal ${words.join(' ')}`, timeoutMs: 20_000 }, async () => {
         const [ours, theirs] = [
           await cluster.must(index, ...words),

@@ -1,5 +1,5 @@
-// Secrets and configs: from both CLIs into files of containers, and nowhere else. The bytes are
-// looked for on everything that the node writes.
+// Checks that secrets and configs created with either CLI appear as files in containers and nowhere
+// else. The test searches everything that the node writes for their contents.
 
 import { existsSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -11,7 +11,7 @@ import { waitFor } from '../../support/wait.ts'
 import { openOneNode, shell, type TaskJson } from '../support/one-node.ts'
 import { printed } from '../support/transcript.ts'
 
-/** Texts that occur nowhere unless we put them there. */
+/** Unique strings, so that any occurrence must come from this test. */
 const password = 'hunter2-7f3a9c-never-on-a-disk'
 const settings = 'listen=8080-5d1e-never-on-a-disk'
 
@@ -29,19 +29,19 @@ async function agentWith(input: string | Uint8Array, ...args: readonly string[])
   return run(program, rest, { timeoutMs: 60_000, env, input })
 }
 
-/** What a shell in the task's container prints. */
+/** Runs a shell script in the task's container and returns its output. */
 async function inside(task: TaskJson | undefined, script: string): Promise<string> {
   const id = task?.Status.ContainerStatus?.ContainerID ?? ''
   return node.must('exec', id, 'sh', '-c', script)
 }
 
-/** Owner and mode of a file in the container: "-r--r--r-- 0 0". */
+/** Returns the mode and owner of a file in the container, such as "-r--r--r-- 0 0". */
 async function owner(task: TaskJson | undefined, path: string): Promise<string> {
   const [mode = '', , uid = '', gid = ''] = (await inside(task, `ls -ln ${path}`)).split(/ +/)
   return `${mode} ${uid} ${gid}`
 }
 
-/** The folders of tasks on the node's tmpfs, as the host itself sees them. */
+/** Lists the task directories on the node's tmpfs, from inside the host's mount namespace. */
 async function placed(): Promise<readonly string[]> {
   const listed = await node.host.run(['find', tasksDirectory, '-mindepth', '2', '-maxdepth', '2'])
   return listed.stdout.split('\n').filter((line) => line !== '')
@@ -56,14 +56,17 @@ async function awaitPlaced(count: number): Promise<void> {
   )
 }
 
-/** Both print the same; with an older docker CLI, where it has other words, they end alike. */
+/**
+ * Checks that both CLIs print the same output. If an older docker CLI uses different wording, only
+ * the exit codes are compared.
+ */
 function sayTheSame(t: Test, said: { ours: Ended; theirs: Ended; what: string }): void {
   const { ours, theirs, what } = said
   if (!hasRecordedWords(theirs)) t.equal(ours.code, theirs.code, what)
   else t.equal(printed(ours), printed(theirs).replaceAll('docker service', 'agent service'), what)
 }
 
-/** Both CLIs say the same of a call that fails. */
+/** Checks that a command fails with the same message in both CLIs. */
 async function sameRefusal(t: Test, want: string, ...args: readonly string[]): Promise<void> {
   const theirs = await node.docker(...args)
   const ours = await node.agent.cli(...args)
@@ -198,7 +201,8 @@ t.test('each reference is a file with its own path, owner and mode', async (t) =
 t.test('nothing of it is written to a disk, to the engine or to a log', async (t) => {
   for (const text of [password, settings]) {
     const encoded = Buffer.from(text).toString('base64').slice(0, 24)
-    // From outside the host, where its mounts in memory are not seen: what its disk holds.
+    // The search runs outside the host's mount namespace, so it sees the disk but not the tmpfs
+    // mounts.
     const grep = ['-rlF', '-e', text, '-e', encoded, node.host.directory]
     const found = await run('grep', grep, { timeoutMs: 60_000 })
     t.equal(found.stdout, '', `${text} is in no file`)
@@ -260,7 +264,10 @@ t.test('a reference that cannot hold is refused when the service is made', async
   t.match(answer.body, 'rpc error: code = InvalidArgument desc = configs not found: lost, gone')
 })
 
-/** How creating the service "form" ended, and the container it asks for where it was made. */
+/**
+ * Creates and removes the service "form". Returns the command's result and, on success, the
+ * container spec.
+ */
 async function outcomeOf(create: () => Promise<Ended>): Promise<readonly [Ended, string]> {
   const ended = await create()
   if (ended.code !== 0) return [ended, '']
@@ -287,7 +294,7 @@ t.test('both CLIs read all forms of a reference alike', async (t) => {
     ['--config', 'source=settings,gid=wheel'],
     ['--config', ''],
   ]
-  // Ours would say besides why no registry answers.
+  // Without --no-resolve-image, the agent's CLI would also print why the registry is unreachable.
   const create = 'service create --detach --no-resolve-image --replicas 0 --name form'.split(' ')
   for (const form of forms) {
     const [theirs, asked] = await outcomeOf(() => node.docker(...create, ...form, shell))
@@ -321,7 +328,8 @@ t.test('an update gives new tasks other files, by both CLIs', async (t) => {
     await inside(again, 'ls /run/secrets; cat /run/secrets/pw /piped'),
     `pw\n${password}from docker`,
   )
-  // An update that runs may still go back to what was there before it: its secrets stay.
+  // A running update can still be rolled back, so its old secrets cannot be removed until it
+  // completes.
   await waitFor({ what: 'the end of the update', timeoutMs: 30_000 }, async () => {
     return (await node.service('web')).UpdateStatus?.State === 'completed'
   })
@@ -339,7 +347,7 @@ t.test('kill -9 of the agent: the task keeps its files, and strays are swept', a
   const [after] = await node.awaitRunning('web', { count: 1 })
   t.equal(after?.ID, before?.ID)
   t.equal(await inside(after, 'cat /run/secrets/pw'), password)
-  // The restarted agent still has the bytes, from its log: a new task gets them.
+  // The restarted agent recovers the data from its Raft log and gives it to a new task.
   await node.must('service', 'update', '--detach', '--force', 'web')
   const next = await waitFor({ what: 'a new task of web', timeoutMs: 30_000 }, async () => {
     const [task] = await node.running('web')
@@ -400,7 +408,7 @@ t.test('events tell of both kinds', async (t) => {
   const ask = ['events', '--since', '1h', '--until', '0s', '--filter', 'type=secret']
   const format = '{{.Type}} {{.Action}} {{.Actor.Attributes.name}}'
   const wanted = ['secret create told', 'config create told', 'secret remove told']
-  // The CLI asks until the last whole second.
+  // The CLI rounds `--until` down to a whole second, so the query is retried.
   await waitFor({ what: 'both kinds of events', timeoutMs: 10_000 }, async () => {
     const text = await node.must(...ask, '--filter', 'type=config', '--format', format)
     return wanted.every((line) => text.includes(line))

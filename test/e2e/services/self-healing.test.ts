@@ -1,5 +1,5 @@
-// Healing: what dies comes back, what cannot come back says why, and an engine's own restart is
-// survived.
+// Checks that failed tasks are replaced, that tasks that cannot start report the reason, and that
+// services survive a restart of the engine.
 
 import t from 'tap'
 import { waitFor } from '../../support/wait.ts'
@@ -11,7 +11,7 @@ t.test('a container that is killed is replaced', async (t) => {
   await node.create('five', '--replicas', '5', '--restart-delay', '100ms', web1)
   const before = await node.awaitRunning('five', { count: 5 })
   const [victim] = before
-  // Pids are those of the host's own namespace, which the engine shares.
+  // The PID belongs to the host's PID namespace, in which the engine also runs.
   const killed = await node.host.run(['kill', '-9', String(victim?.Status.ContainerStatus?.PID)])
   t.equal(killed.code, 0, killed.stderr)
   await waitFor({ what: 'end of its task', timeoutMs: 10_000 }, async () => {

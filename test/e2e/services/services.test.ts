@@ -1,5 +1,5 @@
-// Services: the story of a service by the docker CLI, word for word as a real Swarm tells it, and by
-// our own CLI with the same output.
+// Follows a service through its life cycle. The docker CLI must print exactly what it prints with a
+// real Swarm, and the agent's CLI must print the same output.
 
 import t, { type Test } from 'tap'
 import { waitFor } from '../../support/wait.ts'
@@ -50,9 +50,9 @@ Ports:
 const node = await openOneNode(t)
 
 /**
- * Runs a command with both CLIs. Ages pass a second in between now and then, and on a busy machine
- * each time: when five rounds did not print the very same, ages (and the columns that they widen)
- * are left out of the comparison.
+ * Runs a command with both CLIs and compares the output. An age can change between the two runs,
+ * especially on a busy machine. If the outputs still differ after five attempts, ages and column
+ * widths are ignored.
  */
 async function same(t: Test, ...args: readonly string[]): Promise<string> {
   let [ours, theirs] = ['', '']
@@ -217,7 +217,7 @@ t.test('update goes two by two, and ps shows the old tasks under the new ones', 
     await same(t, 'service', 'inspect', '--pretty', 'web-fe'),
     normalise(pretty({ replicas: 5, image: web2, update: update('1h0m0s'), status: updating })),
   )
-  // However long the comparison took, the update waited; now it goes on.
+  // The one-hour delay held the update during the comparison. A shorter delay lets it continue.
   await node.must('service', 'update', '--update-delay', '1s', '--detach', 'web-fe')
   await waitFor({ what: 'end of the update', timeoutMs: 60_000 }, async () => {
     return (await node.service('web-fe')).UpdateStatus?.State === 'completed'

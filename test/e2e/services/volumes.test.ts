@@ -1,5 +1,6 @@
-// A task stays with its disk: named volumes on machines with Docker and without, through cuts, reboots without the
-// disk, drains and removals; and `agent volume`, whose words are docker's.
+// Checks that a task stays on the node that holds its named volume, with and without Docker,
+// through network outages, reboots without the disk, drains and removals. It also checks that
+// `agent volume` prints the same output as `docker volume`.
 
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -16,16 +17,20 @@ import { shell } from '../support/one-node.ts'
 
 t.setTimeout(560_000)
 
-// n1 leads, n2 has no engine, n3 has Docker. The volumes of n2 and n3 lie on disks of their own.
+// n1 is the manager, n2 has no engine, and n3 has Docker. n2 and n3 store their volumes on separate
+// disks.
 const lab = await openLab({ hosts: 3 })
 t.teardown(() => lab.close())
 
-/** Where the volumes of a host are. */
+/** Returns the directory in which a host stores its volumes. */
 function volumesOf(host: Host): string {
   return join(host.directory, host.name === 'n3' ? 'data/volumes' : 'state/runtime/volumes')
 }
 
-/** An engine that starts mounts its folder over itself where it is no mount yet, and would hide the disk. */
+/**
+ * At start-up, Docker bind-mounts its data directory onto itself unless it is already a mount
+ * point. That would hide the disk, so this script creates the mount point first.
+ */
 const mountScript = `
   mkdir -p "$1" "$2"; root=$(dirname "$2")
   mountpoint -q "$root" || { mount --bind "$root" "$root"; mount --make-shared "$root"; }
@@ -56,9 +61,9 @@ const isReady = (lines: readonly { readonly status: string }[]): boolean =>
   lines.filter(({ status }) => status === 'Ready').length === 3
 await cluster.awaitNodes(isReady)
 
-/** A database: it says what it finds, and writes once. */
+/** A simulated database that prints its existing data and appends one line at each start. */
 const database = 'cat /data/table; echo honey of $(hostname) >>/data/table; sleep 1000'
-/** Service -> the host that has its disk. */
+/** The host that holds each service's volume. */
 const homes = { bare: 'n2', dock: 'n3' } as const
 type Name = keyof typeof homes
 
@@ -69,7 +74,7 @@ async function create(name: Name, ...flags: readonly string[]): Promise<void> {
   await cluster.must(0, 'service', 'create', ...service, shell, 'sh', '-c', database)
 }
 
-/** What the volume holds, on the host's disk. */
+/** Reads the lines of the service's table from the host's disk. */
 function tableOf(name: Name): readonly string[] {
   const path = join(homeOf(name).directory, `disk/${name}-data/_data/table`)
   return existsSync(path) ? readFileSync(path, 'utf8').trim().split('\n') : []
@@ -79,7 +84,10 @@ function homeOf(name: Name): Host {
   return lab.host(homes[name] === 'n2' ? 1 : 2)
 }
 
-/** Waits until the newest task of the service runs at home, and it has written so many lines there, or more. */
+/**
+ * Waits until the service's newest task runs on the volume's host and the table has at least
+ * `lines` lines.
+ */
 async function awaitAtHome(name: Name, lines: number): Promise<void> {
   const format = '{{.Node}} {{.CurrentState}} {{.Error}}'
   const ps = (): Promise<Ended> =>
@@ -94,12 +102,12 @@ async function awaitAtHome(name: Name, lines: number): Promise<void> {
   })
 }
 
-/** Waits until the newest task says that it waits so. */
+/** Waits until the error of the service's newest task matches `wanted`. */
 async function awaitError(name: Name, wanted: RegExp): Promise<void> {
   const ps = (): Promise<string> =>
     cluster.must(0, 'service', 'ps', '--no-trunc', '--format', '{{.Name}} {{.Error}}', name)
   const options = { what: `${wanted} of ${name}`, timeoutMs: 60_000, describe: ps }
-  // Those before it may have waited, too.
+  // Only the first line counts, because older tasks may show the same error.
   await waitFor(options, async () => wanted.test((await ps()).split('\n')[0] ?? ''))
 }
 
@@ -144,7 +152,7 @@ t.test('agent volume has the words of docker volume', async (t) => {
     const ours = await cluster.cli(0, 'volume', verb, ...node, ...rest)
     const named = (text: string): string =>
       text.replaceAll('docker', 'agent').replace('Invalid filter', 'invalid filter')
-    // The engine names the containers that use a volume in any order.
+    // The engine lists the containers that use a volume in arbitrary order.
     const sorted = (text: string): string =>
       text.replace(/\[(.*)\]/, (_all, ids: string) => ids.split(', ').sort().join())
     t.equal(ours.code, theirs.code, words.join(' '))

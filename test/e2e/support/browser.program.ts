@@ -1,11 +1,11 @@
-// A browser that looks at pages in turn, again and again until SIGTERM, and prints what a person would
-// see there, a line of JSON for each visit: {"url": ..., "text": ...} or {"url": ..., "error": ...}.
+// Runs a browser that visits the given pages in a loop until SIGTERM. For each visit it prints the
+// visible text as one line of JSON: {"url": ..., "text": ...} or {"url": ..., "error": ...}.
 //
 //   node browser.program.ts PROFILE_FOLDER [--FLAG_OF_CHROMIUM...] URL...
 //
-// A page by HTTPS has "padlock" too. The folder is the browser's home: it trusts the roots of .pki/nssdb there.
-//
-// Each page has a tab of its own.
+// For an HTTPS page, the line also has a "padlock" field. The profile directory is the browser's
+// home directory, and the browser trusts the root certificates in its .pki/nssdb. Each page has its
+// own tab.
 
 import { openBrowser } from './devtools.ts'
 
@@ -15,14 +15,14 @@ const [profile = '', ...words] = process.argv.slice(2)
 const urls = words.filter((word) => !word.startsWith('--'))
 const flags = words.filter((word) => word.startsWith('--'))
 
-/** What a click on the padlock shows, and who has answered. */
+/** The security details of an HTTPS page, and the address of the server. */
 export interface Padlock {
-  /** As the address bar has it: "secure", "insecure-broken". */
+  /** The security state in the address bar, such as "secure" or "insecure-broken". */
   readonly state: string
   readonly issuer: string
   readonly names: readonly string[]
   readonly address: string
-  /** "h2", "http/1.1". */
+  /** The HTTP protocol, such as "h2" or "http/1.1". */
   readonly protocol: string
 }
 
@@ -50,7 +50,7 @@ const loaded = new Map<string, () => void>()
 const pages = new Map<string, PageAnswer>()
 const states = new Map<string, string>()
 
-/** The page as it is shown. */
+/** Loads the page in the tab and returns its visible text and security details. */
 async function visit(tab: string, url: string): Promise<Visit> {
   const isLoaded = new Promise<void>((resolve) => loaded.set(tab, resolve))
   const { errorText } = await browser.call('Page.navigate', { url }, tab)
@@ -93,7 +93,7 @@ for (;;) {
     const seen = await Promise.race([visit(tab, url), late]).catch(
       (error: Error): Visit => ({ url, error: error.message }),
     )
-    // What our own end has cut short was not seen.
+    // A visit that our own shutdown interrupted is not reported.
     if (!isEnding) process.stdout.write(`${JSON.stringify(seen)}\n`)
   }
   await new Promise((resolve) => setTimeout(resolve, pauseMs))

@@ -1,5 +1,5 @@
-// A cluster for a test file: a lab with so many hosts, each with an engine and our agent, and the
-// questions that files about several nodes ask.
+// Creates a test cluster in which each lab host runs an engine and an agent, and provides the
+// queries that multi-node tests share.
 
 import type { Test } from 'tap'
 import type { Ended } from '../../../scripts/process.ts'
@@ -15,13 +15,13 @@ const timeoutMs = 600_000
 export interface ClusterOptions {
   readonly managers: number
   readonly workers: number
-  /** Hosts that belong to no cluster yet. */
+  /** The number of extra hosts that do not join the cluster. */
   readonly spares?: number
-  /** How many of the hosts, the last ones, stand in another subnet behind a router. */
+  /** The number of hosts, counted from the last, that are in another subnet behind a router. */
   readonly farHosts?: number
-  /** Flags of every daemon. */
+  /** Flags that are passed to every daemon. */
   readonly flags?: readonly string[]
-  /** What the daemon of a place is given besides. */
+  /** Returns additional options for the daemon on the host with this index. */
   readonly agents?: (place: number) => Partial<AgentOptions>
   /** Flags of `swarm init`. */
   readonly initFlags?: readonly string[]
@@ -39,7 +39,7 @@ export interface NodeLine {
   readonly engine: string
 }
 
-/** A container of a service, and where it runs. */
+/** A container of a service, and the index of the host that runs it. */
 export interface Copy {
   readonly task: string
   readonly slot: string
@@ -47,7 +47,9 @@ export interface Copy {
   readonly container: string
 }
 
-/** Opens the lab, joins all nodes, and waits until all are Ready. Closed in a teardown. */
+/**
+ * Opens a lab, joins all nodes and waits until they are Ready. The test's teardown closes the lab.
+ */
 export async function openCluster(t: Test, options: ClusterOptions): Promise<Cluster> {
   t.setTimeout(timeoutMs)
   const { managers, workers, spares = 0, farHosts = 0 } = options
@@ -56,7 +58,7 @@ export async function openCluster(t: Test, options: ClusterOptions): Promise<Clu
   return formCluster(lab, options)
 }
 
-/** The same on the hosts of a lab that somebody else closes. */
+/** Forms a cluster on the hosts of an existing lab. The caller must close the lab. */
 export async function formCluster(lab: Lab, options: ClusterOptions): Promise<Cluster> {
   const { managers, workers, flags = [], initFlags = [] } = options
   const members = await Promise.all(
@@ -116,7 +118,7 @@ export class Cluster {
     return this.agent(index).mustCli(...args)
   }
 
-  /** `agent node ls` as that node answers it. */
+  /** Returns the parsed output of `agent node ls` on the given node. */
   async nodes(index = 0): Promise<readonly NodeLine[]> {
     const format =
       '{{.ID}}|{{.Self}}|{{.Hostname}}|{{.Status}}|{{.Availability}}|{{.ManagerStatus}}|{{.EngineVersion}}'
@@ -135,7 +137,7 @@ export class Cluster {
     })
   }
 
-  /** Waits until the nodes, as that manager lists them, are so. */
+  /** Waits until a manager's list of nodes satisfies `isSo`. */
   awaitNodes(
     isSo: (lines: readonly NodeLine[]) => boolean,
     options: { readonly index?: number; readonly timeoutMs?: number } = {},
@@ -157,7 +159,7 @@ export class Cluster {
     )
   }
 
-  /** The tasks of a service that should run and do. */
+  /** Returns the service's tasks whose desired state and actual state are both "running". */
   async running(name: string, index = 0): Promise<readonly (TaskJson & { NodeID: string })[]> {
     const filters = encodeURIComponent(
       JSON.stringify({ service: [name], 'desired-state': ['running'] }),
@@ -170,7 +172,7 @@ export class Cluster {
     return tasks.filter((task) => task.Status.State === 'running')
   }
 
-  /** Waits until so many run, and perhaps more is true of them. */
+  /** Waits until exactly `count` tasks are running and satisfy the optional `isSo` condition. */
   awaitRunning(
     name: string,
     count: number,
@@ -197,7 +199,7 @@ export class Cluster {
     )
   }
 
-  /** The containers of a service that run now, on all engines that answer. */
+  /** Returns the service's running containers on all engines that respond. */
   async copies(service: string): Promise<readonly Copy[]> {
     const filters = encodeURIComponent(
       JSON.stringify({ label: [`com.docker.swarm.service.name=${service}`], status: ['running'] }),
@@ -218,7 +220,7 @@ export class Cluster {
     return lists.flat()
   }
 
-  /** The place of the node that leads, asked of that node. */
+  /** Returns the host index of the leader, according to the node at `index`. */
   async leader(index = 0): Promise<number> {
     const lines = await this.nodes(index)
     const leader = lines.find(({ manager }) => manager === 'Leader')

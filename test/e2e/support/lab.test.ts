@@ -1,5 +1,5 @@
-// The ground that all other end-to-end tests stand on: hosts, engines, images, and that nothing of
-// them stays behind.
+// Tests the lab that all other end-to-end tests depend on: its hosts, engines and images, and its
+// cleanup.
 
 import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'

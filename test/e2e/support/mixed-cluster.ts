@@ -1,5 +1,6 @@
-// A cluster for the tests of releases: four hosts, the first with Docker, on each an agent of some release;
-// another one can take its place at any time, and goes on with what is there.
+// Creates a cluster of four hosts for tests that mix agent versions. Only the first host has
+// Docker. The agent on any host can be replaced with another version, which takes over the existing
+// state.
 
 import { join } from 'node:path'
 import type { Test } from 'tap'
@@ -11,17 +12,20 @@ import { releasedCommand } from '../../support/released.ts'
 import { waitFor } from '../../support/wait.ts'
 import { Cluster } from './cluster.ts'
 
-/** What was released, what is here, and what may come: see later-agent.program.ts. */
+/**
+ * The released agent, the agent in this checkout, or a simulated future agent (see
+ * later-agent.program.ts).
+ */
 export type Release = 'released' | 'present' | 'later'
 
-/** What is read of a node (Docker Engine API: Node). */
+/** The fields of the Docker Engine API's Node object that the tests read. */
 interface NodeJson {
   readonly Description: { readonly Hostname?: string }
   readonly Status: { readonly State: string; readonly Message?: string }
   readonly ManagerStatus?: { readonly Leader?: boolean; readonly Reachability: string }
 }
 
-/** A busy machine takes long for each. */
+/** An agent can take a long time to start on a busy machine. */
 const startTimeoutMs = 120_000
 
 /** Nodes by their host names. */
@@ -57,7 +61,7 @@ export class MixedCluster extends Cluster {
     this.commands = parts.commands
   }
 
-  /** Puts that agent in the place of the one on a host. */
+  /** Stops the agent on a host, if there is one, and starts the given version. */
   async put(place: number, release: Release): Promise<void> {
     await this.#agents[place]?.stop()
     const [engine] = place === 0 ? this.engines : []
@@ -67,7 +71,7 @@ export class MixedCluster extends Cluster {
     await agent.start()
   }
 
-  /** The same where containers run: they run on, and the agent knows them. */
+  /** Replaces the agent like `put`, and checks that the host's containers keep running. */
   async replace(t: Test, place: number, release: Release): Promise<void> {
     const before = await this.containers(place)
     await this.put(place, release)
@@ -78,14 +82,14 @@ export class MixedCluster extends Cluster {
     t.same(await this.containers(place), before, what)
   }
 
-  /** Ids of the containers of services on a host. */
+  /** Returns the IDs of the service containers on a host. */
   async containers(place: number): Promise<readonly string[]> {
     const filters = encodeURIComponent(JSON.stringify({ label: ['com.docker.swarm.task'] }))
     const list = await this.agent(place).json({ path: `/containers/json?filters=${filters}` })
     return (list as { Id: string }[]).map(({ Id }) => Id).sort()
   }
 
-  /** Waits until the nodes, as that manager lists them, are so. */
+  /** Waits until a manager's list of nodes satisfies `isSo`. */
   async awaitNodesOn(place: number, isSo: (nodes: Nodes) => boolean): Promise<void> {
     let last: unknown
     const describe = (): string => JSON.stringify(last, null, 1)
@@ -96,7 +100,10 @@ export class MixedCluster extends Cluster {
     })
   }
 
-  /** Waits until that manager calls the other one so; undefined: it is none. */
+  /**
+   * Waits until a manager reports the given reachability for the named node. `undefined` means that
+   * the node is not a manager.
+   */
   awaitManager(name: string, reachability: string | undefined, place: number): Promise<void> {
     return this.awaitNodesOn(place, (nodes) => {
       const node = nodes.get(name)

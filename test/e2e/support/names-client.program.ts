@@ -1,10 +1,11 @@
-// A client of a service's address, started in a container's namespace: until SIGTERM, then prints
-// what it has seen as a line of JSON. Servers answer whatever they get with their name.
+// A client that runs in a container's network namespace and sends requests to a service's address.
+// On SIGTERM it prints a summary as one line of JSON. Each server replies with its own name.
 //
 //   node names-client.program.ts tcp|udp|held ADDRESS PORT
 //
-// 'tcp' opens one connection after the other, 'held' keeps one and asks on it, 'udp' asks from one
-// socket that never pauses. Each change of who answers is a line of its own: {"atMs":...,"name":...}
+// 'tcp' opens a new connection for each request, 'held' reuses one connection, and 'udp' sends
+// continuously from one socket. Whenever a different server replies, the client prints
+// {"atMs":...,"name":...}.
 
 import { createSocket } from 'node:dgram'
 import { connect } from 'node:net'
@@ -69,7 +70,7 @@ function askByDatagrams(): void {
   }, 10)
 }
 
-// It ends when it is told to, and not with its last socket.
+// This timer keeps the process alive until SIGTERM, even after its last socket has closed.
 setInterval(() => undefined, 1_000)
 process.on('SIGTERM', () => {
   isEnding = true

@@ -1,6 +1,7 @@
-// The names of one node, started in a host's namespace of the lab, so that it has the host's
-// gateways. It obeys lines of JSON: {"networks":[...]} as the state, {"attach":{...}},
-// {"detach":"ID"}; answers each with the line "done", or the error.
+// Runs one node's name service in the network namespace of a lab host, where it can use the host's
+// gateways. It reads commands as lines of JSON: {"networks":[...]} sets the state, and
+// {"attach":{...}} and {"detach":"ID"} add and remove a container. It replies to each command with
+// "done" or an error.
 //
 //   node names-node.program.ts RESOLV_CONF
 

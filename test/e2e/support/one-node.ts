@@ -1,5 +1,5 @@
-// One node for a test file: a lab with an engine, our agent on it, the test images, and a cluster
-// of one; and the few questions that all files ask of it.
+// Creates a single-node test cluster with an engine, an agent and the test images, and provides the
+// queries that single-node tests share.
 
 import type { Test } from 'tap'
 import type { Ended } from '../../../scripts/process.ts'
@@ -14,10 +14,13 @@ export const web1 = 'nigelpoulton/ddd-web:1.0'
 export const web2 = 'nigelpoulton/ddd-web:2.0'
 export const shell = 'skep/shell:1'
 
-/** For the file: tap's own limit of 30 s is too short for what waits on real engines. */
+/**
+ * The time limit for a test file. Tap's default of 30 s is too short for tests that use real
+ * engines.
+ */
 const timeoutMs = 300_000
 
-/** What a test reads of a task (Docker Engine API: Task). */
+/** The fields of the Docker Engine API's Task object that the tests read. */
 export interface TaskJson {
   readonly ID: string
   readonly Slot: number
@@ -33,7 +36,7 @@ export interface TaskJson {
   }
 }
 
-/** What a test reads of a service (Docker Engine API: Service). */
+/** The fields of the Docker Engine API's Service object that the tests read. */
 export interface ServiceJson {
   readonly ID: string
   readonly Version: { readonly Index: number }
@@ -42,12 +45,15 @@ export interface ServiceJson {
 }
 
 export interface OneNodeOptions {
-  /** A fresh daemon, in no swarm, instead of a cluster of one. */
+  /** Whether to skip `swarm init`, so that the daemon is not part of a cluster. */
   readonly isFresh?: boolean
   readonly engineFlags?: readonly string[]
 }
 
-/** An agent without an engine on the host, in no swarm; it has the test images. */
+/**
+ * Starts an agent without an engine and imports the test images. The agent is not part of a
+ * cluster.
+ */
 export async function openBareNode(
   lab: Lab,
   host: Host,
@@ -58,7 +64,10 @@ export async function openBareNode(
   return new OneNode({ lab, agent })
 }
 
-/** Opens the lab: n1 with engine and agent, and n2, a plain host for clients. Closed in a teardown. */
+/**
+ * Opens a lab in which n1 runs an engine and an agent, and n2 is an empty host for clients. The
+ * test's teardown closes the lab.
+ */
 export async function openOneNode(t: Test, options: OneNodeOptions = {}): Promise<OneNode> {
   t.setTimeout(timeoutMs)
   const lab = await openLab({ hosts: 2 })
@@ -82,7 +91,7 @@ export class OneNode {
     this.agent = parts.agent
   }
 
-  /** The host of engine and agent. */
+  /** The host that runs the engine and the agent. */
   get host(): Host {
     return this.agent.host
   }
@@ -92,27 +101,30 @@ export class OneNode {
     return this.#engine
   }
 
-  /** A host with nothing on it, for clients. */
+  /** An empty host for running clients. */
   get client(): Host {
     return this.lab.host(1)
   }
 
-  /** The real docker CLI on the agent's socket. */
+  /** Runs the real docker CLI against the agent's socket. */
   docker(...args: readonly string[]): Promise<Ended> {
     return docker({ host: this.agent.url }, ...args)
   }
 
-  /** Its standard output; it has to succeed. */
+  /** Runs the docker CLI and returns its standard output. Throws if the command fails. */
   must(...args: readonly string[]): Promise<string> {
     return mustDocker({ host: this.agent.url }, ...args)
   }
 
-  /** The same against the engine itself, behind the agent's back; a bare node's agent is its engine. */
+  /**
+   * Works like `must`, but bypasses the agent and calls the engine. On a node without Docker, the
+   * agent is the engine.
+   */
   engineMust(...args: readonly string[]): Promise<string> {
     return mustDocker({ host: (this.#engine ?? this.agent).url }, ...args)
   }
 
-  /** Creates a service without waiting for it; returns its id. */
+  /** Creates a service without waiting for its tasks, and returns its ID. */
   create(name: string, ...args: readonly string[]): Promise<string> {
     return this.must('service', 'create', '--detach', '--name', name, ...args)
   }
@@ -121,7 +133,9 @@ export class OneNode {
     return (await this.agent.json({ path: `/services/${name}` })) as ServiceJson
   }
 
-  /** All tasks of the service that are still remembered, ordered by slot, the newest first. */
+  /**
+   * Returns all tasks of the service, including its history, ordered by slot and then newest first.
+   */
   async tasks(name: string): Promise<readonly TaskJson[]> {
     const filters = encodeURIComponent(JSON.stringify({ service: [name] }))
     const tasks = (await this.agent.json({ path: `/tasks?filters=${filters}` })) as TaskJson[]
@@ -135,7 +149,10 @@ export class OneNode {
     return (await this.tasks(name)).filter(isRunning)
   }
 
-  /** Waits until exactly so many tasks run, all of the image when one is named. */
+  /**
+   * Waits until exactly `count` tasks are running. If `image` is given, all of them must use that
+   * image.
+   */
   async awaitRunning(
     name: string,
     want: { count: number; image?: string; timeoutMs?: number },
@@ -154,7 +171,7 @@ export class OneNode {
     )
   }
 
-  /** Waits until a line of `service ps --no-trunc` says so. */
+  /** Waits until a line of `service ps --no-trunc` matches `wanted`, and returns the line. */
   async awaitPs(name: string, wanted: RegExp, timeoutMs = 60_000): Promise<string> {
     const what = `line ${wanted} of service ps ${name}`
     return waitFor({ what, timeoutMs, describe: () => this.explain(name) }, async () => {
@@ -163,7 +180,7 @@ export class OneNode {
     })
   }
 
-  /** Removes the services and waits until the engine has none of their containers. */
+  /** Removes the services and waits until the engine has removed their containers. */
   async remove(...names: readonly string[]): Promise<void> {
     await this.must('service', 'rm', ...names)
     await waitFor(
@@ -175,14 +192,14 @@ export class OneNode {
     )
   }
 
-  /** Names of the service's containers that the engine has, ended ones too. */
+  /** Returns the names of the service's containers in the engine, including stopped containers. */
   async containers(name: string): Promise<readonly string[]> {
     const filter = `label=com.docker.swarm.service.name=${name}`
     const text = await this.engineMust('ps', '-a', '--filter', filter, '--format', '{{.Names}}')
     return text === '' ? [] : text.split('\n')
   }
 
-  /** For the message of a wait that failed. */
+  /** Returns the service's tasks and the end of the agent's log, for use in a timeout message. */
   async explain(name: string): Promise<string> {
     const ps = await this.docker('service', 'ps', '--no-trunc', name)
     const log = this.agent.log().trimEnd().split('\n').slice(-15).join('\n')

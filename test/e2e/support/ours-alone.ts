@@ -1,6 +1,7 @@
-// What our own command line prints beyond docker's, for comparisons of the two.
+// Removes the output that only the agent's CLI prints, so that tests can compare it with the docker
+// CLI.
 
-/** Without who came to a service's published ports, and which agent a node runs. */
+/** Removes a service's ingress statistics and a node's agent version from the text. */
 export function withoutOurs(text: string): string {
   return text
     .replace(/\nIngress:(?:\n .*)+/, '')

@@ -1,5 +1,5 @@
-// What tests of overlay networks ask of a cluster: programs in a container's network, and what its
-// resolver says.
+// Helpers for tests of overlay networks. They run programs in a container's network namespace and
+// query its DNS resolver.
 
 import type { Daemon } from '../../support/daemon.ts'
 import { docker } from '../../support/docker-cli.ts'
@@ -10,11 +10,11 @@ import type { Cluster } from './cluster.ts'
 export interface Spot {
   readonly place: number
   readonly container: string
-  /** Name of the task, or of the container. */
+  /** The name of the task or container. */
   readonly name: string
-  /** As its host sees it. */
+  /** The process ID in the host's PID namespace. */
   readonly pid: number
-  /** Network -> IPv4 address there. */
+  /** The container's IPv4 address on each network, by network name. */
   readonly addresses: Readonly<Record<string, string>>
 }
 
@@ -23,7 +23,7 @@ const flow = `${import.meta.dirname}/../../support/programs/flow.program.ts`
 const capture = `${import.meta.dirname}/../../support/programs/capture.program.ts`
 let started = 0
 
-/** The running containers of a service with all that is known of them, in order of place and slot. */
+/** Returns the details of a service's running containers, ordered by host and slot. */
 export async function spotsOf(cluster: Cluster, service: string): Promise<readonly Spot[]> {
   const copies = await cluster.copies(service)
   const spots = await Promise.all(
@@ -59,7 +59,7 @@ function engineOf(cluster: Cluster, place: number): Cluster['engines'][number] {
   return engine
 }
 
-/** Runs a shell script in the container; its whole output and how it ended. */
+/** Runs a shell script in the container and returns its exit code and combined output. */
 export async function inside(
   cluster: Cluster,
   spot: Spot,
@@ -70,7 +70,10 @@ export async function inside(
   return { code: ended.code, text: `${ended.stdout}${ended.stderr}`.trim() }
 }
 
-/** The addresses of a name, as the container's resolver has them, in order; none for no such name. */
+/**
+ * Resolves a name in the container and returns the sorted addresses. The list is empty if the name
+ * does not exist.
+ */
 export async function lookup(
   cluster: Cluster,
   spot: Spot,
@@ -82,7 +85,7 @@ export async function lookup(
   return [...found].map(([, address = '']) => address).sort()
 }
 
-/** Runs flow.program.ts in the container's network; what it printed as JSON. */
+/** Runs flow.program.ts in the container's network namespace and returns its parsed JSON output. */
 export async function runFlow(
   cluster: Cluster,
   spot: Spot,
@@ -96,7 +99,10 @@ export async function runFlow(
   return JSON.parse(line) as Readonly<Record<string, unknown>>
 }
 
-/** Starts it, and waits for its first line. */
+/**
+ * Starts flow.program.ts in the container's network namespace and waits for its first line of
+ * output.
+ */
 export async function startFlow(
   cluster: Cluster,
   spot: Spot,
@@ -106,7 +112,10 @@ export async function startFlow(
   return begin(cluster.lab.host(spot.place).start(`flow-${++started}`, command))
 }
 
-/** A wiretap between the hosts. Its end says how many frames have passed, and which could be read. */
+/**
+ * Captures the traffic between the hosts. When stopped, it reports how many frames passed and which
+ * were readable.
+ */
 export async function startCapture(cluster: Cluster, words: readonly string[]): Promise<Running> {
   const { lab } = cluster
   const program = lab.startOnSwitch(`capture-${++started}`, [...node, capture, ...words])
@@ -114,7 +123,7 @@ export async function startCapture(cluster: Cluster, words: readonly string[]): 
 }
 
 export interface Running {
-  /** Ends it; what it printed last. */
+  /** Stops the program and returns its last line of output, parsed as JSON. */
   readonly stop: () => Promise<Readonly<Record<string, unknown>>>
 }
 

@@ -1,18 +1,18 @@
-// Runs the command lines of a transcript and says what our answers have different from a real
-// Swarm's. A transcript is text of this form, as --record writes it:
+// Runs the commands of a transcript and prints how Skep's output differs from that of a real Swarm.
+// A transcript has the following format, which --record writes:
 //
 //   [n1]$ docker service ls
 //   ID        NAME      MODE      REPLICAS   IMAGE     PORTS
-//   2> what the command wrote to its standard error
+//   2> the command's standard error
 //   (exit status 1)
 //
-//   node replay.program.ts FILE...            on five nodes of ours, by docker's CLI and by agent's
-//   node replay.program.ts --agent FILE...    by one of them: --agent or --docker
-//   node replay.program.ts --record FILE...   on a Swarm of five: its words replace those in the file
+//   node replay.program.ts FILE...            runs on five Skep nodes, with both CLIs
+//   node replay.program.ts --agent FILE...    uses only one CLI (--agent or --docker)
+//   node replay.program.ts --record FILE...   runs on five Swarm nodes and overwrites the file
 //
-// One that asks for the state waits until no task is on its way any more, unless it ends in
-// `# at once`. `tty` in front of a command gives it a terminal; `poweroff` and `poweron` are the
-// host's. Ours are kept beside the file, as FILE.docker and FILE.agent. Needs root.
+// A command that queries state first waits for all tasks to settle, unless it ends with `# at
+// once`. The prefix `tty` gives a command a terminal, and `poweroff` and `poweron` control the
+// host. Skep's output is saved as FILE.docker and FILE.agent. The program must run as root.
 
 import { readFileSync, writeFileSync } from 'node:fs'
 import { mustDocker } from '../../support/docker-cli.ts'

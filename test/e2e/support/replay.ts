@@ -1,5 +1,6 @@
-// Runs command lines as a user's shell does, on hosts whose `docker` is whatever is tried: docker's CLI
-// or ours, asking a real Swarm or our agent. What they print can then be compared.
+// Runs command lines in a shell and records their output for comparison. The `docker` command in
+// that shell is either the docker CLI or the agent's CLI, connected to either a real Swarm or an
+// agent.
 
 import { execFileSync } from 'node:child_process'
 import { chmodSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -15,20 +16,20 @@ import type { Step } from './transcript.ts'
 const settledMs = 800
 const settleTimeoutMs = 30_000
 const lineTimeoutMs = 45_000
-/** Other lines say the same whatever the tasks do. */
+/** Matches the commands whose output depends on the state of tasks. */
 const asksForState = /\b(service|node|stack) (ps|ls|logs|services)\b|--pretty/
 
-/** A host of the transcript: its machine, and who answers there. */
+/** A host in the transcript, with the API socket that its commands use. */
 export interface Player {
   readonly machine: Host
   readonly socket: string
-  /** After `poweron`. */
+  /** Starts the host's daemons after `poweron`. */
   readonly start: () => Promise<void>
 }
 
 export type Client = 'docker' | 'agent'
 
-/** Runs the steps one after the other, on n1, n2, ...; returns them with what was printed. */
+/** Runs the steps in order on their hosts, and returns the steps with their output. */
 export async function replay(
   players: readonly Player[],
   client: Client,
@@ -49,7 +50,8 @@ export async function replay(
       if (asksForState.test(line) && !line.endsWith('# at once')) await settle(players)
       const ask = (): Promise<string> => textOf({ line, host, player, directory })
       const text = await ask()
-      // A manager wrote to the service between the client's reading and its writing: as in a Swarm.
+      // As in Swarm, an update fails if a manager changed the service after the client read it, so
+      // retry once.
       played.push({ host, line, text: text.includes('out of sequence') ? await ask() : text })
     }
     return played
@@ -100,7 +102,10 @@ async function textOf(plan: {
   return linesOf(ended)
 }
 
-/** Standard output, then standard error after marks, then how it ended. */
+/**
+ * Formats a result as standard output, then standard error prefixed with "2> ", then the exit
+ * status.
+ */
 function linesOf({ stdout, stderr, code, timedOut }: Ended): string {
   const whole = (text: string): string => (text === '' || text.endsWith('\n') ? text : `${text}\n`)
   const exit = timedOut ? '(no end)\n' : code === 0 ? '' : `(exit status ${code})\n`
@@ -117,7 +122,7 @@ interface ServiceJson {
   readonly UpdateStatus?: { readonly State: string }
 }
 
-/** Waits until the tasks have stood still for a moment; those that fail for ever are not waited for. */
+/** Waits until no task has changed state for a moment. Gives up silently if tasks keep failing. */
 async function settle([first]: readonly Player[]): Promise<void> {
   const socket = first?.socket ?? ''
   let [last, since] = ['', Date.now()]

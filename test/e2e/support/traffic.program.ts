@@ -1,20 +1,28 @@
-// A client of a published port, started on a host of the lab: asks for a page at a fixed rate until
-// SIGTERM, but for 2 s and 200 requests at least, then prints what it has seen as one line of JSON.
+// A load generator that runs on a lab host and requests a page from a published port at a fixed
+// rate. It runs until SIGTERM, but for at least 2 s and 200 requests, and then prints its results
+// as one line of JSON.
 //
 //   node traffic.program.ts URL[,URL...] RATE_PER_SECOND fresh|kept [REQUESTS [NAME ROOT-PEM]]
 //
-// 'fresh' opens a connection for each request, 'kept' keeps 8 of them and uses them in turn. A
-// request is lost when it gets no whole answer with status 200; nothing is asked twice. Of several URLs
-// one is asked until it fails or is silent for a second, then the next one, as a balancer does. With a NAME it
-// asks for that by HTTPS, and trusts that root alone.
+// 'fresh' opens a connection for each request, and 'kept' reuses 8 connections. A request counts as
+// lost unless it gets a complete response with status 200, and it is never retried. Like a load
+// balancer, the client switches to the next URL when the current URL fails or does not respond for
+// a second. With NAME, it requests that host name over HTTPS and trusts only the given root
+// certificate.
 
 import * as http from 'node:http'
 import * as https from 'node:https'
 
 const runMsMin = 2_000
-/** A machine that cannot keep up with the rate is asked less, not buried: what waits is answered. */
+/**
+ * Limits the pending requests, so that a machine that cannot keep up gets fewer requests instead of
+ * a growing backlog.
+ */
 const pendingMax = 64
-/** Far beyond what a busy machine needs: only an answer that never comes is lost by it. */
+/**
+ * This is far more than a busy machine needs, so only a request that never gets a response times
+ * out.
+ */
 const answerMsMax = 20_000
 const silentMsMax = 1_000
 const [list = '', rate = '0', kind = 'fresh', least = '200', name, ca] = process.argv.slice(2)
@@ -67,7 +75,7 @@ function ask(): void {
   request.on('error', (error) => lose(error.message))
 }
 
-// What a busy machine made late is caught up, so that the rate holds on the whole.
+// Each tick also sends any overdue requests, so that the average rate holds on a busy machine.
 const ticker = setInterval(() => {
   const due = Math.floor(((performance.now() - startedMs) / 1000) * Number(rate))
   while (sent < due && sent - answered - lost.length < pendingMax) ask()

@@ -1,4 +1,4 @@
-// Traffic through a published port while something else happens, and what became of it.
+// Sends requests to a published port in the background of a test, and reports the results.
 
 import { join } from 'node:path'
 import type { Host } from '../../support/lab.ts'
@@ -8,9 +8,9 @@ export interface Traffic {
   readonly sent: number
   readonly answered: number
   readonly lost: readonly { readonly atMs: number; readonly why: string }[]
-  /** Version of the page -> how often it was seen. */
+  /** The number of responses for each version of the page. */
   readonly versions: Readonly<Record<string, number>>
-  /** Host names of the containers that answered. */
+  /** The host names of the containers that responded. */
   readonly hosts: readonly string[]
   readonly seconds: number
   readonly slowestMs: number
@@ -18,20 +18,20 @@ export interface Traffic {
 
 export interface TrafficPlan {
   readonly url: string
-  /** Asked in turn when the one before fails or is silent. */
+  /** Fallback URLs, which are used in turn when the previous URL fails or does not respond. */
   readonly others?: readonly string[]
   readonly ratePerSecond: number
-  /** A connection for each request, or connections that are kept. */
+  /** Whether each request opens a new connection or connections are reused. */
   readonly kind: 'fresh' | 'kept'
-  /** It goes on until so many are sent (default 200). */
+  /** The minimum number of requests to send. The default is 200. */
   readonly sentMin?: number
-  /** For URLs of HTTPS: the name that is asked for, and the root to trust, in PEM. */
+  /** For HTTPS URLs, the host name to request and the root certificate to trust, in PEM format. */
   readonly site?: readonly [name: string, root: string]
 }
 
 let started = 0
 
-/** Starts a client on the host and waits for its first page; `stop` returns what it has seen. */
+/** Starts a client on the host and waits for its first response. `stop` returns the results. */
 export async function startTraffic(
   host: Host,
   plan: TrafficPlan,
@@ -49,7 +49,8 @@ export async function startTraffic(
   )
   return {
     stop: async () => {
-      // What is left of the requests asked for, and those that nobody answers.
+      // The timeout leaves time to send the remaining requests and for unanswered requests to
+      // expire.
       await client.stop(30_000 + ((plan.sentMin ?? 0) / plan.ratePerSecond) * 1_000)
       const line = client.log().trim().split('\n').at(-1) ?? ''
       return JSON.parse(line) as Traffic

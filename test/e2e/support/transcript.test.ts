@@ -1,4 +1,5 @@
-// What is made comparable in a transcript: each id, also the one of fifty that looks like a word.
+// Tests the normalization of transcripts, including the roughly one in fifty short IDs that contain
+// only letters.
 
 import t from 'tap'
 import { differences, normalise, readTranscript, writeTranscript } from './transcript.ts'

@@ -1,12 +1,13 @@
-// What command lines printed, as a text that can be kept, and made comparable: ids and times are
-// replaced, and what depends on the moment.
+// Reads, writes and compares transcripts of command output. Comparisons ignore IDs, times and other
+// details that vary between runs.
 
 import type { Ended } from '../../../scripts/process.ts'
 
 /**
- * Replaces ids, container ids and ages, and lets the columns of a table shrink with them. One id of
- * fifty is cut to letters alone: it is known by its place, first in a row or after a task's slot.
- * Debian's build of the client begins what it says of wrong ports with a capital.
+ * Replaces object IDs, container IDs and ages with placeholders, and collapses table padding. About
+ * one in fifty short IDs contains only letters, so IDs are also recognized by position: at the
+ * start of a row or after a task's slot. Port errors are lowercased because Debian's build of the
+ * docker CLI capitalizes them.
  */
 export function normalise(text: string): string {
   return text
@@ -21,13 +22,15 @@ export function normalise(text: string): string {
     .replace(/ {3,}/g, '   ')
 }
 
-/** Both streams and the exit code, as the transcripts of a real Swarm show them. */
+/**
+ * Returns both output streams and the exit code in the format of the transcripts of a real Swarm.
+ */
 export function printed(ended: Ended): string {
   const exit = ended.code === 0 ? '' : `(exit status ${ended.code})\n`
   return normalise(`${ended.stdout}${ended.stderr}${exit}`)
 }
 
-/** A command line on a host, and what it printed: `2> ` leads what came from standard error. */
+/** A command line, its host and its output. Lines from standard error start with `2> `. */
 export interface Step {
   readonly host: string
   readonly line: string
@@ -53,7 +56,10 @@ export function writeTranscript(steps: readonly Step[]): string {
   return steps.map(({ host, line, text }) => `[${host}]$ ${line}\n${text}`).join('\n')
 }
 
-/** Lines that only one of two texts has, `-` for the wanted one; '' when they say the same. */
+/**
+ * Returns the lines that only `want` has, marked `-`, and those that only `got` has, marked `+`.
+ * Returns '' if the texts match.
+ */
 export function differences(want: string, got: string): string {
   const [wanted, gotten] = [want, got].map((text) => comparable(text).split('\n')) as [
     string[],
@@ -65,7 +71,7 @@ export function differences(want: string, got: string): string {
   return missing.length + added.length === 0 ? '(another order)\n' : [...missing, ...added].join('')
 }
 
-/** What depends on the moment and on the scheduler's mood is made alike. */
+/** Normalizes the details that depend on timing and on the scheduler's choices. */
 function comparable(text: string): string {
   return normalise(text)
     .replace(/\bn[1-5]\b/g, 'n?')
