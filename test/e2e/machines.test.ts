@@ -81,7 +81,7 @@ async function tell(t: Test, name: UsualMachine): Promise<void> {
   const first = await startMachine(lab, { number: 1, parts })
   note('the machine is up')
 
-  await t.test('a copied file is a cluster with a page', async (t) => {
+  await t.test('the copied executable creates a cluster that serves a page', async (t) => {
     const from = performance.now()
     await first.copy(agent, '/usr/local/bin/agent')
     note('the file is copied')
@@ -89,7 +89,7 @@ async function tell(t: Test, name: UsualMachine): Promise<void> {
     if (name === 'debian') await first.must('sysctl vm.memfd_noexec=1')
     await openPorts(t, first, await first.run('agent init'))
     const dial = ['timeout', '20', 'bash', '-c', `exec 3<>/dev/tcp/${first.address}/2377`]
-    t.equal((await lab.runOnSwitch(dial)).code, 0, 'other machines reach its port')
+    t.equal((await lab.runOnSwitch(dial)).code, 0, 'other machines can reach the cluster port')
     note('a cluster')
     await first.copy(images, 'images.tar')
     await first.must('agent image load -i images.tar')
@@ -99,7 +99,7 @@ async function tell(t: Test, name: UsualMachine): Promise<void> {
     await openPorts(t, first, await first.run('agent info'))
     t.match(await awaitPage(lab, first), 'ddd-web version 1.0 on')
     t.comment(
-      `${((performance.now() - from) / 1000).toFixed(1)} s from the copy to the first answer`,
+      `${((performance.now() - from) / 1000).toFixed(1)} s from the copy to the first response`,
     )
     await first.must(
       `agent service create --detach --name keeper --mode global -p 9000:9000/udp \\
@@ -111,14 +111,14 @@ async function tell(t: Test, name: UsualMachine): Promise<void> {
     await openPorts(t, first, await first.run('agent info'))
   })
 
-  await t.test('a label makes the page answer by name and HTTPS', async (t) => {
+  await t.test('a label publishes the page under a host name with HTTPS', async (t) => {
     await nameThePage(first)
     await openPorts(t, first, await first.run('agent info'))
     await awaitNamedPage(lab, first)
     note('a name answers')
   })
 
-  await t.test('its containers are confined, and reach others and are reached', async (t) => {
+  await t.test('containers are confined and have inbound and outbound connectivity', async (t) => {
     writeFileSync(join(lab.directory, 'outside'), 'outside')
     const server = ['busybox', 'httpd', '-f', '-p', '10.99.0.1:8000', '-h', lab.directory]
     lab.startOnSwitch('httpd', server)
@@ -129,15 +129,18 @@ async function tell(t: Test, name: UsualMachine): Promise<void> {
     note('traffic passes')
   })
 
-  await t.test('what its owner does to its network does not hold', async () => {
-    for (const line of machineKinds[name].upsets) {
-      await first.must(line)
-      if (line === 'systemctl restart nftables') await awaitLog(first, 'upkeep.mended')
-      await awaitTraffic(lab, first)
-      await awaitPage(lab, first)
-      note(line)
-    }
-  })
+  await t.test(
+    'connectivity recovers after the operator resets the network or firewall',
+    async () => {
+      for (const line of machineKinds[name].upsets) {
+        await first.must(line)
+        if (line === 'systemctl restart nftables') await awaitLog(first, 'upkeep.mended')
+        await awaitTraffic(lab, first)
+        await awaitPage(lab, first)
+        note(line)
+      }
+    },
+  )
 
   // These checks are too slow for `make test`, and would show nothing new on other kinds of
   // machine.
@@ -152,7 +155,7 @@ async function tell(t: Test, name: UsualMachine): Promise<void> {
   }
 
   const plainCount = name === 'docker' && isThorough ? 10 : 0
-  await t.test('after a reboot all is back, and containers were told', async (t) => {
+  await t.test('a reboot stops containers gracefully, and all services return', async (t) => {
     if (isThorough) await first.must('agent service scale web-fe=9')
     if (plainCount > 0) {
       const start = `docker run --detach --restart always ${web}`
@@ -167,7 +170,7 @@ async function tell(t: Test, name: UsualMachine): Promise<void> {
       .console()
       .slice(from)
       .match(/Waiting for process.*|.*SIGKILL to PID.*/g)
-    t.equal(said, null, 'nothing of ours is left for systemd to end')
+    t.equal(said, null, 'systemd has no leftover process to kill')
     await awaitPage(lab, first)
     await awaitNamedPage(lab, first)
     await awaitKeeper(first)
@@ -177,9 +180,17 @@ async function tell(t: Test, name: UsualMachine): Promise<void> {
     const { stdout } = await first.run('journalctl -b -1 -u skep')
     const [before = '', after = ''] = stdout.split('machine.stopping')
     t.match(after, 'agent.stopped')
-    t.notMatch(after, 'remains running', 'by the agent, while there was a network')
+    t.notMatch(
+      after,
+      'remains running',
+      'the agent stopped the containers while the network was up',
+    )
     const restarts = before.match(/Watchdog timeout/g) ?? []
-    t.equal(restarts.length, isWhole ? 1 : 0, 'it has never stood still by itself')
+    t.equal(
+      restarts.length,
+      isWhole ? 1 : 0,
+      'the watchdog fired only when the test froze the agent',
+    )
     await awaitTraffic(lab, first)
   })
 
@@ -193,7 +204,7 @@ async function tell(t: Test, name: UsualMachine): Promise<void> {
   })
 
   if (plainCount > 0) {
-    await t.test("Docker's own containers are as they were", async () => {
+    await t.test("Docker's own containers are unaffected", async () => {
       await awaitServers(first, plainCount)
       const downMs = await first.reboot()
       note(`rebooted without an agent; ${(downMs / 1000).toFixed(1)} s of it to go down`)
@@ -205,7 +216,7 @@ async function tell(t: Test, name: UsualMachine): Promise<void> {
 }
 
 async function withStandstill(t: Test, { lab, first, note }: Scene): Promise<void> {
-  await t.test('an agent that stands still is restarted, and its containers live on', async (t) => {
+  await t.test('a frozen agent is restarted, and its containers keep running', async (t) => {
     const keeper = await awaitKeeper(first)
     const pidOf = 'systemctl show --property=MainPID --value skep'
     const before = await first.must(pidOf)
@@ -236,7 +247,7 @@ async function withSecond(t: Test, { lab, first, parts, agent, note }: Scene): P
   const second = await startMachine(lab, { number: 2, parts })
   note('the second machine is up')
 
-  await t.test('a second one joins, with the released agent', async (t) => {
+  await t.test('a second machine joins with the released agent', async (t) => {
     await second.copy(await releasedExecutable(), '/usr/local/bin/agent')
     await second.must(`agent join ${await first.must('agent token worker --quiet')}`)
     for (const machine of [first, second]) t.match(await awaitPage(lab, machine), 'version 1.0')
@@ -244,7 +255,7 @@ async function withSecond(t: Test, { lab, first, parts, agent, note }: Scene): P
     note('the page is on both')
   })
 
-  await t.test('it is upgraded while its containers run on', async (t) => {
+  await t.test('the second machine is upgraded while its containers keep running', async (t) => {
     const before = await awaitKeeper(second)
     await second.copy(agent, '/usr/local/bin/agent.new')
     await second.must('mv /usr/local/bin/agent.new /usr/local/bin/agent; systemctl restart skep')
@@ -255,37 +266,43 @@ async function withSecond(t: Test, { lab, first, parts, agent, note }: Scene): P
     note('upgraded')
   })
 
-  await t.test('after a power cut all is back, also where nobody limits memory', async (t) => {
-    await second.powerOff()
-    // The firmware of a Raspberry Pi sets this kernel parameter.
-    await second.powerOn('cgroup_disable=memory')
-    note('it has power again')
-    t.match(await awaitPage(lab, second), 'version 1.0')
-    await awaitKeeper(second)
-    note('all is back')
-    t.match(await second.must('agent info 2>&1'), 'cgroup_enable=memory')
-    await second.must('sysctl vm.memfd_noexec=1')
-    await first.must(
-      `agent service create --name small --constraint node.hostname==m2 \\
+  await t.test(
+    'services return after a power cut, even without the memory cgroup controller',
+    async (t) => {
+      await second.powerOff()
+      // The firmware of a Raspberry Pi sets this kernel parameter.
+      await second.powerOn('cgroup_disable=memory')
+      note('it has power again')
+      t.match(await awaitPage(lab, second), 'version 1.0')
+      await awaitKeeper(second)
+      note('all is back')
+      t.match(await second.must('agent info 2>&1'), 'cgroup_enable=memory')
+      await second.must('sysctl vm.memfd_noexec=1')
+      await first.must(
+        `agent service create --name small --constraint node.hostname==m2 \\
         --limit-memory 100M --reserve-memory 50M \\
         --health-cmd 'test -e /version' --health-interval 1s ${web}`,
-    )
-    await first.must('agent service rm small')
-    note('a service with limits and a health check has come and gone')
-  })
+      )
+      await first.must('agent service rm small')
+      note('a service with limits and a health check has come and gone')
+    },
+  )
 
-  await t.test('a stopped agent has no containers, until it is started', async (t) => {
-    await second.must('agent stop')
-    t.equal((await second.run('pgrep -f "^sleep 1000000"')).code, 1)
-    await second.must('systemctl start skep')
-    await awaitKeeper(second)
-    note('stopped and started')
-  })
+  await t.test(
+    'agent stop stops the containers, and they return when the agent starts',
+    async (t) => {
+      await second.must('agent stop')
+      t.equal((await second.run('pgrep -f "^sleep 1000000"')).code, 1)
+      await second.must('systemctl start skep')
+      await awaitKeeper(second)
+      note('stopped and started')
+    },
+  )
   await second.powerOff()
 }
 
 async function withPackage(t: Test, machine: Machine, note: Scene['note']): Promise<void> {
-  await t.test('apt brings it as a package, and takes it away', async (t) => {
+  await t.test('apt installs and removes the package', async (t) => {
     const path = await freshPackage('x64')
     await machine.must('rm /usr/local/bin/agent')
     await machine.copy(path, 'skep.deb')

@@ -70,25 +70,28 @@ t.before(async () => {
   await awaitCopies('waiter', 1)
 })
 
-t.test('cut off, a crashed container is restarted; on return nothing else is', async (t) => {
-  const before = await idsOf('local')
-  homeHost.cut()
-  await awaitStatus(home, 'Down')
-  const [victim = ''] = before
-  await homeHost.run(['kill', '-9', String(await pidOf(victim))])
-  await waitFor({ what: 'another container', timeoutMs: 30_000 }, async () => {
-    const now = await idsOf('local')
-    return now.length === 2 && !now.includes(victim)
-  })
-  const alone = await idsOf('local')
-  homeHost.repair()
-  await awaitStatus(home, 'Ready')
-  await cluster.awaitRunning('local', 2)
-  t.same(await idsOf('local'), alone)
-  t.equal(alone.filter((id) => before.includes(id)).length, 1)
-})
+t.test(
+  'a disconnected worker restarts a crashed container, and reconnecting restarts nothing',
+  async (t) => {
+    const before = await idsOf('local')
+    homeHost.cut()
+    await awaitStatus(home, 'Down')
+    const [victim = ''] = before
+    await homeHost.run(['kill', '-9', String(await pidOf(victim))])
+    await waitFor({ what: 'another container', timeoutMs: 30_000 }, async () => {
+      const now = await idsOf('local')
+      return now.length === 2 && !now.includes(victim)
+    })
+    const alone = await idsOf('local')
+    homeHost.repair()
+    await awaitStatus(home, 'Ready')
+    await cluster.awaitRunning('local', 2)
+    t.same(await idsOf('local'), alone)
+    t.equal(alone.filter((id) => before.includes(id)).length, 1)
+  },
+)
 
-t.test('rebooted while cut off, by its service unit, it starts what it remembers', async (t) => {
+t.test('a worker that reboots while disconnected starts its stored tasks', async (t) => {
   const agent = cluster.agent(home)
   const unit = await agent.mustCli(
     ...['service-unit', '--state-dir', agent.stateDirectory, '--socket', agent.socket],
@@ -112,10 +115,10 @@ t.test('rebooted while cut off, by its service unit, it starts what it remembers
   const exec = ['docker', '-H', cluster.engines[home]?.url ?? '', 'exec', keeper]
   const read = await homeHost.run([...exec, 'cat', '/run/secrets/kept'])
   t.equal(read.stdout, password)
-  await waitFor({ what: 'word of what waits', timeoutMs: 20_000 }, () =>
+  await waitFor({ what: 'log line of the waiting task', timeoutMs: 20_000 }, () =>
     /task\.waiting.*secret shy/.test(logSince(mark)),
   )
-  t.same(await idsOf('waiter'), [], 'what may not be kept waits for a manager')
+  t.same(await idsOf('waiter'), [], 'a task whose secret may not be stored waits for a manager')
   const alone = [await idsOf('local'), await idsOf('keeper')]
   homeHost.repair()
   await awaitStatus(home, 'Ready')
@@ -127,10 +130,10 @@ t.test('rebooted while cut off, by its service unit, it starts what it remembers
   ] as const) {
     await cluster.awaitRunning(name, count)
   }
-  t.same([await idsOf('local'), await idsOf('keeper')], alone, 'nothing was restarted for it')
+  t.same([await idsOf('local'), await idsOf('keeper')], alone, 'reconnecting restarted nothing')
 })
 
-t.test('what runs on a lease never has two copies', async (t) => {
+t.test('a task that requires a lease never has two running containers', async (t) => {
   const stubborn = ['sh', '-c', 'trap : TERM; while :; do sleep 1 & wait $!; done']
   await cluster.must(
     ...([0, 'service', 'create', '--detach', '--name', 'one', '--replicas', '3'] as const),
@@ -173,7 +176,7 @@ t.test('what runs on a lease never has two copies', async (t) => {
       await cluster.must(0, 'service', 'scale', '--detach', 'one=0')
       await awaitCopies('one', 0)
       await cluster.must(0, 'service', 'scale', '--detach', 'one=3')
-      await waitFor({ what: 'a copy in the field', timeoutMs: 60_000 }, async () => {
+      await waitFor({ what: 'a container on the host under test', timeoutMs: 60_000 }, async () => {
         const list = await cluster.copies('one')
         return list.length === 3 && list.some(({ place }) => place === field)
       })
@@ -202,7 +205,7 @@ t.test('what runs on a lease never has two copies', async (t) => {
   await begin('agent stands still')
   cluster.agent(field).pause()
   const until = Date.now() + 4_000
-  await waitFor({ what: 'its time', timeoutMs: 10_000 }, () => Date.now() > until)
+  await waitFor({ what: 'end of the pause', timeoutMs: 10_000 }, () => Date.now() > until)
   cluster.agent(field).resume()
 
   await begin('agent restarts')
@@ -222,6 +225,6 @@ t.test('what runs on a lease never has two copies', async (t) => {
   isWatching = false
   await watch
   t.same(twice, [])
-  t.comment(`looked ${looks} times`)
+  t.comment(`checked ${looks} times`)
   t.ok(looks > 100)
 })

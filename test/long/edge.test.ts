@@ -45,7 +45,7 @@ async function createConfig(name: string, bytes: number): Promise<void> {
   })
 }
 
-t.test('a thousand half-open connections to a manager keep it from nothing', async (t) => {
+t.test('a manager keeps working with a thousand half-open connections', async (t) => {
   const { address } = cluster.lab.host(0)
   const source = `const { connect } = require('node:net')
     let count = 0
@@ -54,7 +54,9 @@ t.test('a thousand half-open connections to a manager keep it from nothing', asy
     const again = () => connect(2377, '${address}', tell).on('error', () => {}).on('close', later)
     for (let at = 0; at < 1000; at++) again()`
   const crowd = edgeHost.start('crowd', [process.execPath, '-e', source])
-  await waitFor({ what: 'the crowd', timeoutMs: 20_000 }, () => crowd.log().includes('all'))
+  await waitFor({ what: 'a thousand connections', timeoutMs: 20_000 }, () =>
+    crowd.log().includes('all'),
+  )
   t.same(await trouble(5), [])
   await createConfig('crowded', 1_000)
   // A new connection must get through even though the limit on pending handshakes is constantly
@@ -62,11 +64,15 @@ t.test('a thousand half-open connections to a manager keep it from nothing', asy
   const token = await cluster.must(0, 'token', 'worker', '-q')
   const wrong = `${token.split('-').slice(0, 4).join('-').slice(0, -4)}aaaa`
   const { stderr } = await cluster.cli(edge, 'swarm', 'join', '--token', wrong, `${address}:2377`)
-  t.match(stderr, 'A valid join token is necessary to join this cluster', 'it was heard')
+  t.match(
+    stderr,
+    'A valid join token is necessary to join this cluster',
+    'the manager processed the request',
+  )
   await crowd.kill()
 })
 
-t.test('a worker behind a translating router joins, though nobody can dial it', async (t) => {
+t.test('a worker behind NAT joins although it cannot accept connections', async (t) => {
   edgeHost.hide()
   const page = `http://${edgeHost.address}:2377/`
   await t.rejects(cluster.lab.host(0).fetch(page, 2_000), /timed out|No route|refused/i)
@@ -90,7 +96,7 @@ t.test('a worker behind a translating router joins, though nobody can dial it', 
   await cluster.awaitRunning('far', 1)
 })
 
-t.test('its line is thin and full, and it stays Ready', async (t) => {
+t.test('a worker stays Ready while its slow link is saturated', async (t) => {
   await edgeHost.lengthen(thin)
   const noise = ['sh', '-c', 'while :; do head -c 30000 /dev/urandom | base64; sleep 0.1; done']
   const here = ['--constraint', `node.hostname==${edgeHost.name}`]
@@ -149,18 +155,18 @@ t.test('its line is thin and full, and it stays Ready', async (t) => {
   )
   t.same(await trouble(30), [])
   t.ok(logs.isRunning, 'logs are followed')
-  t.comment(`${logs.log().length} bytes of logs came`)
+  t.comment(`${logs.log().length} bytes of logs arrived`)
   t.ok(logs.log().length > 100_000)
   await cluster.awaitRunning('heavy', 1, { timeoutMs: 120_000 })
-  t.comment(`1 MB of configs came and ran after ${Date.now() - beganMs} ms`)
+  t.comment(`the task with 1 MB of configs ran after ${Date.now() - beganMs} ms`)
   const lost = /session\.lost.*(no word|no answer|were lost)/
-  t.notMatch(cluster.agent(edge).log(), lost, 'its session has stood all the time')
+  t.notMatch(cluster.agent(edge).log(), lost, 'the session never timed out')
   await drink
   await logs.stop()
   await cluster.must(0, 'service', 'rm', 'noisy')
 })
 
-t.test('a manager on a thin line causes no election', async (t) => {
+t.test('a manager on a slow link causes no election', async (t) => {
   const leader = await cluster.leader()
   const place = [1, 2, 0].find((index) => index !== leader) ?? 1
   await cluster.lab.host(place).lengthen(thin)

@@ -57,7 +57,7 @@ async function talk(one: Spot, other: Spot): Promise<readonly string[]> {
   return lost
 }
 
-t.test('through a router that takes packets of 1400 bytes only', async (t) => {
+t.test('traffic passes through a router with an MTU of 1400 bytes', async (t) => {
   t.strictSame(await talk(near, far), [])
   cluster.lab.narrow(1_400)
   t.strictSame(await talk(near, far), [])
@@ -65,22 +65,25 @@ t.test('through a router that takes packets of 1400 bytes only', async (t) => {
   cluster.lab.narrow(1_500)
 })
 
-t.test('where UDP is blocked, by TCP; and by UDP again', async (t) => {
-  cluster.lab.host(2).blockUdp()
-  t.strictSame(await talk(near, far), [])
-  t.strictSame(await talk(here, far), [])
-  cluster.lab.host(2).unblockUdp()
-  t.strictSame(await talk(near, far), [])
-})
+t.test(
+  'traffic falls back to TCP while UDP is blocked, and still passes after UDP is unblocked',
+  async (t) => {
+    cluster.lab.host(2).blockUdp()
+    t.strictSame(await talk(near, far), [])
+    t.strictSame(await talk(here, far), [])
+    cluster.lab.host(2).unblockUdp()
+    t.strictSame(await talk(near, far), [])
+  },
+)
 
-t.test('from another address, with a flow that goes on', async (t) => {
+t.test('an open connection survives a change of the node address', async (t) => {
   const flow = await startFlow(cluster, near, ['beat', addressOf(far), 9000])
   cluster.lab.host(1).readdress()
   t.strictSame(await talk(near, far), [])
   t.notOk((await flow.stop())['broken'])
 })
 
-t.test('behind a router that translates addresses', async (t) => {
+t.test('traffic reaches a node behind NAT', async (t) => {
   cluster.lab.host(1).hide()
   t.strictSame(await talk(near, far), [])
   t.strictSame(await talk(near, here), [])
@@ -114,9 +117,9 @@ async function traces(place: number): Promise<Traces> {
   }
 }
 
-t.test(`${rounds} networks come and go`, async (t) => {
+t.test(`creating and removing ${rounds} networks leaks nothing`, async (t) => {
   await cluster.must(0, 'service', 'rm', 'rough')
-  await waitFor({ what: 'end of the network', timeoutMs: 60_000 }, async () => {
+  await waitFor({ what: 'removal of the network', timeoutMs: 60_000 }, async () => {
     return (await cluster.cli(0, 'network', 'rm', network)).code === 0
   })
   const round = async (number: number): Promise<void> => {
@@ -130,7 +133,7 @@ t.test(`${rounds} networks come and go`, async (t) => {
     )
     await cluster.awaitRunning(service, 2)
     await cluster.must(0, 'service', 'rm', service)
-    await waitFor({ what: `end of ${name}`, timeoutMs: 60_000 }, async () => {
+    await waitFor({ what: `removal of ${name}`, timeoutMs: 60_000 }, async () => {
       return (await cluster.cli(0, 'network', 'rm', name)).code === 0
     })
   }
@@ -141,7 +144,7 @@ t.test(`${rounds} networks come and go`, async (t) => {
   }
   const settle = async (place: number): Promise<Traces> => {
     let last = await traces(place)
-    await waitFor({ what: 'end of the last links', timeoutMs: 60_000 }, async () => {
+    await waitFor({ what: 'removal of the last links', timeoutMs: 60_000 }, async () => {
       last = await traces(place)
       return last.links === 3 && last.networks === 3
     })

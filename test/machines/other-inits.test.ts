@@ -152,7 +152,11 @@ async function checkScript(t: Test, lab: Lab, machine: Machine, said: string): P
   })
   await machine.must('service skep restart')
   await awaitPage(lab, machine)
-  t.equal(await awaitKeeper(machine), before, 'containers live on, after a crash and a restart')
+  t.equal(
+    await awaitKeeper(machine),
+    before,
+    'containers survive a crash and a restart of the agent',
+  )
   t.match(await machine.must('agent stop'), 'To start it again: service skep start')
   t.equal((await machine.run('pgrep -f "^sleep 1000000"')).code, 1)
   await machine.must('service skep start')

@@ -44,15 +44,23 @@ const services = {
 /** Shell commands to run in the `plain` service, and whether the policy must allow them. */
 const deeds = [
   { name: 'a secret', line: 'cat /run/secrets/word', isAllowed: true },
-  { name: 'a file of the image', line: 'echo >>/version', isAllowed: true },
-  { name: 'a bind mount', line: 'echo >/srv/written', isAllowed: true },
-  { name: 'a program in a volume', line: 'cp /bin/sh /data && /data/sh -c :', isAllowed: true },
-  { name: 'its log by name', line: 'echo >/proc/1/fd/1', isAllowed: true },
-  { name: 'a signal to its like', line: 'kill -0 1', isAllowed: true },
-  { name: 'a port of the host', line: 'wget -O- 127.0.0.1:8099/version', isAllowed: true },
+  { name: 'writing a file of the image', line: 'echo >>/version', isAllowed: true },
+  { name: 'writing to a bind mount', line: 'echo >/srv/written', isAllowed: true },
+  {
+    name: 'running a program from a volume',
+    line: 'cp /bin/sh /data && /data/sh -c :',
+    isAllowed: true,
+  },
+  { name: 'writing to the log through /proc', line: 'echo >/proc/1/fd/1', isAllowed: true },
+  { name: 'signaling a process in the same container', line: 'kill -0 1', isAllowed: true },
+  { name: 'connecting to a host port', line: 'wget -O- 127.0.0.1:8099/version', isAllowed: true },
   { name: 'reading a sysctl', line: 'cat /kernel/panic', isAllowed: true },
   { name: 'writing a sysctl', line: 'echo 0 >/kernel/panic', isAllowed: false },
-  { name: 'another context', line: `echo ${agents} >/proc/self/attr/current`, isAllowed: false },
+  {
+    name: 'changing the SELinux context',
+    line: `echo ${agents} >/proc/self/attr/current`,
+    isAllowed: false,
+  },
 ]
 
 /** Checks that containers are confined. `said` is the standard error of `agent init`. */
@@ -84,7 +92,7 @@ export async function checkSelinux(t: Test, machine: Machine, said: string): Pro
 
   await machine.must(`kill -KILL $(ps -o ppid= -p ${pids[0]})`)
   await awaitLine(machine, `! test -e /proc/${pids[0]}`)
-  t.pass('a container ends with its launcher')
+  t.pass('a container exits when its launcher is killed')
   await machine.must('agent stack rm se')
 }
 

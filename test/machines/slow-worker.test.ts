@@ -13,33 +13,41 @@ const skip = machineLack() ?? (isAsked ? false : 'part of "make machines"')
 
 t.setTimeout(0) // The test runner's time limit still applies.
 
-t.test('a slow machine is not called down for its first containers', { skip }, async (t) => {
-  const [agent, parts] = [await freshAgent(), await machineParts('debian')]
-  const lab = await openLab({ hosts: 1 })
-  t.teardown(() => lab.close())
-  const { leader, token, images, startReplicas } = await openSlowScene(lab, agent)
-  const machine = await startMachine(lab, { number: 1, parts })
-  await machine.copy(agent, '/usr/local/bin/agent')
-  await machine.copy(images, 'images.tar')
-  await machine.must(`agent join ${token}`)
-  const spent = 'grep usage_usec /sys/fs/cgroup/system.slice/skep.service/cpu.stat'
-  t.comment(`CPU time of start and join: ${await machine.must(spent)}`)
-  await machine.must('agent image load -i images.tar')
-  const modules = "cut -d ' ' -f 1 /proc/modules"
-  const before = await machine.must(modules)
-  const log = (): Promise<string> => machine.must('journalctl -u skep -o cat')
+t.test(
+  'a slow machine is not marked Down while it starts its first containers',
+  { skip },
+  async (t) => {
+    const [agent, parts] = [await freshAgent(), await machineParts('debian')]
+    const lab = await openLab({ hosts: 1 })
+    t.teardown(() => lab.close())
+    const { leader, token, images, startReplicas } = await openSlowScene(lab, agent)
+    const machine = await startMachine(lab, { number: 1, parts })
+    await machine.copy(agent, '/usr/local/bin/agent')
+    await machine.copy(images, 'images.tar')
+    await machine.must(`agent join ${token}`)
+    const spent = 'grep usage_usec /sys/fs/cgroup/system.slice/skep.service/cpu.stat'
+    t.comment(`CPU time of start and join: ${await machine.must(spent)}`)
+    await machine.must('agent image load -i images.tar')
+    const modules = "cut -d ' ' -f 1 /proc/modules"
+    const before = await machine.must(modules)
+    const log = (): Promise<string> => machine.must('journalctl -u skep -o cat')
 
-  await startReplicas(t, log)
-  lateHeartbeats(t, await log())
-  t.notMatch(leader.log(), 'node.silent')
-  t.equal(await machine.must(modules), before, 'the main loop has waited for no module')
-  const nice = await machine.must('ps -o ni= -C httpd,launcher | sort -u')
-  t.equal(nice, '0', "the agent's priority is its own")
+    await startReplicas(t, log)
+    lateHeartbeats(t, await log())
+    t.notMatch(leader.log(), 'node.silent')
+    t.equal(
+      await machine.must(modules),
+      before,
+      'the main loop did not wait for a kernel module to load',
+    )
+    const nice = await machine.must('ps -o ni= -C httpd,launcher | sort -u')
+    t.equal(nice, '0', "containers do not inherit the agent's priority")
 
-  // The profiler's signals arrive while the kernel verifies a container's device filter.
-  const report = machine.run('agent doctor --save report.tar.gz')
-  await machine.must(
-    `for i in 1 2 3 4; do agent container run --rm nigelpoulton/ddd-web:1.0 true || exit; done`,
-  )
-  t.match((await report).stderr, 'Saved report.tar.gz')
-})
+    // The profiler's signals arrive while the kernel verifies a container's device filter.
+    const report = machine.run('agent doctor --save report.tar.gz')
+    await machine.must(
+      `for i in 1 2 3 4; do agent container run --rm nigelpoulton/ddd-web:1.0 true || exit; done`,
+    )
+    t.match((await report).stderr, 'Saved report.tar.gz')
+  },
+)

@@ -123,7 +123,9 @@ const base64 = (text: string): string => Buffer.from(text).toString('base64')
 
 for (const [kind, node] of Object.entries({ docker, bare })) {
   for (const version of versions) {
-    t.test(`version ${version} on a node of kind ${kind}`, (t) => live(t, { node, version }))
+    t.test(`responses conform to API version ${version} on a ${kind} node`, (t) =>
+      live(t, { node, version }),
+    )
   }
 }
 
@@ -202,7 +204,7 @@ async function services(api: Client, t: Test): Promise<void> {
   await api.ask('POST /services/create', { body: spec('hive'), status: 409 })
   await api.ask('POST /services/create', { body: spec('no_such name'), status: 400 })
   const shown = await api.ask('GET /services/{id}', { id })
-  t.match(shown.Spec, asked, 'the spec as it was sent')
+  t.match(shown.Spec, asked, 'the spec is returned as it was sent')
   await api.ask('GET /services/{id}', { id, query: { insertDefaults: 'true' } })
   await api.ask('GET /services', { query: { status: 'true' } })
   await api.node.awaitRunning('hive', { count: 1 })
@@ -246,7 +248,7 @@ async function networks(api: Client, t: Test): Promise<void> {
   const body = { Container: container, Force: true }
   await api.ask('POST /networks/{id}/disconnect', { id, body })
   await api.node.engineMust('rm', '--force', container)
-  await waitFor({ what: 'network without users', timeoutMs: 30_000 }, async () => {
+  await waitFor({ what: 'removal of the unused network', timeoutMs: 30_000 }, async () => {
     const answer = await api.node.agent.request({ method: 'DELETE', path: `/networks/${id}` })
     return answer.status === 204
   })

@@ -185,19 +185,19 @@ const node = await openOneNode(t)
 await node.create('e1', web1)
 await node.create('e3', '-p', '9090:8080', web1)
 
-t.test('what is refused is refused in the words of a real Swarm', async (t) => {
+t.test('invalid commands fail with the same messages as in Docker Swarm', async (t) => {
   const before = await specs()
   for (const { args, want } of rows) {
     const [theirs, ours] = await Promise.all([node.docker(...args), node.agent.cli(...args)])
     if (hasRecordedWords(theirs))
       t.equal(printed(theirs), normalise(want), `docker ${args.join(' ')}`)
-    else t.match(printed(theirs), exitOf(want), `docker ${args.join(' ')}, an older one`)
+    else t.match(printed(theirs), exitOf(want), `docker ${args.join(' ')} (older CLI)`)
     t.equal(printed(ours), inOurWords(normalise(want)), `agent ${args.join(' ')}`)
   }
-  t.equal(await specs(), before, 'nothing was changed by any of it')
+  t.equal(await specs(), before, 'the rejected commands changed nothing')
 })
 
-t.test('what cannot be placed says why', async (t) => {
+t.test('a task that cannot be scheduled reports the reason', async (t) => {
   await node.create('e7', '--constraint', 'node.labels.x==y', web1)
   await node.create('e8', '--reserve-memory', '900g', web1)
   await node.create('e9', '-p', 'published=9500,target=8080,mode=host', '--replicas', '2', web1)
@@ -217,12 +217,12 @@ t.test('what cannot be placed says why', async (t) => {
   await node.awaitPs('e10', /Pending .*"no suitable node \(max replicas per node limit exceed\)/)
   await node.awaitRunning('e9', { count: 2, timeoutMs: 1 }).then(
     () => t.fail('both tasks of e9 run on one port'),
-    () => t.pass('one of them waits'),
+    () => t.pass('one task of e9 stays pending'),
   )
 
   await node.must('node', 'update', '--label-add', 'x=y', 'n1')
   await node.awaitRunning('e7', { count: 1 })
-  t.pass('a task that waited for a label starts when it comes')
+  t.pass('a pending task starts once the node has the required label')
 })
 
 /** Returns a pattern for the exit status line at the end of the expected output. */

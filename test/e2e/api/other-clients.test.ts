@@ -56,7 +56,7 @@ function onTerminal(
 }
 const agentWords = [...agent.host.enter, ...agentCommand()].join(' ')
 
-t.test('docker looks into a container on another node, and talks to it', async (t) => {
+t.test('the docker CLI can inspect and exec into a container on another node', async (t) => {
   t.equal(await must('exec', container, 'hostname'), containerId.slice(0, 12))
   t.equal(await must('exec', containerId.slice(0, 12), 'hostname'), containerId.slice(0, 12))
   t.match(await docker('exec', container, 'sh', '-c', 'echo oh >&2; exit 7'), {
@@ -70,7 +70,7 @@ t.test('docker looks into a container on another node, and talks to it', async (
   const words = ['--host', agent.url, 'exec', '--interactive', container, 'md5sum']
   const sum = await run('docker', words, { timeoutMs: 30_000, input })
   const wanted = await run('md5sum', [], { timeoutMs: 10_000, input })
-  t.equal(sum.stdout, wanted.stdout, '3 MB through its input, and the end of it')
+  t.equal(sum.stdout, wanted.stdout, 'the command receives 3 MB of input followed by EOF')
   const tty = await onTerminal(`docker exec -it ${container} sh -c "tty; exit 4"`)
   t.match(tty, { code: 4, stdout: /\/dev\/pts\/0/ })
   t.match(await docker('exec', 'nobody', 'true'), { code: 1, stderr: /No such container: nobody/ })
@@ -78,7 +78,7 @@ t.test('docker looks into a container on another node, and talks to it', async (
   t.match(await docker('kill', container), { code: 1, stderr: /No such container/ })
 })
 
-t.test('agent exec names tasks and slots', async (t) => {
+t.test('agent exec accepts task IDs and slot names', async (t) => {
   const slot = `far.${task.Slot}`
   for (const name of [slot, task.ID.slice(0, 12)]) {
     t.match(await agent.cli('exec', name, 'hostname'), {
@@ -105,30 +105,33 @@ t.test('agent exec names tasks and slots', async (t) => {
   const sleeper = 'sh -c "echo ready; sleep 99"'
   const theirs = await onTerminal(`docker exec -it ${container} ${sleeper}`, '\x10\x11')
   const ours = await onTerminal(`${agentWords} exec -it ${slot} ${sleeper}`, '\x10\x11')
-  t.same(ours, theirs, 'the keys that leave a command running, and each byte of its terminal')
+  t.same(ours, theirs, 'the detach keys and the terminal output are the same as with docker')
 })
 
-t.test("services are put on their node's own network, and ingress is shown", async (t) => {
-  const listed = await must('network', 'ls', '--format', '{{.Name}} {{.Driver}} {{.Scope}}')
-  t.match(listed, 'ingress overlay swarm')
-  for (const network of ['host', 'none']) {
-    const words = ['--name', `on-${network}`, '--network', network, ...place, shell]
-    await must('service', 'create', ...words)
-  }
-  for (const network of ['host', 'none']) {
-    const [made] = await cluster.awaitRunning(`on-${network}`, 1)
-    const id = made?.Status.ContainerStatus?.ContainerID ?? ''
-    t.equal(await must('inspect', '--format', '{{.HostConfig.NetworkMode}}', id), network)
-  }
-  const refused = ['--detach', '--network', 'host', '--publish', '99:99', shell]
-  t.match(
-    (await docker('service', 'create', ...refused)).stderr,
-    /cannot be published with network/,
-  )
-  await must('service', 'rm', 'on-host', 'on-none')
-})
+t.test(
+  'services can use the host and none networks, and the ingress network is listed',
+  async (t) => {
+    const listed = await must('network', 'ls', '--format', '{{.Name}} {{.Driver}} {{.Scope}}')
+    t.match(listed, 'ingress overlay swarm')
+    for (const network of ['host', 'none']) {
+      const words = ['--name', `on-${network}`, '--network', network, ...place, shell]
+      await must('service', 'create', ...words)
+    }
+    for (const network of ['host', 'none']) {
+      const [made] = await cluster.awaitRunning(`on-${network}`, 1)
+      const id = made?.Status.ContainerStatus?.ContainerID ?? ''
+      t.equal(await must('inspect', '--format', '{{.HostConfig.NetworkMode}}', id), network)
+    }
+    const refused = ['--detach', '--network', 'host', '--publish', '99:99', shell]
+    t.match(
+      (await docker('service', 'create', ...refused)).stderr,
+      /cannot be published with network/,
+    )
+    await must('service', 'rm', 'on-host', 'on-none')
+  },
+)
 
-t.test('dockerode makes, follows, changes and removes a service', async (t) => {
+t.test('dockerode creates, watches, updates and removes a service', async (t) => {
   const Docker = createRequire(import.meta.url)('dockerode')
   const client = new Docker({ socketPath: agent.socket })
   const events = await client.getEvents({ filters: { type: ['service'] } })
@@ -207,7 +210,7 @@ t.test('Traefik finds the addresses of services and tasks', async (t) => {
   }
 })
 
-t.test('Prometheus finds tasks, with all addresses in a form that it reads', async (t) => {
+t.test('Prometheus finds tasks, and all addresses are in CIDR notation', async (t) => {
   const v = '/v1.41'
   const [tasks, services, nodes] = [
     await get(`${v}/tasks`, {}),
@@ -224,7 +227,11 @@ t.test('Prometheus finds tasks, with all addresses in a form that it reads', asy
     // The tasks of a service that was just removed may still be shutting down.
     if (!services.some(({ ID }: Json) => ID === ServiceID)) continue
     const { Config } = await get(`${v}/containers/${Status.ContainerStatus.ContainerID}/json`)
-    t.equal(Config.Labels['com.docker.swarm.service.name'], 'far', 'also on the other node')
+    t.equal(
+      Config.Labels['com.docker.swarm.service.name'],
+      'far',
+      'containers on the other node can be inspected',
+    )
   }
   t.match(nodes[0], { Description: { Platform: {}, Engine: {} }, Status: {} })
 })

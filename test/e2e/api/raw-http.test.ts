@@ -38,7 +38,7 @@ await node.awaitRunning('web', { count: 2 })
 
 for (const version of versions) {
   const v = `/v${version}`
-  t.test(`version ${version}`, async (t) => {
+  t.test(`the read routes respond in API version ${version}`, async (t) => {
     for (const method of ['GET', 'HEAD']) {
       const ping = await ask(`${v}/_ping`, { method })
       t.match(ping, { status: 200, body: method === 'GET' ? 'OK' : '' })
@@ -79,7 +79,11 @@ for (const version of versions) {
     const services = await json<ServiceJson[]>(`${v}/services`)
     t.match(services, [{ ID: id, Spec: { Name: 'web' } }])
     t.same(await json(`${v}/services/web`), services[0])
-    t.match(await json(`${v}/services/${id.slice(0, 8)}`), { ID: id }, 'the beginning of an id')
+    t.match(
+      await json(`${v}/services/${id.slice(0, 8)}`),
+      { ID: id },
+      'a prefix of the ID is accepted',
+    )
     const tasks = await json<TaskJson[]>(`${v}/tasks`)
     t.equal(tasks.length, 2)
     const first = tasks[0]?.ID ?? ''
@@ -104,13 +108,13 @@ for (const version of versions) {
   })
 }
 
-t.test('versions that are not spoken are refused with a word', async (t) => {
+t.test('unsupported API versions are rejected with an explanation', async (t) => {
   t.match(await ask('/v1.23/services'), { status: 400, body: /too old.* 1\.24/ })
   t.match(await ask('/v1.99/services'), { status: 400, body: /too new.* 1\.46/ })
   t.match(await ask('/v1.41/nope'), { status: 404, body: '{"message":"page not found"}' })
 })
 
-t.test('filters come in both forms, and unknown ones are refused', async (t) => {
+t.test('filters are accepted as lists and as maps, and unknown filters are rejected', async (t) => {
   const names = async (query: string): Promise<readonly string[]> =>
     (await json<ServiceJson[]>(`/v1.41/services?${query}`)).map((service) => service.Spec.Name)
   for (const form of [(name: string) => [name], (name: string) => ({ [name]: true })]) {
@@ -129,37 +133,47 @@ t.test('filters come in both forms, and unknown ones are refused', async (t) => 
   }
 })
 
-t.test('a service is changed by its version only, and only once', async (t) => {
-  const before = await json<ServiceJson>('/v1.41/services/web')
-  const update = (version: number | string): Promise<Answer> =>
-    ask(`/v1.41/services/web/update?version=${version}`, {
-      method: 'POST',
-      body: spec('web', 2, { round: String(version) }),
+t.test(
+  'a service update needs the current version, and each version can be used once',
+  async (t) => {
+    const before = await json<ServiceJson>('/v1.41/services/web')
+    const update = (version: number | string): Promise<Answer> =>
+      ask(`/v1.41/services/web/update?version=${version}`, {
+        method: 'POST',
+        body: spec('web', 2, { round: String(version) }),
+      })
+    const [a, b] = await Promise.all([update(before.Version.Index), update(before.Version.Index)])
+    t.same(
+      [a.status, b.status].sort(),
+      [200, 500].sort(),
+      'exactly one of two concurrent updates succeeds',
+    )
+    const loser = a.status === 200 ? b : a
+    t.match(loser.body, 'rpc error: code = Unknown desc = update out of sequence')
+    t.match(await update(1), { status: 500, body: /update out of sequence/ })
+    t.match(await update('x'), { status: 400, body: /invalid service version 'x'/ })
+    t.match(await ask('/v1.41/services/create', { method: 'POST', body: '{' }), { status: 400 })
+    t.match(await ask('/v1.41/services/create', { method: 'POST', body: spec('web', 1) }), {
+      status: 409,
+      body: /name conflicts with an existing object: service web already exists/,
     })
-  const [a, b] = await Promise.all([update(before.Version.Index), update(before.Version.Index)])
-  t.same([a.status, b.status].sort(), [200, 500].sort(), 'one of two wins')
-  const loser = a.status === 200 ? b : a
-  t.match(loser.body, 'rpc error: code = Unknown desc = update out of sequence')
-  t.match(await update(1), { status: 500, body: /update out of sequence/ })
-  t.match(await update('x'), { status: 400, body: /invalid service version 'x'/ })
-  t.match(await ask('/v1.41/services/create', { method: 'POST', body: '{' }), { status: 400 })
-  t.match(await ask('/v1.41/services/create', { method: 'POST', body: spec('web', 1) }), {
-    status: 409,
-    body: /name conflicts with an existing object: service web already exists/,
-  })
-  t.match(
-    await ask('/v1.41/services/nope/update?version=1', { method: 'POST', body: spec('x', 1) }),
-    {
-      status: 404,
-    },
-  )
-})
+    t.match(
+      await ask('/v1.41/services/nope/update?version=1', { method: 'POST', body: spec('x', 1) }),
+      {
+        status: 404,
+      },
+    )
+  },
+)
 
-t.test('volumes with a name go by a clear word, whatever the engine speaks', async (t) => {
-  await checkVolumePrune(t, { socket: node.agent.socket, image: shell })
-})
+t.test(
+  'named volumes are pruned only on explicit request, whatever the API version of the engine',
+  async (t) => {
+    await checkVolumePrune(t, { socket: node.agent.socket, image: shell })
+  },
+)
 
-t.test("events are told with since, until and filters, ours and the engine's", async (t) => {
+t.test('cluster and engine events honor since, until and filters', async (t) => {
   const since = (Date.now() / 1000).toFixed(3)
   const made = await ask('/v1.41/services/create', { method: 'POST', body: spec('ev', 1) })
   const { ID: made1 } = JSON.parse(made.body) as { ID: string }
@@ -181,8 +195,14 @@ t.test("events are told with since, until and filters, ours and the engine's", a
     t.same(await events(filters({ service: form(made1) })), ['service create', 'service remove'])
   }
   const all = await events('')
-  t.ok(all.includes('service create') && all.includes('container start'), 'both in one stream')
-  t.ok(all.indexOf('service create') < all.indexOf('container start'), 'in the order of time')
+  t.ok(
+    all.includes('service create') && all.includes('container start'),
+    'cluster and engine events share one stream',
+  )
+  t.ok(
+    all.indexOf('service create') < all.indexOf('container start'),
+    'events are in chronological order',
+  )
 
   const text = await node.must(
     ...['events', '--since', since, '--until', until],
@@ -191,7 +211,7 @@ t.test("events are told with since, until and filters, ours and the engine's", a
   t.equal(text, 'service create ev\nservice remove ev')
 })
 
-t.test('events are told while they happen', async (_t) => {
+t.test('events are streamed as they happen', async (_t) => {
   const follower = node.host.start('events', [
     ...['docker', '--host', node.agent.url, 'events', '--format', '{{.Type}} {{.Action}}'],
   ])
@@ -201,14 +221,14 @@ t.test('events are told while they happen', async (_t) => {
     return follower.log().includes('service update')
   })
   const container = await node.must('run', '--detach', shell)
-  await waitFor({ what: 'event of the engine', timeoutMs: 10_000 }, () =>
+  await waitFor({ what: 'engine event', timeoutMs: 10_000 }, () =>
     follower.log().includes('container start'),
   )
   await node.must('rm', '--force', container)
   await follower.stop()
 })
 
-t.test('run, exec, attach, cp and logs go through to the engine', async (t) => {
+t.test('run, exec, attach, cp and logs are proxied to the engine', async (t) => {
   t.equal(await node.must('run', '--rm', shell, 'echo', 'hello'), 'hello')
   const failed = await node.docker('run', '--rm', shell, 'sh', '-c', 'echo oh >&2; exit 7')
   t.match(failed, { code: 7, stderr: /^oh\n$/ })
@@ -217,7 +237,7 @@ t.test('run, exec, attach, cp and logs go through to the engine', async (t) => {
     input: Buffer.alloc(3_000_000, 'bee'),
   })
   const sum = await run('md5sum', [], { timeoutMs: 10_000, input: Buffer.alloc(3_000_000, 'bee') })
-  t.equal(piped.stdout, sum.stdout, '3 MB through standard input, and its end')
+  t.equal(piped.stdout, sum.stdout, 'the command receives 3 MB of input followed by EOF')
 
   const id = await node.must(
     'run',
@@ -258,14 +278,14 @@ t.test('run, exec, attach, cp and logs go through to the engine', async (t) => {
   }
   await node.must('stop', 'own')
   for (const each of [follow, attach]) {
-    await waitFor({ what: `end of ${each.name}`, timeoutMs: 10_000 }, () => !each.isRunning)
+    await waitFor({ what: `exit of ${each.name}`, timeoutMs: 10_000 }, () => !each.isRunning)
   }
   await node.must('rm', id)
   t.match(await node.must('images', '--format', '{{.Repository}}'), 'nigelpoulton/ddd-web')
   t.match((await node.docker('pull', 'nigelpoulton/none:1')).stderr, /connection refused/)
 })
 
-t.test('service logs are followed, of tasks that come later too', async (_t) => {
+t.test('followed service logs include tasks that start later', async (_t) => {
   await node.create('talk', shell, 'sh', '-c', 'echo one; trap "exit 0" TERM; sleep 100000 & wait')
   await node.awaitRunning('talk', { count: 1 })
   const words = ['--host', node.agent.url, 'service', 'logs', '--follow', '--raw', 'talk']

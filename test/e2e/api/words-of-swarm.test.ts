@@ -35,7 +35,7 @@ const [wanted, toDocker] = await Promise.all([
   replay([player(node.agent)], 'docker', steps),
 ])
 for (const client of ['docker', 'agent'] as const satisfies readonly Client[]) {
-  t.test(`${client} says what a real Swarm says`, async (t) => {
+  t.test(`the ${client} CLI prints the same output as with a real Swarm`, async (t) => {
     const told = client === 'docker' ? toDocker : await replay([player(node.agent)], client, steps)
     for (const [index, { line, text }] of told.entries()) {
       const different = differences(wanted[index]?.text ?? '', text)

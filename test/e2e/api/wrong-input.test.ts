@@ -24,7 +24,7 @@ const seed = Number(process.env['SURFACES_SEED'] ?? 1)
 const seconds = Number(process.env['SURFACES_SECONDS'] ?? 20)
 const only = process.env['SURFACES_ONLY'] ?? ''
 t.comment(
-  `seeds ${seed} and on: SURFACES_SEED=${seed} make test FILES=test/e2e/api/wrong-input.test.ts`,
+  `to repeat this run: SURFACES_SEED=${seed} make test FILES=test/e2e/api/wrong-input.test.ts`,
 )
 t.setTimeout((seconds * 4 + 240) * 1_000)
 
@@ -84,9 +84,9 @@ class Patient {
     const faults = news.filter((line) =>
       /agent\.fatal|stack="(Type|Range|Reference)Error/.test(line),
     )
-    t.same(faults, [], `no fault is logged; ${repeat}`)
-    t.equal(this.agent.pid, this.#pid, `the agent has not ended; ${repeat}`)
-    t.ok(isWell, `it answers; ${repeat}`)
+    t.same(faults, [], `no fatal error or bug is logged; ${repeat}`)
+    t.equal(this.agent.pid, this.#pid, `the agent has not exited; ${repeat}`)
+    t.ok(isWell, `the agent responds; ${repeat}`)
     if (this.agent.pid === undefined) await this.agent.start()
     this.#pid = this.agent.pid
     this.#logLength = this.agent.log().length
@@ -237,7 +237,7 @@ await surface('a registry that answers wrongly', async (t) => {
     await patient.ask('GET', `/distribution/${encodeURIComponent(`${name}:1`)}/json`)
     if (turn % 2 === 0) await patient.ask('DELETE', `/images/${name}:1?force=1`)
   })
-  t.comment(`${count} pulls, ${pulled} of them with an image`)
+  t.comment(`${count} pulls, of which ${pulled} succeeded`)
   await Promise.all([proxy.kill(), registry.kill()])
 })
 
@@ -285,9 +285,9 @@ await surface('a kernel that refuses', async (t) => {
     const wrong = drawWrong(random)
     const work = (): Promise<unknown> => Promise.all([liveOnce(patient, turn), look(patient)])
     refused += await withWrongKernel(pid, wrong, { tracePath: join(host.directory, 'trace'), work })
-    if (patient.agent.pid === undefined) t.fail(`the agent has ended: ${wrong}`)
+    if (patient.agent.pid === undefined) t.fail(`the agent has exited: ${wrong}`)
   })
-  t.comment(`${refused} calls refused in ${count} rounds`)
+  t.comment(`${refused} system calls failed in ${count} rounds`)
 })
 
 /** Creates, starts, uses and removes one container. */

@@ -34,14 +34,14 @@ async function updateLock(flag: string): Promise<string> {
 
 let key = ''
 
-t.test('turning it on says the key and how to use it', async (t) => {
+t.test('enabling autolock prints the unlock key', async (t) => {
   const text = await updateLock('--autolock=true')
   t.match(text, 'Swarm updated.')
   key = /SWMKEY-1-\S+/.exec(text)?.[0] ?? ''
   t.equal((await node.must('swarm', 'unlock-key', '-q')).trim(), key)
 })
 
-t.test('locked, it answers nothing but unlock, info and ping', async (t) => {
+t.test('a locked manager rejects everything except unlock, info and ping', async (t) => {
   await node.create('web', '--replicas', '2', web1)
   await node.awaitRunning('web', { count: 2 })
   // One second after a change, the worker stores its assignments on disk and, in full, on a tmpfs.
@@ -74,20 +74,23 @@ t.test('locked, it answers nothing but unlock, info and ping', async (t) => {
   t.equal(info.trim(), 'locked')
 })
 
-t.test('a container that crashes meanwhile is back, as the same task', async (t) => {
-  const names = await node.containers('web')
-  const pid = await node.engineMust('inspect', '--format', '{{.State.Pid}}', names[0] ?? '')
-  await node.host.run(['kill', '-9', pid.trim()])
-  await waitFor({ what: 'another process of the same task', timeoutMs: 40_000 }, async () => {
-    const now = await node
-      .engineMust('inspect', '--format', '{{.State.Pid}}', names[0] ?? '')
-      .catch(() => '0')
-    return Number(now) > 0 && now !== pid
-  })
-  t.same((await node.containers('web')).toSorted(), names.toSorted())
-})
+t.test(
+  'a container that crashes while the manager is locked restarts as the same task',
+  async (t) => {
+    const names = await node.containers('web')
+    const pid = await node.engineMust('inspect', '--format', '{{.State.Pid}}', names[0] ?? '')
+    await node.host.run(['kill', '-9', pid.trim()])
+    await waitFor({ what: 'another process of the same task', timeoutMs: 40_000 }, async () => {
+      const now = await node
+        .engineMust('inspect', '--format', '{{.State.Pid}}', names[0] ?? '')
+        .catch(() => '0')
+      return Number(now) > 0 && now !== pid
+    })
+    t.same((await node.containers('web')).toSorted(), names.toSorted())
+  },
+)
 
-t.test('on a terminal the key is asked for, and what is typed is not shown', async (t) => {
+t.test('on a terminal, unlock prompts for the key and does not echo it', async (t) => {
   const wrong = `SWMKEY-1-${'b'.repeat(43)}`
   const command = [...agentCommand(), 'unlock'].join(' ')
   const env = { ...process.env, AGENT_HOST: node.agent.url }
@@ -107,18 +110,21 @@ t.test('on a terminal the key is asked for, and what is typed is not shown', asy
   t.equal((await node.must('info', '--format', '{{.Swarm.LocalNodeState}}')).trim(), 'locked')
 })
 
-t.test('a wrong key and no key are told apart, the right one opens', async (t) => {
-  t.match(
-    unlock(`SWMKEY-1-${'a'.repeat(43)}`).stderr,
-    'swarm could not be unlocked: invalid key provided',
-  )
-  t.match(unlock('wrong').stderr, 'invalid key string')
-  t.equal(unlock(key).status, 0)
-  await node.awaitRunning('web', { count: 2 })
-  t.match(unlock(key).stderr, 'swarm is not locked')
-})
+t.test(
+  'a wrong key and a malformed key get different errors, and the correct key unlocks',
+  async (t) => {
+    t.match(
+      unlock(`SWMKEY-1-${'a'.repeat(43)}`).stderr,
+      'swarm could not be unlocked: invalid key provided',
+    )
+    t.match(unlock('wrong').stderr, 'invalid key string')
+    t.equal(unlock(key).status, 0)
+    await node.awaitRunning('web', { count: 2 })
+    t.match(unlock(key).stderr, 'swarm is not locked')
+  },
+)
 
-t.test('nothing of the unlock key stands in the state folder', async (t) => {
+t.test('the unlock key is not stored in the state directory', async (t) => {
   const bytes = Buffer.from(key.slice('SWMKEY-1-'.length), 'base64')
   for (const path of filesUnder(node.agent.stateDirectory)) {
     const content = readFileSync(path)
@@ -126,7 +132,7 @@ t.test('nothing of the unlock key stands in the state folder', async (t) => {
   }
 })
 
-t.test('turned off, a restart needs no key', async (t) => {
+t.test('with autolock disabled, a restart needs no key', async (t) => {
   await updateLock('--autolock=false')
   await node.agent.kill()
   await node.agent.start()
@@ -201,7 +207,7 @@ async function crash(name: string): Promise<void> {
 }
 
 t.test(
-  'the stolen disk of a manager that locks opens nothing, nor with an older copy',
+  'the disk of a manager with autolock reveals no secrets, even together with an older copy',
   async (t) => {
     await bare.must('swarm', 'init')
     await bare.create('plain', shell)
@@ -216,10 +222,15 @@ t.test(
     const filter = (path: string): boolean => !/\.sock$|\/bell$/.test(path)
     cpSync(stateDirectory, copy, { recursive: true, filter })
     const found = findWords(plunder([copy]), before)
-    for (const word of before) t.match(found.join('\n'), word, 'unlocked, all can be read')
+    for (const word of before)
+      t.match(found.join('\n'), word, 'without autolock, every marker can be read')
     const text = await bare.must('swarm', 'update', '--autolock=true')
     key = /SWMKEY-1-\S+/.exec(text)?.[0] ?? ''
-    t.same(findWords(plunder([stateDirectory]), [...before, key]), [], 'once it is answered')
+    t.same(
+      findWords(plunder([stateDirectory]), [...before, key]),
+      [],
+      'no marker can be read once the command has returned',
+    )
     const late = await plant('late')
     const check = (what: string): void => {
       t.same(findWords(plunder([stateDirectory]), [...before, ...late, key]), [], what)
@@ -234,7 +245,7 @@ t.test(
 )
 
 t.test(
-  'after a power cut what needs no more runs, and the rest waits for the unlock',
+  'after a power cut, tasks without sensitive data start and the others wait for the unlock',
   async (t) => {
     await bare.host.powerOff()
     await bare.host.powerOn()
@@ -242,7 +253,7 @@ t.test(
     const what = { what: 'the service without passwords', timeoutMs: 40_000 }
     await waitFor(what, async () => (await runningOf('plain')).length > 0)
     t.same(await runningOf('late'), [])
-    await waitFor({ what: 'a task that says what it waits for', timeoutMs: 10_000 }, () =>
+    await waitFor({ what: 'log line of a task that waits for the unlock', timeoutMs: 10_000 }, () =>
       /task.waiting .*unlock: .*command, environment/.test(bare.agent.log()),
     )
     const args = ['--host', bare.agent.url, 'swarm', 'unlock']

@@ -9,7 +9,7 @@ import { shell } from '../support/one-node.ts'
 
 const cluster = await openCluster(t, { managers: 1, workers: 1, spares: 1 })
 
-t.test('a manager is restored on an empty machine, and the worker goes on', async (t) => {
+t.test('a manager is restored on an empty machine, and the worker keeps running', async (t) => {
   const manager = cluster.agent(0)
   await manager.json({
     method: 'POST',
@@ -43,19 +43,19 @@ t.test('a manager is restored on an empty machine, and the worker goes on', asyn
   t.match(await cluster.must(0, 'restore', '--key-file', keyFile, file), /is manager \w{25} now/)
   await cluster.awaitNodes((lines) => lines.every(({ status }) => status === 'Ready'))
   const [after] = await cluster.awaitRunning('keeps', 1)
-  t.equal(after?.ID, before?.ID, 'the task has never noticed')
+  t.equal(after?.ID, before?.ID, 'the task was not restarted')
   t.equal(await cluster.must(0, 'token', 'worker', '-q'), token)
 
   await cluster.must(0, 'service', 'update', '--detach', '--replicas', '2', 'keeps')
   const tasks = await cluster.awaitRunning('keeps', 2)
   const made = tasks.find(({ ID }) => ID !== before?.ID)
   const read = await cluster.must(0, 'exec', made?.ID ?? '', 'cat', '/run/secrets/recipe')
-  t.equal(read, 'honey', 'secrets are there too')
+  t.equal(read, 'honey', 'secrets are restored')
   await manager.restart()
   await cluster.awaitNodes((lines) => lines.every(({ status }) => status === 'Ready'))
 })
 
-t.test('on a machine with another address the worker is found, and finds it', async (t) => {
+t.test('a manager that is restored at another address reconnects with the worker', async (t) => {
   const [old, next] = [cluster.agent(0), cluster.agent(2)]
   const file = join(old.host.directory, 'second.backup')
   const key = /SWMKEY-1-\S+/.exec(await cluster.must(0, 'backup', file))?.[0] ?? ''

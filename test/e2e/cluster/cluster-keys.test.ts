@@ -50,7 +50,7 @@ async function awaitTrust(want: Readonly<Record<string, string>>): Promise<void>
 
 const ready = { n1: 'Ready', n2: 'Ready', n3: 'Ready', n4: 'Ready', n5: 'Ready' }
 
-t.test('the root of trust is a certificate, the same wherever it is asked', async (t) => {
+t.test('every manager returns the same self-signed root certificate', async (t) => {
   const root = await dockerAt(0, 'swarm', 'ca')
   const certificate = new X509Certificate(root)
   t.ok(certificate.verify(certificate.publicKey))
@@ -63,7 +63,7 @@ t.test('the root of trust is a certificate, the same wherever it is asked', asyn
   t.same(await trustOf(), ready)
 })
 
-t.test('nodes follow a rotation, one that was away when it is back', async (t) => {
+t.test('nodes adopt a rotated root, and an offline node does so when it returns', async (t) => {
   const before = await cluster.must(0, 'swarm', 'ca')
   const oldToken = await cluster.must(0, 'token', 'worker', '-q')
   await cluster.agent(4).stop()
@@ -76,7 +76,7 @@ t.test('nodes follow a rotation, one that was away when it is back', async (t) =
   await awaitTrust(ready)
   for (const index of [1, 3]) await cluster.agent(index).restart()
   await cluster.awaitNodes((lines) => lines.every(({ status }) => status === 'Ready'))
-  t.same(await trustOf(), ready, 'what was followed is on the disk')
+  t.same(await trustOf(), ready, 'the new root survives a restart')
 
   const refused = await cluster.cli(5, 'join', oldToken)
   t.match(refused.stderr, 'remote CA does not match fingerprint')
@@ -110,7 +110,7 @@ async function managerKeyOf(index: number): Promise<Uint8Array | undefined> {
   return ring.type === 'open' ? ring.keys.managerKey.privateKey : undefined
 }
 
-t.test('nodes change their own keys before those are an hour old', async (t) => {
+t.test('nodes rotate their keys when the keys are older than --cert-expiry', async (t) => {
   const create = ['service', 'create', '--detach', '--name', 'steady', '--constraint']
   await cluster.must(0, ...create, 'node.hostname==n5', shell)
   const [task] = await cluster.awaitRunning('steady', 1)
@@ -124,7 +124,7 @@ t.test('nodes change their own keys before those are an hour old', async (t) => 
   for (const index of places) {
     const { agents } = cluster
     const describe = (): string => agents[index]?.log().slice(-3_000) ?? ''
-    await waitFor({ what: `other keys of n${index + 1}`, timeoutMs: 90_000, describe }, () =>
+    await waitFor({ what: `key rotation on n${index + 1}`, timeoutMs: 90_000, describe }, () =>
       agents[index]?.log().includes('key.rotated'),
     )
   }
@@ -140,9 +140,9 @@ t.test('nodes change their own keys before those are an hour old', async (t) => 
     t.ok(lines.every(({ status }) => status === 'Ready'))
     t.equal(lines.filter(isReachable).length, 3)
   }
-  t.equal(await cluster.leader(), leader, 'nobody takes its place')
+  t.equal(await cluster.leader(), leader, 'the leader has not changed')
   const [same] = await cluster.awaitRunning('steady', 1)
-  t.equal(same?.ID, task?.ID, 'no task was touched')
+  t.equal(same?.ID, task?.ID, 'no task was restarted')
   for (const index of [1, 4]) {
     await cluster.agent(index).restart('kill')
     t.notMatch(cluster.agent(index).log().split('session.open').at(-2), 'key.next-shown')
@@ -186,7 +186,7 @@ async function lockByRestart(index: number): Promise<void> {
   await cluster.agent(index).start()
 }
 
-t.test('managers lock: those that are there, and one that comes to be', async (t) => {
+t.test('autolock applies to existing managers and to a newly promoted manager', async (t) => {
   const text = await cluster.must(1, 'swarm', 'update', '--autolock=true')
   t.match(text, 'Swarm updated.\nTo unlock a swarm manager after it restarts, run the')
   key = /SWMKEY-1-\S+/.exec(text)?.[0] ?? ''
@@ -200,7 +200,7 @@ t.test('managers lock: those that are there, and one that comes to be', async (t
     lines.some(({ hostname, manager }) => hostname === 'n6' && manager === 'Reachable'),
   )
   // The new manager encrypts its keys once it has read the autolock setting from the Raft log.
-  await waitFor({ what: 'sealed keys of n6', timeoutMs: 30_000 }, () =>
+  await waitFor({ what: 'encrypted keys on n6', timeoutMs: 30_000 }, () =>
     cluster.agent(5).log().includes('manager.keys-sealed'),
   )
   for (const index of [5, 2]) {
@@ -228,39 +228,51 @@ t.test('managers lock: those that are there, and one that comes to be', async (t
   const lines = await cluster.awaitNodes((nodes) =>
     nodes.some(({ hostname, manager }) => hostname === 'n3' && manager === 'Unreachable'),
   )
-  t.equal(lines.find(({ hostname }) => hostname === 'n3')?.status, 'Ready', 'its worker goes on')
-})
-
-t.test('unlocked by either CLI; a wrong key opens nothing', async (t) => {
-  const docker = ['docker', 'swarm', 'unlock']
-  const agent = [...agentCommand(), 'swarm', 'unlock']
-  const wrong = await unlock(2, agent, `SWMKEY-1-${'a'.repeat(43)}`)
-  t.match(wrong.stderr, 'swarm could not be unlocked: invalid key provided')
-  t.match((await unlock(2, docker, 'wrong')).stderr, 'invalid key string')
-  t.equal((await unlock(2, docker, key)).code, 0)
-  await cluster.awaitNodes((lines) => lines.filter(isReachable).length === 3)
-})
-
-t.test('a manager that was away opens with the old key, then takes the new one', async (t) => {
-  const docker = ['docker', 'swarm', 'unlock']
-  await cluster.agent(1).stop()
-  const text = await cluster.must(0, 'swarm', 'unlock-key', '--rotate')
-  t.match(text, 'Successfully rotated manager unlock key.')
-  const next = /SWMKEY-1-\S+/.exec(text)?.[0] ?? ''
-  await cluster.agent(1).start()
-  t.match((await unlock(1, docker, next)).stderr, 'invalid key provided')
-  t.equal((await unlock(1, docker, key)).code, 0)
-  await cluster.awaitNodes((lines) => lines.every(({ status }) => status === 'Ready'), { index: 1 })
-  await waitFor({ what: 'the new key to be taken', timeoutMs: 20_000 }, () =>
-    cluster.agent(1).log().includes('manager.keys-sealed') ? true : undefined,
+  t.equal(
+    lines.find(({ hostname }) => hostname === 'n3')?.status,
+    'Ready',
+    'the locked manager still works as a worker',
   )
-  await lockByRestart(1)
-  t.match((await unlock(1, docker, key)).stderr, 'invalid key provided')
-  t.equal((await unlock(1, docker, next)).code, 0)
-  key = next
 })
 
-t.test('nothing that makes a manager can be read on its disk', async (t) => {
+t.test(
+  'a manager rejects wrong keys from either CLI and unlocks with the correct key',
+  async (t) => {
+    const docker = ['docker', 'swarm', 'unlock']
+    const agent = [...agentCommand(), 'swarm', 'unlock']
+    const wrong = await unlock(2, agent, `SWMKEY-1-${'a'.repeat(43)}`)
+    t.match(wrong.stderr, 'swarm could not be unlocked: invalid key provided')
+    t.match((await unlock(2, docker, 'wrong')).stderr, 'invalid key string')
+    t.equal((await unlock(2, docker, key)).code, 0)
+    await cluster.awaitNodes((lines) => lines.filter(isReachable).length === 3)
+  },
+)
+
+t.test(
+  'a manager that missed a rotation unlocks with the old key and then adopts the new key',
+  async (t) => {
+    const docker = ['docker', 'swarm', 'unlock']
+    await cluster.agent(1).stop()
+    const text = await cluster.must(0, 'swarm', 'unlock-key', '--rotate')
+    t.match(text, 'Successfully rotated manager unlock key.')
+    const next = /SWMKEY-1-\S+/.exec(text)?.[0] ?? ''
+    await cluster.agent(1).start()
+    t.match((await unlock(1, docker, next)).stderr, 'invalid key provided')
+    t.equal((await unlock(1, docker, key)).code, 0)
+    await cluster.awaitNodes((lines) => lines.every(({ status }) => status === 'Ready'), {
+      index: 1,
+    })
+    await waitFor({ what: 'adoption of the new key', timeoutMs: 20_000 }, () =>
+      cluster.agent(1).log().includes('manager.keys-sealed') ? true : undefined,
+    )
+    await lockByRestart(1)
+    t.match((await unlock(1, docker, key)).stderr, 'invalid key provided')
+    t.equal((await unlock(1, docker, next)).code, 0)
+    key = next
+  },
+)
+
+t.test('no key or secret of a manager is readable on its disk', async (t) => {
   const unlockKey = parseUnlockKey(key)
   const secrets = [planted, Buffer.from(planted).toString('base64'), key].map((each) =>
     Buffer.from(each),
@@ -291,7 +303,7 @@ t.test('nothing that makes a manager can be read on its disk', async (t) => {
 })
 
 t.test(
-  'after a power cut a locked manager runs its containers, and starts them again',
+  'after a power cut, a locked manager starts its containers and restarts them when they crash',
   async (t) => {
     const create = ['service', 'create', '--detach', '--name', 'kept', '--constraint']
     await cluster.must(0, ...create, 'node.hostname==n3', shell)
@@ -302,7 +314,7 @@ t.test(
     const { host } = cluster.agent(2)
     await waitFor({ what: 'stored assignments', timeoutMs: 15_000 }, async () => {
       const { tasks, files } = await memoryOf(2)
-      t.same(files, [], 'a copy of the secret would open with what lies beside it')
+      t.same(files, [], 'no secret is stored, because the key on the same disk would decrypt it')
       return tasks.length === 2
     })
     await host.powerOff()
@@ -348,12 +360,12 @@ async function memoryOf(index: number): ReturnType<ReturnType<typeof createWorke
   }).load()
 }
 
-t.test('turned off, managers open by themselves', async (t) => {
+t.test('with autolock disabled, managers start without a key', async (t) => {
   await cluster.must(0, 'swarm', 'update', '--autolock=false')
   const none = await cluster.cli(1, 'swarm', 'unlock-key')
   t.match(none.stderr, 'no unlock key is set')
   for (const index of [0, 1, 2]) {
-    await waitFor({ what: 'plain keys', timeoutMs: 20_000 }, async () =>
+    await waitFor({ what: 'unencrypted keys', timeoutMs: 20_000 }, async () =>
       (await ringOf(index)).type === 'open' ? true : undefined,
     )
     await lockByRestart(index)
@@ -362,13 +374,13 @@ t.test('turned off, managers open by themselves', async (t) => {
   await cluster.awaitNodes((lines) => lines.every(({ status }) => status === 'Ready'))
 })
 
-t.test('of a key in wrong hands nobody is told by that key', async (t) => {
+t.test('a compromised cluster key is not used to announce its replacement', async (t) => {
   const oldToken = await cluster.must(0, 'token', 'worker', '-q')
   const text = await cluster.must(1, 'swarm', 'ca', '--rotate', '--compromised')
   const listed = text.split('\n').flatMap((line) => /^ {2}\S+ {2}(\S+)$/.exec(line)?.[1] ?? [])
   t.same(listed.toSorted(), ['n4', 'n5', 'n6'])
   const token = await cluster.must(2, 'token', 'worker', '-q')
-  t.not(token.split('-')[3], oldToken.split('-')[3], 'the secret is another too')
+  t.not(token.split('-')[3], oldToken.split('-')[3], 'the secret part of the token has changed too')
   await cluster.agent(4).restart()
   await cluster.awaitNodes((lines) =>
     lines.some(({ hostname, status }) => hostname === 'n5' && status === 'Down'),

@@ -82,26 +82,29 @@ async function checkKept(t: Test, spoilt: ReadonlyMap<string, Buffer>): Promise<
     const place = path.replace(/\/(config\.json)$/, '')
     t.ok(
       Warnings.some((text) => text.includes(place)),
-      `info tells of ${place}`,
+      `info reports ${place}`,
     )
     t.match(agent.log(), new RegExp(`ERROR storage.unreadable path=${place} `))
   }
 }
 
 for (const [what, how] of Object.entries(spoils)) {
-  t.test(`small files that are ${what} are set aside, and all runs`, async (t) => {
-    const others = ['worker/*', 'members.state', 'runtime-kind', 'version']
-    const runtime = ['networks.json', 'volumes/*/volume.json', 'images/index']
-    const spoilt = await spoil([...others, ...runtime.map((name) => `runtime/${name}`)], how)
-    t.ok(spoilt.size >= 9, [...spoilt.keys()].join())
-    await awaitRunning('lost', 'linked', 'plain', 'web')
-    await checkKept(t, spoilt)
-    t.equal(await must('volume', 'ls', '--quiet'), 'linked\nlost\nplain')
-    t.equal(await must('run', '--rm', '-v', 'plain:/d', 'shell:1', 'cat', '/d/file'), 'precious')
-  })
+  t.test(
+    `small state files that are ${what} are set aside, and all containers keep running`,
+    async (t) => {
+      const others = ['worker/*', 'members.state', 'runtime-kind', 'version']
+      const runtime = ['networks.json', 'volumes/*/volume.json', 'images/index']
+      const spoilt = await spoil([...others, ...runtime.map((name) => `runtime/${name}`)], how)
+      t.ok(spoilt.size >= 9, [...spoilt.keys()].join())
+      await awaitRunning('lost', 'linked', 'plain', 'web')
+      await checkKept(t, spoilt)
+      t.equal(await must('volume', 'ls', '--quiet'), 'linked\nlost\nplain')
+      t.equal(await must('run', '--rm', '-v', 'plain:/d', 'shell:1', 'cat', '/d/file'), 'precious')
+    },
+  )
 }
 
-t.test('after a loss of power they come back, networks and all', async (t) => {
+t.test('containers and their networks work again after file damage and a power cut', async (t) => {
   await spoil(['runtime/networks.json', 'runtime/containers/*/{request.json,wanted}'], spoils.empty)
   await host.powerOff()
   await host.powerOn()
@@ -112,7 +115,7 @@ t.test('after a loss of power they come back, networks and all', async (t) => {
   t.match(await must('exec', 'linked', 'ip', 'route'), /^default via 172\./)
 })
 
-t.test('a container that cannot be read is set aside with its files', async (t) => {
+t.test('a container with an unreadable configuration is set aside with its files', async (t) => {
   await must('exec', 'lost', 'sh', '-c', 'echo mine > /own')
   const spoilt = await spoil([`runtime/containers/${lost}/config.json`], spoils.garbage)
   await awaitRunning('linked', 'plain', 'web')
@@ -123,7 +126,7 @@ t.test('a container that cannot be read is set aside with its files', async (t) 
 })
 
 t.test(
-  'a manager that cannot read its log or keys does not vote, and its tasks go on',
+  'a manager that cannot read its log or keys does not vote, and its tasks keep running',
   async (t) => {
     const info = (): Promise<string> =>
       must(
@@ -139,7 +142,8 @@ t.test(
     t.match((await docker({ host: agent.url }, 'service', 'ls')).stderr, /does not vote/)
     await must('kill', await must('ps', '--quiet', '--filter', 'name=web'))
     await awaitRunning('linked', 'plain', 'web')
-    for (const [path, bytes] of spoilt) t.ok(readFileSync(path).equals(bytes), 'it stays as it is')
+    for (const [path, bytes] of spoilt)
+      t.ok(readFileSync(path).equals(bytes), 'the corrupt log is not modified')
     await agent.stop()
     for (const [path, bytes] of before) writeFileSync(path, bytes)
     await agent.start()
@@ -153,19 +157,26 @@ t.test(
   },
 )
 
-t.test('a node that cannot read who it is keeps its containers, and can be given up', async (t) => {
-  const spoilt = await spoil(['node.key'], spoils.empty)
-  await awaitRunning('linked', 'plain', 'web')
-  t.match((await agent.cli('init')).stderr, /node\.key .*agent leave --force/)
-  t.match((await agent.cli('info')).stderr, /WARNING: .*node\.key/)
-  t.not((await agent.cli('leave')).code, 0, 'it may be the only manager')
-  await agent.mustCli('leave', '--force')
-  const [path = '', bytes] = [...spoilt][0] ?? []
-  t.same(readFileSync(`${path}.damaged`), bytes)
-  t.equal(await must('info', '--format', '{{.Swarm.LocalNodeState}}'), 'inactive')
-})
+t.test(
+  'a node that cannot read its identity keeps its containers and can leave by force',
+  async (t) => {
+    const spoilt = await spoil(['node.key'], spoils.empty)
+    await awaitRunning('linked', 'plain', 'web')
+    t.match((await agent.cli('init')).stderr, /node\.key .*agent leave --force/)
+    t.match((await agent.cli('info')).stderr, /WARNING: .*node\.key/)
+    t.not(
+      (await agent.cli('leave')).code,
+      0,
+      'leaving needs --force because the node may be the only manager',
+    )
+    await agent.mustCli('leave', '--force')
+    const [path = '', bytes] = [...spoilt][0] ?? []
+    t.same(readFileSync(`${path}.damaged`), bytes)
+    t.equal(await must('info', '--format', '{{.Swarm.LocalNodeState}}'), 'inactive')
+  },
+)
 
-t.test('uninstall ends its own agent alone, and keeps volumes with a name', async (t) => {
+t.test('uninstall stops only its own agent and keeps named volumes', async (t) => {
   const other = host.start('other', ['tail', '-f', '/dev/null', 'daemon'])
   const pid = await waitFor({ what: 'the other program', timeoutMs: 10_000 }, async () => {
     return (await host.run(['pgrep', '-f', '^tail -f /dev/null daemon'])).stdout.trim() || undefined
@@ -176,7 +187,7 @@ t.test('uninstall ends its own agent alone, and keeps volumes with a name', asyn
   t.match(said, /^Stopped the agent\.$/m)
   t.match(said, /^Kept volumes in .*: linked, lost, plain\.$/m)
   t.match(said, '--remove-volumes')
-  t.ok(other.isRunning, 'another program by that number')
+  t.ok(other.isRunning, 'an unrelated process with the recorded PID keeps running')
   await other.kill()
   t.same(globSync(join(state, '*/*')), [join(state, 'runtime/volumes')])
 
@@ -190,7 +201,7 @@ t.test('uninstall ends its own agent alone, and keeps volumes with a name', asyn
     code: 1,
     stderr: `is not removed: a disk is mounted at ${disk}`,
   })
-  t.ok(existsSync(join(state, 'runtime')), 'and nothing is')
+  t.ok(existsSync(join(state, 'runtime')), 'nothing was removed')
   await host.run(['umount', disk])
   await agent.mustCli('uninstall', '--force', '--remove-volumes', ...where)
   t.notOk(existsSync(state))

@@ -39,7 +39,7 @@ async function awaitVoteAndLeave(): Promise<void> {
   const describe = (): string => second.log().slice(-1_500)
   const format = ['--format', '{{.Self}} {{.Status}} {{.ManagerStatus}}']
   try {
-    await waitFor({ what: 'its vote', timeoutMs: 30_000, everyMs: 500, describe }, async () =>
+    await waitFor({ what: 'voting manager', timeoutMs: 30_000, everyMs: 500, describe }, async () =>
       /true Ready (Reachable|Leader)/.test(await second.mustCli('node', 'ls', ...format)),
     )
   } finally {
@@ -48,22 +48,25 @@ async function awaitVoteAndLeave(): Promise<void> {
 }
 
 for (const file of ['members.state', 'starts']) {
-  t.test(`a join that is killed at ${file} is done, or can be repeated`, async () => {
-    const words = ['join', await first.mustCli('token', 'manager', '-q')]
-    await killAt(file, () => second.cli(...words))
-    if ((await info('LocalNodeState')) === 'inactive') await second.mustCli(...words)
-    await awaitVoteAndLeave()
-  })
+  t.test(
+    `a join that is killed while writing ${file} has completed or can be repeated`,
+    async () => {
+      const words = ['join', await first.mustCli('token', 'manager', '-q')]
+      await killAt(file, () => second.cli(...words))
+      if ((await info('LocalNodeState')) === 'inactive') await second.mustCli(...words)
+      await awaitVoteAndLeave()
+    },
+  )
 }
 
-t.test('a promotion that is killed goes on', async () => {
+t.test('an interrupted promotion continues after a restart', async () => {
   await second.mustCli('join', await first.mustCli('token', 'worker', '-q'))
   const id = await info('NodeID')
   await killAt('raft', () => first.mustCli('node', 'promote', id))
   await awaitVoteAndLeave()
 })
 
-t.test('a restore that is killed is done, or can be repeated', async () => {
+t.test('an interrupted restore has completed or can be repeated', async () => {
   const [backup, key] = [join(lab.directory, 'backup'), join(lab.directory, 'key')]
   writeFileSync(key, /SWMKEY-1-\S+/.exec(await first.mustCli('backup', backup))?.[0] ?? '')
   await first.kill()

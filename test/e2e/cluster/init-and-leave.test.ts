@@ -17,29 +17,32 @@ const lastManager =
 
 const node = await openOneNode(t, { isFresh: true })
 
-t.test('a daemon in no swarm says so, and serves the engine', async (t) => {
-  for (const words of [
-    'node ls',
-    'service ls',
-    `service create ${shell}`,
-    'swarm join-token worker',
-  ]) {
-    t.equal(printed(await node.docker(...words.split(' '))), notManager, words)
-  }
-  for (const words of ['node ls', 'service ls']) {
-    const wanted = notManager.replaceAll(/"docker swarm (init|join)"/g, '"agent $1"')
-    t.equal(printed(await node.agent.cli(...words.split(' '))), wanted, `agent ${words}`)
-  }
-  t.equal(printed(await node.docker('swarm', 'leave')), notPart)
-  t.equal(printed(await node.docker('swarm', 'leave', '--force')), notPart)
-  const state = await node.must('info', '--format', '{{.Swarm.LocalNodeState}} {{.Swarm.NodeID}}')
-  t.equal(state, 'inactive')
-  const ping = await node.agent.request({ path: '/_ping' })
-  t.equal(ping.headers['swarm'], 'inactive')
-  t.equal(await node.must('run', '--rm', shell, 'echo', 'hello'), 'hello')
-})
+t.test(
+  'a daemon outside a swarm rejects swarm commands and still serves the engine API',
+  async (t) => {
+    for (const words of [
+      'node ls',
+      'service ls',
+      `service create ${shell}`,
+      'swarm join-token worker',
+    ]) {
+      t.equal(printed(await node.docker(...words.split(' '))), notManager, words)
+    }
+    for (const words of ['node ls', 'service ls']) {
+      const wanted = notManager.replaceAll(/"docker swarm (init|join)"/g, '"agent $1"')
+      t.equal(printed(await node.agent.cli(...words.split(' '))), wanted, `agent ${words}`)
+    }
+    t.equal(printed(await node.docker('swarm', 'leave')), notPart)
+    t.equal(printed(await node.docker('swarm', 'leave', '--force')), notPart)
+    const state = await node.must('info', '--format', '{{.Swarm.LocalNodeState}} {{.Swarm.NodeID}}')
+    t.equal(state, 'inactive')
+    const ping = await node.agent.request({ path: '/_ping' })
+    t.equal(ping.headers['swarm'], 'inactive')
+    t.equal(await node.must('run', '--rm', shell, 'echo', 'hello'), 'hello')
+  },
+)
 
-t.test('flags of init that are wrong are named, and nothing is begun', async (t) => {
+t.test('init names an invalid flag and does not create a cluster', async (t) => {
   const refused: readonly (readonly [string, RegExp])[] = [
     ['--advertise-addr bogus', /advertise address must be a non-zero IP address .*: bogus/],
     ['--advertise-addr 0.0.0.0', /advertise address must be a non-zero IP address/],
@@ -60,22 +63,25 @@ t.test('flags of init that are wrong are named, and nothing is begun', async (t)
   t.equal(await node.must('info', '--format', '{{.Swarm.LocalNodeState}}'), 'inactive')
 })
 
-t.test('an agent that is killed while it makes a cluster has made one, or none', async (t) => {
-  for (const file of ['node.key', 'node.state', 'raft']) {
-    const asked = node.agent.cli('init')
-    const path = join(node.agent.stateDirectory, file)
-    await waitFor({ what: path, timeoutMs: 10_000, everyMs: 1 }, () => existsSync(path))
-    await node.agent.kill()
-    await asked
-    await node.agent.start()
-    const state = await node.must('info', '--format', '{{.Swarm.LocalNodeState}}')
-    if (state === 'inactive') continue
-    t.match(await node.must('node', 'ls'), / Ready /, file)
-    await node.must('swarm', 'leave', '--force')
-  }
-})
+t.test(
+  'an agent that is killed during init has either a complete cluster or no cluster',
+  async (t) => {
+    for (const file of ['node.key', 'node.state', 'raft']) {
+      const asked = node.agent.cli('init')
+      const path = join(node.agent.stateDirectory, file)
+      await waitFor({ what: path, timeoutMs: 10_000, everyMs: 1 }, () => existsSync(path))
+      await node.agent.kill()
+      await asked
+      await node.agent.start()
+      const state = await node.must('info', '--format', '{{.Swarm.LocalNodeState}}')
+      if (state === 'inactive') continue
+      t.match(await node.must('node', 'ls'), / Ready /, file)
+      await node.must('swarm', 'leave', '--force')
+    }
+  },
+)
 
-t.test('init takes its settings and prints how to join', async (t) => {
+t.test('init applies its settings and prints the join command', async (t) => {
   const flags = ['--task-history-limit', '3', '--dispatcher-heartbeat', '2s']
   const pool = ['--default-addr-pool', '10.20.0.0/16', '--default-addr-pool-mask-length', '26']
   const ended = await node.docker('swarm', 'init', '--availability', 'pause', ...flags, ...pool)
@@ -108,7 +114,7 @@ To add a manager to this swarm, run 'docker swarm join-token manager' and follow
   t.match((await node.docker('swarm', 'init')).stderr, 'This node is already part of a swarm')
 })
 
-t.test('a node that pauses gets nothing new, one that drains gives up what it has', async (t) => {
+t.test('a paused node gets no new tasks, and a drained node stops its tasks', async (t) => {
   const update = (availability: string): Promise<string> =>
     node.must('node', 'update', '--availability', availability, 'n1')
   await node.create('web', '--replicas', '2', web1)
@@ -119,7 +125,7 @@ t.test('a node that pauses gets nothing new, one that drains gives up what it ha
   await update('pause')
   await node.must('service', 'scale', '--detach', 'web=3')
   await node.awaitPs('web', /Pending .*"no suitable node/)
-  t.equal((await node.running('web')).length, 2, 'a pause takes nothing away')
+  t.equal((await node.running('web')).length, 2, 'pausing stops no task')
 
   await update('drain')
   await waitFor({ what: 'empty node', timeoutMs: 30_000 }, async () => {
@@ -138,7 +144,7 @@ t.test('a node that pauses gets nothing new, one that drains gives up what it ha
   )
 })
 
-t.test('settings of the swarm are changed while it runs', async (t) => {
+t.test('swarm settings can be changed while the swarm runs', async (t) => {
   t.equal(await node.must('swarm', 'update', '--task-history-limit', '1'), 'Swarm updated.')
   t.match(await node.must('info'), 'Task History Retention Limit: 1')
   for (const value of ['a', 'b', 'c']) {
@@ -148,7 +154,7 @@ t.test('settings of the swarm are changed while it runs', async (t) => {
       return (await node.service('web')).UpdateStatus?.State === 'completed'
     })
   }
-  await waitFor({ what: 'one task a slot', timeoutMs: 20_000 }, async () => {
+  await waitFor({ what: 'one task per slot', timeoutMs: 20_000 }, async () => {
     return (await node.tasks('web')).length === 3
   })
   const token = await node.must('swarm', 'join-token', '-q', 'worker')
@@ -157,28 +163,32 @@ t.test('settings of the swarm are changed while it runs', async (t) => {
   t.match((await node.docker('swarm', 'update', '--task-history-limit', '-1')).code, 0)
 
   await node.agent.restart('kill')
-  t.match(await node.must('info'), 'Task History Retention Limit: ', 'settings outlive a crash')
+  t.match(await node.must('info'), 'Task History Retention Limit: ', 'settings survive a crash')
 })
 
-t.test('leave takes our containers away, and no others', async (t) => {
+t.test('leave removes the containers of tasks and no other containers', async (t) => {
   const own = await node.must('run', '--detach', '--name', 'mine', shell)
   t.equal(printed(await node.docker('swarm', 'leave')), lastManager)
   t.equal(printed(await node.agent.cli('swarm', 'leave')), lastManager)
-  t.equal((await node.running('web')).length, 3, 'which changes nothing')
+  t.equal((await node.running('web')).length, 3, 'the rejected leave changed nothing')
   t.equal(await node.must('swarm', 'leave', '--force'), 'Node left the swarm.')
   const left = await node.engineMust('ps', '-a', '--quiet', '--no-trunc')
-  t.equal(left, own, 'the one that is not ours is all that is left')
+  t.equal(left, own, 'only the standalone container remains')
   t.equal(printed(await node.docker('service', 'ls')), notManager)
   await node.agent.restart('kill')
   t.equal(printed(await node.docker('service', 'ls')), notManager, 'after a restart too')
 
   t.match(await node.must('swarm', 'init'), 'Swarm initialized')
-  t.equal(await node.must('service', 'ls', '--quiet'), '', 'a new swarm knows nothing of the old')
+  t.equal(
+    await node.must('service', 'ls', '--quiet'),
+    '',
+    'a new swarm has no services from the old swarm',
+  )
   t.equal(await node.engineMust('ps', '-a', '--quiet', '--no-trunc'), own)
   await node.must('rm', '--force', 'mine')
 })
 
-t.test('init starts the agent where none runs, whatever flags it has', async (t) => {
+t.test('init starts the agent if none is running, and only if its flags are valid', async (t) => {
   const host = node.lab.host(1)
   const [socket, state] = [join(host.directory, 'own.sock'), join(host.directory, 'own-state')]
   const where = ['--socket', socket, '--state-dir', state]
@@ -252,6 +262,6 @@ t.test('init starts the agent where none runs, whatever flags it has', async (t)
   const saved = await host.run(['tar', '-xzOf', report, 'skep-report/profile.json'])
   t.match(JSON.parse(saved.stdout), { profile: { nodes: [] }, memory: { heapUsed: Number } })
   const { stdout: whole } = await host.run(['tar', '-xzOf', report])
-  t.ok(whole.includes(taskId), 'the report has the states of tasks')
-  t.same(whole.match(/planted-\w+|SWMTKN-\S+/g), null, 'and no secret')
+  t.ok(whole.includes(taskId), 'the report contains task states')
+  t.same(whole.match(/planted-\w+|SWMTKN-\S+/g), null, 'the report contains no secrets')
 })

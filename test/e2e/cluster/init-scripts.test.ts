@@ -70,7 +70,7 @@ async function live(t: Test, root: string): Promise<void> {
       `${host.directory}/machine`,
       ...sharedDirectories(),
     ])
-    await waitFor({ what: 'an init that has started all', timeoutMs: waitMs }, () =>
+    await waitFor({ what: 'end of the boot', timeoutMs: waitMs }, () =>
       must(host, 'runlevel | grep 2; ! pgrep -f "[i]nit.d/rc|[o]penrc"'),
     )
   }
@@ -96,14 +96,14 @@ async function live(t: Test, root: string): Promise<void> {
   t.match(refused, 'Stopped the agent again.')
   await must(host, 'service skep restart')
   await waitFor({ what: 'an agent', timeoutMs: waitMs }, () => must(host, `${agent} info`))
-  t.equal(await keeperPid(), before, 'a restart leaves containers alone')
+  t.equal(await keeperPid(), before, 'restarting the agent does not restart containers')
   t.match(await must(host, `${agent} stop`), 'To start it again: service skep start')
   t.equal(await must(host, 'cat /var/lib/skep/runtime/volumes/notes/_data/log'), 'told')
   await must(host, 'service skep start')
   await keeperPid()
 
   await must(host, 'init 6')
-  await waitFor({ what: 'an end of all', timeoutMs: waitMs }, async () => {
+  await waitFor({ what: 'exit of init', timeoutMs: waitMs }, async () => {
     return (await host.run(['pgrep', '-x', 'init'])).code === 1
   })
   await powerOn()

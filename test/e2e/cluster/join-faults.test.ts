@@ -48,7 +48,7 @@ async function refused(t: Test, ...args: readonly string[]): Promise<string> {
  */
 const slowness = 2
 
-t.test('tokens that cannot be, or are not for this cluster', async (t) => {
+t.test('malformed tokens and tokens of another cluster are rejected', async (t) => {
   for (const token of ['SWMTKN-1-bad', bare(worker).slice(0, -3)]) {
     t.match(
       await refused(t, token, `${address}:2377`),
@@ -67,20 +67,23 @@ t.test('tokens that cannot be, or are not for this cluster', async (t) => {
   )
 })
 
-t.test('addresses where nobody listens, or nobody is', async (t) => {
-  const { address: own } = cluster.lab.host(1)
-  t.match(
-    await refused(t, bare(worker), `${own}:2999`),
-    new RegExp(`cannot connect to ${own}:2999: connection refused`),
-  )
-  t.match(
-    await refused(t, bare(worker), '10.99.0.99:2377'),
-    /10\.99\.0\.99:2377.*(no way leads there|does not answer within)/,
-  )
-  t.match(await refused(t, bare(worker)), /names no address of a manager/)
-})
+t.test(
+  'a join fails when the address refuses connections, is unreachable or is missing',
+  async (t) => {
+    const { address: own } = cluster.lab.host(1)
+    t.match(
+      await refused(t, bare(worker), `${own}:2999`),
+      new RegExp(`cannot connect to ${own}:2999: connection refused`),
+    )
+    t.match(
+      await refused(t, bare(worker), '10.99.0.99:2377'),
+      /10\.99\.0\.99:2377.*(no way leads there|does not answer within)/,
+    )
+    t.match(await refused(t, bare(worker)), /names no address of a manager/)
+  },
+)
 
-t.test('a manager whose address cannot be reached, or is taken', async (t) => {
+t.test('a manager cannot join if its own address is unreachable or in use', async (t) => {
   t.match(
     await refused(t, manager, '--advertise-addr', '10.99.0.98:2377'),
     /could not connect to prospective new cluster member using its advertised address: .*10\.99\.0\.98:2377/,
@@ -100,23 +103,26 @@ t.test('a manager whose address cannot be reached, or is taken', async (t) => {
   t.same(
     (await cluster.nodes()).map(({ hostname }) => hostname),
     ['n1'],
-    'nobody was added',
+    'no node was added',
   )
 })
 
-t.test('a rotated token is refused, the new one works, dead addresses in it or not', async (t) => {
-  const text = await cluster.must(0, 'token', 'worker', '--rotate')
-  t.match(text, /^Successfully rotated worker join token\./)
-  const fresh = await cluster.must(0, 'token', 'worker', '-q')
-  t.not(fresh, worker)
-  t.match(await refused(t, worker), /A valid join token is necessary to join this cluster/)
-  const [, , digest, secret] = fresh.split('-')
-  const several = `SWMTKN-1-${digest}-${secret}-10.99.0.99,10.99.0.98:2399,${address}`
-  t.equal(await spare.mustCli('join', several), 'This node joined a swarm as a worker.')
-  await spare.mustCli('leave')
-})
+t.test(
+  'a rotated token is rejected, and the new token works even if it lists dead addresses',
+  async (t) => {
+    const text = await cluster.must(0, 'token', 'worker', '--rotate')
+    t.match(text, /^Successfully rotated worker join token\./)
+    const fresh = await cluster.must(0, 'token', 'worker', '-q')
+    t.not(fresh, worker)
+    t.match(await refused(t, worker), /A valid join token is necessary to join this cluster/)
+    const [, , digest, secret] = fresh.split('-')
+    const several = `SWMTKN-1-${digest}-${secret}-10.99.0.99,10.99.0.98:2399,${address}`
+    t.equal(await spare.mustCli('join', several), 'This node joined a swarm as a worker.')
+    await spare.mustCli('leave')
+  },
+)
 
-t.test('docker swarm join, as a worker and as a manager', async (t) => {
+t.test('docker swarm join adds workers and managers', async (t) => {
   const host = { host: spare.url }
   const shown = await mustDocker({ host: cluster.agent(0).url }, 'swarm', 'join-token', 'worker')
   t.match(shown, /docker swarm join --token SWMTKN-1-\S+ \S+:2377/)
@@ -137,7 +143,7 @@ t.test('docker swarm join, as a worker and as a manager', async (t) => {
   await cluster.awaitNodes((lines) => lines.some((line) => line.manager === 'Reachable'))
 })
 
-t.test('nobody joins while there is no quorum, and hears why', async (t) => {
+t.test('without quorum, a join fails and reports the reason', async (t) => {
   await spare.kill()
   const beganMs = performance.now()
   const ended = await cluster.cli(2, 'join', manager)
@@ -152,8 +158,8 @@ t.test('nobody joins while there is no quorum, and hears why', async (t) => {
   const lines = await cluster.awaitNodes(
     (all) => all.filter(({ manager: is }) => is === 'Reachable').length === 2,
   )
-  t.equal(lines.filter(({ hostname }) => hostname === 'n3').length, 1, 'no ghost')
-  t.equal(lines.filter(({ hostname }) => hostname === '').length, 0, 'no ghost')
+  t.equal(lines.filter(({ hostname }) => hostname === 'n3').length, 1, 'the node is listed once')
+  t.equal(lines.filter(({ hostname }) => hostname === '').length, 0, 'no nameless node is listed')
 })
 
 /**
@@ -175,7 +181,7 @@ async function startOther(index: number, versions: string): Promise<Agent> {
 }
 
 t.test(
-  'agents of two protocol versions are one cluster, whoever dials, whoever leads',
+  'agents with different protocol versions form one cluster, whichever connects or leads',
   async (t) => {
     // As in a rolling upgrade, one manager restarts with a newer version.
     const newer = await startOther(1, '1-2')
@@ -201,24 +207,27 @@ t.test(
       (lines) => lines.filter(({ status }) => status === 'Ready').length === 3,
     )
     await cluster.awaitRunning('all', 3)
-    t.pass('an older one has joined through a newer one, and runs tasks')
+    t.pass('an older agent has joined through a newer agent and runs tasks')
   },
 )
 
-t.test('agents with no protocol version in common say which they speak', async (t) => {
-  await cluster.must(2, 'leave')
-  const other = await startOther(2, '2-3')
-  const token = await cluster.must(0, 'token', 'worker', '-q')
-  const ended = await other.cli('join', bare(token), `${address}:2377`)
-  t.equal(ended.code, 1)
-  const range = 'agent \\S+ speaks protocol versions'
-  const why = `no common protocol version: here ${range} 2 to 3, there ${range} 1 to 1; upgrade the older`
-  t.match(ended.stderr, new RegExp(why))
-  t.notOk(existsSync(join(other.stateDirectory, 'node.state')), 'nothing is left of it')
-  const through = `${cluster.lab.host(1).address}:2377`
-  t.equal(
-    await other.mustCli('join', bare(token), through),
-    'This node joined a swarm as a worker.',
-    'with one that speaks its version it gets along',
-  )
-})
+t.test(
+  'agents without a common protocol version report the versions that they support',
+  async (t) => {
+    await cluster.must(2, 'leave')
+    const other = await startOther(2, '2-3')
+    const token = await cluster.must(0, 'token', 'worker', '-q')
+    const ended = await other.cli('join', bare(token), `${address}:2377`)
+    t.equal(ended.code, 1)
+    const range = 'agent \\S+ speaks protocol versions'
+    const why = `no common protocol version: here ${range} 2 to 3, there ${range} 1 to 1; upgrade the older`
+    t.match(ended.stderr, new RegExp(why))
+    t.notOk(existsSync(join(other.stateDirectory, 'node.state')), 'the failed join left no state')
+    const through = `${cluster.lab.host(1).address}:2377`
+    t.equal(
+      await other.mustCli('join', bare(token), through),
+      'This node joined a swarm as a worker.',
+      'the agent can join through a manager with a common version',
+    )
+  },
+)

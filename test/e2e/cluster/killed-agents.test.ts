@@ -28,7 +28,7 @@ function tinySpec(name: string, ballastBytes = 0): object {
   return { Name: name, Labels: { at: name }, TaskTemplate, Mode: { Replicated: { Replicas: 0 } } }
 }
 
-t.test('kill -9 in the middle of a scale: it completes, and nothing starts twice', async (t) => {
+t.test('scaling completes after kill -9, and no container starts twice', async (t) => {
   const sinceSeconds = Math.floor(Date.now() / 1000)
   await node.create('web', '--replicas', '2', '-p', '8080:8080', web1)
   await node.awaitRunning('web', { count: 2 })
@@ -43,19 +43,23 @@ t.test('kill -9 in the middle of a scale: it completes, and nothing starts twice
       return (await node.containers('web')).length >= before + seen
     })
     await node.agent.kill()
-    t.match(await node.engineMust('ps', '--quiet'), /\w/, 'containers run on without the agent')
+    t.match(
+      await node.engineMust('ps', '--quiet'),
+      /\w/,
+      'containers keep running without the agent',
+    )
     await node.agent.start()
     await node.awaitRunning('web', { count: replicas, timeoutMs: 60_000 })
   }
   const names = await starts(sinceSeconds)
   t.equal(new Set(names).size, names.length, 'no container was started twice')
-  t.equal(names.length, replicas, 'and none that was not needed')
+  t.equal(names.length, replicas, 'no extra container was started')
   t.equal((await node.engineMust('ps', '-a', '--quiet')).split('\n').length, replicas)
   await waitFor({ what: 'page', timeoutMs: 10_000 }, () => node.client.fetch(url))
 })
 
 t.test(
-  'containers and their tasks are adopted after a crash and after an orderly end',
+  'containers and their tasks are adopted after a crash and after a graceful stop',
   async (t) => {
     await node.must('service', 'scale', '--detach', 'web=3')
     const before = await node.awaitRunning('web', { count: 3 })
@@ -70,10 +74,10 @@ t.test(
     })
 
     const end = await node.agent.stop()
-    t.same(end, { code: 0, signal: null }, 'SIGTERM ends it in good order')
+    t.same(end, { code: 0, signal: null }, 'SIGTERM stops the agent gracefully')
     t.match(node.agent.log(), 'agent.stopped')
     const listed = await node.engineMust('ps', '--quiet')
-    t.equal(listed.split('\n').length, 3, 'containers run on')
+    t.equal(listed.split('\n').length, 3, 'containers keep running')
     await t.rejects(node.client.fetch(url), 'nobody serves the port meanwhile')
     await node.agent.start()
     t.same(ids(await node.awaitRunning('web', { count: 3 })), ids(before))
@@ -89,12 +93,12 @@ t.test(
     await node.engineMust('kill', victim ?? '')
     await node.agent.start()
     await node.awaitRunning('web', { count: 3 })
-    t.pass('what died meanwhile is replaced')
+    t.pass('a container that died while the agent was stopped is replaced')
     await node.remove('web')
   },
 )
 
-t.test('kill -9 while services are created: each that was answered is there', async (t) => {
+t.test('every acknowledged service survives kill -9', async (t) => {
   const answered = new Map<string, string>()
   let count = 0
   for (let round = 0; round < 4; round += 1) {
@@ -111,7 +115,7 @@ t.test('kill -9 while services are created: each that was answered is there', as
       }
     }
     const clients = [create(), create(), create(), create()]
-    await waitFor({ what: `${target} answers`, timeoutMs: 30_000, everyMs: 1 }, () => {
+    await waitFor({ what: `${target} responses`, timeoutMs: 30_000, everyMs: 1 }, () => {
       return answered.size >= target
     })
     await node.agent.kill()
@@ -119,14 +123,14 @@ t.test('kill -9 while services are created: each that was answered is there', as
     await Promise.all(clients)
     await node.agent.start()
   }
-  t.ok(answered.size >= 100, `${answered.size} were answered`)
+  t.ok(answered.size >= 100, `${answered.size} services were acknowledged`)
   const services = (await node.agent.json({ path: '/services' })) as {
     readonly ID: string
     readonly Spec: { readonly Name: string; readonly Labels: Record<string, string> }
   }[]
   const found = new Map(services.map((service) => [service.Spec.Name, service]))
   const missing = [...answered].filter(([name, id]) => found.get(name)?.ID !== id)
-  t.same(missing, [], 'none of them is lost')
+  t.same(missing, [], 'no acknowledged service is lost')
   t.same(
     [...found.values()].filter(({ Spec }) => Spec.Labels['at'] !== Spec.Name),
     [],
@@ -136,33 +140,36 @@ t.test('kill -9 while services are created: each that was answered is there', as
     await node.agent.json({ method: 'DELETE', path: `/services/${ID}` })
 })
 
-t.test('a wrong flag and a taken socket end the daemon with a word', async (t) => {
-  const daemon = (...flags: string[]) => node.agent.cli('daemon', ...flags)
-  const bogus = await daemon('--bogus')
-  t.equal(bogus.code, 125)
-  t.match(bogus.stderr, '--bogus')
-  const taken = await daemon(
-    ...['--state-dir', join(node.host.directory, 'other'), '--socket', node.agent.socket],
-    ...['--docker-host', node.engine.url],
-  )
-  t.equal(taken.code, 1)
-  t.match(taken.stderr, node.agent.socket)
-  const same = await daemon(
-    ...[
-      '--state-dir',
-      node.agent.stateDirectory,
-      '--socket',
-      join(node.host.directory, 'other.sock'),
-    ],
-    ...['--docker-host', node.engine.url],
-  )
-  t.equal(same.code, 1, 'two daemons may not share a state folder')
-  t.match(same.stderr, node.agent.stateDirectory)
-  t.match(await node.must('node', 'ls'), 'Leader', 'the first one is unharmed')
-})
+t.test(
+  'the daemon exits with a message if a flag is invalid or its socket is in use',
+  async (t) => {
+    const daemon = (...flags: string[]) => node.agent.cli('daemon', ...flags)
+    const bogus = await daemon('--bogus')
+    t.equal(bogus.code, 125)
+    t.match(bogus.stderr, '--bogus')
+    const taken = await daemon(
+      ...['--state-dir', join(node.host.directory, 'other'), '--socket', node.agent.socket],
+      ...['--docker-host', node.engine.url],
+    )
+    t.equal(taken.code, 1)
+    t.match(taken.stderr, node.agent.socket)
+    const same = await daemon(
+      ...[
+        '--state-dir',
+        node.agent.stateDirectory,
+        '--socket',
+        join(node.host.directory, 'other.sock'),
+      ],
+      ...['--docker-host', node.engine.url],
+    )
+    t.equal(same.code, 1, 'two daemons cannot share a state directory')
+    t.match(same.stderr, node.agent.stateDirectory)
+    t.match(await node.must('node', 'ls'), 'Leader', 'the first daemon is unaffected')
+  },
+)
 
 t.test(
-  'a full or read-only state folder is reported, and nothing acknowledged is lost',
+  'a full or read-only state directory is reported, and no acknowledged change is lost',
   async (t) => {
     await node.must('swarm', 'leave', '--force')
     await node.agent.stop()
@@ -198,9 +205,9 @@ t.test(
       const answer = await create(`full${index}`)
       if (answer.status !== 201) refused = `${answer.status} ${answer.body}`
     }
-    t.match(refused, /^5\d\d .*(disk|space)/i, 'the client is told')
-    t.match(small.log(), /(WARN|ERROR) .*(full|space|ENOSPC)/i, 'and so is the log')
-    t.not(small.pid, undefined, 'the daemon lives')
+    t.match(refused, /^5\d\d .*(disk|space)/i, 'the client gets the error')
+    t.match(small.log(), /(WARN|ERROR) .*(full|space|ENOSPC)/i, 'the error is logged')
+    t.not(small.pid, undefined, 'the daemon keeps running')
     t.match(await full.must('service', 'ls', '--filter', 'name=kept'), ' 1/1 ', 'reads still work')
 
     const idsNow = async (): Promise<ReadonlyMap<string, string>> => {
@@ -215,10 +222,13 @@ t.test(
       return [...answered].filter(([name, id]) => now.get(name) !== id).map(([name]) => name)
     }
     await full.host.run(['rm', ballast])
-    await waitFor({ what: 'answer when space is back', timeoutMs: 30_000 }, async () => {
-      return (await create(`late${answered.size}`)).status === 201
-    })
-    t.same(await lost(), [], 'everything that was answered is there')
+    await waitFor(
+      { what: 'successful write after space is freed', timeoutMs: 30_000 },
+      async () => {
+        return (await create(`late${answered.size}`)).status === 201
+      },
+    )
+    t.same(await lost(), [], 'every acknowledged service exists')
     await full.host.run(fill)
     await small.kill()
     await full.host.run(['rm', ballast])
@@ -229,7 +239,7 @@ t.test(
     await small.kill()
     await remount('ro')
     await t.rejects(small.start(), 'a daemon that may not write does not start')
-    t.match(small.log(), /ERROR .*(EROFS|read-only)/i, 'and says so')
+    t.match(small.log(), /ERROR .*(EROFS|read-only)/i, 'the reason is logged')
     await remount('rw')
     await small.start()
     t.same(await lost(), [])

@@ -42,30 +42,33 @@ function awaitIdle(index: number): Promise<unknown> {
   })
 }
 
-t.test('a removed node that comes back hears so, stops, and may join again', async (t) => {
-  await cluster.agent(4).stop()
-  await cluster.awaitNodes((lines) =>
-    lines.some(({ hostname, status }) => hostname === 'n5' && status === 'Down'),
-  )
-  await cluster.must(0, 'node', 'rm', 'n5')
-  await cluster.agent(4).start()
-  await awaitError(4, /is not a member of this cluster.*agent leave --force/)
-  const remedy = /Swarm: error\n.*Error: .*is not a member of this cluster.*agent leave --force/s
-  t.match(await cluster.must(4, 'info'), remedy)
-  t.match(await mustDocker({ host: cluster.agent(4).url }, 'info'), remedy)
-  await awaitIdle(4)
-  t.match(
-    cluster.agent(0).log() + cluster.agent(1).log() + cluster.agent(2).log(),
-    /peer\.refused .*not a member of this cluster/,
-  )
-  await cluster.must(4, 'leave', '--force')
-  await cluster.must(4, 'join', await cluster.must(1, 'token', 'worker', '-q'))
-  await cluster.awaitNodes((lines) =>
-    lines.some(({ hostname, status }) => hostname === 'n5' && status === 'Ready'),
-  )
-})
+t.test(
+  'a removed node that returns reports its removal, stops its tasks and can join again',
+  async (t) => {
+    await cluster.agent(4).stop()
+    await cluster.awaitNodes((lines) =>
+      lines.some(({ hostname, status }) => hostname === 'n5' && status === 'Down'),
+    )
+    await cluster.must(0, 'node', 'rm', 'n5')
+    await cluster.agent(4).start()
+    await awaitError(4, /is not a member of this cluster.*agent leave --force/)
+    const remedy = /Swarm: error\n.*Error: .*is not a member of this cluster.*agent leave --force/s
+    t.match(await cluster.must(4, 'info'), remedy)
+    t.match(await mustDocker({ host: cluster.agent(4).url }, 'info'), remedy)
+    await awaitIdle(4)
+    t.match(
+      cluster.agent(0).log() + cluster.agent(1).log() + cluster.agent(2).log(),
+      /peer\.refused .*not a member of this cluster/,
+    )
+    await cluster.must(4, 'leave', '--force')
+    await cluster.must(4, 'join', await cluster.must(1, 'token', 'worker', '-q'))
+    await cluster.awaitNodes((lines) =>
+      lines.some(({ hostname, status }) => hostname === 'n5' && status === 'Ready'),
+    )
+  },
+)
 
-t.test('a manager that was demoted while it was away comes back as a worker', async (t) => {
+t.test('a manager that was demoted while offline returns as a worker', async (t) => {
   const leader = await cluster.leader()
   const away = [0, 1, 2].find((index) => index !== leader) ?? 0
   const { name } = cluster.lab.host(away)
@@ -85,29 +88,34 @@ t.test('a manager that was demoted while it was away comes back as a worker', as
     (lines) => lines.some((line) => line.hostname === name && line.manager === 'Reachable'),
     { index: leader },
   )
-  t.pass('and is a manager again')
+  t.pass('the node can be promoted again')
 })
 
-t.test('two nodes with one state folder: the earlier is told', async (t) => {
-  const [one, two] = [cluster.agent(3), cluster.agent(4)]
-  await cluster.must(4, 'leave')
-  await two.stop()
-  await one.stop()
-  rmSync(two.stateDirectory, { recursive: true })
-  cpSync(one.stateDirectory, two.stateDirectory, { recursive: true })
-  await one.start()
-  await waitFor({ what: 'session', timeoutMs: 30_000 }, () => /session\.open/.test(one.log()))
-  await two.start()
-  await awaitError(3, /runs twice.*state folder was copied/)
-  await awaitIdle(3)
-  t.equal((await swarmOf(4)).LocalNodeState, 'active')
-  await cluster.must(3, 'leave', '--force')
-  await cluster.must(3, 'join', await cluster.must(0, 'token', 'worker', '-q'))
-  await cluster.awaitNodes((lines) => lines.filter(({ status }) => status === 'Ready').length === 5)
-  await cluster.awaitRunning('web', 5)
-})
+t.test(
+  'when two nodes run with copies of one state directory, the first reports an error',
+  async (t) => {
+    const [one, two] = [cluster.agent(3), cluster.agent(4)]
+    await cluster.must(4, 'leave')
+    await two.stop()
+    await one.stop()
+    rmSync(two.stateDirectory, { recursive: true })
+    cpSync(one.stateDirectory, two.stateDirectory, { recursive: true })
+    await one.start()
+    await waitFor({ what: 'session', timeoutMs: 30_000 }, () => /session\.open/.test(one.log()))
+    await two.start()
+    await awaitError(3, /runs twice.*state folder was copied/)
+    await awaitIdle(3)
+    t.equal((await swarmOf(4)).LocalNodeState, 'active')
+    await cluster.must(3, 'leave', '--force')
+    await cluster.must(3, 'join', await cluster.must(0, 'token', 'worker', '-q'))
+    await cluster.awaitNodes(
+      (lines) => lines.filter(({ status }) => status === 'Ready').length === 5,
+    )
+    await cluster.awaitRunning('web', 5)
+  },
+)
 
-t.test('while a leader is heard there is nothing to recover', async (t) => {
+t.test('recovery is rejected while the cluster has a leader', async (t) => {
   for (const args of [['recover'], ['init', '--force-new-cluster']]) {
     const ended = await cluster.cli(0, ...args)
     t.equal(ended.code, 1)
@@ -115,33 +123,36 @@ t.test('while a leader is heard there is nothing to recover', async (t) => {
   }
 })
 
-t.test('one manager goes on alone with all services, and the workers follow', async (t) => {
-  await cluster.agent(1).kill()
-  await cluster.agent(2).kill()
-  await waitFor({ what: 'loss of the quorum', timeoutMs: 30_000 }, async () => {
-    return (await swarmOf(0)).Error.includes('does not have a leader')
-  })
-  const dry = await cluster.must(0, 'recover', '--dry-run')
-  t.match(dry, /would go on alone, in epoch 2, with 1 services and [56] nodes/)
-  t.match(dry, /Nothing was changed/)
-  t.match((await swarmOf(0)).Error, /does not have a leader/)
-  const done = await cluster.must(0, 'recover')
-  t.match(done, /goes on alone, in epoch 2/)
-  const lines = await cluster.awaitNodes((all) =>
-    ['n4', 'n5'].every((name) =>
-      all.some(({ hostname, status }) => hostname === name && status === 'Ready'),
-    ),
-  )
-  t.equal(lines.filter(({ manager }) => manager === 'Leader').length, 1)
-  t.equal(lines.filter(({ manager }) => manager !== '').length, 1)
-  await cluster.must(0, 'service', 'scale', '--detach', 'web=6')
-  await cluster.awaitRunning('web', 6)
-  await cluster.agent(0).restart()
-  await cluster.awaitRunning('web', 6)
-  t.equal((await cluster.nodes()).filter(({ manager }) => manager !== '').length, 1)
-})
+t.test(
+  'one manager recovers the cluster with all services, and the workers reconnect',
+  async (t) => {
+    await cluster.agent(1).kill()
+    await cluster.agent(2).kill()
+    await waitFor({ what: 'loss of the quorum', timeoutMs: 30_000 }, async () => {
+      return (await swarmOf(0)).Error.includes('does not have a leader')
+    })
+    const dry = await cluster.must(0, 'recover', '--dry-run')
+    t.match(dry, /would go on alone, in epoch 2, with 1 services and [56] nodes/)
+    t.match(dry, /Nothing was changed/)
+    t.match((await swarmOf(0)).Error, /does not have a leader/)
+    const done = await cluster.must(0, 'recover')
+    t.match(done, /goes on alone, in epoch 2/)
+    const lines = await cluster.awaitNodes((all) =>
+      ['n4', 'n5'].every((name) =>
+        all.some(({ hostname, status }) => hostname === name && status === 'Ready'),
+      ),
+    )
+    t.equal(lines.filter(({ manager }) => manager === 'Leader').length, 1)
+    t.equal(lines.filter(({ manager }) => manager !== '').length, 1)
+    await cluster.must(0, 'service', 'scale', '--detach', 'web=6')
+    await cluster.awaitRunning('web', 6)
+    await cluster.agent(0).restart()
+    await cluster.awaitRunning('web', 6)
+    t.equal((await cluster.nodes()).filter(({ manager }) => manager !== '').length, 1)
+  },
+)
 
-t.test('an old manager is refused until it joins anew', async (t) => {
+t.test('a manager from before the recovery is rejected until it joins again', async (t) => {
   await cluster.agent(1).start()
   await awaitError(1, /recovered without this manager.*agent leave --force/)
   await awaitIdle(1)
@@ -150,10 +161,10 @@ t.test('an old manager is refused until it joins anew', async (t) => {
   await cluster.awaitNodes((lines) =>
     lines.some(({ hostname, manager }) => hostname === 'n2' && manager === 'Reachable'),
   )
-  t.pass('it is a manager of the new epoch')
+  t.pass('the node is a manager in the new epoch')
 })
 
-t.test('told that the others are gone, one goes on though a leader is heard', async (t) => {
+t.test('--yes-the-others-are-gone recovers the cluster even though it has a leader', async (t) => {
   const ended = await cluster.cli(0, 'recover')
   t.match(
     ended.stderr,

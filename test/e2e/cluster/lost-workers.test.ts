@@ -42,7 +42,7 @@ async function elsewhere(places: readonly number[]): Promise<readonly string[]> 
 async function settled(count = 6): Promise<readonly Copy[]> {
   await cluster.awaitRunning('web', count)
   let seen: readonly Copy[] = []
-  await waitFor({ what: `${count} copies, one of each slot`, timeoutMs: 30_000 }, async () => {
+  await waitFor({ what: `${count} containers, one per slot`, timeoutMs: 30_000 }, async () => {
     seen = await cluster.copies('web')
     return seen.length === count && new Set(seen.map(({ slot }) => slot)).size === count
   })
@@ -56,7 +56,7 @@ t.before(async () => {
 })
 
 t.test(
-  'a worker whose agent dies is Down, its tasks go elsewhere, and it comes back',
+  'a worker whose agent dies is marked Down, its tasks are rescheduled, and it can return',
   async (t) => {
     const [place = 3] = workers
     const others = await elsewhere([place])
@@ -70,7 +70,7 @@ t.test(
     })
     t.comment(`Down after ${downMs} ms, replaced after ${Date.now() - killedAtMs} ms`)
     const own = (await cluster.copies('web')).filter((copy) => copy.place === place)
-    t.equal(own.length, 1, 'the copy on the lost node runs on')
+    t.equal(own.length, 1, 'the container on the lost node keeps running')
     await cluster.agent(place).start()
     await awaitStatus(place, 'Ready')
     const now = await settled()
@@ -81,58 +81,64 @@ t.test(
     )
     t.notOk(
       now.some((copy) => copy.place === place),
-      'the older copy was stopped',
+      'the old container was stopped',
     )
   },
 )
 
-t.test('a worker whose machine is shut down ends its containers, then says so', async (t) => {
-  const [place = 3] = workers
-  const host = cluster.lab.host(place)
-  // This simulates what the agent sees of systemd during a shutdown.
-  const systemctl = join(host.directory, 'systemctl')
-  writeFileSync(systemctl, '#!/bin/sh\necho stopping; exit 1\n', { mode: 0o755 })
-  const stage = `mkdir -p /run/systemd/system; mount --bind ${systemctl} "$(command -v systemctl)"`
-  t.equal((await host.run(['sh', '-ec', stage])).code, 0)
-  await cluster.agent(place).stop()
-  t.notOk(
-    (await cluster.copies('web')).some((copy) => copy.place === place),
-    'nothing runs there any more',
-  )
-  const { id, status } = lineOf(await cluster.nodes(), place)
-  t.equal(status, 'Down', 'without a grace')
-  const shown = await cluster.must(0, 'node', 'inspect', id, '--format', '{{.Status.Message}}')
-  t.match(shown, 'machine was shut down')
-  const back = 'umount "$(command -v systemctl)"; rmdir /run/systemd/system'
-  t.equal((await host.run(['sh', '-ec', back])).code, 0)
-  await cluster.agent(place).start()
-  await awaitStatus(place, 'Ready')
-  await settled()
-})
-
-t.test('a worker that loses its power is replaced, and comes back empty', async (t) => {
-  const [, place = 4] = workers
-  const others = await elsewhere([place])
-  const lostAtMs = Date.now()
-  await cluster.lab.host(place).powerOff()
-  await awaitStatus(place, 'Down')
-  t.comment(`Down after ${Date.now() - lostAtMs} ms`)
-  await cluster.awaitRunning('web', 6)
-  t.comment(`replaced after ${Date.now() - lostAtMs} ms`)
-  await cluster.lab.host(place).powerOn()
-  await cluster.engines[place]?.start()
-  await cluster.agent(place).start()
-  await awaitStatus(place, 'Ready')
-  const now = await settled()
-  const kept = new Set(now.map(({ container }) => container))
-  t.ok(
-    others.every((container) => kept.has(container)),
-    'no other task was touched',
-  )
-})
+t.test(
+  'a worker whose machine shuts down stops its containers and then notifies the managers',
+  async (t) => {
+    const [place = 3] = workers
+    const host = cluster.lab.host(place)
+    // This simulates what the agent sees of systemd during a shutdown.
+    const systemctl = join(host.directory, 'systemctl')
+    writeFileSync(systemctl, '#!/bin/sh\necho stopping; exit 1\n', { mode: 0o755 })
+    const stage = `mkdir -p /run/systemd/system; mount --bind ${systemctl} "$(command -v systemctl)"`
+    t.equal((await host.run(['sh', '-ec', stage])).code, 0)
+    await cluster.agent(place).stop()
+    t.notOk(
+      (await cluster.copies('web')).some((copy) => copy.place === place),
+      'no container runs on the node',
+    )
+    const { id, status } = lineOf(await cluster.nodes(), place)
+    t.equal(status, 'Down', 'the node is Down without a grace period')
+    const shown = await cluster.must(0, 'node', 'inspect', id, '--format', '{{.Status.Message}}')
+    t.match(shown, 'machine was shut down')
+    const back = 'umount "$(command -v systemctl)"; rmdir /run/systemd/system'
+    t.equal((await host.run(['sh', '-ec', back])).code, 0)
+    await cluster.agent(place).start()
+    await awaitStatus(place, 'Ready')
+    await settled()
+  },
+)
 
 t.test(
-  'a worker that stands still for 2 s keeps its tasks; for 4 and 20 s too, or is replaced',
+  'the tasks of a worker that loses power are replaced, and the worker returns without them',
+  async (t) => {
+    const [, place = 4] = workers
+    const others = await elsewhere([place])
+    const lostAtMs = Date.now()
+    await cluster.lab.host(place).powerOff()
+    await awaitStatus(place, 'Down')
+    t.comment(`Down after ${Date.now() - lostAtMs} ms`)
+    await cluster.awaitRunning('web', 6)
+    t.comment(`replaced after ${Date.now() - lostAtMs} ms`)
+    await cluster.lab.host(place).powerOn()
+    await cluster.engines[place]?.start()
+    await cluster.agent(place).start()
+    await awaitStatus(place, 'Ready')
+    const now = await settled()
+    const kept = new Set(now.map(({ container }) => container))
+    t.ok(
+      others.every((container) => kept.has(container)),
+      'no other task was touched',
+    )
+  },
+)
+
+t.test(
+  'a worker that freezes for 2 s stays Ready, and longer freezes do not affect other nodes',
   async (t) => {
     const [, , place = 5] = workers
     for (const seconds of [2, 4, 20]) {
@@ -145,7 +151,7 @@ t.test(
         while (Date.now() < until) {
           isDown ||= lineOf(await cluster.nodes(), place).status !== 'Ready'
         }
-        t.notOk(isDown, 'nobody is called down for 2 s')
+        t.notOk(isDown, 'a freeze of 2 s does not mark the node Down')
       }
       await woken
       await cluster.awaitNodes(isAllReady)
@@ -158,23 +164,26 @@ t.test(
   },
 )
 
-t.test('half of the nodes cut off at once are Unknown first, and nothing is moved', async (t) => {
-  const lost = workers.slice(0, 2)
-  // The earlier tests left these nodes without tasks.
-  await cluster.must(0, 'service', 'scale', '--detach', 'web=12')
-  const copiesBefore = await settled(12)
-  t.ok(copiesBefore.some(({ place }) => place === lost[0]))
-  const before = copiesBefore.map(({ container }) => container).sort()
-  for (const place of lost) cluster.lab.host(place).cut()
-  for (const place of lost) await awaitStatus(place, 'Unknown')
-  const tasks = (await cluster.running('web')).length
-  t.equal(tasks, 12, 'no task was given up')
-  for (const place of lost) cluster.lab.host(place).repair()
-  await cluster.awaitNodes(isAllReady)
-  t.same((await settled(12)).map(({ container }) => container).sort(), before)
-})
+t.test(
+  'when half of the nodes disconnect together, they become Unknown first and no task moves',
+  async (t) => {
+    const lost = workers.slice(0, 2)
+    // The earlier tests left these nodes without tasks.
+    await cluster.must(0, 'service', 'scale', '--detach', 'web=12')
+    const copiesBefore = await settled(12)
+    t.ok(copiesBefore.some(({ place }) => place === lost[0]))
+    const before = copiesBefore.map(({ container }) => container).sort()
+    for (const place of lost) cluster.lab.host(place).cut()
+    for (const place of lost) await awaitStatus(place, 'Unknown')
+    const tasks = (await cluster.running('web')).length
+    t.equal(tasks, 12, 'no task was rescheduled')
+    for (const place of lost) cluster.lab.host(place).repair()
+    await cluster.awaitNodes(isAllReady)
+    t.same((await settled(12)).map(({ container }) => container).sort(), before)
+  },
+)
 
-t.test('nodes are shown as they are, wherever they are asked of', async (t) => {
+t.test('every manager shows the current state of the nodes', async (t) => {
   const [place = 3] = workers
   const { name, address } = cluster.lab.host(place)
   await cluster.must(1, 'node', 'update', '--label-add', 'zone=east', name)
@@ -184,7 +193,7 @@ t.test('nodes are shown as they are, wherever they are asked of', async (t) => {
   const own = (await cluster.must(0, 'node', 'ls'))
     .split('\n')
     .filter((line) => /^\w+ \* /.test(line))
-  t.equal(own.length, 1, 'one line is marked as the node that was asked')
+  t.equal(own.length, 1, 'exactly one line is marked as the local node')
   const pretty = await cluster.must(2, 'node', 'inspect', '--pretty', name)
   for (const text of [
     ` - zone=east`,
@@ -211,7 +220,7 @@ t.test('nodes are shown as they are, wherever they are asked of', async (t) => {
   await cluster.must(0, 'node', 'update', '--label-rm', 'zone', name)
 })
 
-t.test('a paused node gets nothing new, a drained one loses what it has', async (t) => {
+t.test('a paused node gets no new tasks, and a drained node loses its tasks', async (t) => {
   const [place = 3, other = 4] = workers
   const on = (list: readonly Copy[], at: number): number =>
     list.filter((copy) => copy.place === at).length
@@ -225,31 +234,34 @@ t.test('a paused node gets nothing new, a drained one loses what it has', async 
   const after = await settled(12)
   t.equal(on(after, place), on(before, place))
   const text = await cluster.must(1, 'node', 'ps', cluster.lab.host(other).name)
-  t.match(text, /Shutdown/, 'node ps of another node says what became of its tasks')
+  t.match(text, /Shutdown/, 'node ps shows the stopped tasks of another node')
   for (const at of [place, other]) {
     await cluster.must(0, 'node', 'update', '--availability', 'active', cluster.lab.host(at).name)
   }
 })
 
-t.test('an engine that is away for long makes its node Down, and is described anew', async (t) => {
-  const [, , place = 5] = workers
-  const engine = cluster.engines[place]
-  const others = await elsewhere([place])
-  await engine?.kill()
-  const lostAtMs = Date.now()
-  await awaitStatus(place, 'Down', 40_000)
-  t.comment(`Down after ${Date.now() - lostAtMs} ms`)
-  const host = cluster.lab.host(place).name
-  t.match(await cluster.must(0, 'node', 'inspect', host), /the container engine does not answer/)
-  await cluster.awaitRunning('web', 12)
-  await engine?.start()
-  await awaitStatus(place, 'Ready')
-  const kept = new Set((await settled(12)).map(({ container }) => container))
-  t.ok(
-    others.every((container) => kept.has(container)),
-    'no other task was touched',
-  )
-})
+t.test(
+  'a node is Down while its engine is unavailable for long, and Ready when the engine returns',
+  async (t) => {
+    const [, , place = 5] = workers
+    const engine = cluster.engines[place]
+    const others = await elsewhere([place])
+    await engine?.kill()
+    const lostAtMs = Date.now()
+    await awaitStatus(place, 'Down', 40_000)
+    t.comment(`Down after ${Date.now() - lostAtMs} ms`)
+    const host = cluster.lab.host(place).name
+    t.match(await cluster.must(0, 'node', 'inspect', host), /the container engine does not answer/)
+    await cluster.awaitRunning('web', 12)
+    await engine?.start()
+    await awaitStatus(place, 'Ready')
+    const kept = new Set((await settled(12)).map(({ container }) => container))
+    t.ok(
+      others.every((container) => kept.has(container)),
+      'no other task was touched',
+    )
+  },
+)
 
 /**
  * Creates configs as fast as possible from 16 clients of one manager. `stop` returns the number
@@ -280,47 +292,50 @@ function writeAll(index: number): { readonly stop: () => Promise<number> } {
   }
 }
 
-t.test('the leader dies under load: nobody is called down, no task is moved', async (t) => {
-  const leader = await cluster.leader()
-  const before = await elsewhere([leader])
-  const index = managers.find((place) => place !== leader) ?? 0
-  const marks = cluster.agents.map((agent) => agent.log().length)
-  const load = writeAll(index)
-  const killedAtMs = Date.now()
-  await cluster.agent(leader).kill()
-  const others = [...managers, ...workers].filter((place) => place !== leader)
-  const isWell = (lines: readonly NodeLine[]): boolean =>
-    others.every((place) => lineOf(lines, place).status === 'Ready')
-  // This is longer than both the normal grace period and the grace period that a new leader grants.
-  const until = Date.now() + 6_000
-  let wrong = 0
-  while (Date.now() < until) {
-    const lines = await cluster.nodes(index).catch(() => undefined)
-    if (lines !== undefined && !isWell(lines)) wrong++
-  }
-  t.equal(wrong, 0)
-  const written = await load.stop()
-  t.ok(written > 0)
-  t.comment(`${written} configs were written meanwhile`)
-  for (const place of workers) {
-    const log = cluster.agent(place).log().slice(marks[place])
-    const times = [...log.matchAll(/^(\S+) .*session\.(lost|open)/gm)]
-    const [lost, open] = times.map(([, at = '']) => Date.parse(at))
-    if (lost === undefined || open === undefined) continue
-    t.comment(
-      `n${place + 1} moved its session: lost ${lost - killedAtMs} ms after the kill, open after ${open - killedAtMs} ms`,
+t.test(
+  'when the leader dies under load, no other node is marked Down and no task moves',
+  async (t) => {
+    const leader = await cluster.leader()
+    const before = await elsewhere([leader])
+    const index = managers.find((place) => place !== leader) ?? 0
+    const marks = cluster.agents.map((agent) => agent.log().length)
+    const load = writeAll(index)
+    const killedAtMs = Date.now()
+    await cluster.agent(leader).kill()
+    const others = [...managers, ...workers].filter((place) => place !== leader)
+    const isWell = (lines: readonly NodeLine[]): boolean =>
+      others.every((place) => lineOf(lines, place).status === 'Ready')
+    // This is longer than both the normal grace period and the grace period that a new leader grants.
+    const until = Date.now() + 6_000
+    let wrong = 0
+    while (Date.now() < until) {
+      const lines = await cluster.nodes(index).catch(() => undefined)
+      if (lines !== undefined && !isWell(lines)) wrong++
+    }
+    t.equal(wrong, 0)
+    const written = await load.stop()
+    t.ok(written > 0)
+    t.comment(`${written} configs were written meanwhile`)
+    for (const place of workers) {
+      const log = cluster.agent(place).log().slice(marks[place])
+      const times = [...log.matchAll(/^(\S+) .*session\.(lost|open)/gm)]
+      const [lost, open] = times.map(([, at = '']) => Date.parse(at))
+      if (lost === undefined || open === undefined) continue
+      t.comment(
+        `n${place + 1} moved its session: lost ${lost - killedAtMs} ms after the kill, open after ${open - killedAtMs} ms`,
+      )
+    }
+    await cluster.agent(leader).start()
+    await cluster.awaitNodes(isAllReady, { index })
+    const now = new Set((await settled(12)).map(({ container }) => container))
+    t.ok(
+      before.every((container) => now.has(container)),
+      'no other task was touched',
     )
-  }
-  await cluster.agent(leader).start()
-  await cluster.awaitNodes(isAllReady, { index })
-  const now = new Set((await settled(12)).map(({ container }) => container))
-  t.ok(
-    before.every((container) => now.has(container)),
-    'no other task was touched',
-  )
-})
+  },
+)
 
-t.test('a worker that leaves in good order is Down at once, and can be removed', async (t) => {
+t.test('a worker that leaves gracefully is Down immediately and can be removed', async (t) => {
   const [place = 3] = workers
   const { name } = cluster.lab.host(place)
   await cluster.must(place, 'leave')

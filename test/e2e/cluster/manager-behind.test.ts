@@ -21,31 +21,34 @@ async function awaitLeader(index: number): Promise<string | undefined> {
  */
 async function commitAt(...places: readonly number[]): Promise<void> {
   for (const index of places) {
-    await waitFor({ what: `a change by way of n${index + 1}`, timeoutMs: 90_000 }, () =>
+    await waitFor({ what: `a write through n${index + 1}`, timeoutMs: 90_000 }, () =>
       cluster.must(index, 'node', 'update', '--label-add', `at=${performance.now()}`, 'n1'),
     )
   }
 }
 
-t.test('it votes with one that has changed its keys while it was away', async (t) => {
-  const changing = cluster.agent(1)
-  await cluster.agent(2).stop()
-  await changing.stop()
-  const place = { disk: realDisk, directory: changing.stateDirectory }
-  const ring = await loadNodeKeys(place)
-  if (ring === undefined) throw new Error('n2 has no keys')
-  await saveNodeKeys(place, { ...ring, madeAtMs: Date.now() - yearMs })
-  await changing.start()
-  await waitFor({ what: 'other keys of n2', timeoutMs: 90_000 }, () =>
-    changing.log().includes('key.rotated'),
-  )
-  await cluster.agent(0).kill()
-  await cluster.agent(2).start()
-  await commitAt(2)
-  t.equal(await awaitLeader(2), 'n2')
-})
+t.test(
+  'a returning manager votes for a manager that rotated its keys in the meantime',
+  async (t) => {
+    const changing = cluster.agent(1)
+    await cluster.agent(2).stop()
+    await changing.stop()
+    const place = { disk: realDisk, directory: changing.stateDirectory }
+    const ring = await loadNodeKeys(place)
+    if (ring === undefined) throw new Error('n2 has no keys')
+    await saveNodeKeys(place, { ...ring, madeAtMs: Date.now() - yearMs })
+    await changing.start()
+    await waitFor({ what: 'key rotation on n2', timeoutMs: 90_000 }, () =>
+      changing.log().includes('key.rotated'),
+    )
+    await cluster.agent(0).kill()
+    await cluster.agent(2).start()
+    await commitAt(2)
+    t.equal(await awaitLeader(2), 'n2')
+  },
+)
 
-t.test('it votes with one that has become a manager while it was away', async (t) => {
+t.test('a returning manager votes for a manager that joined in the meantime', async (t) => {
   await cluster.agent(0).start()
   await commitAt(0)
   await cluster.agent(2).stop()
@@ -55,7 +58,7 @@ t.test('it votes with one that has become a manager while it was away', async (t
     lines.some(({ hostname, manager }) => hostname === 'n4' && manager === 'Reachable'),
   )
   await cluster.must(0, 'node', 'demote', 'n2')
-  await waitFor({ what: 'the end of manager n2', timeoutMs: 90_000 }, () =>
+  await waitFor({ what: 'demotion of n2', timeoutMs: 90_000 }, () =>
     cluster.agent(1).log().includes('manager.closed'),
   )
   await commitAt(0, 3)

@@ -29,12 +29,12 @@ function awaitManager(name: string, status: string, index: number): Promise<unkn
   )
 }
 
-t.test('a worker becomes a manager, a worker again, and a manager again', async (t) => {
+t.test('a worker can be promoted, demoted and promoted again', async (t) => {
   const promoted = await cluster.cli(1, 'node', 'promote', 'n4')
   t.equal(promoted.stdout, 'Node n4 promoted to a manager in the swarm.\n')
   t.match(promoted.stderr, /WARNING: 4 managers survive the loss of 1, as 3 would/)
   await awaitManager('n4', 'Reachable', 0)
-  await waitFor({ what: 'answer of the new manager', timeoutMs: 30_000 }, async () => {
+  await waitFor({ what: 'response from the new manager', timeoutMs: 30_000 }, async () => {
     return (await cluster.cli(3, 'node', 'ls')).code === 0
   })
   t.ok(existsSync(join(cluster.agent(3).stateDirectory, 'raft')))
@@ -43,7 +43,7 @@ t.test('a worker becomes a manager, a worker again, and a manager again', async 
   t.equal(await cluster.must(0, 'node', 'demote', 'n4'), 'Manager n4 demoted in the swarm.')
   await awaitManager('n4', '', 0)
   const state = cluster.agent(3).stateDirectory
-  await waitFor({ what: 'end of the manager', timeoutMs: 30_000 }, () => {
+  await waitFor({ what: 'removal of the manager state', timeoutMs: 30_000 }, () => {
     return !existsSync(join(state, 'raft')) && !existsSync(join(state, 'manager.key'))
   })
   const refused = await cluster.cli(3, 'node', 'ls')
@@ -52,7 +52,7 @@ t.test('a worker becomes a manager, a worker again, and a manager again', async 
 
   await cluster.must(0, 'node', 'promote', 'n4')
   await awaitManager('n4', 'Reachable', 0)
-  await waitFor({ what: 'answer of the new manager', timeoutMs: 30_000 }, async () => {
+  await waitFor({ what: 'response from the new manager', timeoutMs: 30_000 }, async () => {
     return (await cluster.cli(3, 'node', 'ls')).code === 0
   })
   t.match(cluster.agent(3).log(), new RegExp(`manager.opened .*member=${idOf(3)}.2`))
@@ -60,7 +60,7 @@ t.test('a worker becomes a manager, a worker again, and a manager again', async 
   await awaitManager('n4', '', 0)
 })
 
-t.test('a leader that is demoted hands over first', async (t) => {
+t.test('a demoted leader transfers leadership first', async (t) => {
   const leader = await cluster.leader()
   const other = [0, 1, 2].find((index) => index !== leader) ?? 0
   const { name } = cluster.lab.host(leader)
@@ -75,7 +75,7 @@ t.test('a leader that is demoted hands over first', async (t) => {
   })
 })
 
-t.test('what must not be removed is not, in the words of Swarm', async (t) => {
+t.test('unsafe removals are rejected with the same messages as in Swarm', async (t) => {
   const text = async (...args: readonly string[]): Promise<string> => {
     const ended = await cluster.cli(0, ...args)
     t.equal(ended.code, 1, args.join(' '))
@@ -100,7 +100,7 @@ t.test('what must not be removed is not, in the words of Swarm', async (t) => {
   t.equal(await text('node', 'demote', 'nope'), 'Error response from daemon: node nope not found')
 })
 
-t.test('the leader stops in good order: another one leads before it is gone', async (t) => {
+t.test('a leader that stops gracefully transfers leadership before it exits', async (t) => {
   const leader = await cluster.leader()
   const other = [0, 1, 2].find((index) => index !== leader) ?? 0
   const write = (count: number): Promise<unknown> =>
@@ -131,10 +131,14 @@ t.test('the leader stops in good order: another one leads before it is gone', as
   await cluster.must(other, 'config', 'create', 'while-away', '/etc/hostname')
   await cluster.agent(leader).start()
   await awaitManager(cluster.lab.host(leader).name, 'Reachable', other)
-  t.match(await cluster.must(leader, 'config', 'ls'), /while-away/, 'it has caught up')
+  t.match(
+    await cluster.must(leader, 'config', 'ls'),
+    /while-away/,
+    'the restarted manager has caught up',
+  )
 })
 
-t.test('all managers stop and start, and the cluster is back', async (t) => {
+t.test('the cluster recovers after all managers are restarted', async (t) => {
   await Promise.all([0, 1, 2].map((index) => cluster.agent(index).stop()))
   await Promise.all([0, 1, 2].map((index) => cluster.agent(index).start()))
   const lines = await cluster.awaitNodes((all) => all.every(({ status }) => status === 'Ready'))
@@ -180,31 +184,34 @@ async function askApi(name: string, act: Act): Promise<Answer> {
   return /out of sequence/.test(body) ? 'out-of-sequence' : undefined
 }
 
-t.test('answers are true while leaders are cut off and killed, refusals too', async (t) => {
-  const recording = recordClients(askApi, 2)
-  const another = async (leader: number): Promise<number> => {
-    const other = [0, 1, 2].find((index) => index !== leader) ?? 0
-    return waitFor({ what: 'another leader', timeoutMs: 30_000 }, async () => {
-      const next = await cluster.leader(other).catch(() => leader)
-      return next === leader ? undefined : next
-    })
-  }
-  const first = await cluster.leader()
-  cluster.lab.host(first).cut()
-  const second = await another(first)
-  cluster.lab.host(first).repair()
-  await cluster.agent(second).kill()
-  await another(second)
-  await cluster.agent(second).start()
-  const all = await recording.stop()
-  const refused = all.filter(({ outcome }) => outcome === 'already-exists').length
-  t.comment(`${all.length} operations, ${refused} names were taken`)
-  t.ok(refused > 0)
-  t.equal(findObjectAnomaly(all), undefined)
-  await cluster.awaitNodes((lines) => lines.every(({ status }) => status === 'Ready'))
-})
+t.test(
+  'responses, including errors, stay consistent while leaders are disconnected and killed',
+  async (t) => {
+    const recording = recordClients(askApi, 2)
+    const another = async (leader: number): Promise<number> => {
+      const other = [0, 1, 2].find((index) => index !== leader) ?? 0
+      return waitFor({ what: 'another leader', timeoutMs: 30_000 }, async () => {
+        const next = await cluster.leader(other).catch(() => leader)
+        return next === leader ? undefined : next
+      })
+    }
+    const first = await cluster.leader()
+    cluster.lab.host(first).cut()
+    const second = await another(first)
+    cluster.lab.host(first).repair()
+    await cluster.agent(second).kill()
+    await another(second)
+    await cluster.agent(second).start()
+    const all = await recording.stop()
+    const refused = all.filter(({ outcome }) => outcome === 'already-exists').length
+    t.comment(`${all.length} operations, ${refused} name conflicts`)
+    t.ok(refused > 0)
+    t.equal(findObjectAnomaly(all), undefined)
+    await cluster.awaitNodes((lines) => lines.every(({ status }) => status === 'Ready'))
+  },
+)
 
-t.test('a manager comes back with another address, and all learn it', async (t) => {
+t.test('all nodes learn the new address of a manager that has moved', async (t) => {
   const leader = await cluster.leader()
   const moved = [0, 1, 2].find((index) => index !== leader) ?? 0
   const host = cluster.lab.host(moved)
@@ -230,7 +237,7 @@ t.test('a manager comes back with another address, and all learn it', async (t) 
     return info.Swarm.RemoteManagers.map(({ Addr }) => Addr)
   }
   for (const index of [leader, 3]) {
-    await waitFor({ what: 'news of the address', timeoutMs: 30_000 }, async () => {
+    await waitFor({ what: 'propagation of the new address', timeoutMs: 30_000 }, async () => {
       return (await managers(index)).includes(at)
     })
   }
@@ -238,7 +245,7 @@ t.test('a manager comes back with another address, and all learn it', async (t) 
   const rest = [0, 1, 2].filter((index) => index !== leader && index !== moved)
   await cluster.agent(rest[0] ?? 0).stop()
   await cluster.must(leader, 'config', 'create', 'by-two', '/etc/hostname')
-  t.pass('the two are a quorum over the new address')
+  t.pass('two managers form a quorum using the new address')
   await cluster.agent(rest[0] ?? 0).start()
   await agent.stop()
   await change(address, host.address)
@@ -248,7 +255,7 @@ t.test('a manager comes back with another address, and all learn it', async (t) 
   })
 })
 
-t.test('a manager that leaves by force counts no more', async (t) => {
+t.test('a manager that leaves by force no longer counts toward quorum', async (t) => {
   const leader = await cluster.leader()
   const { name } = cluster.lab.host(leader)
   const other = [0, 1, 2].find((index) => index !== leader) ?? 0

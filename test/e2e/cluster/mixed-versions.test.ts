@@ -52,54 +52,57 @@ function lost(then: unknown, now: unknown, path = ''): readonly string[] {
     .flatMap(([name, value]) => lost(value, found.get(name), `${path}/${name}`))
 }
 
-await t.test('a state folder of the release opens whole, and is written to', async (t) => {
-  const lab = await openLab({ hosts: 1 })
-  t.teardown(() => lab.close())
-  const host = lab.host(0)
-  const fixture = join(import.meta.dirname, `../fixtures/state-${releasedCommit}.tar.gz`)
-  const words = ['--extract', '--xattrs', '--xattrs-include=*', '--file', fixture]
-  const unpacked = await run('tar', [...words, '--directory', host.directory], {
-    timeoutMs: 30_000,
-  })
-  t.equal(unpacked.code, 0, unpacked.stderr)
-  const layers = join(host.directory, 'state/runtime/images/layers')
-  for (const name of readdirSync(layers)) {
-    copyFileSync('/bin/busybox', join(layers, name, 'fs/bin/busybox'))
-  }
-  const agent = new Agent(host, {})
-  await agent.start()
-  t.match(await agent.cli('service', 'ls'), { code: 1, stderr: /needs to be unlocked/ })
-  const UnlockKey = readFileSync(join(host.directory, 'unlock-key'), 'utf8')
-  await agent.json({ method: 'POST', path: '/swarm/unlock', body: { UnlockKey } })
-  const parse = (text: string): unknown => JSON.parse(text.replaceAll(/\/tmp\/skep-in[^/]+/g, ''))
-  const now = parse(JSON.stringify(await recordApi(agent)))
-  const then = parse(readFileSync(join(host.directory, 'answers.json'), 'utf8'))
-  t.same(lost(then, now), [])
+await t.test(
+  'a state directory of the released version opens completely and accepts writes',
+  async (t) => {
+    const lab = await openLab({ hosts: 1 })
+    t.teardown(() => lab.close())
+    const host = lab.host(0)
+    const fixture = join(import.meta.dirname, `../fixtures/state-${releasedCommit}.tar.gz`)
+    const words = ['--extract', '--xattrs', '--xattrs-include=*', '--file', fixture]
+    const unpacked = await run('tar', [...words, '--directory', host.directory], {
+      timeoutMs: 30_000,
+    })
+    t.equal(unpacked.code, 0, unpacked.stderr)
+    const layers = join(host.directory, 'state/runtime/images/layers')
+    for (const name of readdirSync(layers)) {
+      copyFileSync('/bin/busybox', join(layers, name, 'fs/bin/busybox'))
+    }
+    const agent = new Agent(host, {})
+    await agent.start()
+    t.match(await agent.cli('service', 'ls'), { code: 1, stderr: /needs to be unlocked/ })
+    const UnlockKey = readFileSync(join(host.directory, 'unlock-key'), 'utf8')
+    await agent.json({ method: 'POST', path: '/swarm/unlock', body: { UnlockKey } })
+    const parse = (text: string): unknown => JSON.parse(text.replaceAll(/\/tmp\/skep-in[^/]+/g, ''))
+    const now = parse(JSON.stringify(await recordApi(agent)))
+    const then = parse(readFileSync(join(host.directory, 'answers.json'), 'utf8'))
+    t.same(lost(then, now), [])
 
-  await agent.mustCli('node', 'update', '--availability', 'active', 'n1')
-  const inside = (container: string, script: string): Promise<string> =>
-    mustDocker({ host: agent.url }, 'exec', container, 'sh', '-c', script)
-  const made = await inside('old-runs', 'cat /made /data/file; ls /etc/group 2>&1; hostname -i')
-  t.match(
-    made,
-    /^from the old agent\nfrom the old agent\nls: \/etc\/group: No such file.*\n10\.66\./,
-  )
-  await mustDocker({ host: agent.url }, 'start', 'old-attached')
-  t.match(await inside('old-attached', 'ip addr'), '10.55.0.')
-  const page = await waitFor({ what: 'page of old-web', timeoutMs: 60_000 }, () =>
-    host.fetch('http://127.0.0.1:8080/'),
-  )
-  t.match(page, 'ddd-web version 1.0')
-  await agent.mustCli('service', 'scale', '--detach', 'old-web=1')
-  t.equal(
-    await agent.mustCli('exec', 'old-web.1', 'cat', '/run/honey', '/old-config'),
-    'honey\nhoney',
-  )
-  await agent.mustCli('secret', 'rm', 'old-secret').then(
-    () => t.fail('it is in use'),
-    (error: unknown) => t.match(String(error), /is in use by the following service: old-web/),
-  )
-})
+    await agent.mustCli('node', 'update', '--availability', 'active', 'n1')
+    const inside = (container: string, script: string): Promise<string> =>
+      mustDocker({ host: agent.url }, 'exec', container, 'sh', '-c', script)
+    const made = await inside('old-runs', 'cat /made /data/file; ls /etc/group 2>&1; hostname -i')
+    t.match(
+      made,
+      /^from the old agent\nfrom the old agent\nls: \/etc\/group: No such file.*\n10\.66\./,
+    )
+    await mustDocker({ host: agent.url }, 'start', 'old-attached')
+    t.match(await inside('old-attached', 'ip addr'), '10.55.0.')
+    const page = await waitFor({ what: 'page of old-web', timeoutMs: 60_000 }, () =>
+      host.fetch('http://127.0.0.1:8080/'),
+    )
+    t.match(page, 'ddd-web version 1.0')
+    await agent.mustCli('service', 'scale', '--detach', 'old-web=1')
+    t.equal(
+      await agent.mustCli('exec', 'old-web.1', 'cat', '/run/honey', '/old-config'),
+      'honey\nhoney',
+    )
+    await agent.mustCli('secret', 'rm', 'old-secret').then(
+      () => t.fail('a secret that is in use was removed'),
+      (error: unknown) => t.match(String(error), /is in use by the following service: old-web/),
+    )
+  },
+)
 
 const lack = await releasedLack()
 const skip = lack ?? false
@@ -126,7 +129,7 @@ async function work(t: Test, name: string, port: number): Promise<void> {
   const awaitPages = async (version: string): Promise<void> => {
     const awaitPage = async (host: Host): Promise<unknown> =>
       waitFor(
-        { what: `version ${version} by ${host.name}`, timeoutMs: 60_000, everyMs: 300 },
+        { what: `version ${version} through ${host.name}`, timeoutMs: 60_000, everyMs: 300 },
         async () =>
           (await host.fetch(`http://${host.address}:${port}/`)).includes(`version ${version}`),
       )
@@ -142,7 +145,7 @@ async function work(t: Test, name: string, port: number): Promise<void> {
     }),
   )
   const logs = await ask('service', 'logs', '--raw', name)
-  t.equal(logs.split('listening on').length, 5, 'logs of all four')
+  t.equal(logs.split('listening on').length, 5, 'the logs include all four tasks')
   await ask('service', 'update', '--detach', '--image', web2, name)
   await cluster.awaitRunning(name, 4, {
     isSo: (tasks) => tasks.every(({ Spec }) => Spec.ContainerSpec.Image === web2),
@@ -167,32 +170,48 @@ async function useVolumes(t: Test, name: string): Promise<void> {
   const path = `/containers/json?all=true&filters=${encodeURIComponent(JSON.stringify({ name: [`${name}-db`] }))}`
   for (const agent of cluster.agents) {
     await waitFor(
-      { what: `the end of ${name}-db`, timeoutMs: 60_000 },
+      { what: `removal of ${name}-db`, timeoutMs: 60_000 },
       async () => JSON.stringify(await agent.json({ path })) === '[]',
     )
   }
 }
 
-await t.test('newer managers and workers under a released leader', { skip }, async (t) => {
-  cluster = await openMixedCluster()
-  const releases = ['released', 'present', 'present', 'released'] as const
-  await Promise.all(releases.map((release, place) => cluster.put(place, release)))
-  await cluster.must(0, 'swarm', 'init', '--snapshot-interval', '100')
-  await cluster.must(0, 'service', 'create', '--detach', '--name', 'idle', '--replicas', '0', shell)
-  // Write enough log entries that a joining manager needs a snapshot.
-  const path = '/skep/services/idle/rebalance'
-  for (let rounds = 0; rounds < 24; rounds++) {
-    const asked = Array.from({ length: 50 }, () => cluster.agent(0).json({ method: 'POST', path }))
-    await Promise.all(asked)
-  }
-  const token = await cluster.must(0, 'token', 'manager', '-q')
-  for (const place of [1, 2]) {
-    await cluster.must(place, 'join', token)
-    t.match(cluster.agent(place).log(), 'snapshot.read', 'it was sent a snapshot')
-  }
-  await cluster.must(3, 'join', await cluster.must(1, 'token', 'worker', '-q'))
-  await work(t, 'first', 8081)
-})
+await t.test(
+  'newer managers and workers work with a leader of the released version',
+  { skip },
+  async (t) => {
+    cluster = await openMixedCluster()
+    const releases = ['released', 'present', 'present', 'released'] as const
+    await Promise.all(releases.map((release, place) => cluster.put(place, release)))
+    await cluster.must(0, 'swarm', 'init', '--snapshot-interval', '100')
+    await cluster.must(
+      0,
+      'service',
+      'create',
+      '--detach',
+      '--name',
+      'idle',
+      '--replicas',
+      '0',
+      shell,
+    )
+    // Write enough log entries that a joining manager needs a snapshot.
+    const path = '/skep/services/idle/rebalance'
+    for (let rounds = 0; rounds < 24; rounds++) {
+      const asked = Array.from({ length: 50 }, () =>
+        cluster.agent(0).json({ method: 'POST', path }),
+      )
+      await Promise.all(asked)
+    }
+    const token = await cluster.must(0, 'token', 'manager', '-q')
+    for (const place of [1, 2]) {
+      await cluster.must(place, 'join', token)
+      t.match(cluster.agent(place).log(), 'snapshot.read', 'the manager received a snapshot')
+    }
+    await cluster.must(3, 'join', await cluster.must(1, 'token', 'worker', '-q'))
+    await work(t, 'first', 8081)
+  },
+)
 
 /**
  * A program that sends datagrams from 20 clients in sequence and prints the replies. Most clients
@@ -210,7 +229,7 @@ for (let count = 0; count < 20; count++) {
 }
 `
 
-await t.test('datagrams cross between released and newer nodes', { skip }, async (t) => {
+await t.test('datagrams pass between released and newer nodes', { skip }, async (t) => {
   const lent = {
     '/usr': '/usr',
     '/lib': '/lib',
@@ -229,27 +248,38 @@ await t.test('datagrams cross between released and newer nodes', { skip }, async
     await cluster.awaitRunning(`who-${node}`, 1)
     for (const { address, name } of [cluster.lab.host(0), cluster.lab.host(2)]) {
       const ask = [process.execPath, '--input-type=module', '-e', askProgram, address, port]
-      const answers = await waitFor({ what: `${node} by ${name}`, timeoutMs: 60_000 }, async () => {
-        const { code, stdout } = await cluster.lab.runOnSwitch(ask)
-        return code === 0 && stdout
-      })
-      t.equal(answers, '10.99.0.1\n'.repeat(20), `${node} by ${name} sees the client`)
+      const answers = await waitFor(
+        { what: `${node} through ${name}`, timeoutMs: 60_000 },
+        async () => {
+          const { code, stdout } = await cluster.lab.runOnSwitch(ask)
+          return code === 0 && stdout
+        },
+      )
+      t.equal(
+        answers,
+        '10.99.0.1\n'.repeat(20),
+        `${node} sees the client's address through ${name}`,
+      )
     }
     await cluster.must(0, 'service', 'rm', `who-${node}`)
   }
   await Promise.all(Object.entries(tasks).map(serve))
 })
 
-await t.test('released managers and workers under a newer leader', { skip }, async (t) => {
-  await cluster.must(1, 'node', 'demote', 'n1')
-  await cluster.awaitManager('n1', undefined, 1)
-  await cluster.must(1, 'node', 'promote', 'n1')
-  await cluster.awaitManager('n1', 'reachable', 0)
-  t.match(cluster.agent(0).log(), 'snapshot.read', 'it was sent a snapshot')
-  await work(t, 'second', 8082)
-})
+await t.test(
+  'managers and workers of the released version work with a newer leader',
+  { skip },
+  async (t) => {
+    await cluster.must(1, 'node', 'demote', 'n1')
+    await cluster.awaitManager('n1', undefined, 1)
+    await cluster.must(1, 'node', 'promote', 'n1')
+    await cluster.awaitManager('n1', 'reachable', 0)
+    t.match(cluster.agent(0).log(), 'snapshot.read', 'the manager received a snapshot')
+    await work(t, 'second', 8082)
+  },
+)
 
-await t.test('upgraded one after the other, and back again', { skip }, async (t) => {
+await t.test('nodes can be upgraded and downgraded one at a time', { skip }, async (t) => {
   // This covers nodes with and without Docker, and both managers and a worker.
   for (const place of [3, 0]) await cluster.replace(t, place, 'present')
   for (const place of [3, 1, 0]) await cluster.replace(t, place, 'released')
@@ -290,67 +320,79 @@ function awaitFault(name: string): Promise<void> {
   })
 }
 
-await t.test('what a released manager would lose is not stored', { skip }, async (t) => {
-  for (const place of [1, 2]) await cluster.replace(t, place, 'later')
-  const { body } = await storeParcel(1)
-  // The message depends on which manager is currently the leader.
-  t.match(
-    body,
-    /upgrade the agent of n1 \(0\.0\.0-source\)|leading manager does not know .* upgrade/,
-  )
-  const schedule = ['--label', 'skep.schedule=TZ=Europe/Berlin 0 3 * * *', '--mode', 'global-job']
-  t.match(await cluster.cli(1, 'service', 'create', '--detach', ...schedule, shell), {
-    code: 1,
-    // A leader of the released version returns a different message.
-    stderr: /upgrade the agent of n1 \(0\.0\.0-source\)|write an offset from UTC/,
-  })
-  t.same([0, 1, 2].map(versionOf), ['1', '1', '1'])
-})
+await t.test(
+  'data that a manager of the released version would lose is not stored',
+  { skip },
+  async (t) => {
+    for (const place of [1, 2]) await cluster.replace(t, place, 'later')
+    const { body } = await storeParcel(1)
+    // The message depends on which manager is currently the leader.
+    t.match(
+      body,
+      /upgrade the agent of n1 \(0\.0\.0-source\)|leading manager does not know .* upgrade/,
+    )
+    const schedule = ['--label', 'skep.schedule=TZ=Europe/Berlin 0 3 * * *', '--mode', 'global-job']
+    t.match(await cluster.cli(1, 'service', 'create', '--detach', ...schedule, shell), {
+      code: 1,
+      // A leader of the released version returns a different message.
+      stderr: /upgrade the agent of n1 \(0\.0\.0-source\)|write an offset from UTC/,
+    })
+    t.same([0, 1, 2].map(versionOf), ['1', '1', '1'])
+  },
+)
 
-await t.test('who is put back meanwhile is no manager, and loses nothing', { skip }, async (t) => {
-  await cluster.replace(t, 0, 'later')
-  await cluster.agent(0).stop()
-  t.match(await storeParcel(1), { status: 200 })
-  t.same([0, 1, 2].map(versionOf), ['1', '4', '4'])
-  await cluster.put(0, 'released')
-  await awaitFault('n1')
-  await cluster.awaitManager('n1', 'unreachable', 1)
-  await cluster.awaitRunning('first', 4, { index: 1 })
-  await cluster.replace(t, 0, 'later')
-  t.same(await parcels(0), ['a'])
-  await awaitVersion(0, '4')
-})
+await t.test(
+  'a manager that is downgraded after new data was stored stops managing and loses nothing',
+  { skip },
+  async (t) => {
+    await cluster.replace(t, 0, 'later')
+    await cluster.agent(0).stop()
+    t.match(await storeParcel(1), { status: 200 })
+    t.same([0, 1, 2].map(versionOf), ['1', '4', '4'])
+    await cluster.put(0, 'released')
+    await awaitFault('n1')
+    await cluster.awaitManager('n1', 'unreachable', 1)
+    await cluster.awaitRunning('first', 4, { index: 1 })
+    await cluster.replace(t, 0, 'later')
+    t.same(await parcels(0), ['a'])
+    await awaitVersion(0, '4')
+  },
+)
 
-await t.test('such a cluster has no released managers, and they hear why', { skip }, async (t) => {
-  await cluster.agent(0).stop()
-  const { stateDirectory, socket } = cluster.agent(0)
-  const flags = ['--state-dir', stateDirectory, '--socket', socket]
-  t.match(await cluster.lab.host(0).run([...cluster.commands.released, 'daemon', ...flags]), {
-    code: 1,
-    stderr: /has version 4, this agent knows versions up to 1: start the newer agent again, or/,
-  })
-  t.match(await cluster.cli(1, 'node', 'promote', 'n4'), {
-    code: 1,
-    stderr: /the agent of n4 \(0\.0\.0-source\) does not know .* upgrade it first/,
-  })
-  await cluster.awaitRunning('first', 3, { index: 1 })
-  await cluster.must(3, 'leave')
-  await cluster.must(1, 'node', 'rm', 'n4')
-  const token = await cluster.must(1, 'token', 'manager', '-q')
-  t.match(await cluster.cli(3, 'join', token), {
-    code: 1,
-    stderr: /this agent does not know all that the managers keep .* upgrade it first/,
-  })
-  await cluster.put(3, 'later')
-  await cluster.must(3, 'join', token)
-  t.same(await parcels(3), ['a'])
-  await awaitVersion(3, '4')
-  await cluster.must(1, 'node', 'demote', 'n4')
-  await awaitVersion(3, '1')
-  // The node is promoted while it is offline, and then starts with the released agent.
-  await cluster.agent(3).stop()
-  await cluster.must(1, 'node', 'promote', 'n4')
-  await cluster.put(3, 'released')
-  await awaitFault('n4')
-  t.match(await cluster.cli(3, 'node', 'ls'), { code: 1, stderr: /Manager is being prepared/ })
-})
+await t.test(
+  'a cluster with newer data rejects managers of the released version and explains why',
+  { skip },
+  async (t) => {
+    await cluster.agent(0).stop()
+    const { stateDirectory, socket } = cluster.agent(0)
+    const flags = ['--state-dir', stateDirectory, '--socket', socket]
+    t.match(await cluster.lab.host(0).run([...cluster.commands.released, 'daemon', ...flags]), {
+      code: 1,
+      stderr: /has version 4, this agent knows versions up to 1: start the newer agent again, or/,
+    })
+    t.match(await cluster.cli(1, 'node', 'promote', 'n4'), {
+      code: 1,
+      stderr: /the agent of n4 \(0\.0\.0-source\) does not know .* upgrade it first/,
+    })
+    await cluster.awaitRunning('first', 3, { index: 1 })
+    await cluster.must(3, 'leave')
+    await cluster.must(1, 'node', 'rm', 'n4')
+    const token = await cluster.must(1, 'token', 'manager', '-q')
+    t.match(await cluster.cli(3, 'join', token), {
+      code: 1,
+      stderr: /this agent does not know all that the managers keep .* upgrade it first/,
+    })
+    await cluster.put(3, 'later')
+    await cluster.must(3, 'join', token)
+    t.same(await parcels(3), ['a'])
+    await awaitVersion(3, '4')
+    await cluster.must(1, 'node', 'demote', 'n4')
+    await awaitVersion(3, '1')
+    // The node is promoted while it is offline, and then starts with the released agent.
+    await cluster.agent(3).stop()
+    await cluster.must(1, 'node', 'promote', 'n4')
+    await cluster.put(3, 'released')
+    await awaitFault('n4')
+    t.match(await cluster.cli(3, 'node', 'ls'), { code: 1, stderr: /Manager is being prepared/ })
+  },
+)

@@ -91,7 +91,7 @@ async function awaitMade(count: number): Promise<void> {
   })
 }
 
-t.test('a Swarm with two stacks, one of them with a database', async (t) => {
+t.test('a real Swarm runs two stacks, one of them with a database', async (t) => {
   const { address = '' } = lab.hosts[0] ?? {}
   await swarm(0, 'swarm', 'init', '--advertise-addr', address)
   const token = await swarm(0, 'swarm', 'join-token', '--quiet', 'manager')
@@ -109,7 +109,7 @@ t.test('a Swarm with two stacks, one of them with a database', async (t) => {
   t.equal(await rows(), 'horse\nhello')
 })
 
-t.test('init names who has the port, and the flag that helps', async (t) => {
+t.test('init names the process that uses its port and suggests --listen-addr', async (t) => {
   for (const [place, host] of lab.hosts.entries()) {
     const engine = engines[place]
     if (engine !== undefined) agents.push(await startAgent(host, { engine }))
@@ -128,40 +128,47 @@ t.test('init names who has the port, and the flag that helps', async (t) => {
   })
 })
 
-t.test('each stack is deployed beside the old one, which then makes room', async (t) => {
-  const secret = await swarm(
-    1,
-    'exec',
-    await containerOf('shop_db', 1),
-    'cat',
-    '/run/secrets/password',
-  )
-  const data = await swarm(0, 'config', 'inspect', '--format', '{{json .Spec.Data}}', 'motd')
-  const config = Buffer.from(JSON.parse(data), 'base64').toString()
-  const own = { host: first().url }
-  await mustDocker({ ...own, input: `${secret}\n` }, 'secret', 'create', 'password', '-')
-  await mustDocker({ ...own, input: config }, 'config', 'create', 'motd', '-')
-  const deploy = (stack: 'shop' | 'site'): Promise<string> =>
-    first().mustCli('stack', 'deploy', '--resolve-image=never', '-c', files[stack], stack)
-  await deploy('shop')
-  await deploy('site')
-  await awaitMade(4)
-  await first().mustCli('stack', 'rm', 'site')
-  await awaitMade(1)
-  await deploy('site')
-  await awaitMade(4)
-  t.equal(await rows(), 'horse\nhello', 'two databases never have one volume')
-  t.match(await lab.host(0).fetch('http://127.0.0.1:8080/'), 'version 1.0')
+t.test(
+  'each stack is deployed next to the old stack and starts when the old stack is removed',
+  async (t) => {
+    const secret = await swarm(
+      1,
+      'exec',
+      await containerOf('shop_db', 1),
+      'cat',
+      '/run/secrets/password',
+    )
+    const data = await swarm(0, 'config', 'inspect', '--format', '{{json .Spec.Data}}', 'motd')
+    const config = Buffer.from(JSON.parse(data), 'base64').toString()
+    const own = { host: first().url }
+    await mustDocker({ ...own, input: `${secret}\n` }, 'secret', 'create', 'password', '-')
+    await mustDocker({ ...own, input: config }, 'config', 'create', 'motd', '-')
+    const deploy = (stack: 'shop' | 'site'): Promise<string> =>
+      first().mustCli('stack', 'deploy', '--resolve-image=never', '-c', files[stack], stack)
+    await deploy('shop')
+    await deploy('site')
+    await awaitMade(4)
+    await first().mustCli('stack', 'rm', 'site')
+    await awaitMade(1)
+    await deploy('site')
+    await awaitMade(4)
+    t.equal(await rows(), 'horse\nhello', 'two databases never use the volume at the same time')
+    t.match(await lab.host(0).fetch('http://127.0.0.1:8080/'), 'version 1.0')
 
-  for (const stack of Object.keys(files)) await swarm(0, 'stack', 'rm', stack)
-  await waitFor({ what: 'stacks on Skep', timeoutMs: 60_000 }, async () => {
-    const states = [...(await stateOf('shop')), ...(await stateOf('site'))]
-    return states.length === 4 && states.every((state) => state === 'Running')
-  })
-  t.equal(await rows(), 'horse\nhello\nhorse\nhello', 'the volume, the secret and the config')
-})
+    for (const stack of Object.keys(files)) await swarm(0, 'stack', 'rm', stack)
+    await waitFor({ what: 'stacks on Skep', timeoutMs: 60_000 }, async () => {
+      const states = [...(await stateOf('shop')), ...(await stateOf('site'))]
+      return states.length === 4 && states.every((state) => state === 'Running')
+    })
+    t.equal(
+      await rows(),
+      'horse\nhello\nhorse\nhello',
+      'the volume, the secret and the config were migrated',
+    )
+  },
+)
 
-t.test('the machines leave the Swarm, and nothing of it is in the way', async (t) => {
+t.test('Skep keeps working after the machines leave the Swarm', async (t) => {
   for (const place of [2, 1, 0]) await swarm(place, 'swarm', 'leave', '--force')
   t.same([...(await stateOf('shop')), ...(await stateOf('site'))], Array(4).fill('Running'))
   const client = { host: first().url }

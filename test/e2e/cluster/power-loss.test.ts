@@ -53,7 +53,7 @@ const byId = (tasks: readonly TaskJson[]): ReadonlyMap<string, TaskJson> =>
 
 let daemon: Daemon | undefined
 
-t.test('the power goes and comes back: so do the services, each slot once', async (t) => {
+t.test('after a power cut, services return with one container per slot', async (t) => {
   const command = await unitCommand()
   await node.create('web', '--replicas', '5', '-p', '8080:8080', web1)
   await node.create('quiet', '--replicas', '2', shell)
@@ -64,12 +64,12 @@ t.test('the power goes and comes back: so do the services, each slot once', asyn
   const before = await node.tasks('web')
   await node.create('late', '--replicas', '3', shell)
   await node.host.powerOff()
-  t.equal(node.agent.pid, undefined, 'nothing runs any more')
+  t.equal(node.agent.pid, undefined, 'the agent is not running')
 
   await node.host.powerOn()
-  t.equal((await node.host.run(['ls', '/run/docker'])).stdout, '', 'and /run is empty')
+  t.equal((await node.host.run(['ls', '/run/docker'])).stdout, '', '/run is empty')
   daemon = await startByUnit(command) // The agent starts before its engine, as can happen at boot.
-  t.match(await node.must('service', 'ls'), 'late', 'what was answered last is there')
+  t.match(await node.must('service', 'ls'), 'late', 'the last acknowledged service exists')
   await node.engine.start()
   // Tasks keep their last known state until the engine reports on their containers.
   const wanted = [...slotsOf('late', 3), ...slotsOf('quiet', 2), ...slotsOf('web', 5)].join(' ')
@@ -80,18 +80,18 @@ t.test('the power goes and comes back: so do the services, each slot once', asyn
   const after = byId(await node.awaitRunning('web', { count: 5 }))
   await node.awaitRunning('quiet', { count: 2 })
   await node.awaitRunning('late', { count: 3 })
-  t.equal((await runningSlots()).join(' '), wanted, 'a container for each slot, none for two')
+  t.equal((await runningSlots()).join(' '), wanted, 'each slot has exactly one container')
   const known = byId(await node.tasks('web'))
   for (const { ID } of before) {
     const task = known.get(ID)
     t.notOk(after.has(ID), 'a dead task is replaced, not revived')
-    t.equal(task?.Status.State, 'failed', `and ${ID} is told as failed`)
+    t.equal(task?.Status.State, 'failed', `${ID} is reported as failed`)
   }
-  t.equal((await node.tasks('once')).length, 1, 'what was done is not done again')
+  t.equal((await node.tasks('once')).length, 1, 'a completed task does not run again')
   await waitFor({ what: 'page', timeoutMs: 10_000 }, () => node.client.fetch(url))
 })
 
-t.test('kill -9 in the middle of a scale: it completes, and nothing starts twice', async (t) => {
+t.test('scaling completes after kill -9, and no container starts twice', async (t) => {
   const command = await unitCommand()
   const sinceSeconds = Math.floor(Date.now() / 1000) + 1
   await waitFor(
@@ -104,7 +104,7 @@ t.test('kill -9 in the middle of a scale: it completes, and nothing starts twice
     return (await runningCount()) >= runningBefore + 2
   })
   await daemon?.kill()
-  t.ok((await runningCount()) < runningBefore + 10, 'in the middle of it')
+  t.ok((await runningCount()) < runningBefore + 10, 'the agent was killed before scaling finished')
   daemon = await startByUnit(command)
   await node.awaitRunning('web', { count: 15, timeoutMs: 60_000 })
   const until = Math.floor(Date.now() / 1000) + 1
@@ -116,16 +116,16 @@ t.test('kill -9 in the middle of a scale: it completes, and nothing starts twice
   t.equal(new Set(names).size, names.length, 'no container was started twice')
   t.equal(names.length, 10, 'ten were started for ten more replicas')
   const web = (await runningSlots()).filter((slot) => slot.startsWith('web.'))
-  t.same(web, slotsOf('web', 15), 'no slot has two')
+  t.same(web, slotsOf('web', 15), 'no slot has two containers')
 })
 
-t.test('uninstall takes off what the agent has put there, and nothing else', async (t) => {
+t.test('uninstall removes only what the agent created', async (t) => {
   await node.engineMust('run', '--detach', '--name', 'mine', shell)
   const where = ['--state-dir', node.agent.stateDirectory, '--socket', node.agent.socket]
   const said = await node.agent.mustCli('uninstall', '--force', ...where)
   t.match(said, `Removed ${node.agent.stateDirectory} and ${node.agent.socket}.`)
   t.equal(await node.engineMust('ps', '--all', '--format', '{{.Names}}'), 'mine')
-  t.notOk(existsSync(node.agent.stateDirectory), 'its state is gone')
-  await waitFor({ what: 'end of its process', timeoutMs: 10_000 }, () => daemon?.isRunning !== true)
+  t.notOk(existsSync(node.agent.stateDirectory), 'the state directory is removed')
+  await waitFor({ what: 'exit of the agent', timeoutMs: 10_000 }, () => daemon?.isRunning !== true)
   t.match(await node.agent.mustCli('uninstall', '--force', ...where), 'Nothing of it was here')
 })

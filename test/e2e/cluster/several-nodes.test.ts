@@ -7,7 +7,7 @@ import { web1 } from '../support/one-node.ts'
 
 const cluster = await openCluster(t, { managers: 3, workers: 1 })
 
-t.test('all managers list the nodes alike', async (t) => {
+t.test('all managers list the same nodes', async (t) => {
   for (const index of [0, 1, 2]) {
     const lines = await cluster.nodes(index)
     t.equal(lines.length, 4)
@@ -16,13 +16,13 @@ t.test('all managers list the nodes alike', async (t) => {
   }
 })
 
-t.test('a service spreads over the nodes, asked of a follower', async (t) => {
+t.test('a service that is created through a follower spreads over all nodes', async (t) => {
   await cluster.must(1, 'service', 'create', '--detach', '--name', 'web', '--replicas', '8', web1)
   const tasks = await cluster.awaitRunning('web', 8, { index: 2 })
   t.equal(new Set(tasks.map((task) => task.NodeID)).size, 4)
 })
 
-t.test('the leader dies, and the next one goes on', async (t) => {
+t.test('a new leader takes over when the leader dies', async (t) => {
   const leader = await cluster.leader()
   const other = [0, 1, 2].find((index) => index !== leader) ?? 0
   await cluster.agent(leader).kill()
@@ -32,5 +32,5 @@ t.test('the leader dies, and the next one goes on', async (t) => {
   await cluster.awaitNodes((lines) => lines.every(({ status }) => status === 'Ready'), {
     index: other,
   })
-  t.pass('it is back')
+  t.pass('the former leader has rejoined')
 })

@@ -79,7 +79,7 @@ async function claim(task: Task, more: Partial<TaskStatus> = {}): Promise<Listed
   const message = `started ${claims++}`
   const status: TaskStatus = { state: 'running', atMs: Date.now(), message, ...more }
   await stolen.report({ id: task.id, status })
-  return await waitFor({ what: 'a word that was heard', timeoutMs: 20_000 }, async () => {
+  return await waitFor({ what: 'stored status report', timeoutMs: 20_000 }, async () => {
     const all = (await manager.json({ path: `/tasks/${task.id}` })) as Listed & {
       readonly Status: { readonly Message?: string }
     }
@@ -98,26 +98,29 @@ const mode = ['--mode', 'global', '--network', 'open'] as const
 await manager.mustCli(...create, 'web', ...mode, '-p', '8080:8080', 'nigelpoulton/ddd-web:1.0')
 const ids = { here: await containerOf('web', manager), there: await containerOf('web', worker) }
 
-t.test('nothing that it says of itself ends an agent, or keeps one from starting', async (t) => {
-  const addresses = ['x]y:z', '0.0.0.0', '127.0.0.1', '\x1b[2J', lab.host(2).address]
-  await stolen.open({
-    description: {
-      hostname: 'w\x1b[2J\r1',
-      network: { addresses, routes: [], port: 2377, hasAes: true, missing: [] },
-    },
-  })
-  await claim(await ownTask('web'))
-  for (const { address } of hosts) {
-    t.match(await lab.host(2).fetch(`http://${address}:8080/`), 'ddd-web')
-  }
-  t.match(await manager.mustCli('node', 'ls', '--format', '{{.Hostname}}'), /^w \[2J 1$/m)
-  await worker.restart()
-  t.match(await hosts[0].fetch(`http://${hosts[1].address}:8080/`), 'ddd-web')
-  t.notMatch(manager.log() + worker.log(), /agent\.(fatal|failed)/)
-})
+t.test(
+  'a malformed node description neither crashes an agent nor prevents it from starting',
+  async (t) => {
+    const addresses = ['x]y:z', '0.0.0.0', '127.0.0.1', '\x1b[2J', lab.host(2).address]
+    await stolen.open({
+      description: {
+        hostname: 'w\x1b[2J\r1',
+        network: { addresses, routes: [], port: 2377, hasAes: true, missing: [] },
+      },
+    })
+    await claim(await ownTask('web'))
+    for (const { address } of hosts) {
+      t.match(await lab.host(2).fetch(`http://${address}:8080/`), 'ddd-web')
+    }
+    t.match(await manager.mustCli('node', 'ls', '--format', '{{.Hostname}}'), /^w \[2J 1$/m)
+    await worker.restart()
+    t.match(await hosts[0].fetch(`http://${hosts[1].address}:8080/`), 'ddd-web')
+    t.notMatch(manager.log() + worker.log(), /agent\.(fatal|failed)/)
+  },
+)
 
 t.test(
-  'it is given secrets of its own tasks, and draws tasks by what it calls itself',
+  'a compromised worker gets only the secrets of its tasks, but can attract tasks by engine labels',
   async (t) => {
     for (const name of ['drawn', 'kept']) {
       const path = '/secrets/create'
@@ -145,116 +148,146 @@ t.test(
   },
 )
 
-t.test('it gets no certificate of a manager, for which newcomers tell their token', async (t) => {
-  const key = new Uint8Array(32).fill(7)
-  const address = `${lab.host(2).address}:2377`
-  const welcome = await stolen.open({ manager: { key, address }, tableIndex: 1 })
-  t.match(welcome, { heartbeatMs: Number })
-  t.notOk(Object.hasOwn(welcome as object, 'managerCertificate'))
-  const keys = { worker: key, manager: key }
-  await t.rejects(stolen.ask('node.certify', { keys }), { code: 'permission-denied' })
-})
+t.test(
+  'a compromised worker cannot get a manager certificate, which joining nodes would trust',
+  async (t) => {
+    const key = new Uint8Array(32).fill(7)
+    const address = `${lab.host(2).address}:2377`
+    const welcome = await stolen.open({ manager: { key, address }, tableIndex: 1 })
+    t.match(welcome, { heartbeatMs: Number })
+    t.notOk(Object.hasOwn(welcome as object, 'managerCertificate'))
+    const keys = { worker: key, manager: key }
+    await t.rejects(stolen.ask('node.certify', { keys }), { code: 'permission-denied' })
+  },
+)
 
-t.test('it takes no MAC, no container and no name from others', async (t) => {
-  const mac = await inside(ids.there, 'cat', '/sys/class/net/eth0/address')
-  const [address = ''] = (await inside(ids.there, 'hostname', '-i')).split(' ')
-  const ping = (): Promise<string> => inside(ids.here, 'ping', '-c', '2', '-w', '5', address)
-  await waitFor({ what: 'a path between the two tasks', timeoutMs: 60_000 }, () =>
-    ping().then(
-      (said) => said.includes(' 0% packet loss'),
-      () => false,
-    ),
-  )
-  const task = await ownTask('web')
-  const networkId = task.networks[0]?.networkId
-  if (networkId === undefined) throw new Error('its task is on no network')
-  for (const each of [mac, 'zz']) {
-    const listed = await claim(task, {
-      atMs: 8e15,
-      endpoints: [{ networkId, mac: each, addresses: [] }],
-      container: { id: ids.there, pid: 1, exitCode: 0 },
+t.test(
+  'a compromised worker cannot take over the MAC address, container or DNS name of another task',
+  async (t) => {
+    const mac = await inside(ids.there, 'cat', '/sys/class/net/eth0/address')
+    const [address = ''] = (await inside(ids.there, 'hostname', '-i')).split(' ')
+    const ping = (): Promise<string> => inside(ids.here, 'ping', '-c', '2', '-w', '5', address)
+    await waitFor({ what: 'a path between the two tasks', timeoutMs: 60_000 }, () =>
+      ping().then(
+        (said) => said.includes(' 0% packet loss'),
+        () => false,
+      ),
+    )
+    const task = await ownTask('web')
+    const networkId = task.networks[0]?.networkId
+    if (networkId === undefined) throw new Error('its task is on no network')
+    for (const each of [mac, 'zz']) {
+      const listed = await claim(task, {
+        atMs: 8e15,
+        endpoints: [{ networkId, mac: each, addresses: [] }],
+        container: { id: ids.there, pid: 1, exitCode: 0 },
+      })
+      t.ok(Math.abs(Date.parse(listed.Status.Timestamp) - Date.now()) < 60_000)
+      t.match(
+        await ping(),
+        ' 0% packet loss',
+        `traffic passes while the worker claims the MAC address ${each}`,
+      )
+    }
+    const name = await inside(ids.there, 'hostname')
+    t.equal(
+      await inside(ids.there.slice(0, 12), 'hostname'),
+      name,
+      'exec reaches the node that really runs the container',
+    )
+    const vip = await inside(ids.here, 'nslookup', 'web')
+    await manager.mustCli('network', 'create', '--driver', 'overlay', 'closed')
+    const attach = (network: string): Promise<unknown> => {
+      const aliases = ['web', 'cache.example']
+      return stolen.ask('network.attach', {
+        network,
+        containerId: 'c',
+        name: '',
+        aliases,
+        wanted: [],
+      })
+    }
+    await t.rejects(attach('closed'), { code: 'permission-denied' })
+    const { addresses } = (await attach('open')) as { readonly addresses: readonly string[] }
+    const [taken = ''] = addresses[0]?.split('/') ?? []
+    await waitFor({ what: 'alias that no service uses', timeoutMs: 20_000 }, async () => {
+      return (await inside(ids.here, 'nslookup', 'cache.example').catch(() => '')).includes(taken)
     })
-    t.ok(Math.abs(Date.parse(listed.Status.Timestamp) - Date.now()) < 60_000)
-    t.match(await ping(), ' 0% packet loss', `it says that its MAC is ${each}`)
-  }
-  const name = await inside(ids.there, 'hostname')
-  t.equal(await inside(ids.there.slice(0, 12), 'hostname'), name, 'exec goes to the true node')
-  const vip = await inside(ids.here, 'nslookup', 'web')
-  await manager.mustCli('network', 'create', '--driver', 'overlay', 'closed')
-  const attach = (network: string): Promise<unknown> => {
-    const aliases = ['web', 'cache.example']
-    return stolen.ask('network.attach', {
-      network,
-      containerId: 'c',
-      name: '',
-      aliases,
-      wanted: [],
+    t.equal(await inside(ids.here, 'nslookup', 'web'), vip)
+    const [own = ''] = task.networks[0]?.addresses[0]?.split('/') ?? []
+    t.match(
+      await inside(ids.here, 'nslookup', 'tasks.web'),
+      own,
+      "the address of the worker's own task is resolved",
+    )
+    await manager.mustCli(...create, 'late', '--network', 'open', '--replicas', '2', 'skep/shell:1')
+    await waitFor({ what: 'new tasks on the network', timeoutMs: 60_000 }, async () => {
+      const list = await tasksOf('late')
+      return list.some(({ NodeID, Status }) => NodeID !== nodeId && Status.State === 'running')
     })
-  }
-  await t.rejects(attach('closed'), { code: 'permission-denied' })
-  const { addresses } = (await attach('open')) as { readonly addresses: readonly string[] }
-  const [taken = ''] = addresses[0]?.split('/') ?? []
-  await waitFor({ what: 'a name that no service has', timeoutMs: 20_000 }, async () => {
-    return (await inside(ids.here, 'nslookup', 'cache.example').catch(() => '')).includes(taken)
-  })
-  t.equal(await inside(ids.here, 'nslookup', 'web'), vip)
-  const [own = ''] = task.networks[0]?.addresses[0]?.split('/') ?? []
-  t.match(await inside(ids.here, 'nslookup', 'tasks.web'), own, 'it answers for its own task')
-  await manager.mustCli(...create, 'late', '--network', 'open', '--replicas', '2', 'skep/shell:1')
-  await waitFor({ what: 'new tasks on the network', timeoutMs: 60_000 }, async () => {
-    const list = await tasksOf('late')
-    return list.some(({ NodeID, Status }) => NodeID !== nodeId && Status.State === 'running')
-  })
-})
+  },
+)
 
-t.test('its routes keep networks off itself alone', async (t) => {
-  const all = ['10.0.0.0/8', '172.16.0.0/12', '192.168.0.0/16']
-  const routes = all.map((destination) => ({ destination, interface: 'lan0' }))
-  const network = { addresses: [], routes, port: 2377, hasAes: true, missing: [] }
-  await stolen.open({ description: { network } })
-  const make = ['network', 'create', '--driver', 'overlay'] as const
-  await manager.mustCli(...make, 'more')
-  await manager.mustCli(...make, '--subnet', '10.77.0.0/24', 'own')
-  t.match(await manager.mustCli('network', 'ls', '--format', '{{.Name}}'), /^own$/m)
-  await stolen.open()
-})
+t.test(
+  'the routes that a compromised worker reports do not prevent the creation of networks',
+  async (t) => {
+    const all = ['10.0.0.0/8', '172.16.0.0/12', '192.168.0.0/16']
+    const routes = all.map((destination) => ({ destination, interface: 'lan0' }))
+    const network = { addresses: [], routes, port: 2377, hasAes: true, missing: [] }
+    await stolen.open({ description: { network } })
+    const make = ['network', 'create', '--driver', 'overlay'] as const
+    await manager.mustCli(...make, 'more')
+    await manager.mustCli(...make, '--subnet', '10.77.0.0/24', 'own')
+    t.match(await manager.mustCli('network', 'ls', '--format', '{{.Name}}'), /^own$/m)
+    await stolen.open()
+  },
+)
 
-t.test('it gets images that its tasks need, and visits services as whoever it likes', async (t) => {
-  const task = await ownTask('web')
-  const [id, other] = await Promise.all(
-    [manager, worker].map(async (agent) => {
-      const info = (await agent.json({ path: '/info' })) as { Swarm: { NodeID: NodeId } }
-      return info.Swarm.NodeID
-    }),
-  )
-  for (const [to, host] of [
-    [id, hosts[0]],
-    [other, hosts[1]],
-  ] as const) {
-    const place = { nodeId: to ?? nodeId, address: `${host.address}:2377` }
-    const fetch = (image: string) => stolen.stream(place, 'image.fetch', { image, layers: [] })
-    t.equal((await fetch(task.spec.container.image))?.[0], 1)
-    await t.rejects(fetch('skep/private:1'), { code: 'permission-denied' }, host.name)
-  }
-  const place = { nodeId: other ?? nodeId, address: `${hosts[1].address}:2377` }
-  const [there] = (await tasksOf('web')).filter(({ NodeID }) => NodeID === other)
-  const visit = (address: string) =>
-    stolen.stream(place, 'mesh.connect', {
-      taskId: there?.ID,
-      port: 8080,
-      client: { address, port: 7 },
-    })
-  t.equal((await visit('203.0.113.7'))?.[0], 0, 'the task has answered')
-  await t.rejects(visit('0.0.0.0'), { code: 'bad-request' })
-  await t.rejects(visit('203.0.113.7\r\n'), { code: 'bad-request' })
-})
+t.test(
+  'a compromised worker can fetch only the images of its tasks, but can claim any client address',
+  async (t) => {
+    const task = await ownTask('web')
+    const [id, other] = await Promise.all(
+      [manager, worker].map(async (agent) => {
+        const info = (await agent.json({ path: '/info' })) as { Swarm: { NodeID: NodeId } }
+        return info.Swarm.NodeID
+      }),
+    )
+    for (const [to, host] of [
+      [id, hosts[0]],
+      [other, hosts[1]],
+    ] as const) {
+      const place = { nodeId: to ?? nodeId, address: `${host.address}:2377` }
+      const fetch = (image: string) => stolen.stream(place, 'image.fetch', { image, layers: [] })
+      t.equal((await fetch(task.spec.container.image))?.[0], 1)
+      await t.rejects(fetch('skep/private:1'), { code: 'permission-denied' }, host.name)
+    }
+    const place = { nodeId: other ?? nodeId, address: `${hosts[1].address}:2377` }
+    const [there] = (await tasksOf('web')).filter(({ NodeID }) => NodeID === other)
+    const visit = (address: string) =>
+      stolen.stream(place, 'mesh.connect', {
+        taskId: there?.ID,
+        port: 8080,
+        client: { address, port: 7 },
+      })
+    t.equal((await visit('203.0.113.7'))?.[0], 0, 'the task has responded')
+    await t.rejects(visit('0.0.0.0'), { code: 'bad-request' })
+    await t.rejects(visit('203.0.113.7\r\n'), { code: 'bad-request' })
+  },
+)
 
-t.test('removed, it is out at once, and so is what it had', async (t) => {
-  await manager.mustCli('node', 'rm', '--force', nodeId)
-  await t.rejects(stolen.open(), CodedError)
-  await waitFor({ what: 'its tasks to end', timeoutMs: 30_000 }, async () => {
-    const all = (await manager.json({ path: '/tasks' })) as readonly Listed[]
-    return all.every(({ NodeID, Status }) => NodeID !== nodeId || Status.State !== 'running')
-  })
-  t.match(await inside(ids.here, 'nslookup', 'tasks.web'), 'Address')
-})
+t.test(
+  'a removed worker is rejected immediately, and its tasks no longer count as running',
+  async (t) => {
+    await manager.mustCli('node', 'rm', '--force', nodeId)
+    await t.rejects(stolen.open(), CodedError)
+    await waitFor(
+      { what: 'end of the tasks of the removed worker', timeoutMs: 30_000 },
+      async () => {
+        const all = (await manager.json({ path: '/tasks' })) as readonly Listed[]
+        return all.every(({ NodeID, Status }) => NodeID !== nodeId || Status.State !== 'running')
+      },
+    )
+    t.match(await inside(ids.here, 'nslookup', 'tasks.web'), 'Address')
+  },
+)

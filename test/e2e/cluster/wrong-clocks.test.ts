@@ -51,7 +51,7 @@ async function lead(place: number): Promise<void> {
   )
 }
 
-t.test('all are Ready, and the daemons do live in other years', async (t) => {
+t.test('all nodes are Ready although their clocks show different years', async (t) => {
   const lines = await cluster.nodes()
   t.equal(lines.filter(({ status }) => status === 'Ready').length, 5)
   const years = cluster.agents.map((agent) => Number(/^(\d{4})-/m.exec(agent.log())?.[1]))
@@ -60,40 +60,43 @@ t.test('all are Ready, and the daemons do live in other years', async (t) => {
   t.same(off, [0, 1, -1, -1, 1])
 })
 
-t.test('whoever leads, tasks stay, and one that crashes is back as its policy says', async (t) => {
-  // A long heartbeat period keeps a node from being marked Down while its daemon restarts on a busy
-  // machine.
-  await cluster.must(0, 'swarm', 'update', '--dispatcher-heartbeat', '20s')
-  const flags = ['--detach', '--name', 'web', '--replicas', '5', '--restart-delay', '1s']
-  await cluster.must(0, 'service', 'create', ...flags, shell, ...patient)
-  await cluster.awaitRunning('web', 5)
-  for (const place of [1, 2, 0]) {
-    const before = await containers()
-    await lead(place)
-    await cluster.awaitRunning('web', 5, { index: place })
-    t.same(await containers(), before, `n${place + 1} leads and moves nothing`)
-    // After a slot's second crash, the restart delay applies and is measured with the current
-    // leader's clock.
-    for (const round of ['first', 'second']) {
-      const [victim] = (await cluster.copies('web')).filter(({ slot }) => slot === 'web.1')
-      if (victim === undefined) throw new Error('web.1 has no container')
-      await cluster.engines[victim.place]?.json({
-        method: 'POST',
-        path: `/containers/${victim.container}/kill`,
-      })
-      const isOther = {
-        isSo: (list: readonly { readonly ID: string }[]) =>
-          !list.some(({ ID }) => ID === victim.task),
+t.test(
+  'under every leader, tasks stay in place and crashed tasks follow their restart policy',
+  async (t) => {
+    // A long heartbeat period keeps a node from being marked Down while its daemon restarts on a busy
+    // machine.
+    await cluster.must(0, 'swarm', 'update', '--dispatcher-heartbeat', '20s')
+    const flags = ['--detach', '--name', 'web', '--replicas', '5', '--restart-delay', '1s']
+    await cluster.must(0, 'service', 'create', ...flags, shell, ...patient)
+    await cluster.awaitRunning('web', 5)
+    for (const place of [1, 2, 0]) {
+      const before = await containers()
+      await lead(place)
+      await cluster.awaitRunning('web', 5, { index: place })
+      t.same(await containers(), before, `no task moves when n${place + 1} becomes the leader`)
+      // After a slot's second crash, the restart delay applies and is measured with the current
+      // leader's clock.
+      for (const round of ['first', 'second']) {
+        const [victim] = (await cluster.copies('web')).filter(({ slot }) => slot === 'web.1')
+        if (victim === undefined) throw new Error('web.1 has no container')
+        await cluster.engines[victim.place]?.json({
+          method: 'POST',
+          path: `/containers/${victim.container}/kill`,
+        })
+        const isOther = {
+          isSo: (list: readonly { readonly ID: string }[]) =>
+            !list.some(({ ID }) => ID === victim.task),
+        }
+        await cluster.awaitRunning('web', 5, { index: place, timeoutMs: 30_000, ...isOther })
+        t.pass(`${round} crash under n${place + 1}`)
       }
-      await cluster.awaitRunning('web', 5, { index: place, timeoutMs: 30_000, ...isOther })
-      t.pass(`${round} crash under n${place + 1}`)
     }
-  }
-})
+  },
+)
 
-t.test('ages are told by one clock', async (t) => {
+t.test('the ages of all tasks are based on one clock', async (t) => {
   const states = await cluster.must(0, 'service', 'ps', 'web', '--format', '{{.CurrentState}}')
   for (const state of states.split('\n')) {
-    t.match(state, /(second|minute)s? ago$/, 'nothing is years old, or still to come')
+    t.match(state, /(second|minute)s? ago$/, 'no timestamp is years old or in the future')
   }
 })

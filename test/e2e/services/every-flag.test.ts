@@ -279,13 +279,26 @@ async function seenIn(way: Way, isFirst: boolean): Promise<string> {
 
 async function compare(t: Test, isFirst: boolean): Promise<void> {
   const spec = await specOf(real)
-  for (const way of ways) t.same(await specOf(way), spec, `the spec by ${way.name}`)
+  for (const way of ways)
+    t.same(await specOf(way), spec, `the spec from the ${way.name} CLI matches`)
   const container = await containerOf(real, isFirst)
   for (const way of ways) {
-    t.same(await containerOf(way, isFirst), container, `the container by ${way.name}`)
+    t.same(
+      await containerOf(way, isFirst),
+      container,
+      `the container from the ${way.name} CLI matches`,
+    )
   }
-  t.same(said(await containerOf(bare, isFirst)), said(container), 'the container on a bare node')
-  t.equal(await seenIn(bare, isFirst), await seenIn(real, isFirst), 'what it sees there')
+  t.same(
+    said(await containerOf(bare, isFirst)),
+    said(container),
+    'the container on a node without Docker matches',
+  )
+  t.equal(
+    await seenIn(bare, isFirst),
+    await seenIn(real, isFirst),
+    'programs see the same environment on a node without Docker',
+  )
 }
 
 t.test('create', async (t) => {
@@ -300,7 +313,7 @@ t.test('update', async (t) => {
   await compare(t, false)
 })
 
-t.test('templates see the task, its node and the other files', async (t) => {
+t.test('templates can refer to the task, its node and its secrets', async (t) => {
   const text =
     '{{.Node.Hostname}} {{.Service.Name}} {{.Task.Slot}} {{secret "secret-one"}} {{env "X"}} {{.Service.Labels.a}}'
   const path = join(node.lab.directory, 'template')
@@ -332,7 +345,7 @@ t.test('templates see the task, its node and the other files', async (t) => {
 
 for (const on of [node, bareNode]) {
   const kind = on === node ? 'with Docker' : 'without'
-  t.test(`the size of /dev/shm, beyond Swarm, on a node ${kind}`, async (t) => {
+  t.test(`--shm-size sets the size of /dev/shm on a node ${kind}`, async (t) => {
     const size = ['--shm-size', '2m']
     await on.agent.mustCli('service', 'create', '-d', '--name', 'shm', ...size, shell)
     await on.awaitRunning('shm', { count: 1 })
@@ -350,7 +363,7 @@ for (const on of [node, bareNode]) {
     await on.remove('shm')
   })
 
-  t.test(`devices and privileges, beyond Swarm, on a node ${kind}`, async (t) => {
+  t.test(`labels grant devices and privileges on a node ${kind}`, async (t) => {
     const labels = ['--label', 'skep.devices=/dev/fuse,/dev/zero:/dev/nothing:r']
     await on.create('dev', '--no-resolve-image', ...labels, shell)
     await on.awaitRunning('dev', { count: 1 })
@@ -367,43 +380,40 @@ for (const on of [node, bareNode]) {
   })
 }
 
-t.test(
-  'a tag is what the registry says it is, and nodes pull with the password given',
-  async (t) => {
-    const registry = await startGuardedRegistry(node.host)
-    t.teardown(() => registry.daemon.stop())
-    const image = `${registry.name}/skep/shell:1`
-    const push = async (from: string): Promise<string> => {
-      await node.engineMust('tag', from, image)
-      const env = { DOCKER_CONFIG: registry.login }
-      await mustDocker({ host: node.engine.url, env }, 'push', image)
-      const format = ['--format', '{{index .RepoDigests 0}}']
-      const digest = (await node.engineMust('inspect', ...format, image)).split('@')[1] ?? ''
-      await node.engineMust('rmi', image)
-      return digest
-    }
-    const digest = await push(shell)
-    const docker = (...args: readonly string[]) =>
-      runDocker({ host: node.agent.url, env: { DOCKER_CONFIG: registry.login } }, ...args)
-    const created = await docker(
-      'service',
-      'create',
-      '-d',
-      '--name',
-      'r1',
-      '--with-registry-auth',
-      image,
-    )
-    t.equal(created.stderr, '', 'no warning when a registry answers')
-    const [task] = await node.awaitRunning('r1', { count: 1 })
-    t.equal(task?.Spec.ContainerSpec.Image, `${image}@${digest}`)
-    const other = await push(web1)
-    t.not(other, digest)
-    await docker('service', 'update', '-d', '--with-registry-auth', '--image', image, 'r1')
-    await node.awaitRunning('r1', { count: 1, image: `${image}@${other}` })
-    const stranger = await node.docker('service', 'create', '-d', '--name', 'r2', `${image}1`)
-    t.match(stranger.stderr, /could not be accessed on a registry to record\nits digest/)
-    await node.awaitPs('r2', /Rejected .*".* wants a login for /)
-    await node.remove('r1', 'r2')
-  },
-)
+t.test('a tag is resolved to its digest, and nodes pull with the given credentials', async (t) => {
+  const registry = await startGuardedRegistry(node.host)
+  t.teardown(() => registry.daemon.stop())
+  const image = `${registry.name}/skep/shell:1`
+  const push = async (from: string): Promise<string> => {
+    await node.engineMust('tag', from, image)
+    const env = { DOCKER_CONFIG: registry.login }
+    await mustDocker({ host: node.engine.url, env }, 'push', image)
+    const format = ['--format', '{{index .RepoDigests 0}}']
+    const digest = (await node.engineMust('inspect', ...format, image)).split('@')[1] ?? ''
+    await node.engineMust('rmi', image)
+    return digest
+  }
+  const digest = await push(shell)
+  const docker = (...args: readonly string[]) =>
+    runDocker({ host: node.agent.url, env: { DOCKER_CONFIG: registry.login } }, ...args)
+  const created = await docker(
+    'service',
+    'create',
+    '-d',
+    '--name',
+    'r1',
+    '--with-registry-auth',
+    image,
+  )
+  t.equal(created.stderr, '', 'there is no warning when the registry responds')
+  const [task] = await node.awaitRunning('r1', { count: 1 })
+  t.equal(task?.Spec.ContainerSpec.Image, `${image}@${digest}`)
+  const other = await push(web1)
+  t.not(other, digest)
+  await docker('service', 'update', '-d', '--with-registry-auth', '--image', image, 'r1')
+  await node.awaitRunning('r1', { count: 1, image: `${image}@${other}` })
+  const stranger = await node.docker('service', 'create', '-d', '--name', 'r2', `${image}1`)
+  t.match(stranger.stderr, /could not be accessed on a registry to record\nits digest/)
+  await node.awaitPs('r2', /Rejected .*".* wants a login for /)
+  await node.remove('r1', 'r2')
+})

@@ -23,7 +23,7 @@ async function awaitReplicas(name: string, wanted: string): Promise<void> {
   })
 }
 
-t.test('create waits until all have completed, one at a time', async (t) => {
+t.test('create waits until all tasks of a job have completed, one at a time', async (t) => {
   const args = ['--mode', 'replicated-job', '--replicas', '3', '--max-concurrent', '1'] as const
   const created = await node.docker(...create, 'j1', ...args, shell, 'sleep', '0.2')
   t.equal(created.code, 0, created.stderr)
@@ -39,12 +39,16 @@ t.test('create waits until all have completed, one at a time', async (t) => {
   t.match(stdout, /^\w{25}\nactive tasks: 0 out of 1 tasks\n[\s\S]*job complete\n$/)
 })
 
-t.test('--force, --replicas and a new command run it anew', async (t) => {
+t.test('--force, --replicas and scale run a job again', async (t) => {
   await node.must('service', 'update', '--force', 'j1')
   t.equal(await replicas('j1'), 'replicated job 0/1 (3/3 completed)')
   const status = await node.must('service', 'inspect', 'j1', '--format', '{{json .JobStatus}}')
   t.match(JSON.parse(status), { JobIteration: { Index: 1 } })
-  t.equal((await node.containers('j1')).length, 6, 'the first three are its history')
+  t.equal(
+    (await node.containers('j1')).length,
+    6,
+    'the containers of the first run are kept as history',
+  )
   await node.agent.mustCli('service', 'update', '--replicas', '2', '--max-concurrent', '2', 'j1')
   t.equal(await replicas('j1'), 'replicated job 0/2 (2/2 completed)')
   await node.must('service', 'scale', 'j1=1')
@@ -57,7 +61,7 @@ t.test('a global job runs on each node', async (t) => {
   t.equal(await replicas('g1'), 'global job 0/0 (1/1 completed)')
 })
 
-t.test('a job that fails for good says so', async (t) => {
+t.test('a job that uses up its restart attempts is reported as failed', async (t) => {
   const retry = ['--restart-max-attempts', '1', '--restart-delay', '0s']
   const run = ['--mode', 'replicated-job', ...retry, shell, 'sh', '-c', 'exit 3']
   const ended = await node.agent.cli(...create, 'f1', ...run)
@@ -68,7 +72,7 @@ t.test('a job that fails for good says so', async (t) => {
   t.equal(ps.match(/Shutdown +Failed .*"task: non-zero exit \(3\)"/g)?.length, 2, ps)
 })
 
-t.test('what jobs cannot have is refused as Swarm does', async (t) => {
+t.test('options that jobs do not support are rejected as in Swarm', async (t) => {
   const rows: readonly (readonly [args: readonly string[], message: string | RegExp])[] = [
     [
       ['service', 'update', '--update-parallelism', '2', 'j1'],
@@ -105,12 +109,14 @@ t.test('a scheduled job waits for its time', async (t) => {
   t.match(task?.Status.State, 'complete')
 })
 
-t.test('a stack waits for its migration, and keeps what it has when that fails', async (t) => {
-  const path = join(node.lab.directory, 'shop.yml')
-  const deploy = (version: number, migration: string): ReturnType<typeof node.agent.cli> => {
-    writeFileSync(
-      path,
-      `services:
+t.test(
+  'a service waits for its migration job, and keeps its old task if the job fails',
+  async (t) => {
+    const path = join(node.lab.directory, 'shop.yml')
+    const deploy = (version: number, migration: string): ReturnType<typeof node.agent.cli> => {
+      writeFileSync(
+        path,
+        `services:
   api:
     image: ${shell}
     command: [sleep, "${version}000"]
@@ -128,39 +134,43 @@ t.test('a stack waits for its migration, and keeps what it has when that fails',
     image: ${shell}
     command: [sh, -c, "${migration}"]
 `,
-    )
-    const flags = ['--detach=false', '--resolve-image=never']
-    return node.agent.cli('stack', 'deploy', ...flags, '-c', path, 'shop')
-  }
-  const running = (): Promise<string> => {
-    const filter = 'label=com.docker.swarm.service.name=shop_api'
-    return node.engineMust('ps', '--filter', filter, '--format', '{{.Command}}')
-  }
-  const first = await deploy(1, 'sleep 1')
-  t.equal(first.code, 0, first.stderr)
-  t.match(await running(), /^"sleep 1000"$/)
-  const second = await deploy(2, 'exit 3')
-  const why = 'waits for shop_migrate to complete, which has ended: task: non-zero exit (3)'
-  t.equal(second.code, 1)
-  t.match(second.stderr, `service update paused: update paused because it ${why}`)
-  t.match(await node.must('service', 'ps', '--no-trunc', 'shop_api'), why)
-  t.match(await running(), /^"sleep 1000"$/)
-  const third = await deploy(3, 'true')
-  t.equal(third.code, 0, third.stderr)
-  t.match(await running(), /^"sleep 3000"$/)
-  // Kill both containers, as a power cut would. They must restart in dependency order.
-  for (const name of ['shop_db', 'shop_api']) {
-    const [task] = await node.running(name)
-    await node.engineMust('kill', task?.Status.ContainerStatus?.ContainerID ?? '')
-  }
-  const sinceMs = (name: string): Promise<number> => {
-    const describe = (): Promise<string> => node.explain(name)
-    return waitFor({ what: `another start of ${name}`, timeoutMs: 60_000, describe }, async () => {
-      const all = (await node.tasks(name)).map(({ Status: status }) => status)
-      const again = all.find(({ State: state }) => state === 'running')
-      const hasFailed = all.some(({ State: state }) => state === 'failed')
-      return hasFailed && again !== undefined && Date.parse(again.Timestamp)
-    })
-  }
-  t.ok((await sinceMs('shop_db')) < (await sinceMs('shop_api')))
-})
+      )
+      const flags = ['--detach=false', '--resolve-image=never']
+      return node.agent.cli('stack', 'deploy', ...flags, '-c', path, 'shop')
+    }
+    const running = (): Promise<string> => {
+      const filter = 'label=com.docker.swarm.service.name=shop_api'
+      return node.engineMust('ps', '--filter', filter, '--format', '{{.Command}}')
+    }
+    const first = await deploy(1, 'sleep 1')
+    t.equal(first.code, 0, first.stderr)
+    t.match(await running(), /^"sleep 1000"$/)
+    const second = await deploy(2, 'exit 3')
+    const why = 'waits for shop_migrate to complete, which has ended: task: non-zero exit (3)'
+    t.equal(second.code, 1)
+    t.match(second.stderr, `service update paused: update paused because it ${why}`)
+    t.match(await node.must('service', 'ps', '--no-trunc', 'shop_api'), why)
+    t.match(await running(), /^"sleep 1000"$/)
+    const third = await deploy(3, 'true')
+    t.equal(third.code, 0, third.stderr)
+    t.match(await running(), /^"sleep 3000"$/)
+    // Kill both containers, as a power cut would. They must restart in dependency order.
+    for (const name of ['shop_db', 'shop_api']) {
+      const [task] = await node.running(name)
+      await node.engineMust('kill', task?.Status.ContainerStatus?.ContainerID ?? '')
+    }
+    const sinceMs = (name: string): Promise<number> => {
+      const describe = (): Promise<string> => node.explain(name)
+      return waitFor(
+        { what: `another start of ${name}`, timeoutMs: 60_000, describe },
+        async () => {
+          const all = (await node.tasks(name)).map(({ Status: status }) => status)
+          const again = all.find(({ State: state }) => state === 'running')
+          const hasFailed = all.some(({ State: state }) => state === 'failed')
+          return hasFailed && again !== undefined && Date.parse(again.Timestamp)
+        },
+      )
+    }
+    t.ok((await sinceMs('shop_db')) < (await sinceMs('shop_api')))
+  },
+)

@@ -24,7 +24,7 @@ function dockerAt(index: number, ...args: readonly string[]): Promise<string> {
   return mustDocker({ host: cluster.agent(index).url }, ...args)
 }
 
-t.test('service logs show all nodes in order of time, on any manager', async (t) => {
+t.test('every manager shows the service logs of all nodes in chronological order', async (t) => {
   const script =
     "trap 'exit 0' TERM; for i in 1 2 3; do echo line $i; sleep 1; done; sleep 1000000 & wait"
   const create = ['service', 'create', '--detach', '--mode', 'global', '--name', 'talk']
@@ -35,63 +35,74 @@ t.test('service logs show all nodes in order of time, on any manager', async (t)
     return text.split('\n').length === 15 ? text : undefined
   })
   const times = all.split('\n').map((line) => line.split(' ')[0] ?? '')
-  t.same(times, times.toSorted(), 'in order of time')
+  t.same(times, times.toSorted(), 'the lines are in chronological order')
   for (const index of [0, 1, 2]) {
     t.same(nodesIn(await cluster.must(index, 'service', 'logs', 'talk')), hostnames)
     t.same(nodesIn(await dockerAt(index, 'service', 'logs', 'talk')), hostnames)
   }
   const newest = ['service', 'logs', '--timestamps', '--tail', '7', 'talk']
-  t.same((await cluster.must(2, ...newest)).split('\n'), all.split('\n').slice(-7), 'of them all')
+  t.same(
+    (await cluster.must(2, ...newest)).split('\n'),
+    all.split('\n').slice(-7),
+    '--tail applies to the merged log',
+  )
   t.equal((await dockerAt(0, ...newest)).split('\n').length, 7)
   const since = times[7] ?? ''
   // `--since` has millisecond resolution, and two nodes may have logged in the same millisecond.
   const later = all.split('\n').filter((line) => line >= since.slice(0, 23))
   const ask = ['service', 'logs', '--timestamps', '--since', since, 'talk']
-  t.same((await cluster.must(2, ...ask)).split('\n'), later, 'of all nodes, from then on')
+  t.same((await cluster.must(2, ...ask)).split('\n'), later, '--since applies to all nodes')
   t.same((await dockerAt(0, ...ask)).split('\n').length, later.length)
   const [task] = (await cluster.running('talk')).filter(({ NodeID }) => NodeID !== '')
   const one = await cluster.must(0, 'service', 'logs', '--raw', task?.ID ?? '')
   t.equal(one, 'line 1\nline 2\nline 3')
 })
 
-t.test('a manager shows what the agent of any node has logged', async (t) => {
+t.test('a manager shows the agent log of any node', async (t) => {
   for (const name of hostnames) {
     t.match(await cluster.must(0, 'node', 'logs', name), /INFO {2}agent\.started version=/, name)
   }
   const worker = cluster.agent(4)
-  t.equal(readFileSync(`/proc/${worker.pid}/comm`, 'utf8'), 'agent\n', 'as ps and top show it')
+  t.equal(
+    readFileSync(`/proc/${worker.pid}/comm`, 'utf8'),
+    'agent\n',
+    'ps and top show the process as "agent"',
+  )
   t.match(
     (await worker.cli('logs', '--tail', '1')).stdout,
     /^\S+ \w+ +\S+.*\n$/,
-    'its own, anywhere',
+    'a worker can show its own log',
   )
 })
 
-t.test('a node that cannot be reached is named once, and the rest is shown', async (t) => {
-  const gone = cluster.lab.host(4)
-  gone.cut()
-  for (const how of ['agent', 'docker'] as const) {
-    const began = Date.now()
-    const ended =
-      how === 'agent'
-        ? await cluster.cli(0, 'service', 'logs', 'talk')
-        : await docker({ host: cluster.agent(0).url }, 'service', 'logs', 'talk')
-    t.equal(ended.code, 0, how)
-    t.ok(Date.now() - began < 10_000, `${how}: ${Date.now() - began} ms`)
-    t.same(nodesIn(ended.stdout), hostnames.slice(0, 4), how)
-    t.equal(ended.stderr.match(/warning: incomplete log stream/g)?.length, 1, ended.stderr)
-    t.match(ended.stderr, `node ${gone.name} is not available`, how)
-  }
-  gone.repair()
-  await cluster.awaitNodes((lines) => lines.every(({ status }) => status === 'Ready'))
-  await waitFor({ what: 'logs of all nodes', timeoutMs: 20_000 }, async () => {
-    const text = await cluster.must(0, 'service', 'logs', 'talk')
-    return nodesIn(text).length === 5 ? true : undefined
-  })
-  t.pass('all of them again')
-})
+t.test(
+  'an unreachable node is reported once, and the logs of the other nodes are shown',
+  async (t) => {
+    const gone = cluster.lab.host(4)
+    gone.cut()
+    for (const how of ['agent', 'docker'] as const) {
+      const began = Date.now()
+      const ended =
+        how === 'agent'
+          ? await cluster.cli(0, 'service', 'logs', 'talk')
+          : await docker({ host: cluster.agent(0).url }, 'service', 'logs', 'talk')
+      t.equal(ended.code, 0, how)
+      t.ok(Date.now() - began < 10_000, `${how}: ${Date.now() - began} ms`)
+      t.same(nodesIn(ended.stdout), hostnames.slice(0, 4), how)
+      t.equal(ended.stderr.match(/warning: incomplete log stream/g)?.length, 1, ended.stderr)
+      t.match(ended.stderr, `node ${gone.name} is not available`, how)
+    }
+    gone.repair()
+    await cluster.awaitNodes((lines) => lines.every(({ status }) => status === 'Ready'))
+    await waitFor({ what: 'logs of all nodes', timeoutMs: 20_000 }, async () => {
+      const text = await cluster.must(0, 'service', 'logs', 'talk')
+      return nodesIn(text).length === 5 ? true : undefined
+    })
+    t.pass('the logs include all nodes again')
+  },
+)
 
-t.test('followed logs come from all nodes, and go on when a manager dies', async (t) => {
+t.test('followed logs come from all nodes and continue when a manager dies', async (t) => {
   const tick = "trap 'exit 0' TERM; while :; do date +%s; sleep 1; done"
   const create = ['service', 'create', '--detach', '--mode', 'global', '--name', 'ticks']
   await cluster.must(0, ...create, shell, 'sh', '-c', tick)
@@ -122,14 +133,14 @@ t.test('followed logs come from all nodes, and go on when a manager dies', async
   await awaitLines(hostnames, Date.now() + 1_000)
   for (const [name, times] of Object.entries(seen)) {
     t.same(times, [...new Set(times)].toSorted(), `${name}: each line once, in order`)
-    t.ok((times.at(-1) ?? 0) - (times[0] ?? 0) <= times.length + 1, `${name}: none is missing`)
+    t.ok((times.at(-1) ?? 0) - (times[0] ?? 0) <= times.length + 1, `${name}: no line is missing`)
   }
   child.kill()
   await cluster.must(reader, 'service', 'rm', 'ticks')
   await cluster.awaitNodes((lines) => lines.every(({ status }) => status === 'Ready'))
 })
 
-t.test('info says on each node what it is and who manages', async (t) => {
+t.test('info on each node shows its role and the addresses of the managers', async (t) => {
   const managers = ['10.99.0.11:2377', '10.99.0.12:2377', '10.99.0.13:2377']
   for (const index of [0, 1, 2, 3, 4]) {
     const text = await dockerAt(index, 'info', '--format', '{{json .Swarm}}')
@@ -150,7 +161,7 @@ t.test('info says on each node what it is and who manages', async (t) => {
   }
 })
 
-t.test('both CLIs print the same, on every manager', async (t) => {
+t.test('both CLIs print the same output on every manager', async (t) => {
   const questions = [
     ['node', 'ls'],
     ['node', 'ps', 'n4'],
@@ -171,10 +182,10 @@ t.test('both CLIs print the same, on every manager', async (t) => {
       })
     }
   }
-  t.pass('byte for byte')
+  t.pass('the outputs are identical')
 })
 
-t.test('the join line names the manager that was asked', async (t) => {
+t.test('the join command contains the address of the manager that printed it', async (t) => {
   t.match(await cluster.must(1, 'token', 'worker'), /agent join SWMTKN-1-/)
   t.match(
     await dockerAt(1, 'swarm', 'join-token', 'worker'),
@@ -182,7 +193,7 @@ t.test('the join line names the manager that was asked', async (t) => {
   )
 })
 
-t.test('every manager tells of what happens in the cluster', async (t) => {
+t.test('every manager reports cluster events', async (t) => {
   const since = (Date.now() - 1_000) / 1_000
   const id = await cluster.must(1, 'service', 'create', '--detach', '--name', 'told', shell)
   await cluster.awaitRunning('told', 1)
@@ -229,39 +240,51 @@ t.test('a service is created on a follower while the leader dies', async (t) => 
   await cluster.awaitNodes((lines) => lines.every(({ status }) => status === 'Ready'))
 })
 
-t.test('without a leader reading goes on, marked; writing says what is wrong', async (t) => {
-  for (const index of [1, 2]) await cluster.agent(index).kill()
-  const agent = cluster.agent(0)
-  const noLeader =
-    "Error response from daemon: rpc error: code = Unknown desc = The swarm does not have a leader. It's possible that too few managers are online. Make sure more than half of the managers are online."
-  const listed = await cluster.cli(0, 'service', 'ls', '--format', '{{.Name}}')
-  t.equal(listed.code, 0)
-  t.match(listed.stdout, 'talk')
-  t.match(listed.stderr, /warning/i)
-  t.match(await dockerAt(0, 'node', 'inspect', '--format', '{{.Description.Hostname}}', 'n4'), 'n4')
-  t.match(await dockerAt(0, 'node', 'ls'), 'n4')
-  const others = ['n2', 'n3']
-  const states = await dockerAt(0, 'node', 'ls', '--format', '{{.Hostname}} {{.ManagerStatus}}')
-  for (const name of others) t.match(states, `${name} Unknown`, 'nobody knows who is reachable')
-  const leaving = await docker({ host: agent.url }, 'swarm', 'leave')
-  t.equal(
-    leaving.stderr.trim(),
-    'Error response from daemon: You are attempting to leave the swarm on a node that is participating as a manager. The only way to restore a swarm that has lost consensus is to reinitialize it with `--force-new-cluster`. Use `--force` to suppress this message.',
-  )
+t.test(
+  'without a leader, reads are marked as stale and writes fail with an explanation',
+  async (t) => {
+    for (const index of [1, 2]) await cluster.agent(index).kill()
+    const agent = cluster.agent(0)
+    const noLeader =
+      "Error response from daemon: rpc error: code = Unknown desc = The swarm does not have a leader. It's possible that too few managers are online. Make sure more than half of the managers are online."
+    const listed = await cluster.cli(0, 'service', 'ls', '--format', '{{.Name}}')
+    t.equal(listed.code, 0)
+    t.match(listed.stdout, 'talk')
+    t.match(listed.stderr, /warning/i)
+    t.match(
+      await dockerAt(0, 'node', 'inspect', '--format', '{{.Description.Hostname}}', 'n4'),
+      'n4',
+    )
+    t.match(await dockerAt(0, 'node', 'ls'), 'n4')
+    const others = ['n2', 'n3']
+    const states = await dockerAt(0, 'node', 'ls', '--format', '{{.Hostname}} {{.ManagerStatus}}')
+    for (const name of others)
+      t.match(states, `${name} Unknown`, 'reachability is unknown without a leader')
+    const leaving = await docker({ host: agent.url }, 'swarm', 'leave')
+    t.equal(
+      leaving.stderr.trim(),
+      'Error response from daemon: You are attempting to leave the swarm on a node that is participating as a manager. The only way to restore a swarm that has lost consensus is to reinitialize it with `--force-new-cluster`. Use `--force` to suppress this message.',
+    )
 
-  const stale = await agent.request({ path: '/services' })
-  t.equal(stale.status, 200)
-  t.ok(Number(stale.headers['skep-stale']) >= 0, String(stale.headers['skep-stale']))
-  const strict = await agent.request({ path: '/services', headers: { 'Skep-Read': 'strict' } })
-  t.equal(strict.status, 503)
-  const refused = await docker({ host: agent.url }, 'service', 'create', '--detach', shell)
-  t.equal(refused.code, 1)
-  t.equal(refused.stderr.trim(), noLeader)
-  const info = await dockerAt(0, 'info', '--format', '{{.Swarm.ControlAvailable}} {{.Swarm.Error}}')
-  t.match(info, 'true rpc error: code = Unknown desc = The swarm does not have a leader.')
+    const stale = await agent.request({ path: '/services' })
+    t.equal(stale.status, 200)
+    t.ok(Number(stale.headers['skep-stale']) >= 0, String(stale.headers['skep-stale']))
+    const strict = await agent.request({ path: '/services', headers: { 'Skep-Read': 'strict' } })
+    t.equal(strict.status, 503)
+    const refused = await docker({ host: agent.url }, 'service', 'create', '--detach', shell)
+    t.equal(refused.code, 1)
+    t.equal(refused.stderr.trim(), noLeader)
+    const info = await dockerAt(
+      0,
+      'info',
+      '--format',
+      '{{.Swarm.ControlAvailable}} {{.Swarm.Error}}',
+    )
+    t.match(info, 'true rpc error: code = Unknown desc = The swarm does not have a leader.')
 
-  for (const index of [1, 2]) await cluster.agent(index).start()
-  await cluster.awaitNodes((lines) => lines.every(({ status }) => status === 'Ready'))
-  const fresh = await agent.request({ path: '/services' })
-  t.equal(fresh.headers['skep-stale'], undefined)
-})
+    for (const index of [1, 2]) await cluster.agent(index).start()
+    await cluster.awaitNodes((lines) => lines.every(({ status }) => status === 'Ready'))
+    const fresh = await agent.request({ path: '/services' })
+    t.equal(fresh.headers['skep-stale'], undefined)
+  },
+)

@@ -74,7 +74,7 @@ async function sameRefusal(t: Test, want: string, ...args: readonly string[]): P
   sayTheSame(t, { ours, theirs, what: `agent ${args.join(' ')}` })
 }
 
-t.test('secrets and configs are made from files and from standard input', async (t) => {
+t.test('secrets and configs are created from files and from standard input', async (t) => {
   t.match(await node.must('secret', 'create', '--label', 'a=b', 'pw', passwordFile), /^\w{25}$/)
   t.match(await node.agent.mustCli('config', 'create', 'settings', settingsFile), /^\w{25}$/)
   const piped = await docker(
@@ -89,7 +89,7 @@ t.test('secrets and configs are made from files and from standard input', async 
   )
 })
 
-t.test('what breaks a rule is refused in the words of Swarm', async (t) => {
+t.test('invalid secrets and configs are rejected with the same messages as in Swarm', async (t) => {
   const rpc = 'Error response from daemon: rpc error: code ='
   await sameRefusal(
     t,
@@ -135,7 +135,7 @@ t.test('what breaks a rule is refused in the words of Swarm', async (t) => {
   t.match(made.body, 'secret data must be larger than 0 and less than 512000 bytes')
 })
 
-t.test('lists and inspect show all but what a secret holds', async (t) => {
+t.test('ls and inspect show everything except the data of a secret', async (t) => {
   for (const args of [
     ['secret', 'ls'],
     ['secret', 'ls', '--filter', 'name=p', '--format', '{{.Name}} {{.Labels}}'],
@@ -155,7 +155,7 @@ t.test('lists and inspect show all but what a secret holds', async (t) => {
   t.match(await node.must('config', 'inspect', '--pretty', 'settings'), settings)
 })
 
-t.test('labels alone may change', async (t) => {
+t.test('only the labels of a secret can be updated', async (t) => {
   const secret = (await node.agent.json({ path: '/secrets/pw' })) as {
     readonly Version: { readonly Index: number }
   }
@@ -198,14 +198,14 @@ t.test('each reference is a file with its own path, owner and mode', async (t) =
   t.equal((await placed()).length, 1)
 })
 
-t.test('nothing of it is written to a disk, to the engine or to a log', async (t) => {
+t.test('the data is not written to disk, to the engine or to a log', async (t) => {
   for (const text of [password, settings]) {
     const encoded = Buffer.from(text).toString('base64').slice(0, 24)
     // The search runs outside the host's mount namespace, so it sees the disk but not the tmpfs
     // mounts.
     const grep = ['-rlF', '-e', text, '-e', encoded, node.host.directory]
     const found = await run('grep', grep, { timeoutMs: 60_000 })
-    t.equal(found.stdout, '', `${text} is in no file`)
+    t.equal(found.stdout, '', `no file contains ${text}`)
   }
   t.same(
     readdirSync(tasksDirectory).flatMap((id) => readdirSync(join(tasksDirectory, id))),
@@ -222,23 +222,26 @@ t.test('nothing of it is written to a disk, to the engine or to a log', async (t
   t.equal(mode.stdout, '700 0\n')
 })
 
-t.test('one in use stays, and who uses it is named', async (t) => {
-  const rpc = 'Error response from daemon: rpc error: code = InvalidArgument desc ='
-  await sameRefusal(
-    t,
-    `${rpc} secret 'pw' is in use by the following service: web\n`,
-    ...['secret', 'rm', 'pw'],
-  )
-  await node.create('other', '--replicas', '0', '--config', 'settings', shell)
-  await sameRefusal(
-    t,
-    `${rpc} config 'settings' is in use by the following services: other, web\n`,
-    ...['config', 'rm', 'settings'],
-  )
-  await node.remove('other')
-})
+t.test(
+  'removing a secret or config that is in use fails and names the services that use it',
+  async (t) => {
+    const rpc = 'Error response from daemon: rpc error: code = InvalidArgument desc ='
+    await sameRefusal(
+      t,
+      `${rpc} secret 'pw' is in use by the following service: web\n`,
+      ...['secret', 'rm', 'pw'],
+    )
+    await node.create('other', '--replicas', '0', '--config', 'settings', shell)
+    await sameRefusal(
+      t,
+      `${rpc} config 'settings' is in use by the following services: other, web\n`,
+      ...['config', 'rm', 'settings'],
+    )
+    await node.remove('other')
+  },
+)
 
-t.test('a reference that cannot hold is refused when the service is made', async (t) => {
+t.test('a service with an invalid reference to a secret or config is rejected', async (t) => {
   const create = ['service', 'create', '--detach', '--name', 'bad']
   await sameRefusal(t, 'secret not found: nope\n', ...create, '--secret', 'nope', shell)
   await sameRefusal(
@@ -278,7 +281,7 @@ async function outcomeOf(create: () => Promise<Ended>): Promise<readonly [Ended,
   return [{ ...ended, stdout: '' }, JSON.stringify(Spec.TaskTemplate.ContainerSpec)]
 }
 
-t.test('both CLIs read all forms of a reference alike', async (t) => {
+t.test('both CLIs parse every form of --secret and --config in the same way', async (t) => {
   const forms = [
     ['--secret', 'pw'],
     ['--secret', 'source=pw'],
@@ -300,11 +303,11 @@ t.test('both CLIs read all forms of a reference alike', async (t) => {
     const [theirs, asked] = await outcomeOf(() => node.docker(...create, ...form, shell))
     const [ours, got] = await outcomeOf(() => node.agent.cli(...create, ...form, shell))
     sayTheSame(t, { ours, theirs, what: form.join(' ') })
-    t.equal(got, asked, 'and make the same of it')
+    t.equal(got, asked, 'both CLIs produce the same spec')
   }
 })
 
-t.test('an update gives new tasks other files, by both CLIs', async (t) => {
+t.test('an update with either CLI changes the files of new tasks', async (t) => {
   await node.must(
     ...['service', 'update', '--detach', '--secret-rm', 'pw', '--config-rm', 'settings'],
     ...['--secret-add', 'source=piped,target=token', 'web'],
@@ -336,55 +339,64 @@ t.test('an update gives new tasks other files, by both CLIs', async (t) => {
   await node.must('secret', 'rm', 'piped')
 })
 
-t.test('kill -9 of the agent: the task keeps its files, and strays are swept', async (t) => {
-  const [before] = await node.awaitRunning('web', { count: 1 })
-  const [directory = ''] = await placed()
-  const stray = `${join(directory, '..')}/${'z'.repeat(25)}`
-  await node.host.run(['mkdir', stray, `${join(directory, '..')}/.unfinished`])
-  await node.agent.restart('kill')
-  await awaitPlaced(1)
-  t.same(await placed(), [directory])
-  const [after] = await node.awaitRunning('web', { count: 1 })
-  t.equal(after?.ID, before?.ID)
-  t.equal(await inside(after, 'cat /run/secrets/pw'), password)
-  // The restarted agent recovers the data from its Raft log and gives it to a new task.
-  await node.must('service', 'update', '--detach', '--force', 'web')
-  const next = await waitFor({ what: 'a new task of web', timeoutMs: 30_000 }, async () => {
-    const [task] = await node.running('web')
-    return task !== undefined && task.ID !== before?.ID ? task : undefined
-  })
-  t.equal(await inside(next, 'cat /run/secrets/pw'), password)
-  await awaitPlaced(1)
-})
+t.test(
+  'after kill -9 of the agent, a task keeps its files and stray directories are removed',
+  async (t) => {
+    const [before] = await node.awaitRunning('web', { count: 1 })
+    const [directory = ''] = await placed()
+    const stray = `${join(directory, '..')}/${'z'.repeat(25)}`
+    await node.host.run(['mkdir', stray, `${join(directory, '..')}/.unfinished`])
+    await node.agent.restart('kill')
+    await awaitPlaced(1)
+    t.same(await placed(), [directory])
+    const [after] = await node.awaitRunning('web', { count: 1 })
+    t.equal(after?.ID, before?.ID)
+    t.equal(await inside(after, 'cat /run/secrets/pw'), password)
+    // The restarted agent recovers the data from its Raft log and gives it to a new task.
+    await node.must('service', 'update', '--detach', '--force', 'web')
+    const next = await waitFor({ what: 'a new task of web', timeoutMs: 30_000 }, async () => {
+      const [task] = await node.running('web')
+      return task !== undefined && task.ID !== before?.ID ? task : undefined
+    })
+    t.equal(await inside(next, 'cat /run/secrets/pw'), password)
+    await awaitPlaced(1)
+  },
+)
 
-t.test('an engine that starts anew gets the files again', async (t) => {
+t.test('tasks get their files again after the engine restarts', async (t) => {
   const [before] = await node.awaitRunning('web', { count: 1 })
   await node.engine.stop()
   await node.engine.start()
-  const next = await waitFor({ what: 'the task after the engine', timeoutMs: 60_000 }, async () => {
-    const [task] = await node.running('web')
-    return task !== undefined && task.ID !== before?.ID ? task : undefined
-  })
+  const next = await waitFor(
+    { what: 'new task after the engine restart', timeoutMs: 60_000 },
+    async () => {
+      const [task] = await node.running('web')
+      return task !== undefined && task.ID !== before?.ID ? task : undefined
+    },
+  )
   t.equal(await inside(next, 'cat /run/secrets/pw'), password)
   await awaitPlaced(1)
 })
 
-t.test('a power cut takes them, and the node that comes back has them again', async (t) => {
+t.test('a power cut erases the files, and the node recreates them when it starts', async (t) => {
   const [before] = await node.awaitRunning('web', { count: 1 })
   await node.host.powerOff()
   await node.host.powerOn()
   t.same(await placed(), [])
   await node.engine.start()
   await node.agent.start()
-  const next = await waitFor({ what: 'the task after the cut', timeoutMs: 60_000 }, async () => {
-    const [task] = await node.running('web')
-    return task !== undefined && task.ID !== before?.ID ? task : undefined
-  })
+  const next = await waitFor(
+    { what: 'new task after the power cut', timeoutMs: 60_000 },
+    async () => {
+      const [task] = await node.running('web')
+      return task !== undefined && task.ID !== before?.ID ? task : undefined
+    },
+  )
   t.equal(await inside(next, 'cat /run/secrets/pw'), password)
   await awaitPlaced(1)
 })
 
-t.test('the files go with their task', async (t) => {
+t.test('the files are removed with their task', async (t) => {
   const [task] = await node.awaitRunning('web', { count: 1 })
   await node.engineMust('kill', task?.Status.ContainerStatus?.ContainerID ?? '')
   await waitFor({ what: 'the replacement', timeoutMs: 30_000 }, async () => {
@@ -400,7 +412,7 @@ t.test('the files go with their task', async (t) => {
   t.equal(await node.must('secret', 'ls', '--quiet'), '')
 })
 
-t.test('events tell of both kinds', async (t) => {
+t.test('events are reported for both secrets and configs', async (t) => {
   await node.must('secret', 'create', 'told', passwordFile)
   await node.must('config', 'create', 'told', settingsFile)
   await node.must('secret', 'rm', 'told')
@@ -416,27 +428,30 @@ t.test('events tell of both kinds', async (t) => {
   t.notMatch(await node.must(...ask), 'config')
 })
 
-t.test('a node that leaves takes its place in memory away', async (t) => {
+t.test('a node that leaves the cluster unmounts and removes its tmpfs', async (t) => {
   t.match((await node.host.run(['cat', '/proc/mounts'])).stdout, `tmpfs ${tasksDirectory}`)
   await node.must('swarm', 'leave', '--force')
   t.notMatch((await node.host.run(['cat', '/proc/mounts'])).stdout, `tmpfs ${tasksDirectory}`)
   t.notOk(existsSync(tasksDirectory))
 })
 
-t.test('where nothing can be mounted a task is refused, and nothing is written', async (t) => {
-  await node.agent.stop()
-  const weak = await startAgent(node.host, {
-    engine: node.engine,
-    command: ['setpriv', '--bounding-set=-sys_admin', '--inh-caps=-sys_admin', ...agentCommand()],
-  })
-  t.teardown(() => weak.stop())
-  await node.must('swarm', 'init')
-  await node.must('secret', 'create', 'pw', passwordFile)
-  await node.create('web', '--restart-condition', 'none', '--secret', 'pw', shell)
-  await node.awaitPs('web', /Rejected .*kept in memory only.* not permitted .*run as root/)
-  const found = await run('grep', ['-rlF', '-e', password, node.host.directory], {
-    timeoutMs: 60_000,
-  })
-  t.equal(found.stdout, '')
-  await node.remove('web')
-})
+t.test(
+  'if the agent cannot mount a tmpfs, the task is rejected and no secret is written',
+  async (t) => {
+    await node.agent.stop()
+    const weak = await startAgent(node.host, {
+      engine: node.engine,
+      command: ['setpriv', '--bounding-set=-sys_admin', '--inh-caps=-sys_admin', ...agentCommand()],
+    })
+    t.teardown(() => weak.stop())
+    await node.must('swarm', 'init')
+    await node.must('secret', 'create', 'pw', passwordFile)
+    await node.create('web', '--restart-condition', 'none', '--secret', 'pw', shell)
+    await node.awaitPs('web', /Rejected .*kept in memory only.* not permitted .*run as root/)
+    const found = await run('grep', ['-rlF', '-e', password, node.host.directory], {
+      timeoutMs: 60_000,
+    })
+    t.equal(found.stdout, '')
+    await node.remove('web')
+  },
+)

@@ -14,14 +14,14 @@ t.test('a container that is killed is replaced', async (t) => {
   // The PID belongs to the host's PID namespace, in which the engine also runs.
   const killed = await node.host.run(['kill', '-9', String(victim?.Status.ContainerStatus?.PID)])
   t.equal(killed.code, 0, killed.stderr)
-  await waitFor({ what: 'end of its task', timeoutMs: 10_000 }, async () => {
+  await waitFor({ what: 'failure of the killed task', timeoutMs: 10_000 }, async () => {
     return (
       (await node.tasks('five')).find((task) => task.ID === victim?.ID)?.Status.State === 'failed'
     )
   })
   const after = await node.awaitRunning('five', { count: 5 })
   const kept = after.filter((task) => before.some((old) => old.ID === task.ID))
-  t.equal(kept.length, 4, 'the others were not touched')
+  t.equal(kept.length, 4, 'the other tasks were not restarted')
   await node.awaitPs(
     'five',
     new RegExp(`^${victim?.ID}.* Failed .*"task: non-zero exit \\(137\\)"`),
@@ -37,7 +37,7 @@ t.test('a container that is killed is replaced', async (t) => {
   await node.remove('five')
 })
 
-t.test('a task that keeps failing waits longer and longer, and says so', async (t) => {
+t.test('a task that keeps failing has a growing restart delay and reports it', async (t) => {
   await node.create('crash', '--restart-delay', '200ms', shell, 'sh', '-c', 'exit 3')
   await node.awaitPs('crash', /Failed .*"task: non-zero exit \(3\)"/)
   const line = await node.awaitPs(
@@ -47,16 +47,16 @@ t.test('a task that keeps failing waits longer and longer, and says so', async (
   const said = /failed (\d+) times in a row: restarts after ([\d.]+)(ms|s)"/.exec(line)
   t.ok(Number(said?.[1]) >= 2, line.trim())
   const delayMs = Number(said?.[2]) * (said?.[3] === 's' ? 1_000 : 1)
-  t.ok(delayMs >= 200, `${delayMs} ms, and 200 ms were asked for`)
+  t.ok(delayMs >= 200, `the delay of ${delayMs} ms is at least the configured 200 ms`)
   const next = new RegExp(`failed ${Number(said?.[1]) + 1} times in a row: restarts after`)
   const longer = await node.awaitPs('crash', next, 30_000)
   const [, value, unit] = /restarts after ([\d.]+)(ms|s)"/.exec(longer) ?? []
   t.ok(Number(value) * (unit === 's' ? 1_000 : 1) > delayMs, longer.trim())
-  t.ok((await node.tasks('crash')).length <= 6, 'five old tasks are remembered, not more')
+  t.ok((await node.tasks('crash')).length <= 6, 'at most five old tasks are kept')
   await node.remove('crash')
 })
 
-t.test('--restart-condition and --restart-max-attempts are kept to', async (t) => {
+t.test('--restart-condition and --restart-max-attempts are honored', async (t) => {
   const once = ['--restart-condition', 'none']
   await node.create('none', ...once, shell, 'sh', '-c', 'exit 1')
   await node.create('ok', '--restart-condition', 'on-failure', shell, 'true')
@@ -69,12 +69,12 @@ t.test('--restart-condition and --restart-max-attempts are kept to', async (t) =
     const isOver = tasks.every((task) => task.Status.State === 'failed')
     return isOver && tasks.length === 3 ? tasks : undefined
   })
-  t.equal(ended.length, 3, 'the first and two more')
+  t.equal(ended.length, 3, 'the task ran once and was restarted twice')
   for (const name of ['none', 'ok']) t.equal((await node.tasks(name)).length, 1, name)
   await node.remove('none', 'ok', 'twice')
 })
 
-t.test('out of memory and a bad health check are told apart', async (t) => {
+t.test('running out of memory and failing a health check produce different errors', async (t) => {
   const eat = 'x=a; while :; do x=$x$x; done'
   const limits = ['--limit-memory', '16m', '--restart-condition', 'none']
   await node.create('hungry', ...limits, shell, 'sh', '-c', eat)
@@ -91,7 +91,7 @@ t.test('out of memory and a bad health check are told apart', async (t) => {
   await node.remove('hungry', 'sick', 'well')
 })
 
-t.test('what cannot start says what is wrong', async (t) => {
+t.test('a task that cannot start reports the reason', async (t) => {
   const other = node.host.start('other', ['busybox', 'httpd', '-f', '-p', '8083', '-h', '/tmp'])
   await waitFor({ what: 'other program on 8083', timeoutMs: 10_000 }, async () => {
     return (await node.host.run(['curl', '--silent', 'http://127.0.0.1:8083/'])).code === 0
@@ -115,21 +115,21 @@ t.test('what cannot start says what is wrong', async (t) => {
   )
   await other.stop()
   await node.awaitRunning('taken', { count: 1, timeoutMs: 60_000 })
-  t.pass('a port that became free is taken')
+  t.pass('the task starts once its port is free')
   await node.remove('noimage', 'taken', 'nocommand', 'nofolder')
 })
 
-t.test('an engine that crashes finds its tasks running again', async (t) => {
+t.test('tasks run again after the engine crashes and restarts', async (t) => {
   await node.create('steady', '--replicas', '3', '-p', '8080:8080', '--restart-delay', '1s', web1)
   await node.awaitRunning('steady', { count: 3 })
   const url = `http://${node.host.address}:8080/`
   await waitFor({ what: 'page', timeoutMs: 10_000 }, () => node.client.fetch(url))
 
   await node.engine.kill()
-  await waitFor({ what: 'word of it in the log', timeoutMs: 20_000 }, () =>
+  await waitFor({ what: 'warning about the engine in the log', timeoutMs: 20_000 }, () =>
     /WARN .*engine/.test(node.agent.log()),
   )
-  t.match(await node.must('service', 'ls'), 'steady', 'the API answers without an engine')
+  t.match(await node.must('service', 'ls'), 'steady', 'the API responds while the engine is down')
   await node.engine.start()
   await node.awaitRunning('steady', { count: 3, timeoutMs: 60_000 })
   await waitFor({ what: 'three containers, no more', timeoutMs: 30_000 }, async () => {
@@ -139,10 +139,10 @@ t.test('an engine that crashes finds its tasks running again', async (t) => {
   await waitFor({ what: 'page', timeoutMs: 20_000 }, () => node.client.fetch(url))
   await node.must('service', 'scale', '--detach', 'steady=4')
   await node.awaitRunning('steady', { count: 4 })
-  t.pass('and new tasks start')
+  t.pass('new tasks start after the engine has restarted')
 })
 
-t.test('an orderly restart of the engine ends its containers, and they are replaced', async (t) => {
+t.test('containers that a graceful engine restart stops are replaced', async (t) => {
   const before = (await node.running('steady')).map((task) => task.ID)
   await node.engine.stop()
   await node.engine.start()
@@ -151,7 +151,7 @@ t.test('an orderly restart of the engine ends its containers, and they are repla
     const text = await node.engineMust('ps', '--format', '{{.Names}}')
     return text.split('\n').length === 4
   })
-  t.equal(new Set([...before, ...after.map((task) => task.ID)]).size, 8, 'all of them are new')
+  t.equal(new Set([...before, ...after.map((task) => task.ID)]).size, 8, 'all tasks are new')
   const url = `http://${node.host.address}:8080/`
   t.match(await waitFor({ what: 'page', timeoutMs: 20_000 }, () => node.client.fetch(url)), '1.0')
   await node.remove('steady')

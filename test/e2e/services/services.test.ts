@@ -67,24 +67,27 @@ async function same(t: Test, ...args: readonly string[]): Promise<string> {
   return normalise(theirs.replace(/\d+$/, ''))
 }
 
-t.test('create waits until the tasks are stable, and says what the engine said', async (t) => {
-  const created = await node.docker(
-    ...['service', 'create', '--name', 'web-fe', '--replicas', '5', '--publish', '8080:8080'],
-    ...['--update-monitor', '1s', web1],
-  )
-  t.equal(created.code, 0)
-  t.equal(created.stderr, unreachable(web1))
-  const lines = normalise(created.stdout).split('\n')
-  t.match(lines.slice(0, 7), [
-    '<id>',
-    'overall progress: 0 out of 5 tasks',
-    ...['1/5:', '2/5:', '3/5:', '4/5:', '5/5:'],
-  ])
-  t.match(created.stdout, 'verify: Waiting 1 seconds to verify that tasks are stable...')
-  t.match(created.stdout, /verify: Service (\w{25} )?converged\n$/)
-})
+t.test(
+  'create waits until the tasks are stable and warns about an unreachable registry',
+  async (t) => {
+    const created = await node.docker(
+      ...['service', 'create', '--name', 'web-fe', '--replicas', '5', '--publish', '8080:8080'],
+      ...['--update-monitor', '1s', web1],
+    )
+    t.equal(created.code, 0)
+    t.equal(created.stderr, unreachable(web1))
+    const lines = normalise(created.stdout).split('\n')
+    t.match(lines.slice(0, 7), [
+      '<id>',
+      'overall progress: 0 out of 5 tasks',
+      ...['1/5:', '2/5:', '3/5:', '4/5:', '5/5:'],
+    ])
+    t.match(created.stdout, 'verify: Waiting 1 seconds to verify that tasks are stable...')
+    t.match(created.stdout, /verify: Service (\w{25} )?converged\n$/)
+  },
+)
 
-t.test('ls and ps have the columns of Docker', async (t) => {
+t.test('ls and ps have the same columns as in Docker', async (t) => {
   t.equal(
     await same(t, 'service', 'ls'),
     `ID   NAME      MODE         REPLICAS   IMAGE   PORTS
@@ -101,7 +104,11 @@ t.test('ls and ps have the columns of Docker', async (t) => {
   await same(t, 'service', 'ps', '--quiet', 'web-fe')
   await same(t, 'service', 'ls', '--quiet')
   const json = await node.agent.mustCli('service', 'ls', '--format', 'json')
-  t.equal(json, await node.must('service', 'ls', '--format', '{{json .}}'), 'short since 23.0')
+  t.equal(
+    json,
+    await node.must('service', 'ls', '--format', '{{json .}}'),
+    '"json" is shorthand for this template since Docker 23.0',
+  )
   await same(t, 'service', 'ls', '--format', '{{.Name}} {{.Replicas}} {{.Ports}}')
   await same(t, 'service', 'ls', '--filter', 'name=nope')
   await same(t, 'service', 'ls', '--filter', 'bogus=1')
@@ -119,7 +126,7 @@ t.test('ls and ps have the columns of Docker', async (t) => {
   }
 })
 
-t.test('inspect shows the whole service, and --pretty the same for people', async (t) => {
+t.test('inspect shows the whole service, both as JSON and with --pretty', async (t) => {
   t.equal(
     await same(t, 'service', 'inspect', '--pretty', 'web-fe'),
     normalise(pretty({ replicas: 5, image: web1 })),
@@ -160,7 +167,7 @@ t.test('inspect shows the whole service, and --pretty the same for people', asyn
   })
 })
 
-t.test('logs come from all tasks, with the name of each', async (t) => {
+t.test('logs include all tasks and label each line with its task', async (t) => {
   const lines = (text: string): string => normalise(text).trimEnd().split('\n').sort().join('\n')
   const said = [1, 2, 3, 4, 5].map(
     (slot) => `web-fe.${slot}.<id>@n1    | ddd-web 1.0 listening on :8080 as <id>`,
@@ -173,7 +180,11 @@ t.test('logs come from all tasks, with the name of each', async (t) => {
       await logs('--tail', '5', '--timestamps', '--no-trunc'),
       normalise(said.map((line) => `<time> ${line}`).join('\n')),
     )
-    t.equal((await logs('--tail', '2')).split('\n').length, 2, 'of the service, not of each task')
+    t.equal(
+      (await logs('--tail', '2')).split('\n').length,
+      2,
+      '--tail applies to the service, not to each task',
+    )
     t.equal(
       await logs('--raw', '--no-task-ids'),
       Array(5).fill('ddd-web 1.0 listening on :8080 as <id>').join('\n'),
@@ -197,46 +208,49 @@ t.test('scale goes up and down, and the oldest tasks stay', async (t) => {
   t.equal(down.code, 0, down.stderr)
   t.match(down.stdout, /^web-fe scaled to 5\noverall progress: \d+ out of 5 tasks\n1\/5: {2}\n/)
   t.match(down.stdout, 'verify: Waiting 1 seconds to verify that tasks are stable...')
-  t.notMatch(down.stdout, 'Waiting 2 seconds', 'not longer than the monitoring period')
+  t.notMatch(down.stdout, 'Waiting 2 seconds', 'the wait is no longer than the monitoring period')
   t.match(down.stdout, /verify: Service (web-fe )?converged\n$/)
   const after = (await node.awaitRunning('web-fe', { count: 5 })).map((task) => task.ID)
   t.same(after, before)
 })
 
-t.test('update goes two by two, and ps shows the old tasks under the new ones', async (t) => {
-  const updated = await node.docker(
-    ...['service', 'update', '--image', web2, '--update-parallelism', '2'],
-    ...['--update-delay', '1h', '--detach', 'web-fe'],
-  )
-  t.equal(updated.stderr, unreachable(web2))
-  t.equal(updated.stdout, 'web-fe\n')
-  const update = (delay: string): string => ` Parallelism:	2\n Delay:		${delay}\n`
-  const updating =
-    'UpdateStatus:\n State:		updating\n Started:	<age> ago\n Message:	update in progress\n'
-  t.equal(
-    await same(t, 'service', 'inspect', '--pretty', 'web-fe'),
-    normalise(pretty({ replicas: 5, image: web2, update: update('1h0m0s'), status: updating })),
-  )
-  // The one-hour delay held the update during the comparison. A shorter delay lets it continue.
-  await node.must('service', 'update', '--update-delay', '1s', '--detach', 'web-fe')
-  await waitFor({ what: 'end of the update', timeoutMs: 60_000 }, async () => {
-    return (await node.service('web-fe')).UpdateStatus?.State === 'completed'
-  })
-  const completed =
-    'UpdateStatus:\n State:		completed\n Started:	<age> ago\n Completed:	<age> ago\n Message:	update completed\n'
-  t.equal(
-    await same(t, 'service', 'inspect', '--pretty', 'web-fe'),
-    normalise(pretty({ replicas: 5, image: web2, update: update('1s'), status: completed })),
-  )
-  const rows = [1, 2, 3, 4, 5].flatMap((slot) => [
-    `<id>   web-fe.${slot}   nigelpoulton/ddd-web:2.0   n1   Running   Running <age> ago\n`,
-    `<id>    \\_ web-fe.${slot}   nigelpoulton/ddd-web:1.0   n1   Shutdown   Shutdown <age> ago\n`,
-  ])
-  const head = 'ID   NAME   IMAGE   NODE   DESIRED STATE   CURRENT STATE   ERROR   PORTS\n'
-  t.equal(await same(t, 'service', 'ps', 'web-fe'), normalise(`${head}${rows.join('')}`))
-})
+t.test(
+  'an update replaces two tasks at a time, and ps lists old tasks below new tasks',
+  async (t) => {
+    const updated = await node.docker(
+      ...['service', 'update', '--image', web2, '--update-parallelism', '2'],
+      ...['--update-delay', '1h', '--detach', 'web-fe'],
+    )
+    t.equal(updated.stderr, unreachable(web2))
+    t.equal(updated.stdout, 'web-fe\n')
+    const update = (delay: string): string => ` Parallelism:	2\n Delay:		${delay}\n`
+    const updating =
+      'UpdateStatus:\n State:		updating\n Started:	<age> ago\n Message:	update in progress\n'
+    t.equal(
+      await same(t, 'service', 'inspect', '--pretty', 'web-fe'),
+      normalise(pretty({ replicas: 5, image: web2, update: update('1h0m0s'), status: updating })),
+    )
+    // The one-hour delay held the update during the comparison. A shorter delay lets it continue.
+    await node.must('service', 'update', '--update-delay', '1s', '--detach', 'web-fe')
+    await waitFor({ what: 'end of the update', timeoutMs: 60_000 }, async () => {
+      return (await node.service('web-fe')).UpdateStatus?.State === 'completed'
+    })
+    const completed =
+      'UpdateStatus:\n State:		completed\n Started:	<age> ago\n Completed:	<age> ago\n Message:	update completed\n'
+    t.equal(
+      await same(t, 'service', 'inspect', '--pretty', 'web-fe'),
+      normalise(pretty({ replicas: 5, image: web2, update: update('1s'), status: completed })),
+    )
+    const rows = [1, 2, 3, 4, 5].flatMap((slot) => [
+      `<id>   web-fe.${slot}   nigelpoulton/ddd-web:2.0   n1   Running   Running <age> ago\n`,
+      `<id>    \\_ web-fe.${slot}   nigelpoulton/ddd-web:1.0   n1   Shutdown   Shutdown <age> ago\n`,
+    ])
+    const head = 'ID   NAME   IMAGE   NODE   DESIRED STATE   CURRENT STATE   ERROR   PORTS\n'
+    t.equal(await same(t, 'service', 'ps', 'web-fe'), normalise(`${head}${rows.join('')}`))
+  },
+)
 
-t.test('rollback goes back to the former spec', async (t) => {
+t.test('rollback restores the previous spec', async (t) => {
   await node.must('service', 'update', '--image', web1, '--detach', 'web-fe')
   await node.awaitRunning('web-fe', { count: 5, image: web1 })
   t.equal(printed(await node.agent.cli('service', 'rollback', '--detach', 'web-fe')), 'web-fe\n')
@@ -256,7 +270,7 @@ t.test('rm removes the service and its containers', async (t) => {
     await same(t, 'service', 'ls'),
     normalise('ID        NAME      MODE      REPLICAS   IMAGE     PORTS\n'),
   )
-  await waitFor({ what: 'end of its containers', timeoutMs: 60_000 }, async () => {
+  await waitFor({ what: 'removal of the containers', timeoutMs: 60_000 }, async () => {
     return (await node.containers('web-fe')).length === 0
   })
 })

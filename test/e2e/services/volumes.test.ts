@@ -96,10 +96,13 @@ async function awaitAtHome(name: Name, lines: number): Promise<void> {
     const logs = agents.map((agent) => agent.log().split('\n').slice(-8).join('\n'))
     return [(await ps()).stdout, ...tableOf(name), ...logs].join('\n')
   }
-  await waitFor({ what: `${name} at home`, timeoutMs: 60_000, describe }, async () => {
-    const [newest = ''] = (await ps()).stdout.split('\n')
-    return newest.startsWith(`${homes[name]} Running`) && tableOf(name).length >= lines
-  })
+  await waitFor(
+    { what: `${name} on the host of its volume`, timeoutMs: 60_000, describe },
+    async () => {
+      const [newest = ''] = (await ps()).stdout.split('\n')
+      return newest.startsWith(`${homes[name]} Running`) && tableOf(name).length >= lines
+    },
+  )
 }
 
 /** Waits until the error of the service's newest task matches `wanted`. */
@@ -115,7 +118,7 @@ const names = Object.keys(homes) as readonly Name[]
 const both = (work: (name: Name) => Promise<unknown>): Promise<unknown> =>
   Promise.all(names.map(work))
 
-t.test('a pin can go: the task stays where its volume is', async () => {
+t.test('a task stays with its volume after its placement constraint is removed', async () => {
   await both((name) => create(name, '--constraint', `node.hostname==${homes[name]}`))
   await both((name) => awaitAtHome(name, 1))
   for (const name of names) {
@@ -125,7 +128,7 @@ t.test('a pin can go: the task stays where its volume is', async () => {
   await both((name) => awaitAtHome(name, 2))
 })
 
-t.test('agent volume has the words of docker volume', async (t) => {
+t.test('agent volume prints the same output as docker volume', async (t) => {
   const lines: readonly (readonly string[])[] = [
     ['create', '--label', 'a=b', 'words'],
     ['create', '--driver', 'nix', 'other'],
@@ -167,31 +170,34 @@ t.test('agent volume has the words of docker volume', async (t) => {
   )
 })
 
-t.test('some seconds without network: nothing starts elsewhere', async (t) => {
-  const away = lab.hosts.slice(1)
-  for (const host of away) host.cut()
-  await both((name) =>
-    awaitError(
-      name,
-      new RegExp(
-        `waits for ${homes[name]} \\(down\\), which has volume ${name}-data; "agent volume rm -f`,
+t.test(
+  'a task does not start on another node while the node with its volume is disconnected',
+  async (t) => {
+    const away = lab.hosts.slice(1)
+    for (const host of away) host.cut()
+    await both((name) =>
+      awaitError(
+        name,
+        new RegExp(
+          `waits for ${homes[name]} \\(down\\), which has volume ${name}-data; "agent volume rm -f`,
+        ),
       ),
-    ),
-  )
-  const list = await cluster.cli(0, 'volume', 'ls')
-  t.match(list.stdout, /bare-data +n2 +Node does not answer/)
-  t.match(list.stderr, /WARNING: volumes of n2 are missing: .*\n/)
-  const refused = await cluster.cli(0, 'volume', 'rm', 'bare-data')
-  t.match(
-    refused.stderr,
-    /remove bare-data: node n2 has it and does not answer .*"agent volume rm -f"/,
-  )
-  for (const host of away) host.repair()
-  await cluster.awaitNodes(isReady)
-  await both((name) => awaitAtHome(name, tableOf(name).length))
-})
+    )
+    const list = await cluster.cli(0, 'volume', 'ls')
+    t.match(list.stdout, /bare-data +n2 +Node does not answer/)
+    t.match(list.stderr, /WARNING: volumes of n2 are missing: .*\n/)
+    const refused = await cluster.cli(0, 'volume', 'rm', 'bare-data')
+    t.match(
+      refused.stderr,
+      /remove bare-data: node n2 has it and does not answer .*"agent volume rm -f"/,
+    )
+    for (const host of away) host.repair()
+    await cluster.awaitNodes(isReady)
+    await both((name) => awaitAtHome(name, tableOf(name).length))
+  },
+)
 
-t.test('a machine that leaves and joins anew has its tasks again', async () => {
+t.test('a machine that leaves and joins again gets its tasks back', async () => {
   const before = new Map(names.map((name) => [name, tableOf(name).length]))
   const old = (await cluster.nodes()).filter(({ hostname }) => hostname !== 'n1')
   for (const place of [1, 2]) await cluster.must(place, 'leave')
@@ -201,7 +207,7 @@ t.test('a machine that leaves and joins anew has its tasks again', async () => {
   for (const { id } of old) await cluster.must(0, 'node', 'rm', id)
 })
 
-t.test('a task goes where somebody has made its volume', async (t) => {
+t.test('a task is scheduled on the node where its volume was created', async (t) => {
   for (const place of [1, 2]) {
     const name = `made-${place}`
     await cluster.must(0, 'volume', 'create', '--node', `n${place + 1}`, name)
@@ -213,7 +219,7 @@ t.test('a task goes where somebody has made its volume', async (t) => {
   }
 })
 
-t.test('a reboot without the disk: the task waits until it is mounted', async (t) => {
+t.test('after a reboot without the disk, the task waits until the disk is mounted', async (t) => {
   const before = new Map(names.map((name) => [name, tableOf(name).length]))
   for (const host of lab.hosts.slice(1)) await host.powerOff()
   for (const host of lab.hosts.slice(1)) await host.powerOn()
@@ -224,7 +230,7 @@ t.test('a reboot without the disk: the task waits until it is mounted', async (t
     const host = homeOf(name)
     t.notOk(
       (await host.run(['ls', join(volumesOf(host), `${name}-data`)])).code === 0,
-      'no empty one',
+      'no empty volume was created',
     )
   }
   t.match(await cluster.must(0, 'volume', 'ls'), /dock-data +n3 +Missing, dock.1 waits/)
@@ -241,24 +247,27 @@ t.test('a drained node keeps its volumes', async () => {
   await both((name) => awaitAtHome(name, (before.get(name) ?? 0) + 1))
 })
 
-t.test('removed behind the agent it is missing; a person gives it up', async (t) => {
-  await cluster.must(0, 'service', 'rm', 'dock')
-  await waitFor({ what: 'removal of dock-data', timeoutMs: 30_000 }, async () => {
-    return (await docker({ host: engine.url }, 'volume', 'rm', 'dock-data')).code === 0
-  })
-  await create('dock')
-  await awaitError('dock', /waits for volume dock-data: its node had it and has it no more/)
-  t.same(tableOf('dock'), [])
-  await cluster.must(0, 'volume', 'rm', '--force', 'dock-data')
-  await waitFor({ what: 'an empty dock-data', timeoutMs: 60_000 }, async () => {
-    const [task] = await cluster.running('dock')
-    return task !== undefined
-  })
-  const { stderr } = await cluster.cli(0, 'service', 'logs', '--raw', 'dock')
-  t.match(stderr, /No such file/, 'it has begun anew')
-})
+t.test(
+  'a volume that was removed directly in Docker is missing until volume rm --force',
+  async (t) => {
+    await cluster.must(0, 'service', 'rm', 'dock')
+    await waitFor({ what: 'removal of dock-data', timeoutMs: 30_000 }, async () => {
+      return (await docker({ host: engine.url }, 'volume', 'rm', 'dock-data')).code === 0
+    })
+    await create('dock')
+    await awaitError('dock', /waits for volume dock-data: its node had it and has it no more/)
+    t.same(tableOf('dock'), [])
+    await cluster.must(0, 'volume', 'rm', '--force', 'dock-data')
+    await waitFor({ what: 'an empty dock-data', timeoutMs: 60_000 }, async () => {
+      const [task] = await cluster.running('dock')
+      return task !== undefined
+    })
+    const { stderr } = await cluster.cli(0, 'service', 'logs', '--raw', 'dock')
+    t.match(stderr, /No such file/, 'the task started with an empty volume')
+  },
+)
 
-t.test('a node that is lost for good has its volume given up', async (t) => {
+t.test('volume rm --force lets a task move away from a permanently lost node', async (t) => {
   await lab.host(1).powerOff()
   await awaitError('bare', /waits for n2 \(down\)/)
   await cluster.must(0, 'volume', 'rm', '--force', 'bare-data')

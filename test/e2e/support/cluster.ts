@@ -185,7 +185,11 @@ export class Cluster {
     const { index = 0, timeoutMs = 60_000, isSo = () => true } = options
     let last: unknown
     return waitFor(
-      { what: `${count} running of ${name}`, timeoutMs, describe: () => JSON.stringify(last) },
+      {
+        what: `${count} running tasks of ${name}`,
+        timeoutMs,
+        describe: () => JSON.stringify(last),
+      },
       async () => {
         try {
           const tasks = await this.running(name, index)

@@ -16,7 +16,7 @@ t.setTimeout(240_000)
 const isolations: readonly Isolation[] = ['machine', 'network']
 
 for (const isolation of isolations) {
-  t.test(`an engine on a host of isolation ${isolation} serves a page`, async (t) => {
+  t.test(`an engine on a host with ${isolation} isolation serves a page`, async (t) => {
     const lab = await openLab({ hosts: 2, isolation })
     t.teardown(() => lab.close())
     const engine = await startEngine(lab.host(0))
@@ -35,7 +35,7 @@ for (const isolation of isolations) {
     t.match(
       pull.stderr,
       /connection refused|unreachable|no route/,
-      'known at once, by no time limit',
+      'the pull fails immediately instead of timing out',
     )
 
     const stopped = await docker(call, 'stop', '--time', '50', id)
@@ -72,7 +72,7 @@ t.test('containers outlive their engine, but not a power cut', async (t) => {
   t.equal(state, 'exited')
 })
 
-t.test('a host that is cut off is out of reach until it is mended', async (t) => {
+t.test('a disconnected host is unreachable until it is reconnected', async (t) => {
   const lab = await openLab({ hosts: 2 })
   t.teardown(() => lab.close())
   const [a, b] = [lab.host(0), lab.host(1)]
@@ -81,12 +81,12 @@ t.test('a host that is cut off is out of reach until it is mended', async (t) =>
   b.cut()
   t.not((await a.run(ping)).code, 0)
   b.repair()
-  await waitFor({ what: 'answer of n2', timeoutMs: 10_000 }, async () => {
+  await waitFor({ what: 'response from n2', timeoutMs: 10_000 }, async () => {
     return (await a.run(ping)).code === 0
   })
 })
 
-t.test('what a killed run left behind is removed by the next', async (t) => {
+t.test('the next run removes the leftovers of a killed run', async (t) => {
   const script = `
     import { openLab } from './test/support/lab.ts'
     const lab = await openLab({ hosts: 1 })
@@ -97,7 +97,11 @@ t.test('what a killed run left behind is removed by the next', async (t) => {
   const killed = spawnSync(process.execPath, ['--input-type=module', '-e', script], { cwd: root })
   t.equal(killed.signal, 'SIGKILL')
   const label = killed.stdout.toString().trim()
-  t.match(readFileSync('/proc/self/mountinfo', 'utf8'), label, 'its namespaces are still there')
+  t.match(
+    readFileSync('/proc/self/mountinfo', 'utf8'),
+    label,
+    'the namespaces of the killed run still exist',
+  )
   removeStale()
   t.same(leftovers(label), [])
 })

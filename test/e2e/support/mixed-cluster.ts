@@ -78,7 +78,7 @@ export class MixedCluster extends Cluster {
     await this.awaitNodesOn(place === 3 ? 2 : place, (nodes) =>
       [...nodes.values()].every(({ Status }) => Status.State === 'ready'),
     )
-    const what = `${release} agent on n${place + 1}: ${before.length} containers run on`
+    const what = `${release} agent on n${place + 1}: ${before.length} containers keep running`
     t.same(await this.containers(place), before, what)
   }
 

@@ -184,7 +184,7 @@ export class OneNode {
   async remove(...names: readonly string[]): Promise<void> {
     await this.must('service', 'rm', ...names)
     await waitFor(
-      { what: `end of the containers of ${names.join(', ')}`, timeoutMs: 60_000 },
+      { what: `removal of the containers of ${names.join(', ')}`, timeoutMs: 60_000 },
       async () => {
         const lists = await Promise.all(names.map((name) => this.containers(name)))
         return lists.every((list) => list.length === 0)

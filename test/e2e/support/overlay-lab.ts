@@ -129,7 +129,7 @@ export interface Running {
 
 async function begin(daemon: Daemon): Promise<Running> {
   const describe = (): string => daemon.log()
-  await waitFor({ what: `first word of ${daemon.name}`, timeoutMs: 20_000, describe }, () =>
+  await waitFor({ what: `first output of ${daemon.name}`, timeoutMs: 20_000, describe }, () =>
     daemon.log().includes('\n'),
   )
   return {

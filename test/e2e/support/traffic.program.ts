@@ -71,7 +71,7 @@ function ask(): void {
       hosts.add(page[2] ?? '')
     })
   })
-  request.on('timeout', () => request.destroy(new Error(`no answer in ${answerMsMax} ms`)))
+  request.on('timeout', () => request.destroy(new Error(`no response in ${answerMsMax} ms`)))
   request.on('error', (error) => lose(error.message))
 }
 

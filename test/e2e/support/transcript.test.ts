@@ -6,24 +6,36 @@ import { differences, normalise, readTranscript, writeTranscript } from './trans
 
 const cases = [
   {
-    name: 'an id first in a row',
+    name: 'an ID at the start of a row is replaced',
     given: '1jwhlz2x3rb1   web-fe.1   n1\n',
     want: '<id>   web-fe.1   n1\n',
   },
-  { name: 'one of letters alone', given: 'uomeugweegeo   web-fe.2\n', want: '<id>   web-fe.2\n' },
-  { name: 'a row of nothing else', given: 'uomeugweegeo\n', want: '<id>\n' },
-  { name: 'the node that answers', given: 'uomeugweegeo *   n1\n', want: '<id> *   n1\n' },
   {
-    name: 'the task of a line of a log',
+    name: 'an ID that contains only letters is replaced',
+    given: 'uomeugweegeo   web-fe.2\n',
+    want: '<id>   web-fe.2\n',
+  },
+  { name: 'an ID on a line of its own is replaced', given: 'uomeugweegeo\n', want: '<id>\n' },
+  {
+    name: 'the ID of the local node is replaced',
+    given: 'uomeugweegeo *   n1\n',
+    want: '<id> *   n1\n',
+  },
+  {
+    name: 'the task ID in a log line is replaced',
     given: 'web-fe.2.uomeugweegeo@n1    | ok\n',
     want: 'web-fe.2.<id>@n1   | ok\n',
   },
   {
-    name: 'a word of twelve letters is no id',
+    name: 'a word of twelve letters is not treated as an ID',
     given: 'nigelpoulton/ddd-web was successfully pulled\n',
     want: 'nigelpoulton/ddd-web was successfully pulled\n',
   },
-  { name: 'an age', given: 'Running about a minute ago\n', want: 'Running <age> ago\n' },
+  {
+    name: 'an age is replaced',
+    given: 'Running about a minute ago\n',
+    want: 'Running <age> ago\n',
+  },
 ]
 for (const { name, given, want } of cases) {
   t.test(name, async (t) => {
@@ -38,13 +50,10 @@ t.test('a transcript is read as it was written', async (t) => {
   t.equal(writeTranscript(steps), text)
 })
 
-t.test(
-  'texts differ in their words, not in ids, nodes, ages and the name of the client',
-  async (t) => {
-    const theirs = `8tvxs9fwpbq3   web.1   n3   Running 2 seconds ago\n2> See 'docker service --help'\n`
-    const ours = `te06vifqmlvh   web.1   n1   Running about a minute ago\n2> See 'agent service --help'\n`
-    t.equal(differences(theirs, ours), '')
-    t.equal(differences('a\nb\n', 'a\nc\n'), '- b\n+ c\n')
-    t.equal(differences('a\nb\n', 'b\na\n'), '(another order)\n')
-  },
-)
+t.test('comparisons ignore IDs, node names, ages and the name of the CLI', async (t) => {
+  const theirs = `8tvxs9fwpbq3   web.1   n3   Running 2 seconds ago\n2> See 'docker service --help'\n`
+  const ours = `te06vifqmlvh   web.1   n1   Running about a minute ago\n2> See 'agent service --help'\n`
+  t.equal(differences(theirs, ours), '')
+  t.equal(differences('a\nb\n', 'a\nc\n'), '- b\n+ c\n')
+  t.equal(differences('a\nb\n', 'b\na\n'), '(another order)\n')
+})
