@@ -1,5 +1,6 @@
-// The format of compose files, version 3, as a table: which fields there are, how each is read, in
-// which order they are printed. What docker's `stack` refuses is refused here too, and in one go.
+// Describes version 3 of the Compose file format as tables, which list the fields, the reader for
+// each field, and the order in which fields are printed. Invalid files are rejected with all of
+// their problems at once.
 
 import { inclusion } from './options.ts'
 import {
@@ -18,10 +19,10 @@ import {
 import { service, serviceKeys } from './service-format.ts'
 import { labels } from './syntax.ts'
 
-/** What services, networks and the rest may be called. */
+/** The rule for the names of services, networks, volumes, secrets and configs. */
 const names: Names = {
   pattern: /^[a-zA-Z0-9._-]+$/,
-  allowed: 'letters, digits, ".", "_" and "-" are allowed',
+  allowed: 'only letters, digits, ".", "_" and "-" are allowed',
 }
 
 const addressPool = table({
@@ -72,11 +73,14 @@ const config = external(table(fileFields, { kept: ['content'] }))
 const { content: _, ...secretFields } = fileFields
 const secret = external(
   table(secretFields, {
-    refused: { content: 'a secret in the file is none: name a file, or a variable in environment' },
+    refused: {
+      content:
+        'a secret must not be stored in the Compose file; use "file" or "environment" instead',
+    },
   }),
 )
 
-/** The whole file. */
+/** The top-level fields of a Compose file. */
 const topFields = {
   version,
   name: text,
@@ -87,11 +91,14 @@ const topFields = {
   secrets: named(orEmpty(secret), names),
   configs: named(orEmpty(config), names),
 }
-const refused = { models: 'run the model as a service, and give its address in environment' }
+const refused = { models: 'run the model as a service, and pass its address in "environment"' }
 
 export const composeFile: Reader<Readonly<Record<string, unknown>>> = table(topFields, { refused })
 
-/** All keys that have an answer here, by where they stand; docs/compose.md says it. */
+/**
+ * All keys that the reader recognizes, by section. A test checks that docs/compose.md lists the
+ * same keys.
+ */
 export const composeKeys = {
   top: [...Object.keys(topFields), ...Object.keys(refused)],
   ...serviceKeys,
@@ -100,23 +107,28 @@ export const composeKeys = {
   files: Object.keys(fileFields),
 } as const
 
-/** The newest version of the format; each knows all that older ones do. */
+/** The newest version of the format. Each version includes all features of the older versions. */
 export const versionNewest = '3.13'
 
-/** Which version it is says nothing: all that any of them knows is read. */
+/**
+ * Reads `version`. The version has no effect, because the keys of all versions are always accepted.
+ */
 function version(value: unknown, spot: Parameters<Reader>[1]): string | undefined {
   const said = String(value)
   if (/^3\.(\d|1[0-3])$/.test(said)) return said
   if (/^([23](\.\d+)?)?$/.test(said)) return versionNewest
-  return spot.wrong(`${said} is not supported: leave it out`)
+  return spot.wrong(`${said} is not supported: remove the version key`)
 }
 
-/** `external: true`, or the older `external: { name: other }`. */
+/** Reads `external: true`, or the older form `external: { name: other }`. */
 function externalName(value: unknown, spot: Parameters<Reader>[1]): unknown {
   return isMapping(value) ? table({ name: text })(value, spot) : flag(value, spot)
 }
 
-/** An object that may be somebody else's: it then has a name, and nothing that would make it. */
+/**
+ * Wraps the reader of an object that may be external. An external object always gets a name, and
+ * must not have any of the creation options listed in `makers`.
+ */
 function external(read: Reader<Readonly<Record<string, unknown>>>, makers: readonly string[] = []) {
   const reader: Reader<Readonly<Record<string, unknown>>> = (value, spot) => {
     const object = read(value, spot)
@@ -126,7 +138,7 @@ function external(read: Reader<Readonly<Record<string, unknown>>>, makers: reado
     if (maker !== undefined) spot.wrong(`cannot have both external and ${maker}`)
     const older = isMapping(said) ? said['name'] : undefined
     if (older !== undefined && object['name'] !== undefined) {
-      spot.wrong('has both external.name and name: only use name')
+      spot.wrong('cannot have both external.name and name: use only name')
     }
     const name = older ?? object['name'] ?? spot.place.at(-1)
     return { name, ...object, ...(older === undefined ? {} : { name }), external: true }

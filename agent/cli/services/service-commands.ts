@@ -1,4 +1,4 @@
-// The rows of `agent service` in the table of commands.
+// Defines the `agent service` commands.
 
 import {
   atLeast,
@@ -17,9 +17,10 @@ import {
   quietProgressFlag,
   taskFlags,
 } from '../flags/common-flags.ts'
+import { withNameHints } from './name-hints.ts'
 import { createFlags, detachFlag, updateCommandFlags } from './service-flags.ts'
 
-export const serviceCommands: readonly CliCommand[] = [
+const commands: readonly CliCommand[] = [
   {
     type: 'command',
     name: 'create',
@@ -71,7 +72,7 @@ export const serviceCommands: readonly CliCommand[] = [
     type: 'command',
     name: 'rebalance',
     usage: 'SERVICE [SERVICE...]',
-    short: 'Move tasks to nodes that have fewer of them, one after the other',
+    short: 'Spread the tasks of one or more services evenly across the nodes',
     arguments: atLeast(1),
     flags: [],
     run: async (context) => (await import('./service.ts')).rebalanceServices(context),
@@ -115,6 +116,10 @@ export const serviceCommands: readonly CliCommand[] = [
     run: async (context) => (await import('./service.ts')).updateService(context),
   },
 ]
+
+export const serviceCommands: readonly CliCommand[] = commands.map((command) =>
+  ['create', 'ls'].includes(command.name) ? command : withNameHints(command),
+)
 
 function checkScaleArguments(args: readonly string[], resolved: ResolvedCommand): void {
   const wrong = args.find((arg) => !/^[^=]+=[\s\S]+$/.test(arg))

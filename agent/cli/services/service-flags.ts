@@ -1,9 +1,10 @@
-// The flags of `service create` and `service update`: those of both, then each one's own.
+// Defines the flags of `service create` and `service update`. The shared flags come first.
 
 import { durationUnits, quietProgressFlag } from '../flags/common-flags.ts'
 import type { Flag, FlagKind } from '../flags/flags.ts'
+import { withRunFlagHints } from './run-flag-hints.ts'
 
-/** name, kind, help; `more` adds a short form, a default, the API version. */
+/** Defines a flag. `more` can add a short form, a default value and a minimum API version. */
 function flag(
   name: string,
   kind: FlagKind,
@@ -13,7 +14,7 @@ function flag(
   return { name, kind, help, ...more }
 }
 
-/** --detach of commands that change a service. */
+/** The --detach flag of commands that change a service. */
 export const detachFlag = flag(
   'detach',
   'bool',
@@ -21,7 +22,7 @@ export const detachFlag = flag(
   { short: 'd', since: '1.29' },
 )
 
-/** Where help of `create` adds what holds when the flag is not given. */
+/** Defaults that the manager applies. They appear only in the help text of `service create`. */
 const defaults: Readonly<Record<string, string>> = {
   'stop-grace-period': '10s',
   'restart-condition': '"any"',
@@ -37,7 +38,7 @@ const defaults: Readonly<Record<string, string>> = {
   'rollback-max-failure-ratio': '0',
   'rollback-order': '"stop-first"',
 }
-/** Defaults of `create` that the flag itself has. */
+/** Defaults that the flags of `service create` carry themselves. */
 const flagDefaults: Readonly<Record<string, string>> = {
   'update-parallelism': '1',
   'rollback-parallelism': '1',
@@ -46,7 +47,7 @@ const flagDefaults: Readonly<Record<string, string>> = {
 
 const healthUnits = '(ms|s|m|h)'
 
-/** Flags that both commands have. */
+/** The flags that `service create` and `service update` share. */
 const commonFlags: readonly Flag[] = [
   detachFlag,
   quietProgressFlag,
@@ -191,10 +192,9 @@ const commonFlags: readonly Flag[] = [
     { since: '1.37' },
   ),
   flag('oom-score-adj', 'int', "Tune host's OOM preferences (-1000 to 1000) ", { since: '1.46' }),
-  flag('shm-size', 'bytes', 'Size of /dev/shm (0 = the default, 64m)'),
+  flag('shm-size', 'bytes', 'Size of /dev/shm (0 uses the default of 64m)'),
 ]
 
-/** Every flag of `service create`. */
 export const createFlags: readonly Flag[] = [
   ...commonFlags.map(withDefault),
   flag('mode', 'string', 'Service mode ("replicated", "global", "replicated-job", "global-job")', {
@@ -224,9 +224,8 @@ export const createFlags: readonly Flag[] = [
   flag('sysctl', 'list', 'Sysctl options', { since: '1.40' }),
   flag('ulimit', 'ulimit', 'Ulimit options', { since: '1.41', default: '[]' }),
   flag('generic-resource', 'genericList', 'User defined resources'),
-]
+].map(withRunFlagHints)
 
-/** Every flag of `service update`. */
 export const updateCommandFlags: readonly Flag[] = [
   ...commonFlags,
   flag('image', 'string', 'Service image tag'),
@@ -278,7 +277,7 @@ export const updateCommandFlags: readonly Flag[] = [
   flag('ulimit-rm', 'list', 'Remove a ulimit option', { since: '1.41' }),
   flag('generic-resource-add', 'genericList', 'Add a Generic resource', { since: '1.32' }),
   flag('generic-resource-rm', 'list', 'Remove a Generic resource', { since: '1.32' }),
-]
+].map(withRunFlagHints)
 
 function withDefault(one: Flag): Flag {
   const shown = defaults[one.name]

@@ -1,9 +1,10 @@
-// The rows of `agent ps`, `agent logs` and `agent exec` in the table of commands.
+// Defines the `agent ps`, `agent logs` and `agent exec` commands.
 
 import { atLeast, between, type CliCommand, none } from '../command.ts'
 import { execFlags, logFlags, nodeLogFlags, taskFlags } from '../flags/common-flags.ts'
+import { withNameHints } from '../services/name-hints.ts'
 
-export const taskCommands: readonly CliCommand[] = [
+const commands: readonly CliCommand[] = [
   {
     type: 'command',
     name: 'ps',
@@ -17,7 +18,7 @@ export const taskCommands: readonly CliCommand[] = [
     type: 'command',
     name: 'logs',
     usage: '[OPTIONS] [SERVICE|SERVICE.SLOT|TASK]',
-    short: "Fetch the logs of a service or task, or this node's own",
+    short: "Fetch the logs of a service, a task or this node's agent",
     arguments: between(0, 1),
     flags: logFlags,
     run: async (context) =>
@@ -29,10 +30,12 @@ export const taskCommands: readonly CliCommand[] = [
     type: 'command',
     name: 'exec',
     usage: '[OPTIONS] TASK|SERVICE.SLOT COMMAND [ARG...]',
-    short: 'Run a command in a running task, on whatever node it is',
+    short: 'Run a command in a running task on any node',
     arguments: atLeast(2),
     isInterspersed: false,
     flags: execFlags,
     run: async (context) => (await import('./exec.ts')).execInTask(context),
   },
 ]
+
+export const taskCommands: readonly CliCommand[] = commands.map(withNameHints)

@@ -1,5 +1,5 @@
-// Relays and dials of a kernel that can watch no more descriptors (ENOSPC, ENOMEM of epoll_ctl): the
-// client is reset, and nobody else hears of it.
+// Tests relays and sockets when the kernel cannot watch more descriptors (ENOSPC or ENOMEM from
+// epoll_ctl). Only the affected client is reset.
 
 import t from 'tap'
 import { asId, type TaskId } from '../../../core/base/id.ts'
@@ -12,7 +12,7 @@ import { SocketCalls } from '../../../net/linux/sockets/socket-calls.ts'
 import { openSocketPair } from '../../../net/linux/spawn.ts'
 import { libc } from '../../../net/native/ffi.ts'
 
-/** Has room for one more. */
+/** A poller that accepts only one descriptor. */
 class FullPoller extends Poller {
   #isFull = false
 
@@ -27,7 +27,7 @@ const isOpen = (fd: number): boolean => libc().fcntl(fd, 1, 0n) !== -1
 const pool = new BackendPool()
 pool.set([{ taskId: asId<TaskId>('a'), address: '10.0.0.1', port: 80 }])
 
-t.test('a relay that cannot be watched ends, and leaves no descriptor', async (t) => {
+t.test('a relay that cannot be watched closes both descriptors', async (t) => {
   const [client, task] = [openSocketPair(), openSocketPair()]
   const backend = pool.pick(0, new Set())
   if (backend === undefined) throw new Error('there is one')
@@ -46,7 +46,7 @@ t.test('a relay that cannot be watched ends, and leaves no descriptor', async (t
   t.same([client.own, task.own].map(isOpen), [false, false])
 })
 
-t.test('so does a socket for datagrams', async (t) => {
+t.test('a datagram socket that cannot be watched closes its descriptor and throws', async (t) => {
   const poller = new FullPoller()
   poller.add()
   const tools = new RelayTools(poller, new SocketCalls())

@@ -1,20 +1,23 @@
-// The moderation of wake-ups, with clients played in virtual time.
+// Tests the moderation of wake-ups with simulated clients in virtual time.
 
 import t from 'tap'
 import { Moderation, pauseUsMax } from '../../../../net/linux/sockets/moderation.ts'
 
 interface Traffic {
-  /** Descriptors that have events, in turn. */
+  /** The number of descriptors, which produce events in rotation. */
   readonly sources: number
-  /** Between two events, where nobody pauses. */
+  /** The time between two events when there are no pauses. */
   readonly gapUs: number
-  /** So many events at most come in one pause: their clients wait for answers. */
+  /** The maximum number of events during one pause, for clients that wait for their responses. */
   readonly atOnce?: number
 }
 
 const events = 200_000
 
-/** Wake-ups for each event, how much longer all took than without pauses, and the longest pause. */
+/**
+ * Simulates traffic. Returns the wake-ups per event, the slowdown caused by pauses, and the longest
+ * pause.
+ */
 function play(
   { sources, gapUs, atOnce = Infinity }: Traffic,
   moderation = new Moderation(() => true),
@@ -40,18 +43,18 @@ t.test('many busy clients are served a dozen at a time', async (t) => {
   t.ok(slower < 1.01)
 })
 
-t.test('with processors to spare nobody waits', async (t) => {
+t.test('there are no pauses while CPU time is plentiful', async (t) => {
   t.equal(play(many, new Moderation(() => false)).longestUs, 0)
 })
 
-t.test('a pause has a limit', async (t) => {
+t.test('a pause never exceeds its limit', async (t) => {
   t.equal(play({ sources: 100, gapUs: 90 }).longestUs, pauseUsMax)
 })
 
 for (const { name, traffic } of [
   { name: 'one client, however fast,', traffic: { sources: 2, gapUs: 5 } },
-  { name: 'a handful of clients', traffic: { sources: 10, gapUs: 5 } },
-  { name: 'a crowd that seldom speaks', traffic: { sources: 1_000, gapUs: 150 } },
+  { name: 'a small group of clients', traffic: { sources: 10, gapUs: 5 } },
+  { name: 'a large group of mostly idle clients', traffic: { sources: 1_000, gapUs: 150 } },
 ]) {
   t.test(`${name} never waits`, async (t) => {
     t.equal(play(traffic).longestUs, 0)
@@ -59,20 +62,23 @@ for (const { name, traffic } of [
 }
 
 for (const atOnce of [1, 4]) {
-  t.test(`${atOnce} at a time on a pool of connections are found out`, async (t) => {
-    const { slower } = play({ ...many, atOnce })
-    t.ok(slower < 1.08, `${slower} times as long`)
-  })
+  t.test(
+    `a connection pool with ${atOnce} concurrent requests is barely slowed down`,
+    async (t) => {
+      const { slower } = play({ ...many, atOnce })
+      t.ok(slower < 1.08, `${slower} times as long`)
+    },
+  )
 }
 
-t.test('after a crowd has gone the next client does not wait', async (t) => {
+t.test('a single client is not delayed after a busy period has ended', async (t) => {
   const moderation = new Moderation(() => true)
   play(many, moderation)
   clock.us += 1e6
   t.equal(play({ sources: 2, gapUs: 50 }, moderation).longestUs, 0)
 })
 
-t.test('silence between bursts is not taken for the harm of a pause', async (t) => {
+t.test('idle time between bursts is not mistaken for a slowdown from pausing', async (t) => {
   const moderation = new Moderation(() => true)
   const isPaused = Array.from({ length: 20 }, () => {
     let pauseUs = 0
