@@ -90,7 +90,7 @@ async function tell(t: Test, name: UsualMachine): Promise<void> {
     await openPorts(t, first, await first.run('agent init'))
     const dial = ['timeout', '20', 'bash', '-c', `exec 3<>/dev/tcp/${first.address}/2377`]
     t.equal((await lab.runOnSwitch(dial)).code, 0, 'other machines can reach the cluster port')
-    note('a cluster')
+    note('the cluster is created')
     await first.copy(images, 'images.tar')
     await first.must('agent image load -i images.tar')
     await first.must(`agent service create --detach --name web-fe -p 8080:8080 --replicas 5 ${web}`)
@@ -115,7 +115,7 @@ async function tell(t: Test, name: UsualMachine): Promise<void> {
     await nameThePage(first)
     await openPorts(t, first, await first.run('agent info'))
     await awaitNamedPage(lab, first)
-    note('a name answers')
+    note('the host name responds')
   })
 
   await t.test('containers are confined and have inbound and outbound connectivity', async (t) => {
@@ -165,7 +165,7 @@ async function tell(t: Test, name: UsualMachine): Promise<void> {
     await first.must(`rm -f ${notes}/log`)
     const from = first.console().length
     const downMs = await first.reboot()
-    note(`rebooted; ${(downMs / 1000).toFixed(1)} s of it to go down`)
+    note(`rebooted; ${(downMs / 1000).toFixed(1)} s of that was the shutdown`)
     const said = first
       .console()
       .slice(from)
@@ -175,7 +175,7 @@ async function tell(t: Test, name: UsualMachine): Promise<void> {
     await awaitNamedPage(lab, first)
     await awaitKeeper(first)
     if (isThorough) await awaitServers(first, 9 + plainCount)
-    note('all is back')
+    note('all services are running again')
     t.equal(await first.must(`cat ${notes}/log`), 'told')
     const { stdout } = await first.run('journalctl -b -1 -u skep')
     const [before = '', after = ''] = stdout.split('machine.stopping')
@@ -207,7 +207,7 @@ async function tell(t: Test, name: UsualMachine): Promise<void> {
     await t.test("Docker's own containers are unaffected", async () => {
       await awaitServers(first, plainCount)
       const downMs = await first.reboot()
-      note(`rebooted without an agent; ${(downMs / 1000).toFixed(1)} s of it to go down`)
+      note(`rebooted without an agent; ${(downMs / 1000).toFixed(1)} s of that was the shutdown`)
       await awaitServers(first, plainCount)
     })
   }
@@ -252,7 +252,7 @@ async function withSecond(t: Test, { lab, first, parts, agent, note }: Scene): P
     await second.must(`agent join ${await first.must('agent token worker --quiet')}`)
     for (const machine of [first, second]) t.match(await awaitPage(lab, machine), 'version 1.0')
     await awaitKeeper(second)
-    note('the page is on both')
+    note('both machines serve the page')
   })
 
   await t.test('the second machine is upgraded while its containers keep running', async (t) => {
@@ -275,7 +275,7 @@ async function withSecond(t: Test, { lab, first, parts, agent, note }: Scene): P
       note('it has power again')
       t.match(await awaitPage(lab, second), 'version 1.0')
       await awaitKeeper(second)
-      note('all is back')
+      note('all services are running again')
       t.match(await second.must('agent info 2>&1'), 'cgroup_enable=memory')
       await second.must('sysctl vm.memfd_noexec=1')
       await first.must(
@@ -325,7 +325,7 @@ async function withPackage(t: Test, machine: Machine, note: Scene['note']): Prom
 async function openPorts(t: Test, machine: Machine, said: Ended): Promise<void> {
   const text = `${said.stdout}${said.stderr}`
   if (said.code !== 0) throw new Error(`${said.timedOut ? 'it took too long: ' : ''}${text}`)
-  for (const [, command = ''] of text.matchAll(/"([^"]+)" opens it/g)) {
+  for (const [, command = ''] of text.matchAll(/open it with "([^"]+)"/g)) {
     t.comment(command)
     await machine.must(command)
   }
@@ -336,7 +336,7 @@ async function openPorts(t: Test, machine: Machine, said: Ended): Promise<void> 
  * ingress port and the host-mode port.
  */
 async function awaitTraffic(lab: Lab, machine: Machine): Promise<void> {
-  const what = `way out of ${machine.name}`
+  const what = `outbound connection from ${machine.name}`
   const get = inKeeper('wget -q -O - http://10.99.0.1:8000/outside')
   await waitFor({ what, ...patience }, async () => {
     return (await machine.must(get)) === 'outside' || undefined

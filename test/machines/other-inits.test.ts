@@ -58,12 +58,12 @@ for (const name of otherInits) {
     if (name === 'selinux') await allowCompiledCode(t, machine, program)
     const said = await machine.run(`${program} init`, waitMs)
     t.equal(said.code, 0, `${said.stderr}${said.stdout}`)
-    note('a cluster')
+    note('the cluster is created')
     await runServices(t, { lab, machine, parts, name })
     note('services run')
     await nameThePage(machine)
     await awaitNamedPage(lab, machine)
-    note('a name answers')
+    note('the host name responds')
     if (name === 'selinux') await checkSelinux(t, machine, said.stderr)
     else if (name === 'sysvinit') await checkScript(t, lab, machine, said.stderr)
     else await checkArm64(t, machine, said.stderr)
@@ -77,7 +77,7 @@ for (const name of otherInits) {
       await awaitPage(lab, machine)
       await awaitKeeper(machine)
       t.match(await machine.must('cat /var/lib/skep/runtime/volumes/notes/_data/log'), /told$/)
-      note('all is back')
+      note('all services are running again')
     }
 
     await machine.must('agent uninstall --force --remove-volumes', 3 * waitMs)
@@ -136,8 +136,8 @@ async function allowCompiledCode(t: Test, machine: Machine, program: string): Pr
 
 async function checkArm64(t: Test, machine: Machine, said: string): Promise<void> {
   t.equal(await machine.must('getconf PAGESIZE'), '16384')
-  t.match(said, 'Started the agent in the background (no init runs here that it knows)')
-  t.match(said, 'have what boots this machine run "/usr/bin/agent daemon"')
+  t.match(said, 'Started the agent in the background (no supported init system was found)')
+  t.match(said, 'make your init system run "/usr/bin/agent daemon"')
   await awaitKeeper(machine)
 }
 

@@ -66,9 +66,9 @@ const deeds = [
 /** Checks that containers are confined. `said` is the standard error of `agent init`. */
 export async function checkSelinux(t: Test, machine: Machine, said: string): Promise<void> {
   t.equal(await machine.must('cat /sys/fs/selinux/enforce'), '1')
-  t.match(said, 'Copied this file to /usr/local/bin/agent')
+  t.match(said, 'Copied this executable to /usr/local/bin/agent')
   await awaitLine(machine, '! pgrep -x semodule')
-  t.notMatch(await machine.must('agent info 2>&1'), 'SELinux does not confine them')
+  t.notMatch(await machine.must('agent info 2>&1'), 'not confined by SELinux')
   await deployServices(machine)
 
   const pids: string[] = []

@@ -27,7 +27,7 @@ cpSync(`${from}`, `${to}`, { recursive: true })
 await startRegistry(bare.host)
 
 /** Parsed JSON that the test reads without type checks. */
-// biome-ignore lint/suspicious/noExplicitAny: answers are compared, not used
+// biome-ignore lint/suspicious/noExplicitAny: responses are only compared
 type Json = any
 
 interface Ask {

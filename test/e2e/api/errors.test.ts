@@ -10,6 +10,8 @@ interface Row {
   readonly args: readonly string[]
   /** The output of the docker CLI. The agent's CLI prints "agent" in place of "docker". */
   readonly want: string
+  /** The output of the agent's CLI, if it replaces IDs with names or adds a hint. */
+  readonly wantOurs?: string
 }
 
 const usage = (line: string): string => `
@@ -22,6 +24,9 @@ const failed = (what: string): string => `${what}\n(exit status 1)\n`
 const daemon = (what: string): string => failed(`Error response from daemon: ${what}`)
 const invalid = (what: string): string => daemon(`rpc error: code = InvalidArgument desc = ${what}`)
 const create = (...args: readonly string[]): readonly string[] => ['service', 'create', ...args]
+const demoteFirst = daemon(
+  'rpc error: code = FailedPrecondition desc = node n1 is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal\nRun "agent node demote n1" first.',
+)
 const noRollback = daemon(
   'rpc error: code = FailedPrecondition desc = service <id> does not have a previous spec',
 )
@@ -151,12 +156,14 @@ Scale one or multiple replicated services`),
   { args: ['node', 'promote', 'nope'], want: daemon('node nope not found') },
   {
     args: ['node', 'rm', 'n1'],
+    wantOurs: demoteFirst,
     want: daemon(
       'rpc error: code = FailedPrecondition desc = node <id> is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal',
     ),
   },
   {
     args: ['node', 'rm', '--force', 'n1'],
+    wantOurs: demoteFirst,
     want: daemon(
       'rpc error: code = FailedPrecondition desc = node <id> is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal',
     ),
@@ -187,12 +194,12 @@ await node.create('e3', '-p', '9090:8080', web1)
 
 t.test('invalid commands fail with the same messages as in Docker Swarm', async (t) => {
   const before = await specs()
-  for (const { args, want } of rows) {
+  for (const { args, want, wantOurs = want } of rows) {
     const [theirs, ours] = await Promise.all([node.docker(...args), node.agent.cli(...args)])
     if (hasRecordedWords(theirs))
       t.equal(printed(theirs), normalise(want), `docker ${args.join(' ')}`)
     else t.match(printed(theirs), exitOf(want), `docker ${args.join(' ')} (older CLI)`)
-    t.equal(printed(ours), inOurWords(normalise(want)), `agent ${args.join(' ')}`)
+    t.equal(printed(ours), inOurWords(normalise(wantOurs)), `agent ${args.join(' ')}`)
   }
   t.equal(await specs(), before, 'the rejected commands changed nothing')
 })
@@ -207,7 +214,7 @@ t.test('a task that cannot be scheduled reports the reason', async (t) => {
     'e7',
     /Pending .*"no suitable node \(scheduling constraints not satisfied on 1 node\)/,
   )
-  await node.awaitPs('e7', /no node meets node\.labels\.x==y"/)
+  await node.awaitPs('e7', /no node satisfies node\.labels\.x==y"/)
   await node.awaitPs('e8', /Pending .*"no suitable node \(insufficient resources on 1 node\)/)
   await node.awaitPs('e11', /Pending .*"no suitable node \(insufficient resources on 1 node\)/)
   await node.awaitPs(

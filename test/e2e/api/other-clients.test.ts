@@ -175,7 +175,7 @@ t.test('dockerode creates, watches, updates and removes a service', async (t) =>
 })
 
 /** Parsed JSON that the test reads without type checks. */
-// biome-ignore lint/suspicious/noExplicitAny: answers are compared, not used
+// biome-ignore lint/suspicious/noExplicitAny: responses are only compared
 type Json = any
 
 const get = (path: string, filters?: object): Promise<Json> =>

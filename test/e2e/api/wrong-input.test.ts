@@ -169,14 +169,14 @@ const patient = new Patient(
 await importImage(patient.agent, shellImage('shell'))
 await furnish(patient)
 
-await surface('clients of the API', async (t) => {
+await surface('the agent survives invalid API requests', async (t) => {
   const count = await repeatFor(0.2, 8, (turn) => {
     return sendWrong(patient.agent.socket, numberedRandom(seed + turn))
   })
   t.comment(`${count} requests`)
 })
 
-await surface('strangers at its ports, and containers at its name server', async (t) => {
+await surface('the agent survives garbage on its ports and DNS server', async (t) => {
   const { address } = host
   const tokens = JSON.parse((await patient.ask('GET', '/swarm')) || '{}')['JoinTokens']
   const plan = { seed, seconds: 0.1 * seconds, token: tokens?.['Worker'] }
@@ -201,7 +201,7 @@ await surface('strangers at its ports, and containers at its name server', async
   }
 })
 
-await surface('containers that say what they like, and end as they like', async (t) => {
+await surface('the agent survives arbitrary container output and exits', async (t) => {
   const programs = [
     'head -c 2000000 /dev/urandom',
     'yes | tr -d "\\n" | head -c 3000000',
@@ -224,7 +224,7 @@ await surface('containers that say what they like, and end as they like', async 
   t.comment(`${count} containers`)
 })
 
-await surface('a registry that answers wrongly', async (t) => {
+await surface('the agent survives invalid registry responses', async (t) => {
   const registry = await startProgram(host, 'registry')
   const target = /ready (\S+)/.exec(registry.log())?.[1] ?? ''
   const proxy = await startProgram(host, 'crooked-proxy', '127.0.0.1:5001', target, String(seed))
@@ -241,7 +241,7 @@ await surface('a registry that answers wrongly', async (t) => {
   await Promise.all([proxy.kill(), registry.kill()])
 })
 
-await surface('a member that lies', async () => {
+await surface('the agent survives invalid messages from a member', async () => {
   const liar = await startAgent(liarHost, {
     command: agentWith('liar.program.ts'),
     env: { LIAR_SEED: String(seed) },
@@ -249,7 +249,7 @@ await surface('a member that lies', async () => {
   await liar.mustCli('join', await patient.agent.mustCli('token', 'worker', '-q'))
   const { Swarm } = (await liar.json({ path: '/info' })) as { Swarm: { NodeID: string } }
   // Falling back to process ID 0 would signal the whole process group of this test.
-  if (liar.pid === undefined) throw new Error('the lying member has ended')
+  if (liar.pid === undefined) throw new Error('the faulty member has exited')
   process.kill(liar.pid, 'SIGUSR2')
   await repeatFor(0.15, 1, async (turn) => {
     await Promise.all([
@@ -276,7 +276,7 @@ async function redeploy(patient: Patient, turn: number): Promise<void> {
   await patient.ask('POST', `/services/web/update?version=${Version.Index}`, Spec)
 }
 
-await surface('a kernel that refuses', async (t) => {
+await surface('the agent survives failing system calls', async (t) => {
   const random = numberedRandom(seed)
   let refused = 0
   const count = await repeatFor(0.25, 1, async (turn) => {
@@ -322,7 +322,7 @@ async function look(patient: Patient): Promise<void> {
   ])
 }
 
-await surface('an engine that answers wrongly', async (t) => {
+await surface('the agent survives invalid engine responses', async (t) => {
   const engine = await startEngine(dockerHost)
   await importImage(engine, shellImage('shell'))
   const socket = join(dockerHost.directory, 'crooked.sock')
@@ -339,7 +339,7 @@ await surface('an engine that answers wrongly', async (t) => {
   await other.agent.kill()
 })
 
-await surface('nothing of all that stays in memory', async (t) => {
+await surface('invalid requests leak no memory or file descriptors', async (t) => {
   const measure = async (): Promise<{ readonly megabytes: number; readonly files: number }> => {
     const { pid } = patient.agent
     await sleep(300)

@@ -24,7 +24,7 @@ t.test('a manager is restored on an empty machine, and the worker keeps running'
   const file = join(manager.host.directory, 'cluster.backup')
   const said = await cluster.must(0, 'backup', file)
   const key = /SWMKEY-1-\S+/.exec(said)?.[0] ?? ''
-  t.match(await cluster.cli(0, 'backup', file), { code: 1, stderr: /it exists/ })
+  t.match(await cluster.cli(0, 'backup', file), { code: 1, stderr: /file already exists/ })
   const keyFile = join(manager.host.directory, 'key')
   writeFileSync(keyFile, key)
   t.match(await cluster.cli(0, 'restore', '--key-file', keyFile, file), {
@@ -38,9 +38,12 @@ t.test('a manager is restored on an empty machine, and the worker keeps running'
   writeFileSync(`${keyFile}.other`, `SWMKEY-1-${'A'.repeat(43)}`)
   t.match(await cluster.cli(0, 'restore', '--key-file', `${keyFile}.other`, file), {
     code: 1,
-    stderr: /it was made with another key/,
+    stderr: /it was created with a different key/,
   })
-  t.match(await cluster.must(0, 'restore', '--key-file', keyFile, file), /is manager \w{25} now/)
+  t.match(
+    await cluster.must(0, 'restore', '--key-file', keyFile, file),
+    /\(node \w{25}\) is now the only manager/,
+  )
   await cluster.awaitNodes((lines) => lines.every(({ status }) => status === 'Ready'))
   const [after] = await cluster.awaitRunning('keeps', 1)
   t.equal(after?.ID, before?.ID, 'the task was not restarted')

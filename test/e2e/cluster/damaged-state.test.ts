@@ -199,7 +199,7 @@ t.test('uninstall stops only its own agent and keeps named volumes', async (t) =
   await host.run(['sh', '-c', `mkdir ${disk} && mount -t tmpfs disk ${disk}`])
   t.match(await agent.cli('uninstall', '--force', '--remove-volumes', ...where), {
     code: 1,
-    stderr: `is not removed: a disk is mounted at ${disk}`,
+    stderr: `cannot remove ${state}: a file system is mounted at ${disk}`,
   })
   t.ok(existsSync(join(state, 'runtime')), 'nothing was removed')
   await host.run(['umount', disk])

@@ -210,7 +210,7 @@ t.test('init starts the agent if none is running, and only if its flags are vali
     [[...init, '--default-addr-pool', 'bogus'], /bogus/],
     [[...init, '--log-level', 'loud'], /--log-level/],
     [[...joining, 'SWMTKN-1-bogus'], /invalid join token/],
-    [joining, /a token is needed/],
+    [joining, /a join token is required/],
     [[...joining, '--availability', 'bogus', 'SWMTKN-1-bogus'], /^invalid availability/],
     [['restore', ...init.slice(1), '/bogus'], /\/bogus/],
   ]
@@ -243,13 +243,19 @@ t.test('init starts the agent if none is running, and only if its flags are vali
   const doctor = await type('doctor', '--save', report, '--socket', socket, '--state-dir', state)
   t.match(doctor.stderr, `Saved ${report}`)
   const again = await type('doctor', '--save', report, '--socket', socket, '--state-dir', state)
-  t.match(again, { code: 1, stderr: `create ${report}: it exists; choose another name\n` })
+  t.match(again, {
+    code: 1,
+    stderr: `create ${report}: file already exists; choose another name\n`,
+  })
   const others = ['--socket', socket, '--state-dir', join(host.directory, 'other-state')]
   for (const words of [['stop'], ['uninstall', '--force']]) {
     const refused = await type(...words, ...others)
     t.match(
       refused,
-      { code: 1, stderr: /^with state folder .*other-state no agent runs at .*--state-dir/ },
+      {
+        code: 1,
+        stderr: /^with state directory .*other-state, no agent is running at .*--state-dir/,
+      },
       words[0],
     )
   }

@@ -77,7 +77,7 @@ t.test(
     )
     t.match(
       await refused(t, bare(worker), '10.99.0.99:2377'),
-      /10\.99\.0\.99:2377.*(no way leads there|does not answer within)/,
+      /10\.99\.0\.99:2377.*(no route to host|did not respond within)/,
     )
     t.match(await refused(t, bare(worker)), /names no address of a manager/)
   },

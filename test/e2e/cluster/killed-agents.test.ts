@@ -78,7 +78,7 @@ t.test(
     t.match(node.agent.log(), 'agent.stopped')
     const listed = await node.engineMust('ps', '--quiet')
     t.equal(listed.split('\n').length, 3, 'containers keep running')
-    await t.rejects(node.client.fetch(url), 'nobody serves the port meanwhile')
+    await t.rejects(node.client.fetch(url), 'the port is closed while the agent is stopped')
     await node.agent.start()
     t.same(ids(await node.awaitRunning('web', { count: 3 })), ids(before))
     await waitFor({ what: 'page', timeoutMs: 10_000 }, () => node.client.fetch(url))
@@ -238,7 +238,7 @@ t.test(
 
     await small.kill()
     await remount('ro')
-    await t.rejects(small.start(), 'a daemon that may not write does not start')
+    await t.rejects(small.start(), 'the daemon does not start on a read-only disk')
     t.match(small.log(), /ERROR .*(EROFS|read-only)/i, 'the reason is logged')
     await remount('rw')
     await small.start()

@@ -103,7 +103,7 @@ t.test(
     await one.start()
     await waitFor({ what: 'session', timeoutMs: 30_000 }, () => /session\.open/.test(one.log()))
     await two.start()
-    await awaitError(3, /runs twice.*state folder was copied/)
+    await awaitError(3, /(runs twice|two agents are running as node).*state directory was copied/)
     await awaitIdle(3)
     t.equal((await swarmOf(4)).LocalNodeState, 'active')
     await cluster.must(3, 'leave', '--force')
@@ -132,11 +132,11 @@ t.test(
       return (await swarmOf(0)).Error.includes('does not have a leader')
     })
     const dry = await cluster.must(0, 'recover', '--dry-run')
-    t.match(dry, /would go on alone, in epoch 2, with 1 services and [56] nodes/)
+    t.match(dry, /would become the only manager, in epoch 2, with 1 services and [56] nodes/)
     t.match(dry, /Nothing was changed/)
     t.match((await swarmOf(0)).Error, /does not have a leader/)
     const done = await cluster.must(0, 'recover')
-    t.match(done, /goes on alone, in epoch 2/)
+    t.match(done, /is now the only manager, in epoch 2/)
     const lines = await cluster.awaitNodes((all) =>
       ['n4', 'n5'].every((name) =>
         all.some(({ hostname, status }) => hostname === name && status === 'Ready'),
@@ -168,11 +168,11 @@ t.test('--yes-the-others-are-gone recovers the cluster even though it has a lead
   const ended = await cluster.cli(0, 'recover')
   t.match(
     ended.stderr,
-    /If the others are gone for good all the same, say --yes-the-others-are-gone/,
+    /if the other managers are permanently lost anyway, use --yes-the-others-are-gone/,
   )
   const gone = '--yes-the-others-are-gone'
   t.match(await cluster.must(0, 'recover', '--dry-run', gone), /in epoch 3.*Nothing was changed/s)
-  t.match(await cluster.must(0, 'recover', gone), /goes on alone, in epoch 3/)
+  t.match(await cluster.must(0, 'recover', gone), /is now the only manager, in epoch 3/)
   const lines = await cluster.awaitNodes((all) =>
     ['n4', 'n5'].every((name) =>
       all.some(({ hostname, status }) => hostname === name && status === 'Ready'),

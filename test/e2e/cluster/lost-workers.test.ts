@@ -77,7 +77,7 @@ t.test(
     const kept = new Set(now.map(({ container }) => container))
     t.ok(
       others.every((container) => kept.has(container)),
-      'no other task was touched',
+      'no other task was restarted',
     )
     t.notOk(
       now.some((copy) => copy.place === place),
@@ -132,7 +132,7 @@ t.test(
     const kept = new Set(now.map(({ container }) => container))
     t.ok(
       others.every((container) => kept.has(container)),
-      'no other task was touched',
+      'no other task was restarted',
     )
   },
 )
@@ -158,7 +158,7 @@ t.test(
       const kept = new Set((await settled()).map(({ container }) => container))
       t.ok(
         others.every((container) => kept.has(container)),
-        `${seconds} s: no other task was touched`,
+        `${seconds} s: no other task was restarted`,
       )
     }
   },
@@ -251,14 +251,17 @@ t.test(
     await awaitStatus(place, 'Down', 40_000)
     t.comment(`Down after ${Date.now() - lostAtMs} ms`)
     const host = cluster.lab.host(place).name
-    t.match(await cluster.must(0, 'node', 'inspect', host), /the container engine does not answer/)
+    t.match(
+      await cluster.must(0, 'node', 'inspect', host),
+      /the container engine is not responding/,
+    )
     await cluster.awaitRunning('web', 12)
     await engine?.start()
     await awaitStatus(place, 'Ready')
     const kept = new Set((await settled(12)).map(({ container }) => container))
     t.ok(
       others.every((container) => kept.has(container)),
-      'no other task was touched',
+      'no other task was restarted',
     )
   },
 )
@@ -330,7 +333,7 @@ t.test(
     const now = new Set((await settled(12)).map(({ container }) => container))
     t.ok(
       before.every((container) => now.has(container)),
-      'no other task was touched',
+      'no other task was restarted',
     )
   },
 )

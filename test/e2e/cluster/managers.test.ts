@@ -32,13 +32,16 @@ function awaitManager(name: string, status: string, index: number): Promise<unkn
 t.test('a worker can be promoted, demoted and promoted again', async (t) => {
   const promoted = await cluster.cli(1, 'node', 'promote', 'n4')
   t.equal(promoted.stdout, 'Node n4 promoted to a manager in the swarm.\n')
-  t.match(promoted.stderr, /WARNING: 4 managers survive the loss of 1, as 3 would/)
+  t.match(
+    promoted.stderr,
+    /WARNING: A cluster with 4 managers tolerates no more manager failures than a cluster with 3/,
+  )
   await awaitManager('n4', 'Reachable', 0)
   await waitFor({ what: 'response from the new manager', timeoutMs: 30_000 }, async () => {
     return (await cluster.cli(3, 'node', 'ls')).code === 0
   })
   t.ok(existsSync(join(cluster.agent(3).stateDirectory, 'raft')))
-  t.equal(await cluster.must(0, 'node', 'promote', 'n4'), `Node ${idOf(3)} is already a manager.`)
+  t.equal(await cluster.must(0, 'node', 'promote', 'n4'), 'Node n4 is already a manager.')
 
   t.equal(await cluster.must(0, 'node', 'demote', 'n4'), 'Manager n4 demoted in the swarm.')
   await awaitManager('n4', '', 0)
@@ -48,7 +51,7 @@ t.test('a worker can be promoted, demoted and promoted again', async (t) => {
   })
   const refused = await cluster.cli(3, 'node', 'ls')
   t.match(refused.stderr, /This node is not a swarm manager. Worker nodes can't be used to view/)
-  t.equal(await cluster.must(0, 'node', 'demote', 'n4'), `Node ${idOf(3)} is already a worker.`)
+  t.equal(await cluster.must(0, 'node', 'demote', 'n4'), 'Node n4 is already a worker.')
 
   await cluster.must(0, 'node', 'promote', 'n4')
   await awaitManager('n4', 'Reachable', 0)
@@ -75,30 +78,33 @@ t.test('a demoted leader transfers leadership first', async (t) => {
   })
 })
 
-t.test('unsafe removals are rejected with the same messages as in Swarm', async (t) => {
-  const text = async (...args: readonly string[]): Promise<string> => {
-    const ended = await cluster.cli(0, ...args)
-    t.equal(ended.code, 1, args.join(' '))
-    return ended.stderr.trim()
-  }
-  const precondition = 'Error response from daemon: rpc error: code = FailedPrecondition desc ='
-  t.equal(
-    await text('node', 'rm', 'n4'),
-    `${precondition} node ${idOf(3)} is not down and can't be removed`,
-  )
-  for (const force of [[], ['--force']]) {
+t.test(
+  'unsafe removals are rejected with the messages of Swarm, node names and hints',
+  async (t) => {
+    const text = async (...args: readonly string[]): Promise<string> => {
+      const ended = await cluster.cli(0, ...args)
+      t.equal(ended.code, 1, args.join(' '))
+      return ended.stderr.trim()
+    }
+    const precondition = 'Error response from daemon: rpc error: code = FailedPrecondition desc ='
     t.equal(
-      await text('node', 'rm', ...force, 'n2'),
-      `${precondition} node ${idOf(1)} is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal`,
+      await text('node', 'rm', 'n4'),
+      `${precondition} node n4 is not down and can't be removed\nRun "agent leave" on n4 and wait until the node is down, or add --force to remove it now.`,
     )
-  }
-  t.match(
-    await text('leave'),
-    /^Error response from daemon: You are attempting to leave the swarm on a node that is participating as a manager\. The only way to restore/,
-  )
-  t.equal(await text('node', 'rm', 'nope'), 'Error response from daemon: node nope not found')
-  t.equal(await text('node', 'demote', 'nope'), 'Error response from daemon: node nope not found')
-})
+    for (const force of [[], ['--force']]) {
+      t.equal(
+        await text('node', 'rm', ...force, 'n2'),
+        `${precondition} node n2 is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal\nRun "agent node demote n2" first.`,
+      )
+    }
+    t.match(
+      await text('leave'),
+      /^Error response from daemon: You are attempting to leave the swarm on a node that is participating as a manager\. The only way to restore/,
+    )
+    t.equal(await text('node', 'rm', 'nope'), 'Error response from daemon: node nope not found')
+    t.equal(await text('node', 'demote', 'nope'), 'Error response from daemon: node nope not found')
+  },
+)
 
 t.test('a leader that stops gracefully transfers leadership before it exits', async (t) => {
   const leader = await cluster.leader()
@@ -268,7 +274,7 @@ t.test('a manager that leaves by force no longer counts toward quorum', async (t
   t.equal(await cluster.must(other, 'node', 'rm', name), name)
   const last = [0, 1, 2].filter((index) => index !== leader)
   const info = (await cluster.agent(other).json({ path: '/info' })) as { Warnings: string[] | null }
-  t.match(info.Warnings?.join(), /Two managers tolerate no failure/)
+  t.match(info.Warnings?.join(), /A cluster with two managers cannot tolerate a manager failure/)
   await cluster.must(
     other,
     'node',

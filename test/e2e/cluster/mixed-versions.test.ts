@@ -314,7 +314,7 @@ function awaitVersion(place: number, version: string): Promise<unknown> {
 
 /** Waits until the managers report that the node's agent is too old to be a manager. */
 function awaitFault(name: string): Promise<void> {
-  const fault = `the agent of ${name} (0.0.0-source) does not know all that the managers keep`
+  const fault = `the agent of ${name} (0.0.0-source) is too old to be a manager`
   return cluster.awaitNodesOn(1, (nodes) => {
     return nodes.get(name)?.Status.Message?.startsWith(fault) === true
   })
@@ -372,7 +372,7 @@ await t.test(
     })
     t.match(await cluster.cli(1, 'node', 'promote', 'n4'), {
       code: 1,
-      stderr: /the agent of n4 \(0\.0\.0-source\) does not know .* upgrade it first/,
+      stderr: /the agent of n4 \(0\.0\.0-source\) is too old to be a manager .* upgrade it first/,
     })
     await cluster.awaitRunning('first', 3, { index: 1 })
     await cluster.must(3, 'leave')
@@ -380,7 +380,7 @@ await t.test(
     const token = await cluster.must(1, 'token', 'manager', '-q')
     t.match(await cluster.cli(3, 'join', token), {
       code: 1,
-      stderr: /this agent does not know all that the managers keep .* upgrade it first/,
+      stderr: /this agent is too old to be a manager .* upgrade it first/,
     })
     await cluster.put(3, 'later')
     await cluster.must(3, 'join', token)

@@ -127,5 +127,5 @@ t.test('uninstall removes only what the agent created', async (t) => {
   t.equal(await node.engineMust('ps', '--all', '--format', '{{.Names}}'), 'mine')
   t.notOk(existsSync(node.agent.stateDirectory), 'the state directory is removed')
   await waitFor({ what: 'exit of the agent', timeoutMs: 10_000 }, () => daemon?.isRunning !== true)
-  t.match(await node.agent.mustCli('uninstall', '--force', ...where), 'Nothing of it was here')
+  t.match(await node.agent.mustCli('uninstall', '--force', ...where), 'No agent state was found')
 })

@@ -164,9 +164,9 @@ async function specOf({ name, run, port }: Way): Promise<unknown> {
 
 /** The container labels that Skep adds and Swarm does not, each with its purpose. */
 const added: Readonly<Record<string, string>> = {
-  'skep.node': 'whose container it is',
-  'skep.slot': 'for an agent that finds it after a restart',
-  'skep.spec-version': 'the same',
+  'skep.node': 'identifies the node that owns the container',
+  'skep.slot': 'lets a restarted agent adopt the container',
+  'skep.spec-version': 'lets a restarted agent adopt the container',
 }
 
 interface ContainerJson {
@@ -301,12 +301,12 @@ async function compare(t: Test, isFirst: boolean): Promise<void> {
   )
 }
 
-t.test('create', async (t) => {
+t.test('service create gives the same result as in Swarm', async (t) => {
   for (const way of [real, ...ways, bare]) await way.run('service', 'create', ...createFlags(way))
   await compare(t, true)
 })
 
-t.test('update', async (t) => {
+t.test('service update gives the same result as in Swarm', async (t) => {
   for (const way of [real, ...ways, bare]) {
     await way.run('service', 'update', ...updateFlags(way), `all-${way.name}`)
   }
@@ -344,7 +344,7 @@ t.test('templates can refer to the task, its node and its secrets', async (t) =>
 })
 
 for (const on of [node, bareNode]) {
-  const kind = on === node ? 'with Docker' : 'without'
+  const kind = on === node ? 'with Docker' : 'without Docker'
   t.test(`--shm-size sets the size of /dev/shm on a node ${kind}`, async (t) => {
     const size = ['--shm-size', '2m']
     await on.agent.mustCli('service', 'create', '-d', '--name', 'shm', ...size, shell)
@@ -414,6 +414,6 @@ t.test('a tag is resolved to its digest, and nodes pull with the given credentia
   await node.awaitRunning('r1', { count: 1, image: `${image}@${other}` })
   const stranger = await node.docker('service', 'create', '-d', '--name', 'r2', `${image}1`)
   t.match(stranger.stderr, /could not be accessed on a registry to record\nits digest/)
-  await node.awaitPs('r2', /Rejected .*".* wants a login for /)
+  await node.awaitPs('r2', /Rejected .*".* requires credentials for /)
   await node.remove('r1', 'r2')
 })

@@ -66,7 +66,10 @@ t.test('a job that uses up its restart attempts is reported as failed', async (t
   const run = ['--mode', 'replicated-job', ...retry, shell, 'sh', '-c', 'exit 3']
   const ended = await node.agent.cli(...create, 'f1', ...run)
   t.equal(ended.code, 1)
-  t.equal(ended.stderr, 'job failed: 1 of 1 tasks did not complete\n')
+  t.equal(
+    ended.stderr,
+    'job failed: 1 of 1 tasks did not complete\nJob f1 failed (task: non-zero exit (3)). Run "agent service logs f1" to see its output.\n',
+  )
   t.equal(await replicas('f1'), 'replicated job 0/1 (0/1 completed)')
   const ps = normalise(await node.must('service', 'ps', 'f1'))
   t.equal(ps.match(/Shutdown +Failed .*"task: non-zero exit \(3\)"/g)?.length, 2, ps)
@@ -101,7 +104,7 @@ t.test('options that jobs do not support are rejected as in Swarm', async (t) =>
 t.test('a scheduled job waits for its time', async (t) => {
   const schedule = ['--label', 'skep.schedule=* * * * *', '--mode', 'replicated-job']
   const created = await node.agent.cli(...create, 's1', ...schedule, shell, 'true')
-  t.match(created.stderr, /service s1 has a schedule and runs first at \d{4}-.*:00Z/)
+  t.match(created.stderr, /Service s1 has a schedule and first runs at \d{4}-.*:00Z/)
   t.match(created.stdout, /job has a schedule and runs next at \d{4}-.*:00Z\n$/)
   t.match(await node.agent.mustCli('service', 'inspect', '--pretty', 's1'), /Next run:\t\d{4}-/)
   await awaitReplicas('s1', 'replicated job 0/1 (1/1 completed)')
@@ -146,7 +149,7 @@ t.test(
     t.equal(first.code, 0, first.stderr)
     t.match(await running(), /^"sleep 1000"$/)
     const second = await deploy(2, 'exit 3')
-    const why = 'waits for shop_migrate to complete, which has ended: task: non-zero exit (3)'
+    const why = 'waits for shop_migrate to complete, which has stopped: task: non-zero exit (3)'
     t.equal(second.code, 1)
     t.match(second.stderr, `service update paused: update paused because it ${why}`)
     t.match(await node.must('service', 'ps', '--no-trunc', 'shop_api'), why)

@@ -49,7 +49,7 @@ async function placed(): Promise<readonly string[]> {
 
 async function awaitPlaced(count: number): Promise<void> {
   const describe = async () => (await placed()).join('\n')
-  const what = `${count} folders of tasks`
+  const what = `${count} task directories`
   await waitFor(
     { what, timeoutMs: 20_000, describe },
     async () => (await placed()).length === count,
@@ -447,7 +447,7 @@ t.test(
     await node.must('swarm', 'init')
     await node.must('secret', 'create', 'pw', passwordFile)
     await node.create('web', '--restart-condition', 'none', '--secret', 'pw', shell)
-    await node.awaitPs('web', /Rejected .*kept in memory only.* not permitted .*run as root/)
+    await node.awaitPs('web', /Rejected .*kept only in memory.* not permitted .*run as root/)
     const found = await run('grep', ['-rlF', '-e', password, node.host.directory], {
       timeoutMs: 60_000,
     })

@@ -179,17 +179,17 @@ t.test(
       awaitError(
         name,
         new RegExp(
-          `waits for ${homes[name]} \\(down\\), which has volume ${name}-data; "agent volume rm -f`,
+          `waits for ${homes[name]} \\(down\\), which stores its volume ${name}-data\\. .*WITHOUT THE EXISTING DATA by running "agent volume rm -f`,
         ),
       ),
     )
     const list = await cluster.cli(0, 'volume', 'ls')
-    t.match(list.stdout, /bare-data +n2 +Node does not answer/)
-    t.match(list.stderr, /WARNING: volumes of n2 are missing: .*\n/)
+    t.match(list.stdout, /bare-data +n2 +Node unreachable/)
+    t.match(list.stderr, /WARNING: Volumes on n2 are not included: .*\n/)
     const refused = await cluster.cli(0, 'volume', 'rm', 'bare-data')
     t.match(
       refused.stderr,
-      /remove bare-data: node n2 has it and does not answer .*"agent volume rm -f"/,
+      /remove bare-data: node n2 has this volume but is unreachable .*"agent volume rm -f"/,
     )
     for (const host of away) host.repair()
     await cluster.awaitNodes(isReady)
@@ -225,7 +225,7 @@ t.test('after a reboot without the disk, the task waits until the disk is mounte
   for (const host of lab.hosts.slice(1)) await host.powerOn()
   await engine.start()
   await Promise.all([agents[1]?.start(), agents[2]?.start()])
-  await both((name) => awaitError(name, /waits for volume .*is a disk not mounted\?/))
+  await both((name) => awaitError(name, /waits for volume .*check whether a disk is not mounted/))
   for (const name of names) {
     const host = homeOf(name)
     t.notOk(
@@ -255,7 +255,7 @@ t.test(
       return (await docker({ host: engine.url }, 'volume', 'rm', 'dock-data')).code === 0
     })
     await create('dock')
-    await awaitError('dock', /waits for volume dock-data: its node had it and has it no more/)
+    await awaitError('dock', /waits for volume dock-data: the volume is missing from its node/)
     t.same(tableOf('dock'), [])
     await cluster.must(0, 'volume', 'rm', '--force', 'dock-data')
     await waitFor({ what: 'an empty dock-data', timeoutMs: 60_000 }, async () => {
