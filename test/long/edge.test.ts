@@ -159,7 +159,7 @@ t.test('a worker stays Ready while its slow link is saturated', async (t) => {
   t.ok(logs.log().length > 100_000)
   await cluster.awaitRunning('heavy', 1, { timeoutMs: 120_000 })
   t.comment(`the task with 1 MB of configs ran after ${Date.now() - beganMs} ms`)
-  const lost = /session\.lost.*(no message from manager|no response|were lost)/
+  const lost = /session\.lost.*(no message from manager|no answer|no response|were lost)/
   t.notMatch(cluster.agent(edge).log(), lost, 'the session never timed out')
   await drink
   await logs.stop()
