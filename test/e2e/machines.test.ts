@@ -1,5 +1,6 @@
-// The product on real machines, as somebody uses it who has read the README: systemd, firewalls, reboots and
-// power cuts are real. `make test` has one kind of machine, `make machines` all of scripts/lab/machines.ts.
+// Follows the README on virtual machines with real systemd, firewalls, reboots and power cuts.
+// `make test` uses one kind of machine, and `make machines` uses all kinds in
+// scripts/lab/machines.ts.
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -40,7 +41,10 @@ if (unknown !== undefined) {
   throw new Error(`MACHINES: "${unknown}" is neither "all" nor one of ${all.join(', ')}`)
 }
 const web = 'nigelpoulton/ddd-web:1.0'
-/** Notes its end, and answers by UDP: with the machine's Perl, for busybox has no such server. */
+/**
+ * A script that records SIGTERM and runs a UDP echo server. It uses the machine's Perl because
+ * busybox has no such server.
+ */
 const keeper = `#!/bin/sh
 trap 'echo told >>/notes/log; exit 0' TERM
 lib=/machine/lib/x86_64-linux-gnu
@@ -49,16 +53,16 @@ PERL5LIB=$lib/perl-base $lib/ld-linux-x86-64.so.2 --library-path $lib /machine/b
   while (defined $socket->recv(my $text, 99)) { $socket->send("heard $text") }' &
 sleep 1000000 & wait
 `
-/** All kinds are asked for, and there is time. */
+/** Whether MACHINES is set, in which case there is time for the slower checks. */
 const isThorough = process.env['MACHINES'] !== undefined
 
 const skip = machineLack() ?? (await releasedLack()) ?? false
 
-t.setTimeout(0) // The runner's limit holds.
+t.setTimeout(0) // The test runner's time limit still applies.
 
 const wanted = known.filter((name) => asked.includes('all') || asked.includes(name))
 for (const name of wanted) await t.test(machineKinds[name].about, { skip }, (t) => tell(t, name))
-// `make machines` for those of test/machines alone.
+// This happens when `make machines` selects only machines that test/machines covers.
 if (wanted.length === 0) t.test('usual machines', { skip: 'not asked for' })
 
 async function tell(t: Test, name: UsualMachine): Promise<void> {
@@ -77,24 +81,25 @@ async function tell(t: Test, name: UsualMachine): Promise<void> {
   const first = await startMachine(lab, { number: 1, parts })
   note('the machine is up')
 
-  await t.test('a copied file is a cluster with a page', async (t) => {
+  await t.test('the copied executable creates a cluster that serves a page', async (t) => {
     const from = performance.now()
     await first.copy(agent, '/usr/local/bin/agent')
     note('the file is copied')
-    // A hardened machine: what is in memory alone may not be run, unless it was made for that.
+    // This hardens the machine: a memfd is executable only if it was explicitly created that way.
     if (name === 'debian') await first.must('sysctl vm.memfd_noexec=1')
     await openPorts(t, first, await first.run('agent init'))
     const dial = ['timeout', '20', 'bash', '-c', `exec 3<>/dev/tcp/${first.address}/2377`]
-    t.equal((await lab.runOnSwitch(dial)).code, 0, 'other machines reach its port')
-    note('a cluster')
+    t.equal((await lab.runOnSwitch(dial)).code, 0, 'other machines can reach the cluster port')
+    note('the cluster is created')
     await first.copy(images, 'images.tar')
     await first.must('agent image load -i images.tar')
     await first.must(`agent service create --detach --name web-fe -p 8080:8080 --replicas 5 ${web}`)
-    await awaitServers(first, 5) // By then the port is published, and can be named.
+    // By then the port is published, so `agent info` can warn about it.
+    await awaitServers(first, 5)
     await openPorts(t, first, await first.run('agent info'))
     t.match(await awaitPage(lab, first), 'ddd-web version 1.0 on')
     t.comment(
-      `${((performance.now() - from) / 1000).toFixed(1)} s from the copy to the first answer`,
+      `${((performance.now() - from) / 1000).toFixed(1)} s from the copy to the first response`,
     )
     await first.must(
       `agent service create --detach --name keeper --mode global -p 9000:9000/udp \\
@@ -106,14 +111,14 @@ async function tell(t: Test, name: UsualMachine): Promise<void> {
     await openPorts(t, first, await first.run('agent info'))
   })
 
-  await t.test('a label makes the page answer by name and HTTPS', async (t) => {
+  await t.test('a label publishes the page under a host name with HTTPS', async (t) => {
     await nameThePage(first)
     await openPorts(t, first, await first.run('agent info'))
     await awaitNamedPage(lab, first)
-    note('a name answers')
+    note('the host name responds')
   })
 
-  await t.test('its containers are confined, and reach others and are reached', async (t) => {
+  await t.test('containers are confined and have inbound and outbound connectivity', async (t) => {
     writeFileSync(join(lab.directory, 'outside'), 'outside')
     const server = ['busybox', 'httpd', '-f', '-p', '10.99.0.1:8000', '-h', lab.directory]
     lab.startOnSwitch('httpd', server)
@@ -124,17 +129,21 @@ async function tell(t: Test, name: UsualMachine): Promise<void> {
     note('traffic passes')
   })
 
-  await t.test('what its owner does to its network does not hold', async () => {
-    for (const line of machineKinds[name].upsets) {
-      await first.must(line)
-      if (line === 'systemctl restart nftables') await awaitLog(first, 'upkeep.mended')
-      await awaitTraffic(lab, first)
-      await awaitPage(lab, first)
-      note(line)
-    }
-  })
+  await t.test(
+    'connectivity recovers after the operator resets the network or firewall',
+    async () => {
+      for (const line of machineKinds[name].upsets) {
+        await first.must(line)
+        if (line === 'systemctl restart nftables') await awaitLog(first, 'upkeep.mended')
+        await awaitTraffic(lab, first)
+        await awaitPage(lab, first)
+        note(line)
+      }
+    },
+  )
 
-  // `make test` has no time for it, and to other kinds a second machine is nothing new.
+  // These checks are too slow for `make test`, and would show nothing new on other kinds of
+  // machine.
   const isWhole = name === 'debian' && isThorough
   if (isWhole) {
     const spent = 'grep usage_usec /sys/fs/cgroup/system.slice/skep.service/cpu.stat'
@@ -146,7 +155,7 @@ async function tell(t: Test, name: UsualMachine): Promise<void> {
   }
 
   const plainCount = name === 'docker' && isThorough ? 10 : 0
-  await t.test('after a reboot all is back, and containers were told', async (t) => {
+  await t.test('a reboot stops containers gracefully, and all services return', async (t) => {
     if (isThorough) await first.must('agent service scale web-fe=9')
     if (plainCount > 0) {
       const start = `docker run --detach --restart always ${web}`
@@ -156,24 +165,32 @@ async function tell(t: Test, name: UsualMachine): Promise<void> {
     await first.must(`rm -f ${notes}/log`)
     const from = first.console().length
     const downMs = await first.reboot()
-    note(`rebooted; ${(downMs / 1000).toFixed(1)} s of it to go down`)
+    note(`rebooted; ${(downMs / 1000).toFixed(1)} s of that was the shutdown`)
     const said = first
       .console()
       .slice(from)
       .match(/Waiting for process.*|.*SIGKILL to PID.*/g)
-    t.equal(said, null, 'nothing of ours is left for systemd to end')
+    t.equal(said, null, 'systemd has no leftover process to kill')
     await awaitPage(lab, first)
     await awaitNamedPage(lab, first)
     await awaitKeeper(first)
     if (isThorough) await awaitServers(first, 9 + plainCount)
-    note('all is back')
+    note('all services are running again')
     t.equal(await first.must(`cat ${notes}/log`), 'told')
     const { stdout } = await first.run('journalctl -b -1 -u skep')
     const [before = '', after = ''] = stdout.split('machine.stopping')
     t.match(after, 'agent.stopped')
-    t.notMatch(after, 'remains running', 'by the agent, while there was a network')
+    t.notMatch(
+      after,
+      'remains running',
+      'the agent stopped the containers while the network was up',
+    )
     const restarts = before.match(/Watchdog timeout/g) ?? []
-    t.equal(restarts.length, isWhole ? 1 : 0, 'it has never stood still by itself')
+    t.equal(
+      restarts.length,
+      isWhole ? 1 : 0,
+      'the watchdog fired only when the test froze the agent',
+    )
     await awaitTraffic(lab, first)
   })
 
@@ -187,10 +204,10 @@ async function tell(t: Test, name: UsualMachine): Promise<void> {
   })
 
   if (plainCount > 0) {
-    await t.test("Docker's own containers are as they were", async () => {
+    await t.test("Docker's own containers are unaffected", async () => {
       await awaitServers(first, plainCount)
       const downMs = await first.reboot()
-      note(`rebooted without an agent; ${(downMs / 1000).toFixed(1)} s of it to go down`)
+      note(`rebooted without an agent; ${(downMs / 1000).toFixed(1)} s of that was the shutdown`)
       await awaitServers(first, plainCount)
     })
   }
@@ -199,7 +216,7 @@ async function tell(t: Test, name: UsualMachine): Promise<void> {
 }
 
 async function withStandstill(t: Test, { lab, first, note }: Scene): Promise<void> {
-  await t.test('an agent that stands still is restarted, and its containers live on', async (t) => {
+  await t.test('a frozen agent is restarted, and its containers keep running', async (t) => {
     const keeper = await awaitKeeper(first)
     const pidOf = 'systemctl show --property=MainPID --value skep'
     const before = await first.must(pidOf)
@@ -220,25 +237,25 @@ interface Scene {
   readonly lab: Lab
   readonly first: Machine
   readonly parts: MachineParts
-  /** Path of the executable. */
+  /** The path of the executable. */
   readonly agent: string
   readonly note: (done: string) => void
 }
 
-/** What takes a second machine, which is gone at the end. */
+/** Runs the tests that need a second machine, and powers that machine off afterwards. */
 async function withSecond(t: Test, { lab, first, parts, agent, note }: Scene): Promise<void> {
   const second = await startMachine(lab, { number: 2, parts })
   note('the second machine is up')
 
-  await t.test('a second one joins, with the released agent', async (t) => {
+  await t.test('a second machine joins with the released agent', async (t) => {
     await second.copy(await releasedExecutable(), '/usr/local/bin/agent')
     await second.must(`agent join ${await first.must('agent token worker --quiet')}`)
     for (const machine of [first, second]) t.match(await awaitPage(lab, machine), 'version 1.0')
     await awaitKeeper(second)
-    note('the page is on both')
+    note('both machines serve the page')
   })
 
-  await t.test('it is upgraded while its containers run on', async (t) => {
+  await t.test('the second machine is upgraded while its containers keep running', async (t) => {
     const before = await awaitKeeper(second)
     await second.copy(agent, '/usr/local/bin/agent.new')
     await second.must('mv /usr/local/bin/agent.new /usr/local/bin/agent; systemctl restart skep')
@@ -249,36 +266,43 @@ async function withSecond(t: Test, { lab, first, parts, agent, note }: Scene): P
     note('upgraded')
   })
 
-  await t.test('after a power cut all is back, also where nobody limits memory', async (t) => {
-    await second.powerOff()
-    await second.powerOn('cgroup_disable=memory') // As the firmware of a Raspberry Pi has it.
-    note('it has power again')
-    t.match(await awaitPage(lab, second), 'version 1.0')
-    await awaitKeeper(second)
-    note('all is back')
-    t.match(await second.must('agent info 2>&1'), 'cgroup_enable=memory')
-    await second.must('sysctl vm.memfd_noexec=1')
-    await first.must(
-      `agent service create --name small --constraint node.hostname==m2 \\
+  await t.test(
+    'services return after a power cut, even without the memory cgroup controller',
+    async (t) => {
+      await second.powerOff()
+      // The firmware of a Raspberry Pi sets this kernel parameter.
+      await second.powerOn('cgroup_disable=memory')
+      note('it has power again')
+      t.match(await awaitPage(lab, second), 'version 1.0')
+      await awaitKeeper(second)
+      note('all services are running again')
+      t.match(await second.must('agent info 2>&1'), 'cgroup_enable=memory')
+      await second.must('sysctl vm.memfd_noexec=1')
+      await first.must(
+        `agent service create --name small --constraint node.hostname==m2 \\
         --limit-memory 100M --reserve-memory 50M \\
         --health-cmd 'test -e /version' --health-interval 1s ${web}`,
-    )
-    await first.must('agent service rm small')
-    note('a service with limits and a health check has come and gone')
-  })
+      )
+      await first.must('agent service rm small')
+      note('a service with limits and a health check has come and gone')
+    },
+  )
 
-  await t.test('a stopped agent has no containers, until it is started', async (t) => {
-    await second.must('agent stop')
-    t.equal((await second.run('pgrep -f "^sleep 1000000"')).code, 1)
-    await second.must('systemctl start skep')
-    await awaitKeeper(second)
-    note('stopped and started')
-  })
+  await t.test(
+    'agent stop stops the containers, and they return when the agent starts',
+    async (t) => {
+      await second.must('agent stop')
+      t.equal((await second.run('pgrep -f "^sleep 1000000"')).code, 1)
+      await second.must('systemctl start skep')
+      await awaitKeeper(second)
+      note('stopped and started')
+    },
+  )
   await second.powerOff()
 }
 
 async function withPackage(t: Test, machine: Machine, note: Scene['note']): Promise<void> {
-  await t.test('apt brings it as a package, and takes it away', async (t) => {
+  await t.test('apt installs and removes the package', async (t) => {
     const path = await freshPackage('x64')
     await machine.must('rm /usr/local/bin/agent')
     await machine.copy(path, 'skep.deb')
@@ -297,19 +321,22 @@ async function withPackage(t: Test, machine: Machine, note: Scene['note']): Prom
   })
 }
 
-/** Types the commands that it has named for ports that its firewall keeps closed. */
+/** Runs the firewall commands that the agent's output suggests for opening blocked ports. */
 async function openPorts(t: Test, machine: Machine, said: Ended): Promise<void> {
   const text = `${said.stdout}${said.stderr}`
   if (said.code !== 0) throw new Error(`${said.timedOut ? 'it took too long: ' : ''}${text}`)
-  for (const [, command = ''] of text.matchAll(/"([^"]+)" opens it/g)) {
+  for (const [, command = ''] of text.matchAll(/open it with "([^"]+)"/g)) {
     t.comment(command)
     await machine.must(command)
   }
 }
 
-/** Waits until containers get out, and a stranger is answered by UDP: by the ingress, and by the host's own port. */
+/**
+ * Waits until containers can connect out and an external client gets UDP replies through both the
+ * ingress port and the host-mode port.
+ */
 async function awaitTraffic(lab: Lab, machine: Machine): Promise<void> {
-  const what = `way out of ${machine.name}`
+  const what = `outbound connection from ${machine.name}`
   const get = inKeeper('wget -q -O - http://10.99.0.1:8000/outside')
   await waitFor({ what, ...patience }, async () => {
     return (await machine.must(get)) === 'outside' || undefined
@@ -324,19 +351,19 @@ async function awaitTraffic(lab: Lab, machine: Machine): Promise<void> {
   }
 }
 
-/** A line of shell that runs these words in keeper's container there. */
+/** Returns a shell command that runs `words` in the local container of the keeper service. */
 function inKeeper(words: string): string {
   return `agent exec $(agent service ps --quiet --filter node=self --filter desired-state=running keeper | head -n 1) ${words}`
 }
 
-/** Waits until the agent there has logged such an event since it was started. */
+/** Waits until the machine's agent has logged the event. */
 async function awaitLog(machine: Machine, event: string): Promise<void> {
   await waitFor({ what: event, ...patience }, () =>
     machine.must(`journalctl -u skep | grep -F ${event}`),
   )
 }
 
-/** Waits until so many containers with the page run there. */
+/** Waits until exactly `count` web server containers run on the machine. */
 async function awaitServers(machine: Machine, count: number): Promise<void> {
   const what = `${count} pages on ${machine.name}`
   await waitFor({ what, ...patience }, async () => {

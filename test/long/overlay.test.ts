@@ -1,5 +1,5 @@
-// Overlay networks where the way is not smooth: a narrow router, no UDP, another address, a router
-// that translates; and that hundreds of networks that come and go leave nothing behind.
+// Tests overlay networks with a small MTU, blocked UDP, an address change and NAT. It also checks
+// that creating and removing hundreds of networks leaks nothing.
 
 import { readdirSync } from 'node:fs'
 import t from 'tap'
@@ -12,13 +12,13 @@ import { waitFor } from '../support/wait.ts'
 const network = 'rough-net'
 const megabyte = 1024 * 1024
 const rounds = 200
-/** The first of them are those that all later ones are compared with: by then all is loaded. */
+/** The number of warm-up rounds before the baseline is measured. By then, all code is loaded. */
 const roundsFirst = 20
 const roundsAtOnce = 4
-/** What a heap takes more or less from one look to the next. */
+/** The allowance for normal variation in heap size between measurements. */
 const growthBytesMax = 8 * megabyte
 
-// n1 and n2 are on one switch, n3 is behind the router.
+// n1 and n2 are on the same switch, and n3 is behind the router.
 const cluster = await openCluster(t, { managers: 1, workers: 2, farHosts: 1 })
 t.setTimeout(3_600_000)
 await cluster.must(0, 'swarm', 'update', '--dispatcher-heartbeat', '30s')
@@ -37,7 +37,7 @@ function addressOf(spot: Spot): string {
   return spot.addresses[network] ?? ''
 }
 
-/** Pings, then datagrams and megabytes, each way; what did not arrive. */
+/** Sends pings, TCP data and UDP datagrams in both directions, and describes any losses. */
 async function talk(one: Spot, other: Spot): Promise<readonly string[]> {
   const lost: string[] = []
   for (const [from, to] of [
@@ -57,7 +57,7 @@ async function talk(one: Spot, other: Spot): Promise<readonly string[]> {
   return lost
 }
 
-t.test('through a router that takes packets of 1400 bytes only', async (t) => {
+t.test('traffic passes through a router with an MTU of 1400 bytes', async (t) => {
   t.strictSame(await talk(near, far), [])
   cluster.lab.narrow(1_400)
   t.strictSame(await talk(near, far), [])
@@ -65,22 +65,25 @@ t.test('through a router that takes packets of 1400 bytes only', async (t) => {
   cluster.lab.narrow(1_500)
 })
 
-t.test('where UDP is blocked, by TCP; and by UDP again', async (t) => {
-  cluster.lab.host(2).blockUdp()
-  t.strictSame(await talk(near, far), [])
-  t.strictSame(await talk(here, far), [])
-  cluster.lab.host(2).unblockUdp()
-  t.strictSame(await talk(near, far), [])
-})
+t.test(
+  'traffic falls back to TCP while UDP is blocked, and still passes after UDP is unblocked',
+  async (t) => {
+    cluster.lab.host(2).blockUdp()
+    t.strictSame(await talk(near, far), [])
+    t.strictSame(await talk(here, far), [])
+    cluster.lab.host(2).unblockUdp()
+    t.strictSame(await talk(near, far), [])
+  },
+)
 
-t.test('from another address, with a flow that goes on', async (t) => {
+t.test('an open connection survives a change of the node address', async (t) => {
   const flow = await startFlow(cluster, near, ['beat', addressOf(far), 9000])
   cluster.lab.host(1).readdress()
   t.strictSame(await talk(near, far), [])
   t.notOk((await flow.stop())['broken'])
 })
 
-t.test('behind a router that translates addresses', async (t) => {
+t.test('traffic reaches a node behind NAT', async (t) => {
   cluster.lab.host(1).hide()
   t.strictSame(await talk(near, far), [])
   t.strictSame(await talk(near, here), [])
@@ -96,7 +99,7 @@ interface Traces {
   readonly memoryBytes: number
 }
 
-/** What networks leave on a host, if they do. */
+/** Counts the resources that networks could leak on a host. */
 async function traces(place: number): Promise<Traces> {
   const host = cluster.lab.host(place)
   const count = async (script: string): Promise<number> =>
@@ -114,9 +117,9 @@ async function traces(place: number): Promise<Traces> {
   }
 }
 
-t.test(`${rounds} networks come and go`, async (t) => {
+t.test(`creating and removing ${rounds} networks leaks nothing`, async (t) => {
   await cluster.must(0, 'service', 'rm', 'rough')
-  await waitFor({ what: 'end of the network', timeoutMs: 60_000 }, async () => {
+  await waitFor({ what: 'removal of the network', timeoutMs: 60_000 }, async () => {
     return (await cluster.cli(0, 'network', 'rm', network)).code === 0
   })
   const round = async (number: number): Promise<void> => {
@@ -130,7 +133,7 @@ t.test(`${rounds} networks come and go`, async (t) => {
     )
     await cluster.awaitRunning(service, 2)
     await cluster.must(0, 'service', 'rm', service)
-    await waitFor({ what: `end of ${name}`, timeoutMs: 60_000 }, async () => {
+    await waitFor({ what: `removal of ${name}`, timeoutMs: 60_000 }, async () => {
       return (await cluster.cli(0, 'network', 'rm', name)).code === 0
     })
   }
@@ -141,7 +144,7 @@ t.test(`${rounds} networks come and go`, async (t) => {
   }
   const settle = async (place: number): Promise<Traces> => {
     let last = await traces(place)
-    await waitFor({ what: 'end of the last links', timeoutMs: 60_000 }, async () => {
+    await waitFor({ what: 'removal of the last links', timeoutMs: 60_000 }, async () => {
       last = await traces(place)
       return last.links === 3 && last.networks === 3
     })
@@ -156,14 +159,14 @@ t.test(`${rounds} networks come and go`, async (t) => {
     for (const what of ['neighbors', 'tables', 'namespaces'] as const) {
       t.equal(is[what], was[what], `${what} on n${place + 1}`)
     }
-    // An idle daemon gives back what it does not need.
+    // An idle daemon releases unused memory.
     const most = was.memoryBytes + growthBytesMax
     const { pid = 0 } = cluster.agent(place)
     await waitFor({ what: `less than ${most} bytes`, timeoutMs: 60_000, everyMs: 1_000 }, () => {
       return memoryOf(pid).anonymousBytes < most
     })
     t.comment(`n${place + 1}: ${was.memoryBytes} bytes, now ${memoryOf(pid).anonymousBytes}`)
-    // Connections to peers and clients come and go.
+    // The margin allows for short-lived connections to peers and clients.
     t.ok(is.descriptors <= was.descriptors + 8, `${was.descriptors} descriptors, ${is.descriptors}`)
   }
 })

@@ -1,5 +1,5 @@
-// The product on real machines that are unlike the usual ones: without systemd, with SELinux, on arm64 with large
-// pages. `make machines` has them; MACHINES names some.
+// Tests Skep on less common virtual machines: without systemd, with SELinux, and on arm64 with
+// large pages. `make machines` runs these tests, and MACHINES selects among them.
 
 import { writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -38,7 +38,7 @@ const programs = {
   arm64: '/usr/bin/agent',
 } as const
 
-t.setTimeout(0) // The runner's limit holds.
+t.setTimeout(0) // The test runner's time limit still applies.
 
 for (const name of otherInits) {
   const isAsked = asked.includes('all') || asked.includes(name)
@@ -58,17 +58,17 @@ for (const name of otherInits) {
     if (name === 'selinux') await allowCompiledCode(t, machine, program)
     const said = await machine.run(`${program} init`, waitMs)
     t.equal(said.code, 0, `${said.stderr}${said.stdout}`)
-    note('a cluster')
+    note('the cluster is created')
     await runServices(t, { lab, machine, parts, name })
     note('services run')
     await nameThePage(machine)
     await awaitNamedPage(lab, machine)
-    note('a name answers')
+    note('the host name responds')
     if (name === 'selinux') await checkSelinux(t, machine, said.stderr)
     else if (name === 'sysvinit') await checkScript(t, lab, machine, said.stderr)
     else await checkArm64(t, machine, said.stderr)
 
-    // An init that the agent does not know does not start it again.
+    // The arm64 machine has no supported init system, so its agent would not start after a reboot.
     if (name !== 'arm64') {
       const from = machine.console().length
       await machine.reboot()
@@ -77,7 +77,7 @@ for (const name of otherInits) {
       await awaitPage(lab, machine)
       await awaitKeeper(machine)
       t.match(await machine.must('cat /var/lib/skep/runtime/volumes/notes/_data/log'), /told$/)
-      note('all is back')
+      note('all services are running again')
     }
 
     await machine.must('agent uninstall --force --remove-volumes', 3 * waitMs)
@@ -96,7 +96,7 @@ interface Scene {
   readonly name: (typeof otherInits)[number]
 }
 
-/** A page of three, and one that notes its end. */
+/** Starts a web service with three replicas and a service that records SIGTERM. */
 async function runServices(t: Test, { lab, machine, parts, name }: Scene): Promise<void> {
   const images = join(lab.directory, 'images.tar')
   const plan = webImage('1.0')
@@ -125,7 +125,10 @@ async function runServices(t: Test, { lab, machine, parts, name }: Scene): Promi
   t.equal(`${await machine.must('agent service logs --raw narrow')}\n`, narrowOutput)
 }
 
-/** Debian's policy forbids what every program with a compiler inside does; docs/install.md has the command. */
+/**
+ * Allows executable memory, which Debian's policy denies to every program with a JIT compiler.
+ * docs/install.md documents the command.
+ */
 async function allowCompiledCode(t: Test, machine: Machine, program: string): Promise<void> {
   t.match((await machine.run(`${program} version`)).stderr, 'Check failed: 12 == ')
   await machine.must('setsebool -P allow_execmem on', waitMs)
@@ -133,8 +136,8 @@ async function allowCompiledCode(t: Test, machine: Machine, program: string): Pr
 
 async function checkArm64(t: Test, machine: Machine, said: string): Promise<void> {
   t.equal(await machine.must('getconf PAGESIZE'), '16384')
-  t.match(said, 'Started the agent in the background (no init runs here that it knows)')
-  t.match(said, 'have what boots this machine run "/usr/bin/agent daemon"')
+  t.match(said, 'Started the agent in the background (no supported init system was found)')
+  t.match(said, 'make your init system run "/usr/bin/agent daemon"')
   await awaitKeeper(machine)
 }
 
@@ -149,7 +152,11 @@ async function checkScript(t: Test, lab: Lab, machine: Machine, said: string): P
   })
   await machine.must('service skep restart')
   await awaitPage(lab, machine)
-  t.equal(await awaitKeeper(machine), before, 'containers live on, after a crash and a restart')
+  t.equal(
+    await awaitKeeper(machine),
+    before,
+    'containers survive a crash and a restart of the agent',
+  )
   t.match(await machine.must('agent stop'), 'To start it again: service skep start')
   t.equal((await machine.run('pgrep -f "^sleep 1000000"')).code, 1)
   await machine.must('service skep start')

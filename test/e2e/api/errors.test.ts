@@ -1,5 +1,5 @@
-// Errors: what is refused is refused in the words of a real Swarm, with its exit code, by the docker
-// CLI and by ours, and changes nothing.
+// Checks that invalid commands change nothing and fail with the same message and exit code as in
+// Docker Swarm, with both the docker CLI and the agent's CLI.
 
 import t from 'tap'
 import { hasRecordedWords } from '../../support/docker-cli.ts'
@@ -8,8 +8,10 @@ import { normalise, printed } from '../support/transcript.ts'
 
 interface Row {
   readonly args: readonly string[]
-  /** As printed by docker; ours says agent where it says docker. */
+  /** The output of the docker CLI. The agent's CLI prints "agent" in place of "docker". */
   readonly want: string
+  /** The output of the agent's CLI, if it replaces IDs with names or adds a hint. */
+  readonly wantOurs?: string
 }
 
 const usage = (line: string): string => `
@@ -22,11 +24,14 @@ const failed = (what: string): string => `${what}\n(exit status 1)\n`
 const daemon = (what: string): string => failed(`Error response from daemon: ${what}`)
 const invalid = (what: string): string => daemon(`rpc error: code = InvalidArgument desc = ${what}`)
 const create = (...args: readonly string[]): readonly string[] => ['service', 'create', ...args]
+const demoteFirst = daemon(
+  'rpc error: code = FailedPrecondition desc = node n1 is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal\nRun "agent node demote n1" first.',
+)
 const noRollback = daemon(
   'rpc error: code = FailedPrecondition desc = service <id> does not have a previous spec',
 )
 
-/** Transcripts 02, 03 and 09 of a real Swarm, as far as one node goes. */
+/** The cases from transcripts 02, 03 and 09 of a real Swarm that need only one node. */
 const rows: readonly Row[] = [
   {
     args: create('--name', 'e1', web1),
@@ -151,12 +156,14 @@ Scale one or multiple replicated services`),
   { args: ['node', 'promote', 'nope'], want: daemon('node nope not found') },
   {
     args: ['node', 'rm', 'n1'],
+    wantOurs: demoteFirst,
     want: daemon(
       'rpc error: code = FailedPrecondition desc = node <id> is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal',
     ),
   },
   {
     args: ['node', 'rm', '--force', 'n1'],
+    wantOurs: demoteFirst,
     want: daemon(
       'rpc error: code = FailedPrecondition desc = node <id> is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal',
     ),
@@ -185,19 +192,19 @@ const node = await openOneNode(t)
 await node.create('e1', web1)
 await node.create('e3', '-p', '9090:8080', web1)
 
-t.test('what is refused is refused in the words of a real Swarm', async (t) => {
+t.test('invalid commands fail with the same messages as in Docker Swarm', async (t) => {
   const before = await specs()
-  for (const { args, want } of rows) {
+  for (const { args, want, wantOurs = want } of rows) {
     const [theirs, ours] = await Promise.all([node.docker(...args), node.agent.cli(...args)])
     if (hasRecordedWords(theirs))
       t.equal(printed(theirs), normalise(want), `docker ${args.join(' ')}`)
-    else t.match(printed(theirs), exitOf(want), `docker ${args.join(' ')}, an older one`)
-    t.equal(printed(ours), inOurWords(normalise(want)), `agent ${args.join(' ')}`)
+    else t.match(printed(theirs), exitOf(want), `docker ${args.join(' ')} (older CLI)`)
+    t.equal(printed(ours), inOurWords(normalise(wantOurs)), `agent ${args.join(' ')}`)
   }
-  t.equal(await specs(), before, 'nothing was changed by any of it')
+  t.equal(await specs(), before, 'the rejected commands changed nothing')
 })
 
-t.test('what cannot be placed says why', async (t) => {
+t.test('a task that cannot be scheduled reports the reason', async (t) => {
   await node.create('e7', '--constraint', 'node.labels.x==y', web1)
   await node.create('e8', '--reserve-memory', '900g', web1)
   await node.create('e9', '-p', 'published=9500,target=8080,mode=host', '--replicas', '2', web1)
@@ -207,7 +214,7 @@ t.test('what cannot be placed says why', async (t) => {
     'e7',
     /Pending .*"no suitable node \(scheduling constraints not satisfied on 1 node\)/,
   )
-  await node.awaitPs('e7', /no node meets node\.labels\.x==y"/)
+  await node.awaitPs('e7', /no node satisfies node\.labels\.x==y"/)
   await node.awaitPs('e8', /Pending .*"no suitable node \(insufficient resources on 1 node\)/)
   await node.awaitPs('e11', /Pending .*"no suitable node \(insufficient resources on 1 node\)/)
   await node.awaitPs(
@@ -217,20 +224,20 @@ t.test('what cannot be placed says why', async (t) => {
   await node.awaitPs('e10', /Pending .*"no suitable node \(max replicas per node limit exceed\)/)
   await node.awaitRunning('e9', { count: 2, timeoutMs: 1 }).then(
     () => t.fail('both tasks of e9 run on one port'),
-    () => t.pass('one of them waits'),
+    () => t.pass('one task of e9 stays pending'),
   )
 
   await node.must('node', 'update', '--label-add', 'x=y', 'n1')
   await node.awaitRunning('e7', { count: 1 })
-  t.pass('a task that waited for a label starts when it comes')
+  t.pass('a pending task starts once the node has the required label')
 })
 
-/** The line of the exit status, with which each of these ends. */
+/** Returns a pattern for the exit status line at the end of the expected output. */
 function exitOf(text: string): RegExp {
   return new RegExp(`\\(${/exit status \d+/.exec(text)?.[0]}\\)\n$`)
 }
 
-/** Usage lines name the program; the daemon's sentences are the same in both. */
+/** Converts docker's expected output to the agent's by replacing the program name in commands. */
 function inOurWords(text: string): string {
   return text
     .replaceAll('docker service', 'agent service')
@@ -238,7 +245,7 @@ function inOurWords(text: string): string {
     .replace(/^docker: /, 'agent: ')
 }
 
-/** Every service's spec and version. */
+/** Returns the spec and version of every service as JSON. */
 async function specs(): Promise<string> {
   const services = (await node.agent.json({ path: '/services' })) as readonly object[]
   return JSON.stringify(services)

@@ -1,5 +1,6 @@
-// Real clients on a manager's socket, for tasks that run on another node: the docker CLI, our own,
-// dockerode, and the requests that Traefik, Prometheus and Portainer make of a swarm.
+// Connects real clients to a manager's socket while the tasks run on another node. The clients are
+// the docker CLI, the agent's CLI and dockerode. The test also sends the requests that Traefik,
+// Prometheus and Portainer send to a swarm.
 
 import { spawn } from 'node:child_process'
 import { createRequire } from 'node:module'
@@ -32,7 +33,7 @@ if (task === undefined || other === undefined) throw new Error('two tasks run')
 const container = `far.${task.Slot}.${task.ID}`
 const containerId = task.Status.ContainerStatus?.ContainerID ?? ''
 
-/** Runs a command with a terminal of its own, and types the keys once it has said `ready`. */
+/** Runs a command in its own terminal and types `keys` once the command has printed `ready`. */
 function onTerminal(
   command: string,
   keys = '',
@@ -55,7 +56,7 @@ function onTerminal(
 }
 const agentWords = [...agent.host.enter, ...agentCommand()].join(' ')
 
-t.test('docker looks into a container on another node, and talks to it', async (t) => {
+t.test('the docker CLI can inspect and exec into a container on another node', async (t) => {
   t.equal(await must('exec', container, 'hostname'), containerId.slice(0, 12))
   t.equal(await must('exec', containerId.slice(0, 12), 'hostname'), containerId.slice(0, 12))
   t.match(await docker('exec', container, 'sh', '-c', 'echo oh >&2; exit 7'), {
@@ -69,15 +70,15 @@ t.test('docker looks into a container on another node, and talks to it', async (
   const words = ['--host', agent.url, 'exec', '--interactive', container, 'md5sum']
   const sum = await run('docker', words, { timeoutMs: 30_000, input })
   const wanted = await run('md5sum', [], { timeoutMs: 10_000, input })
-  t.equal(sum.stdout, wanted.stdout, '3 MB through its input, and the end of it')
+  t.equal(sum.stdout, wanted.stdout, 'the command receives 3 MB of input followed by EOF')
   const tty = await onTerminal(`docker exec -it ${container} sh -c "tty; exit 4"`)
   t.match(tty, { code: 4, stdout: /\/dev\/pts\/0/ })
   t.match(await docker('exec', 'nobody', 'true'), { code: 1, stderr: /No such container: nobody/ })
-  // What ends a container is the service's affair.
+  // Only the service may stop its containers, so `kill` is not forwarded to the other node.
   t.match(await docker('kill', container), { code: 1, stderr: /No such container/ })
 })
 
-t.test('agent exec names tasks and slots', async (t) => {
+t.test('agent exec accepts task IDs and slot names', async (t) => {
   const slot = `far.${task.Slot}`
   for (const name of [slot, task.ID.slice(0, 12)]) {
     t.match(await agent.cli('exec', name, 'hostname'), {
@@ -104,30 +105,33 @@ t.test('agent exec names tasks and slots', async (t) => {
   const sleeper = 'sh -c "echo ready; sleep 99"'
   const theirs = await onTerminal(`docker exec -it ${container} ${sleeper}`, '\x10\x11')
   const ours = await onTerminal(`${agentWords} exec -it ${slot} ${sleeper}`, '\x10\x11')
-  t.same(ours, theirs, 'the keys that leave a command running, and each byte of its terminal')
+  t.same(ours, theirs, 'the detach keys and the terminal output are the same as with docker')
 })
 
-t.test("services are put on their node's own network, and ingress is shown", async (t) => {
-  const listed = await must('network', 'ls', '--format', '{{.Name}} {{.Driver}} {{.Scope}}')
-  t.match(listed, 'ingress overlay swarm')
-  for (const network of ['host', 'none']) {
-    const words = ['--name', `on-${network}`, '--network', network, ...place, shell]
-    await must('service', 'create', ...words)
-  }
-  for (const network of ['host', 'none']) {
-    const [made] = await cluster.awaitRunning(`on-${network}`, 1)
-    const id = made?.Status.ContainerStatus?.ContainerID ?? ''
-    t.equal(await must('inspect', '--format', '{{.HostConfig.NetworkMode}}', id), network)
-  }
-  const refused = ['--detach', '--network', 'host', '--publish', '99:99', shell]
-  t.match(
-    (await docker('service', 'create', ...refused)).stderr,
-    /cannot be published with network/,
-  )
-  await must('service', 'rm', 'on-host', 'on-none')
-})
+t.test(
+  'services can use the host and none networks, and the ingress network is listed',
+  async (t) => {
+    const listed = await must('network', 'ls', '--format', '{{.Name}} {{.Driver}} {{.Scope}}')
+    t.match(listed, 'ingress overlay swarm')
+    for (const network of ['host', 'none']) {
+      const words = ['--name', `on-${network}`, '--network', network, ...place, shell]
+      await must('service', 'create', ...words)
+    }
+    for (const network of ['host', 'none']) {
+      const [made] = await cluster.awaitRunning(`on-${network}`, 1)
+      const id = made?.Status.ContainerStatus?.ContainerID ?? ''
+      t.equal(await must('inspect', '--format', '{{.HostConfig.NetworkMode}}', id), network)
+    }
+    const refused = ['--detach', '--network', 'host', '--publish', '99:99', shell]
+    t.match(
+      (await docker('service', 'create', ...refused)).stderr,
+      /cannot be published with network/,
+    )
+    await must('service', 'rm', 'on-host', 'on-none')
+  },
+)
 
-t.test('dockerode makes, follows, changes and removes a service', async (t) => {
+t.test('dockerode creates, watches, updates and removes a service', async (t) => {
   const Docker = createRequire(import.meta.url)('dockerode')
   const client = new Docker({ socketPath: agent.socket })
   const events = await client.getEvents({ filters: { type: ['service'] } })
@@ -170,8 +174,8 @@ t.test('dockerode makes, follows, changes and removes a service', async (t) => {
   ;(events as unknown as PassThrough).destroy()
 })
 
-/** JSON as a test reads it. */
-// biome-ignore lint/suspicious/noExplicitAny: answers are compared, not used
+/** Parsed JSON that the test reads without type checks. */
+// biome-ignore lint/suspicious/noExplicitAny: responses are only compared
 type Json = any
 
 const get = (path: string, filters?: object): Promise<Json> =>
@@ -206,7 +210,7 @@ t.test('Traefik finds the addresses of services and tasks', async (t) => {
   }
 })
 
-t.test('Prometheus finds tasks, with all addresses in a form that it reads', async (t) => {
+t.test('Prometheus finds tasks, and all addresses are in CIDR notation', async (t) => {
   const v = '/v1.41'
   const [tasks, services, nodes] = [
     await get(`${v}/tasks`, {}),
@@ -220,10 +224,14 @@ t.test('Prometheus finds tasks, with all addresses in a form that it reads', asy
   for (const { NetworksAttachments, Status, NodeID, ServiceID } of tasks) {
     for (const { Addresses } of NetworksAttachments ?? []) t.match(Addresses, [cidr])
     t.ok(nodes.some(({ ID }: Json) => ID === NodeID))
-    // Those of a service that was just removed are still ending.
+    // The tasks of a service that was just removed may still be shutting down.
     if (!services.some(({ ID }: Json) => ID === ServiceID)) continue
     const { Config } = await get(`${v}/containers/${Status.ContainerStatus.ContainerID}/json`)
-    t.equal(Config.Labels['com.docker.swarm.service.name'], 'far', 'also on the other node')
+    t.equal(
+      Config.Labels['com.docker.swarm.service.name'],
+      'far',
+      'containers on the other node can be inspected',
+    )
   }
   t.match(nodes[0], { Description: { Platform: {}, Engine: {} }, Status: {} })
 })

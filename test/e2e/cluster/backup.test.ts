@@ -1,4 +1,5 @@
-// What a cluster is must outlive its machines: a backup becomes a manager on an empty one.
+// Checks that a cluster survives the loss of its manager when a backup is restored on an empty
+// machine.
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -8,7 +9,7 @@ import { shell } from '../support/one-node.ts'
 
 const cluster = await openCluster(t, { managers: 1, workers: 1, spares: 1 })
 
-t.test('a manager is restored on an empty machine, and the worker goes on', async (t) => {
+t.test('a manager is restored on an empty machine, and the worker keeps running', async (t) => {
   const manager = cluster.agent(0)
   await manager.json({
     method: 'POST',
@@ -23,7 +24,7 @@ t.test('a manager is restored on an empty machine, and the worker goes on', asyn
   const file = join(manager.host.directory, 'cluster.backup')
   const said = await cluster.must(0, 'backup', file)
   const key = /SWMKEY-1-\S+/.exec(said)?.[0] ?? ''
-  t.match(await cluster.cli(0, 'backup', file), { code: 1, stderr: /it exists/ })
+  t.match(await cluster.cli(0, 'backup', file), { code: 1, stderr: /file already exists/ })
   const keyFile = join(manager.host.directory, 'key')
   writeFileSync(keyFile, key)
   t.match(await cluster.cli(0, 'restore', '--key-file', keyFile, file), {
@@ -37,24 +38,27 @@ t.test('a manager is restored on an empty machine, and the worker goes on', asyn
   writeFileSync(`${keyFile}.other`, `SWMKEY-1-${'A'.repeat(43)}`)
   t.match(await cluster.cli(0, 'restore', '--key-file', `${keyFile}.other`, file), {
     code: 1,
-    stderr: /it was made with another key/,
+    stderr: /it was created with a different key/,
   })
-  t.match(await cluster.must(0, 'restore', '--key-file', keyFile, file), /is manager \w{25} now/)
+  t.match(
+    await cluster.must(0, 'restore', '--key-file', keyFile, file),
+    /\(node \w{25}\) is now the only manager/,
+  )
   await cluster.awaitNodes((lines) => lines.every(({ status }) => status === 'Ready'))
   const [after] = await cluster.awaitRunning('keeps', 1)
-  t.equal(after?.ID, before?.ID, 'the task has never noticed')
+  t.equal(after?.ID, before?.ID, 'the task was not restarted')
   t.equal(await cluster.must(0, 'token', 'worker', '-q'), token)
 
   await cluster.must(0, 'service', 'update', '--detach', '--replicas', '2', 'keeps')
   const tasks = await cluster.awaitRunning('keeps', 2)
   const made = tasks.find(({ ID }) => ID !== before?.ID)
   const read = await cluster.must(0, 'exec', made?.ID ?? '', 'cat', '/run/secrets/recipe')
-  t.equal(read, 'honey', 'secrets are there too')
+  t.equal(read, 'honey', 'secrets are restored')
   await manager.restart()
   await cluster.awaitNodes((lines) => lines.every(({ status }) => status === 'Ready'))
 })
 
-t.test('on a machine with another address the worker is found, and finds it', async (t) => {
+t.test('a manager that is restored at another address reconnects with the worker', async (t) => {
   const [old, next] = [cluster.agent(0), cluster.agent(2)]
   const file = join(old.host.directory, 'second.backup')
   const key = /SWMKEY-1-\S+/.exec(await cluster.must(0, 'backup', file))?.[0] ?? ''

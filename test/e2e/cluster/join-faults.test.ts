@@ -1,5 +1,6 @@
-// Joining that cannot work: each time the node says why, within seconds, and is as if nothing had
-// been tried. And joining by docker's own client.
+// Tests joins that must fail. Each time, the node reports the reason within seconds and keeps no
+// state from the attempt. The file also tests joining with the docker CLI and across protocol
+// versions.
 
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
@@ -16,7 +17,7 @@ const { address } = cluster.lab.host(0)
 const worker = await cluster.must(0, 'token', 'worker', '-q')
 const manager = await cluster.must(0, 'token', 'manager', '-q')
 
-/** The token of Swarm's own form: without addresses. */
+/** Returns the token in Swarm's format, without the manager addresses. */
 function bare(token: string): string {
   return token.split('-').slice(0, 4).join('-')
 }
@@ -25,7 +26,9 @@ function isManaging({ manager: is }: NodeLine): boolean {
   return is === 'Leader' || is === 'Reachable'
 }
 
-/** Tries to join, which fails; the node is left clean. */
+/**
+ * Runs a join that must fail, checks that it leaves no state behind, and returns the error message.
+ */
 async function refused(t: Test, ...args: readonly string[]): Promise<string> {
   const beganMs = performance.now()
   const ended = await spare.cli('join', ...args)
@@ -40,10 +43,12 @@ async function refused(t: Test, ...args: readonly string[]): Promise<string> {
   return ended.stderr.trim()
 }
 
-/** The agent answers within 5 s; starting a client of it takes its time on a busy machine. */
+/**
+ * The agent responds within 5 s. This factor allows for the CLI's start-up time on a busy machine.
+ */
 const slowness = 2
 
-t.test('tokens that cannot be, or are not for this cluster', async (t) => {
+t.test('malformed tokens and tokens of another cluster are rejected', async (t) => {
   for (const token of ['SWMTKN-1-bad', bare(worker).slice(0, -3)]) {
     t.match(
       await refused(t, token, `${address}:2377`),
@@ -62,20 +67,23 @@ t.test('tokens that cannot be, or are not for this cluster', async (t) => {
   )
 })
 
-t.test('addresses where nobody listens, or nobody is', async (t) => {
-  const { address: own } = cluster.lab.host(1)
-  t.match(
-    await refused(t, bare(worker), `${own}:2999`),
-    new RegExp(`cannot connect to ${own}:2999: connection refused`),
-  )
-  t.match(
-    await refused(t, bare(worker), '10.99.0.99:2377'),
-    /10\.99\.0\.99:2377.*(no way leads there|does not answer within)/,
-  )
-  t.match(await refused(t, bare(worker)), /names no address of a manager/)
-})
+t.test(
+  'a join fails when the address refuses connections, is unreachable or is missing',
+  async (t) => {
+    const { address: own } = cluster.lab.host(1)
+    t.match(
+      await refused(t, bare(worker), `${own}:2999`),
+      new RegExp(`cannot connect to ${own}:2999: connection refused`),
+    )
+    t.match(
+      await refused(t, bare(worker), '10.99.0.99:2377'),
+      /10\.99\.0\.99:2377.*(no route to host|did not respond within)/,
+    )
+    t.match(await refused(t, bare(worker)), /names no address of a manager/)
+  },
+)
 
-t.test('a manager whose address cannot be reached, or is taken', async (t) => {
+t.test('a manager cannot join if its own address is unreachable or in use', async (t) => {
   t.match(
     await refused(t, manager, '--advertise-addr', '10.99.0.98:2377'),
     /could not connect to prospective new cluster member using its advertised address: .*10\.99\.0\.98:2377/,
@@ -95,23 +103,26 @@ t.test('a manager whose address cannot be reached, or is taken', async (t) => {
   t.same(
     (await cluster.nodes()).map(({ hostname }) => hostname),
     ['n1'],
-    'nobody was added',
+    'no node was added',
   )
 })
 
-t.test('a rotated token is refused, the new one works, dead addresses in it or not', async (t) => {
-  const text = await cluster.must(0, 'token', 'worker', '--rotate')
-  t.match(text, /^Successfully rotated worker join token\./)
-  const fresh = await cluster.must(0, 'token', 'worker', '-q')
-  t.not(fresh, worker)
-  t.match(await refused(t, worker), /A valid join token is necessary to join this cluster/)
-  const [, , digest, secret] = fresh.split('-')
-  const several = `SWMTKN-1-${digest}-${secret}-10.99.0.99,10.99.0.98:2399,${address}`
-  t.equal(await spare.mustCli('join', several), 'This node joined a swarm as a worker.')
-  await spare.mustCli('leave')
-})
+t.test(
+  'a rotated token is rejected, and the new token works even if it lists dead addresses',
+  async (t) => {
+    const text = await cluster.must(0, 'token', 'worker', '--rotate')
+    t.match(text, /^Successfully rotated worker join token\./)
+    const fresh = await cluster.must(0, 'token', 'worker', '-q')
+    t.not(fresh, worker)
+    t.match(await refused(t, worker), /A valid join token is necessary to join this cluster/)
+    const [, , digest, secret] = fresh.split('-')
+    const several = `SWMTKN-1-${digest}-${secret}-10.99.0.99,10.99.0.98:2399,${address}`
+    t.equal(await spare.mustCli('join', several), 'This node joined a swarm as a worker.')
+    await spare.mustCli('leave')
+  },
+)
 
-t.test('docker swarm join, as a worker and as a manager', async (t) => {
+t.test('docker swarm join adds workers and managers', async (t) => {
   const host = { host: spare.url }
   const shown = await mustDocker({ host: cluster.agent(0).url }, 'swarm', 'join-token', 'worker')
   t.match(shown, /docker swarm join --token SWMTKN-1-\S+ \S+:2377/)
@@ -132,7 +143,7 @@ t.test('docker swarm join, as a worker and as a manager', async (t) => {
   await cluster.awaitNodes((lines) => lines.some((line) => line.manager === 'Reachable'))
 })
 
-t.test('nobody joins while there is no quorum, and hears why', async (t) => {
+t.test('without quorum, a join fails and reports the reason', async (t) => {
   await spare.kill()
   const beganMs = performance.now()
   const ended = await cluster.cli(2, 'join', manager)
@@ -141,17 +152,20 @@ t.test('nobody joins while there is no quorum, and hears why', async (t) => {
   t.match(ended.stderr, /The swarm does not have a leader/)
   t.ok(tookMs < 5_000 * slowness, `it took ${Math.round(tookMs)} ms`)
   await spare.start()
-  // The managers are choosing a leader, and have the first try in hand still: it is the same node, with the
-  // same keys, whichever of the two comes last.
+  // The managers are electing a leader and may still process the first attempt. Both attempts use
+  // the same node ID and keys, so their order does not matter.
   await cluster.must(2, 'join', manager)
   const lines = await cluster.awaitNodes(
     (all) => all.filter(({ manager: is }) => is === 'Reachable').length === 2,
   )
-  t.equal(lines.filter(({ hostname }) => hostname === 'n3').length, 1, 'no ghost')
-  t.equal(lines.filter(({ hostname }) => hostname === '').length, 0, 'no ghost')
+  t.equal(lines.filter(({ hostname }) => hostname === 'n3').length, 1, 'the node is listed once')
+  t.equal(lines.filter(({ hostname }) => hostname === '').length, 0, 'no nameless node is listed')
 })
 
-/** An agent on that host, with the state that is there, which speaks these versions. */
+/**
+ * Replaces the agent on a host with one that supports the given protocol versions and uses the same
+ * state.
+ */
 async function startOther(index: number, versions: string): Promise<Agent> {
   await cluster.agent(index).stop()
   const engine = cluster.engines[index]
@@ -167,15 +181,16 @@ async function startOther(index: number, versions: string): Promise<Agent> {
 }
 
 t.test(
-  'agents of two protocol versions are one cluster, whoever dials, whoever leads',
+  'agents with different protocol versions form one cluster, whichever connects or leads',
   async (t) => {
-    // As in a rolling upgrade: one manager comes back newer.
+    // As in a rolling upgrade, one manager restarts with a newer version.
     const newer = await startOther(1, '1-2')
     await cluster.awaitNodes((lines) => lines.filter(isManaging).length === 3)
     const create = ['service', 'create', '--detach', '--mode', 'global', '--name', 'all']
     await cluster.must(0, ...create, shell)
     await cluster.awaitRunning('all', 3)
-    // Who leads hands over when it stops, to either of the others.
+    // A leader that stops transfers leadership to either of the others, so this repeats until the
+    // newer manager leads.
     await waitFor({ what: 'newer leader', timeoutMs: 120_000 }, async () => {
       const leader = await cluster.leader(1)
       if (leader !== 1) await cluster.agent(leader).restart()
@@ -192,24 +207,27 @@ t.test(
       (lines) => lines.filter(({ status }) => status === 'Ready').length === 3,
     )
     await cluster.awaitRunning('all', 3)
-    t.pass('an older one has joined through a newer one, and runs tasks')
+    t.pass('an older agent has joined through a newer agent and runs tasks')
   },
 )
 
-t.test('agents with no protocol version in common say which they speak', async (t) => {
-  await cluster.must(2, 'leave')
-  const other = await startOther(2, '2-3')
-  const token = await cluster.must(0, 'token', 'worker', '-q')
-  const ended = await other.cli('join', bare(token), `${address}:2377`)
-  t.equal(ended.code, 1)
-  const range = 'agent \\S+ speaks protocol versions'
-  const why = `no common protocol version: here ${range} 2 to 3, there ${range} 1 to 1; upgrade the older`
-  t.match(ended.stderr, new RegExp(why))
-  t.notOk(existsSync(join(other.stateDirectory, 'node.state')), 'nothing is left of it')
-  const through = `${cluster.lab.host(1).address}:2377`
-  t.equal(
-    await other.mustCli('join', bare(token), through),
-    'This node joined a swarm as a worker.',
-    'with one that speaks its version it gets along',
-  )
-})
+t.test(
+  'agents without a common protocol version report the versions that they support',
+  async (t) => {
+    await cluster.must(2, 'leave')
+    const other = await startOther(2, '2-3')
+    const token = await cluster.must(0, 'token', 'worker', '-q')
+    const ended = await other.cli('join', bare(token), `${address}:2377`)
+    t.equal(ended.code, 1)
+    const range = 'agent \\S+ speaks protocol versions'
+    const why = `no common protocol version: here ${range} 2 to 3, there ${range} 1 to 1; upgrade the older`
+    t.match(ended.stderr, new RegExp(why))
+    t.notOk(existsSync(join(other.stateDirectory, 'node.state')), 'the failed join left no state')
+    const through = `${cluster.lab.host(1).address}:2377`
+    t.equal(
+      await other.mustCli('join', bare(token), through),
+      'This node joined a swarm as a worker.',
+      'the agent can join through a manager with a common version',
+    )
+  },
+)

@@ -1,5 +1,5 @@
-// Managers that come and go: promoted, demoted, removed, leaving, stopped and started, moved to
-// another address. The cluster goes on, and says why when it must not.
+// Tests managers that are promoted, demoted, removed, restarted or moved to another address, or
+// that leave. The cluster must keep working, and must explain why it rejects an unsafe change.
 
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
@@ -13,7 +13,7 @@ import { openCluster } from '../support/cluster.ts'
 const cluster = await openCluster(t, { managers: 3, workers: 1 })
 const nodes = await cluster.nodes()
 
-/** Id of the node at that place. */
+/** Returns the ID of the node on the host with this index. */
 function idOf(index: number): string {
   const { name } = cluster.lab.host(index)
   const found = nodes.find(({ hostname }) => hostname === name)
@@ -21,7 +21,7 @@ function idOf(index: number): string {
   return found.id
 }
 
-/** Waits until that manager lists the other one so. */
+/** Waits until the manager at `index` lists the named node with the given manager status. */
 function awaitManager(name: string, status: string, index: number): Promise<unknown> {
   return cluster.awaitNodes(
     (lines) => lines.some(({ hostname, manager }) => hostname === name && manager === status),
@@ -29,30 +29,33 @@ function awaitManager(name: string, status: string, index: number): Promise<unkn
   )
 }
 
-t.test('a worker becomes a manager, a worker again, and a manager again', async (t) => {
+t.test('a worker can be promoted, demoted and promoted again', async (t) => {
   const promoted = await cluster.cli(1, 'node', 'promote', 'n4')
   t.equal(promoted.stdout, 'Node n4 promoted to a manager in the swarm.\n')
-  t.match(promoted.stderr, /WARNING: 4 managers survive the loss of 1, as 3 would/)
+  t.match(
+    promoted.stderr,
+    /WARNING: A cluster with 4 managers tolerates no more manager failures than a cluster with 3/,
+  )
   await awaitManager('n4', 'Reachable', 0)
-  await waitFor({ what: 'answer of the new manager', timeoutMs: 30_000 }, async () => {
+  await waitFor({ what: 'response from the new manager', timeoutMs: 30_000 }, async () => {
     return (await cluster.cli(3, 'node', 'ls')).code === 0
   })
   t.ok(existsSync(join(cluster.agent(3).stateDirectory, 'raft')))
-  t.equal(await cluster.must(0, 'node', 'promote', 'n4'), `Node ${idOf(3)} is already a manager.`)
+  t.equal(await cluster.must(0, 'node', 'promote', 'n4'), 'Node n4 is already a manager.')
 
   t.equal(await cluster.must(0, 'node', 'demote', 'n4'), 'Manager n4 demoted in the swarm.')
   await awaitManager('n4', '', 0)
   const state = cluster.agent(3).stateDirectory
-  await waitFor({ what: 'end of the manager', timeoutMs: 30_000 }, () => {
+  await waitFor({ what: 'removal of the manager state', timeoutMs: 30_000 }, () => {
     return !existsSync(join(state, 'raft')) && !existsSync(join(state, 'manager.key'))
   })
   const refused = await cluster.cli(3, 'node', 'ls')
   t.match(refused.stderr, /This node is not a swarm manager. Worker nodes can't be used to view/)
-  t.equal(await cluster.must(0, 'node', 'demote', 'n4'), `Node ${idOf(3)} is already a worker.`)
+  t.equal(await cluster.must(0, 'node', 'demote', 'n4'), 'Node n4 is already a worker.')
 
   await cluster.must(0, 'node', 'promote', 'n4')
   await awaitManager('n4', 'Reachable', 0)
-  await waitFor({ what: 'answer of the new manager', timeoutMs: 30_000 }, async () => {
+  await waitFor({ what: 'response from the new manager', timeoutMs: 30_000 }, async () => {
     return (await cluster.cli(3, 'node', 'ls')).code === 0
   })
   t.match(cluster.agent(3).log(), new RegExp(`manager.opened .*member=${idOf(3)}.2`))
@@ -60,7 +63,7 @@ t.test('a worker becomes a manager, a worker again, and a manager again', async 
   await awaitManager('n4', '', 0)
 })
 
-t.test('a leader that is demoted hands over first', async (t) => {
+t.test('a demoted leader transfers leadership first', async (t) => {
   const leader = await cluster.leader()
   const other = [0, 1, 2].find((index) => index !== leader) ?? 0
   const { name } = cluster.lab.host(leader)
@@ -75,32 +78,35 @@ t.test('a leader that is demoted hands over first', async (t) => {
   })
 })
 
-t.test('what must not be removed is not, in the words of Swarm', async (t) => {
-  const text = async (...args: readonly string[]): Promise<string> => {
-    const ended = await cluster.cli(0, ...args)
-    t.equal(ended.code, 1, args.join(' '))
-    return ended.stderr.trim()
-  }
-  const precondition = 'Error response from daemon: rpc error: code = FailedPrecondition desc ='
-  t.equal(
-    await text('node', 'rm', 'n4'),
-    `${precondition} node ${idOf(3)} is not down and can't be removed`,
-  )
-  for (const force of [[], ['--force']]) {
+t.test(
+  'unsafe removals are rejected with the messages of Swarm, node names and hints',
+  async (t) => {
+    const text = async (...args: readonly string[]): Promise<string> => {
+      const ended = await cluster.cli(0, ...args)
+      t.equal(ended.code, 1, args.join(' '))
+      return ended.stderr.trim()
+    }
+    const precondition = 'Error response from daemon: rpc error: code = FailedPrecondition desc ='
     t.equal(
-      await text('node', 'rm', ...force, 'n2'),
-      `${precondition} node ${idOf(1)} is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal`,
+      await text('node', 'rm', 'n4'),
+      `${precondition} node n4 is not down and can't be removed\nRun "agent leave" on n4 and wait until the node is down, or add --force to remove it now.`,
     )
-  }
-  t.match(
-    await text('leave'),
-    /^Error response from daemon: You are attempting to leave the swarm on a node that is participating as a manager\. The only way to restore/,
-  )
-  t.equal(await text('node', 'rm', 'nope'), 'Error response from daemon: node nope not found')
-  t.equal(await text('node', 'demote', 'nope'), 'Error response from daemon: node nope not found')
-})
+    for (const force of [[], ['--force']]) {
+      t.equal(
+        await text('node', 'rm', ...force, 'n2'),
+        `${precondition} node n2 is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal\nRun "agent node demote n2" first.`,
+      )
+    }
+    t.match(
+      await text('leave'),
+      /^Error response from daemon: You are attempting to leave the swarm on a node that is participating as a manager\. The only way to restore/,
+    )
+    t.equal(await text('node', 'rm', 'nope'), 'Error response from daemon: node nope not found')
+    t.equal(await text('node', 'demote', 'nope'), 'Error response from daemon: node nope not found')
+  },
+)
 
-t.test('the leader stops in good order: another one leads before it is gone', async (t) => {
+t.test('a leader that stops gracefully transfers leadership before it exits', async (t) => {
   const leader = await cluster.leader()
   const other = [0, 1, 2].find((index) => index !== leader) ?? 0
   const write = (count: number): Promise<unknown> =>
@@ -131,10 +137,14 @@ t.test('the leader stops in good order: another one leads before it is gone', as
   await cluster.must(other, 'config', 'create', 'while-away', '/etc/hostname')
   await cluster.agent(leader).start()
   await awaitManager(cluster.lab.host(leader).name, 'Reachable', other)
-  t.match(await cluster.must(leader, 'config', 'ls'), /while-away/, 'it has caught up')
+  t.match(
+    await cluster.must(leader, 'config', 'ls'),
+    /while-away/,
+    'the restarted manager has caught up',
+  )
 })
 
-t.test('all managers stop and start, and the cluster is back', async (t) => {
+t.test('the cluster recovers after all managers are restarted', async (t) => {
   await Promise.all([0, 1, 2].map((index) => cluster.agent(index).stop()))
   await Promise.all([0, 1, 2].map((index) => cluster.agent(index).start()))
   const lines = await cluster.awaitNodes((all) => all.every(({ status }) => status === 'Ready'))
@@ -142,7 +152,7 @@ t.test('all managers stop and start, and the cluster is back', async (t) => {
   t.match(await cluster.must(1, 'config', 'ls'), /while-away/)
 })
 
-/** The request that does it. */
+/** Returns the API request that performs the operation. */
 function requestOf(name: string, act: Act): { method: string; path: string; body?: unknown } {
   if (act.type === 'read') return { method: 'GET', path: `/configs/${name}` }
   if (act.type === 'remove') return { method: 'DELETE', path: `/configs/${act.target.id}` }
@@ -156,14 +166,15 @@ function requestOf(name: string, act: Act): { method: string; path: string; body
 
 let turn = 0
 
-/** Does it by the API of one manager after the other. */
+/** Performs the operation through the API, using each manager in turn. */
 async function askApi(name: string, act: Act): Promise<Answer> {
   const asked = { headers: { 'Skep-Read': 'strict' }, timeoutMs: 15_000, ...requestOf(name, act) }
   const answer = await cluster
     .agent(turn++ % 3)
     .request(asked)
     .catch((error: NodeJS.ErrnoException) => error)
-  // Nobody listens there, or the answer was lost.
+  // A refused connection means that the request was never sent. After any other error, the outcome
+  // is unknown.
   if (answer instanceof Error) return answer.code === 'ECONNREFUSED' ? 'untried' : undefined
   const { status, body } = answer
   if (act.type === 'read') {
@@ -179,31 +190,34 @@ async function askApi(name: string, act: Act): Promise<Answer> {
   return /out of sequence/.test(body) ? 'out-of-sequence' : undefined
 }
 
-t.test('answers are true while leaders are cut off and killed, refusals too', async (t) => {
-  const recording = recordClients(askApi, 2)
-  const another = async (leader: number): Promise<number> => {
-    const other = [0, 1, 2].find((index) => index !== leader) ?? 0
-    return waitFor({ what: 'another leader', timeoutMs: 30_000 }, async () => {
-      const next = await cluster.leader(other).catch(() => leader)
-      return next === leader ? undefined : next
-    })
-  }
-  const first = await cluster.leader()
-  cluster.lab.host(first).cut()
-  const second = await another(first)
-  cluster.lab.host(first).repair()
-  await cluster.agent(second).kill()
-  await another(second)
-  await cluster.agent(second).start()
-  const all = await recording.stop()
-  const refused = all.filter(({ outcome }) => outcome === 'already-exists').length
-  t.comment(`${all.length} operations, ${refused} names were taken`)
-  t.ok(refused > 0)
-  t.equal(findObjectAnomaly(all), undefined)
-  await cluster.awaitNodes((lines) => lines.every(({ status }) => status === 'Ready'))
-})
+t.test(
+  'responses, including errors, stay consistent while leaders are disconnected and killed',
+  async (t) => {
+    const recording = recordClients(askApi, 2)
+    const another = async (leader: number): Promise<number> => {
+      const other = [0, 1, 2].find((index) => index !== leader) ?? 0
+      return waitFor({ what: 'another leader', timeoutMs: 30_000 }, async () => {
+        const next = await cluster.leader(other).catch(() => leader)
+        return next === leader ? undefined : next
+      })
+    }
+    const first = await cluster.leader()
+    cluster.lab.host(first).cut()
+    const second = await another(first)
+    cluster.lab.host(first).repair()
+    await cluster.agent(second).kill()
+    await another(second)
+    await cluster.agent(second).start()
+    const all = await recording.stop()
+    const refused = all.filter(({ outcome }) => outcome === 'already-exists').length
+    t.comment(`${all.length} operations, ${refused} name conflicts`)
+    t.ok(refused > 0)
+    t.equal(findObjectAnomaly(all), undefined)
+    await cluster.awaitNodes((lines) => lines.every(({ status }) => status === 'Ready'))
+  },
+)
 
-t.test('a manager comes back with another address, and all learn it', async (t) => {
+t.test('all nodes learn the new address of a manager that has moved', async (t) => {
   const leader = await cluster.leader()
   const moved = [0, 1, 2].find((index) => index !== leader) ?? 0
   const host = cluster.lab.host(moved)
@@ -229,7 +243,7 @@ t.test('a manager comes back with another address, and all learn it', async (t) 
     return info.Swarm.RemoteManagers.map(({ Addr }) => Addr)
   }
   for (const index of [leader, 3]) {
-    await waitFor({ what: 'news of the address', timeoutMs: 30_000 }, async () => {
+    await waitFor({ what: 'propagation of the new address', timeoutMs: 30_000 }, async () => {
       return (await managers(index)).includes(at)
     })
   }
@@ -237,7 +251,7 @@ t.test('a manager comes back with another address, and all learn it', async (t) 
   const rest = [0, 1, 2].filter((index) => index !== leader && index !== moved)
   await cluster.agent(rest[0] ?? 0).stop()
   await cluster.must(leader, 'config', 'create', 'by-two', '/etc/hostname')
-  t.pass('the two are a quorum over the new address')
+  t.pass('two managers form a quorum using the new address')
   await cluster.agent(rest[0] ?? 0).start()
   await agent.stop()
   await change(address, host.address)
@@ -247,7 +261,7 @@ t.test('a manager comes back with another address, and all learn it', async (t) 
   })
 })
 
-t.test('a manager that leaves by force counts no more', async (t) => {
+t.test('a manager that leaves by force no longer counts toward quorum', async (t) => {
   const leader = await cluster.leader()
   const { name } = cluster.lab.host(leader)
   const other = [0, 1, 2].find((index) => index !== leader) ?? 0
@@ -260,7 +274,7 @@ t.test('a manager that leaves by force counts no more', async (t) => {
   t.equal(await cluster.must(other, 'node', 'rm', name), name)
   const last = [0, 1, 2].filter((index) => index !== leader)
   const info = (await cluster.agent(other).json({ path: '/info' })) as { Warnings: string[] | null }
-  t.match(info.Warnings?.join(), /Two managers tolerate no failure/)
+  t.match(info.Warnings?.join(), /A cluster with two managers cannot tolerate a manager failure/)
   await cluster.must(
     other,
     'node',

@@ -1,5 +1,6 @@
-// A task stays with its disk: named volumes on machines with Docker and without, through cuts, reboots without the
-// disk, drains and removals; and `agent volume`, whose words are docker's.
+// Checks that a task stays on the node that holds its named volume, with and without Docker,
+// through network outages, reboots without the disk, drains and removals. It also checks that
+// `agent volume` prints the same output as `docker volume`.
 
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -16,16 +17,20 @@ import { shell } from '../support/one-node.ts'
 
 t.setTimeout(560_000)
 
-// n1 leads, n2 has no engine, n3 has Docker. The volumes of n2 and n3 lie on disks of their own.
+// n1 is the manager, n2 has no engine, and n3 has Docker. n2 and n3 store their volumes on separate
+// disks.
 const lab = await openLab({ hosts: 3 })
 t.teardown(() => lab.close())
 
-/** Where the volumes of a host are. */
+/** Returns the directory in which a host stores its volumes. */
 function volumesOf(host: Host): string {
   return join(host.directory, host.name === 'n3' ? 'data/volumes' : 'state/runtime/volumes')
 }
 
-/** An engine that starts mounts its folder over itself where it is no mount yet, and would hide the disk. */
+/**
+ * At start-up, Docker bind-mounts its data directory onto itself unless it is already a mount
+ * point. That would hide the disk, so this script creates the mount point first.
+ */
 const mountScript = `
   mkdir -p "$1" "$2"; root=$(dirname "$2")
   mountpoint -q "$root" || { mount --bind "$root" "$root"; mount --make-shared "$root"; }
@@ -56,9 +61,9 @@ const isReady = (lines: readonly { readonly status: string }[]): boolean =>
   lines.filter(({ status }) => status === 'Ready').length === 3
 await cluster.awaitNodes(isReady)
 
-/** A database: it says what it finds, and writes once. */
+/** A simulated database that prints its existing data and appends one line at each start. */
 const database = 'cat /data/table; echo honey of $(hostname) >>/data/table; sleep 1000'
-/** Service -> the host that has its disk. */
+/** The host that holds each service's volume. */
 const homes = { bare: 'n2', dock: 'n3' } as const
 type Name = keyof typeof homes
 
@@ -69,7 +74,7 @@ async function create(name: Name, ...flags: readonly string[]): Promise<void> {
   await cluster.must(0, 'service', 'create', ...service, shell, 'sh', '-c', database)
 }
 
-/** What the volume holds, on the host's disk. */
+/** Reads the lines of the service's table from the host's disk. */
 function tableOf(name: Name): readonly string[] {
   const path = join(homeOf(name).directory, `disk/${name}-data/_data/table`)
   return existsSync(path) ? readFileSync(path, 'utf8').trim().split('\n') : []
@@ -79,7 +84,10 @@ function homeOf(name: Name): Host {
   return lab.host(homes[name] === 'n2' ? 1 : 2)
 }
 
-/** Waits until the newest task of the service runs at home, and it has written so many lines there, or more. */
+/**
+ * Waits until the service's newest task runs on the volume's host and the table has at least
+ * `lines` lines.
+ */
 async function awaitAtHome(name: Name, lines: number): Promise<void> {
   const format = '{{.Node}} {{.CurrentState}} {{.Error}}'
   const ps = (): Promise<Ended> =>
@@ -88,18 +96,21 @@ async function awaitAtHome(name: Name, lines: number): Promise<void> {
     const logs = agents.map((agent) => agent.log().split('\n').slice(-8).join('\n'))
     return [(await ps()).stdout, ...tableOf(name), ...logs].join('\n')
   }
-  await waitFor({ what: `${name} at home`, timeoutMs: 60_000, describe }, async () => {
-    const [newest = ''] = (await ps()).stdout.split('\n')
-    return newest.startsWith(`${homes[name]} Running`) && tableOf(name).length >= lines
-  })
+  await waitFor(
+    { what: `${name} on the host of its volume`, timeoutMs: 60_000, describe },
+    async () => {
+      const [newest = ''] = (await ps()).stdout.split('\n')
+      return newest.startsWith(`${homes[name]} Running`) && tableOf(name).length >= lines
+    },
+  )
 }
 
-/** Waits until the newest task says that it waits so. */
+/** Waits until the error of the service's newest task matches `wanted`. */
 async function awaitError(name: Name, wanted: RegExp): Promise<void> {
   const ps = (): Promise<string> =>
     cluster.must(0, 'service', 'ps', '--no-trunc', '--format', '{{.Name}} {{.Error}}', name)
   const options = { what: `${wanted} of ${name}`, timeoutMs: 60_000, describe: ps }
-  // Those before it may have waited, too.
+  // Only the first line counts, because older tasks may show the same error.
   await waitFor(options, async () => wanted.test((await ps()).split('\n')[0] ?? ''))
 }
 
@@ -107,7 +118,7 @@ const names = Object.keys(homes) as readonly Name[]
 const both = (work: (name: Name) => Promise<unknown>): Promise<unknown> =>
   Promise.all(names.map(work))
 
-t.test('a pin can go: the task stays where its volume is', async () => {
+t.test('a task stays with its volume after its placement constraint is removed', async () => {
   await both((name) => create(name, '--constraint', `node.hostname==${homes[name]}`))
   await both((name) => awaitAtHome(name, 1))
   for (const name of names) {
@@ -117,7 +128,7 @@ t.test('a pin can go: the task stays where its volume is', async () => {
   await both((name) => awaitAtHome(name, 2))
 })
 
-t.test('agent volume has the words of docker volume', async (t) => {
+t.test('agent volume prints the same output as docker volume', async (t) => {
   const lines: readonly (readonly string[])[] = [
     ['create', '--label', 'a=b', 'words'],
     ['create', '--driver', 'nix', 'other'],
@@ -144,7 +155,7 @@ t.test('agent volume has the words of docker volume', async (t) => {
     const ours = await cluster.cli(0, 'volume', verb, ...node, ...rest)
     const named = (text: string): string =>
       text.replaceAll('docker', 'agent').replace('Invalid filter', 'invalid filter')
-    // The engine names the containers that use a volume in any order.
+    // The engine lists the containers that use a volume in arbitrary order.
     const sorted = (text: string): string =>
       text.replace(/\[(.*)\]/, (_all, ids: string) => ids.split(', ').sort().join())
     t.equal(ours.code, theirs.code, words.join(' '))
@@ -159,31 +170,34 @@ t.test('agent volume has the words of docker volume', async (t) => {
   )
 })
 
-t.test('some seconds without network: nothing starts elsewhere', async (t) => {
-  const away = lab.hosts.slice(1)
-  for (const host of away) host.cut()
-  await both((name) =>
-    awaitError(
-      name,
-      new RegExp(
-        `waits for ${homes[name]} \\(down\\), which has volume ${name}-data; "agent volume rm -f`,
+t.test(
+  'a task does not start on another node while the node with its volume is disconnected',
+  async (t) => {
+    const away = lab.hosts.slice(1)
+    for (const host of away) host.cut()
+    await both((name) =>
+      awaitError(
+        name,
+        new RegExp(
+          `waits for ${homes[name]} \\(down\\), which stores its volume ${name}-data\\. .*WITHOUT THE EXISTING DATA by running "agent volume rm -f`,
+        ),
       ),
-    ),
-  )
-  const list = await cluster.cli(0, 'volume', 'ls')
-  t.match(list.stdout, /bare-data +n2 +Node does not answer/)
-  t.match(list.stderr, /WARNING: volumes of n2 are missing: .*\n/)
-  const refused = await cluster.cli(0, 'volume', 'rm', 'bare-data')
-  t.match(
-    refused.stderr,
-    /remove bare-data: node n2 has it and does not answer .*"agent volume rm -f"/,
-  )
-  for (const host of away) host.repair()
-  await cluster.awaitNodes(isReady)
-  await both((name) => awaitAtHome(name, tableOf(name).length))
-})
+    )
+    const list = await cluster.cli(0, 'volume', 'ls')
+    t.match(list.stdout, /bare-data +n2 +Node unreachable/)
+    t.match(list.stderr, /WARNING: Volumes on n2 are not included: .*\n/)
+    const refused = await cluster.cli(0, 'volume', 'rm', 'bare-data')
+    t.match(
+      refused.stderr,
+      /remove bare-data: node n2 has this volume but is unreachable .*"agent volume rm -f"/,
+    )
+    for (const host of away) host.repair()
+    await cluster.awaitNodes(isReady)
+    await both((name) => awaitAtHome(name, tableOf(name).length))
+  },
+)
 
-t.test('a machine that leaves and joins anew has its tasks again', async () => {
+t.test('a machine that leaves and joins again gets its tasks back', async () => {
   const before = new Map(names.map((name) => [name, tableOf(name).length]))
   const old = (await cluster.nodes()).filter(({ hostname }) => hostname !== 'n1')
   for (const place of [1, 2]) await cluster.must(place, 'leave')
@@ -193,7 +207,7 @@ t.test('a machine that leaves and joins anew has its tasks again', async () => {
   for (const { id } of old) await cluster.must(0, 'node', 'rm', id)
 })
 
-t.test('a task goes where somebody has made its volume', async (t) => {
+t.test('a task is scheduled on the node where its volume was created', async (t) => {
   for (const place of [1, 2]) {
     const name = `made-${place}`
     await cluster.must(0, 'volume', 'create', '--node', `n${place + 1}`, name)
@@ -205,18 +219,18 @@ t.test('a task goes where somebody has made its volume', async (t) => {
   }
 })
 
-t.test('a reboot without the disk: the task waits until it is mounted', async (t) => {
+t.test('after a reboot without the disk, the task waits until the disk is mounted', async (t) => {
   const before = new Map(names.map((name) => [name, tableOf(name).length]))
   for (const host of lab.hosts.slice(1)) await host.powerOff()
   for (const host of lab.hosts.slice(1)) await host.powerOn()
   await engine.start()
   await Promise.all([agents[1]?.start(), agents[2]?.start()])
-  await both((name) => awaitError(name, /waits for volume .*is a disk not mounted\?/))
+  await both((name) => awaitError(name, /waits for volume .*check whether a disk is not mounted/))
   for (const name of names) {
     const host = homeOf(name)
     t.notOk(
       (await host.run(['ls', join(volumesOf(host), `${name}-data`)])).code === 0,
-      'no empty one',
+      'no empty volume was created',
     )
   }
   t.match(await cluster.must(0, 'volume', 'ls'), /dock-data +n3 +Missing, dock.1 waits/)
@@ -233,24 +247,27 @@ t.test('a drained node keeps its volumes', async () => {
   await both((name) => awaitAtHome(name, (before.get(name) ?? 0) + 1))
 })
 
-t.test('removed behind the agent it is missing; a person gives it up', async (t) => {
-  await cluster.must(0, 'service', 'rm', 'dock')
-  await waitFor({ what: 'removal of dock-data', timeoutMs: 30_000 }, async () => {
-    return (await docker({ host: engine.url }, 'volume', 'rm', 'dock-data')).code === 0
-  })
-  await create('dock')
-  await awaitError('dock', /waits for volume dock-data: its node had it and has it no more/)
-  t.same(tableOf('dock'), [])
-  await cluster.must(0, 'volume', 'rm', '--force', 'dock-data')
-  await waitFor({ what: 'an empty dock-data', timeoutMs: 60_000 }, async () => {
-    const [task] = await cluster.running('dock')
-    return task !== undefined
-  })
-  const { stderr } = await cluster.cli(0, 'service', 'logs', '--raw', 'dock')
-  t.match(stderr, /No such file/, 'it has begun anew')
-})
+t.test(
+  'a volume that was removed directly in Docker is missing until volume rm --force',
+  async (t) => {
+    await cluster.must(0, 'service', 'rm', 'dock')
+    await waitFor({ what: 'removal of dock-data', timeoutMs: 30_000 }, async () => {
+      return (await docker({ host: engine.url }, 'volume', 'rm', 'dock-data')).code === 0
+    })
+    await create('dock')
+    await awaitError('dock', /waits for volume dock-data: the volume is missing from its node/)
+    t.same(tableOf('dock'), [])
+    await cluster.must(0, 'volume', 'rm', '--force', 'dock-data')
+    await waitFor({ what: 'an empty dock-data', timeoutMs: 60_000 }, async () => {
+      const [task] = await cluster.running('dock')
+      return task !== undefined
+    })
+    const { stderr } = await cluster.cli(0, 'service', 'logs', '--raw', 'dock')
+    t.match(stderr, /No such file/, 'the task started with an empty volume')
+  },
+)
 
-t.test('a node that is lost for good has its volume given up', async (t) => {
+t.test('volume rm --force lets a task move away from a permanently lost node', async (t) => {
   await lab.host(1).powerOff()
   await awaitError('bare', /waits for n2 \(down\)/)
   await cluster.must(0, 'volume', 'rm', '--force', 'bare-data')
