@@ -1,6 +1,6 @@
-// The three ways in which a member begins without a disk of its own: founding a cluster, joining
-// one, and going on alone after the majority is lost for good. The host writes the result down as
-// a whole before it makes a raft of it.
+// Builds the initial state of a member that bootstraps a cluster, joins a cluster, or recovers
+// alone after quorum is permanently lost. The host writes this state to disk atomically before it
+// calls `createRaft`.
 
 import { assert } from '../base/assert.ts'
 import { membershipSizeBytes } from './membership.ts'
@@ -20,7 +20,10 @@ function hardState(epoch: Epoch, term: number, commit: number): HardState {
   }
 }
 
-/** A new cluster. Founders of several members must all start from the very same arguments. */
+/**
+ * Returns the state of a new cluster. If there are several founding members, they must all pass
+ * identical arguments.
+ */
 export function bootstrapState(founding: {
   readonly membership: Membership
   readonly epoch: Epoch
@@ -35,15 +38,18 @@ export function bootstrapState(founding: {
   return { hardState: hardState(epoch, 1, 1), snapshot: undefined, entries: [first] }
 }
 
-/** A member to be: it knows only the epoch, and waits for its leader. */
+/**
+ * Returns the state of a joining member, which knows only the epoch and waits for the leader to
+ * contact it.
+ */
 export function joinState(epoch: Epoch): Restored {
   return { hardState: hardState(epoch, 0, 0), snapshot: undefined, entries: [] }
 }
 
 /**
- * A new epoch from what this member holds (`agent recover`): its whole log counts as committed, it
- * is the only member, and the others' messages are refused from now on. Entries that only the
- * lost majority had are lost.
+ * Starts a new epoch from this member's state (`agent recover`). Its whole log counts as committed,
+ * it becomes the only member, and it rejects messages from the former members. Entries that only
+ * the other members had are lost.
  */
 export function recoverState(
   restored: Restored,

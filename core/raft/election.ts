@@ -1,9 +1,11 @@
-// Elections (thesis 3.4, 4.2.3, 9.6): first ask whether one could win (pre-vote, no term is
-// raised), then vote for oneself, durably, then ask.
+// Leader election (Raft thesis 3.4, 4.2.3, 9.6). A member first runs a pre-vote, which does not
+// increment the term. If it wins the pre-vote, it persists a vote for itself and then requests
+// votes from the other members.
 //
-// Three guards keep a member with a bad link from disturbing the others, and all three are needed:
-// pre-vote (a cut-off member does not raise its term), stickiness (who hears a leader votes for
-// nobody else), check-quorum (a leader that hears no quorum steps down; leader.ts).
+// Three mechanisms together keep a member with a faulty link from disrupting the cluster. With
+// pre-vote, a partitioned member does not increment its term. With leader stickiness, a member that
+// hears from a leader grants no votes. With check-quorum (leader.ts), a leader steps down when it
+// no longer hears from a quorum.
 
 import { becomeLeader } from './leader.ts'
 import { isUpToDate, lastIndex, lastTerm } from './log.ts'
@@ -32,18 +34,25 @@ import type {
   VoteReply,
 } from './types.ts'
 
-/** True while we hear a leader, or are one: then nobody else is voted for. */
+/**
+ * Reports whether this member is the leader or has recently heard from the leader. If so, it grants
+ * no votes.
+ */
 function hasLiveLeader(state: RaftState): boolean {
   if (state.leader !== undefined) return true
   return state.leaderId !== undefined && state.now - state.leaderHeardAt < state.electionTicks
 }
 
-/** The leader was not heard in time, or the last campaign led to nothing. */
+/**
+ * Handles an election timeout, which means that the leader is unresponsive or that the last
+ * election had no winner.
+ */
 export function electionTimedOut(state: RaftState): void {
   if (!mayCampaign(state)) {
     resetElectionTimer(state)
-    // A learner that hears nothing may have been removed and missed the news. It cannot win; it
-    // asks everyone it knows for the answer that a removed member gets.
+    // A learner that hears from no leader may have been removed without noticing. It cannot win an
+    // election, but it sends pre-votes to all members, because their responses would tell it that
+    // it was removed.
     askPreVotes(state, () => true)
     return
   }
@@ -51,7 +60,8 @@ export function electionTimedOut(state: RaftState): void {
     resetElectionTimer(state)
     return
   }
-  // A candidate whose own vote is still being written down has not even asked yet.
+  // If the member is still a candidate, its last campaign failed, possibly before its own vote was
+  // persisted.
   if (state.role === 'candidate') {
     state.campaignsLost++
     logEvent(state, 'raft.campaign-lost')
@@ -81,7 +91,10 @@ function askPreVotes(state: RaftState, isAsked: (member: Member) => boolean): vo
   }
 }
 
-/** Raises the term and votes for ourselves; the asking waits until that vote is durable. */
+/**
+ * Increments the term and votes for this member. The vote requests are sent only after that vote is
+ * durable.
+ */
 export function campaign(state: RaftState, isTransfer: boolean): void {
   setTerm(state, state.term + 1)
   setVote(state, state.id)
@@ -105,7 +118,7 @@ export function campaign(state: RaftState, isTransfer: boolean): void {
   }
 }
 
-/** Our own vote of `term` is durable: now it counts. */
+/** Counts this member's vote for itself in `term`, after the vote has become durable. */
 export function countOwnVote(state: RaftState, term: number): void {
   if (state.role !== 'candidate' || state.term !== term) return
   state.votes.set(state.id, true)
@@ -120,7 +133,7 @@ function isLost(state: RaftState): boolean {
   return hasQuorum(membershipOf(state), (id) => state.votes.get(id) === false)
 }
 
-/** Would we vote for this member? Nothing is promised by saying so. */
+/** Tells the sender whether this member would vote for it. The response is not binding. */
 export function onPreVote(state: RaftState, from: MemberId, message: PreVote): void {
   const isGranted =
     message.nextTerm > state.term &&
@@ -128,11 +141,11 @@ export function onPreVote(state: RaftState, from: MemberId, message: PreVote): v
     isDiskWell(state) &&
     hasLog(state) &&
     isUpToDate(state.log, message)
-  // A refusal carries our term: whoever asks from an older one learns it here.
+  // A rejection carries this member's term, so a sender with an older term learns the current term.
   send(state, from, { type: 'preVoteReply', nextTerm: message.nextTerm, isGranted })
 }
 
-/** A member without any log has promised nothing yet that it could remember: it votes later. */
+/** Reports whether the log has any entries. A member with an empty log does not vote yet. */
 function hasLog(state: RaftState): boolean {
   return lastIndex(state.log) > 0
 }
@@ -181,7 +194,7 @@ export function onVoteReply(state: RaftState, from: MemberId, message: VoteReply
   else if (isLost(state)) becomeFollower(state, state.term, undefined)
 }
 
-/** The leader hands over to us: campaign at once, without asking first. */
+/** Handles a leadership transfer to this member by campaigning immediately, without a pre-vote. */
 export function onTimeoutNow(state: RaftState, from: MemberId, message: TimeoutNow): void {
   if (message.term < state.term || state.leader !== undefined) return
   if (message.term > state.term) becomeFollower(state, message.term, undefined)

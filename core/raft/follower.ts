@@ -1,4 +1,5 @@
-// What a follower does with its leader's messages: append, cut what conflicts, acknowledge.
+// Handles the leader's messages on a follower. The follower appends entries, truncates conflicting
+// entries and sends acknowledgements.
 
 import { assert } from '../base/assert.ts'
 import { lastAtMost, lastIndex, termAt } from './log.ts'
@@ -15,7 +16,10 @@ import {
 } from './state.ts'
 import type { Append, Commit, Heartbeat, MemberId, Message } from './types.ts'
 
-/** Takes the sender for the leader of its term; false if the term is over, which it is told. */
+/**
+ * Accepts the sender as the leader of the message's term. If that term is stale, notifies the
+ * sender and returns false.
+ */
 export function followLeader(state: RaftState, from: MemberId, message: Message): boolean {
   if (message.term < state.term) {
     send(state, from, { type: 'termNotice' })
@@ -53,8 +57,9 @@ export function onCommit(state: RaftState, message: Commit): void {
 }
 
 /**
- * The leader says this only of entries that we acknowledged to it in this term, but perhaps in an
- * earlier start: what this one has not matched yet may be another log, if the disk was put back.
+ * Advances the commit index, but only over entries that were matched with the leader since this
+ * member started. The leader may rely on an acknowledgement from before a restart, and the disk may
+ * have been restored from an older image since then.
  */
 function learnCommit(state: RaftState, commit: number): void {
   commitTo(state, Math.min(commit, state.matched))
@@ -62,11 +67,13 @@ function learnCommit(state: RaftState, commit: number): void {
 
 export function onAppend(state: RaftState, from: MemberId, message: Append): void {
   const { prevIndex, prevTerm, entries } = message
-  // Entries cannot be written down on a full disk: no answer, and the leader tries again.
+  // A follower with a full disk cannot store entries. It does not respond, and the leader retries
+  // later.
   if (state.isDiskFull && entries.length > 0) return
   const last = prevIndex + entries.length
   if (last <= state.commit) {
-    // All of it is committed here, so it is the same, and so is everything up to our commit index.
+    // All these entries are already committed here, so this log matches the leader's up to the
+    // local commit index.
     promise(state, from, { type: 'appendReply', match: state.commit })
     return
   }
@@ -86,7 +93,10 @@ export function onAppend(state: RaftState, from: MemberId, message: Append): voi
   promise(state, from, { type: 'appendReply', match: last })
 }
 
-/** Appends what we lack. Only a real conflict cuts: a late, shorter append must not. */
+/**
+ * Appends the entries that the log lacks. Only a term conflict truncates the log, so a delayed,
+ * shorter append removes nothing.
+ */
 function appendNew(state: RaftState, message: Append): void {
   for (const entry of message.entries) {
     if (entry.index <= state.commit) continue

@@ -1,5 +1,5 @@
-// A leader's followers: who they are, and who of them is heard of. The lowest part of leading: all
-// that sends, counts or hands over stands on it.
+// Tracks a leader's followers and which of them are responding. Replication, quorum checks and
+// leadership transfer all build on these functions.
 
 import { present } from '../base/assert.ts'
 import { lastIndex } from './log.ts'
@@ -12,7 +12,7 @@ export function leaderOf(state: RaftState): LeaderState {
   return present(state.leader, 'the leader state')
 }
 
-/** Makes the followers we keep progress of those of the configuration in force. */
+/** Adds and removes progress records so that they match the current configuration. */
 export function syncProgress(state: RaftState): void {
   const { progress } = leaderOf(state)
   const { members } = membershipOf(state)
@@ -32,19 +32,25 @@ export function isRecentlyHeard(state: RaftState, id: MemberId): boolean {
   return state.now - Math.max(progress.heardAt, progress.excusedAt) < state.electionTicks
 }
 
-/** Recently heard indeed, not only given the grace of a new leader: it can be counted on. */
+/**
+ * Reports whether the member has responded recently. Unlike `isRecentlyHeard`, it excludes members
+ * that have never responded to this leader.
+ */
 export function isAnswering(state: RaftState, id: MemberId): boolean {
   if (!isRecentlyHeard(state, id)) return false
   return id === state.id || state.leader?.progress.get(id)?.hasAnswered === true
 }
 
-/** True if the other voters that answer would do without us. */
+/** Reports whether the responding voters form a quorum without this member. */
 export function hasQuorumOfOthers(state: RaftState): boolean {
   const isThere = (id: MemberId): boolean => id !== state.id && isAnswering(state, id)
   return hasQuorum(membershipOf(state), isThere)
 }
 
-/** The sender of an answer, if we lead, it is of our term, and its sender is a follower of ours. */
+/**
+ * Records that a follower has responded, and returns its progress. Returns undefined if this member
+ * is not the leader, the response is from another term, or the sender is not a follower.
+ */
 export function heardFollower(
   state: RaftState,
   from: MemberId,

@@ -1,11 +1,15 @@
-// Who may talk to us: members of our epoch, in their newest incarnation, not removed.
+// Decides which messages a member accepts. The sender must belong to the same epoch, must be in its
+// newest incarnation, and must not have been removed.
 //
-// Each start of a member raises a durable counter and draws a nonce. Peers write down the newest
-// they saw, before they act on anything that it says. A newer start is believed only if it can name
-// the one they know among its predecessors; a fork of that history is a wiped disk, a restored
-// image or the twin of a copied disk, which must not vote with a memory that it lost. An image of
-// the same start is no fork, but it holds less than that start had promised: a leader tells
-// everyone what each has promised, and a new start must find as much on its disk.
+// On every start, a member increments a durable counter and draws a random nonce. Together they
+// identify an incarnation. Peers persist a member's newest incarnation before they act on its
+// messages. They accept a newer incarnation only if it lists the known incarnation among its
+// predecessors. Otherwise the member's disk was wiped, restored from an image or copied, and the
+// member must not vote because it may have lost earlier votes.
+//
+// An image taken during the same incarnation passes that check, but contains less than the member
+// has acknowledged. The leader therefore broadcasts what each member has promised, and a new
+// incarnation must find at least that much on its disk.
 
 import { appendNoop } from './leader.ts'
 import {
@@ -23,7 +27,10 @@ import {
 } from './state.ts'
 import type { MemberId, Message, Refused } from './types.ts'
 
-/** True if the message may be acted on now. If not it was answered, put off or dropped. */
+/**
+ * Reports whether the message may be handled now. If not, the message has been rejected, deferred
+ * or dropped.
+ */
 export function admit(state: RaftState, from: MemberId, message: Message): boolean {
   if (message.type === 'refused') {
     onRefused(state, from, message)
@@ -44,7 +51,9 @@ export function admit(state: RaftState, from: MemberId, message: Message): boole
   return false
 }
 
-/** True if the message is of the start that we know, and have written down. */
+/**
+ * Reports whether the message comes from the incarnation that is already recorded for the sender.
+ */
 function isKnownStart(state: RaftState, from: MemberId, message: Message): boolean {
   const { incarnation } = message
   const last = state.seen[from]
@@ -54,13 +63,14 @@ function isKnownStart(state: RaftState, from: MemberId, message: Message): boole
   const before = state.seen
   if (known === undefined || isDescendant(state, from, message)) {
     mergeSeen(state, { [from]: incarnation })
-    // The new start is written down first; then what it said is read.
+    // The message is deferred until the sender's new incarnation has been persisted.
     state.deferred.set(from, [message])
     state.out.introduced.push(from)
   } else if (message.incarnation.counter > known.counter && message.type !== 'introduction') {
     refuseSender(state, from, message, 'unknown')
   } else {
-    // A fork of its history is a copied, wiped or rewound disk; a lower start may be an old message.
+    // A diverging history means a copied, wiped or restored disk. A lower counter may only be a
+    // delayed message.
     if (incarnation.counter >= known.counter) distrust(state, from)
     refuseSender(state, from, message, 'outdated')
   }
@@ -68,7 +78,10 @@ function isKnownStart(state: RaftState, from: MemberId, message: Message): boole
   return false
 }
 
-/** True if the sender names the start that we know at its place, and broke no promise since. */
+/**
+ * Reports whether the sender lists the known incarnation among its predecessors, and has lost no
+ * promised state since then.
+ */
 function isDescendant(state: RaftState, from: MemberId, message: Message): boolean {
   const known = state.seen[from]
   if (known === undefined || message.type !== 'introduction') return false
@@ -80,7 +93,7 @@ function isDescendant(state: RaftState, from: MemberId, message: Message): boole
   return !later.some((each) => isBroken(state.promises[from], each))
 }
 
-/** Tells a peer of which starts ours is the successor. */
+/** Sends the list of this member's earlier incarnations to a peer. */
 export function introduce(state: RaftState, to: MemberId): void {
   send(state, to, { type: 'introduction', starts: state.starts })
 }
@@ -104,7 +117,7 @@ function refuseSender(
   })
 }
 
-/** Somebody does not take us for what we think we are. */
+/** Handles a peer's rejection of this member's epoch, incarnation or membership. */
 function onRefused(state: RaftState, from: MemberId, message: Refused): void {
   if (!isSameStart(message.about, state.incarnation)) return
   if (message.reason === 'unknown') {

@@ -1,15 +1,20 @@
-// Storage operations that only append, one right behind the other, as one: a host that has many to save at once
-// pays for one. Raft is told of the last alone anyway.
+// Merges consecutive append-only storage operations, so that the host can save many of them with
+// one write. This is safe because the host reports only the last operation of a group to Raft.
 
 import type { Entry, StorageOperation } from './types.ts'
 
-/** The same operations in the same order; no joined one has more than `bytesMax` of entries. */
+/**
+ * Returns the operations in order, with consecutive appends merged. A merged operation holds at
+ * most `bytesMax` bytes of entries.
+ */
 export function joinOperations(
   operations: readonly StorageOperation[],
   bytesMax: number,
 ): readonly StorageOperation[] {
   const joined: StorageOperation[] = []
-  /** The entries of the last of them, while more may be added. */
+  /**
+   * The entries of the last operation in the result, as long as more entries can be merged into it.
+   */
   let open: Entry[] = []
   let openBytes = 0
   for (const operation of operations) {
@@ -31,7 +36,10 @@ export function joinOperations(
   return joined
 }
 
-/** None if it does anything else. */
+/**
+ * Returns the entries of an append-only operation, or an empty list if the operation also does
+ * something else.
+ */
 function appendedBy(operation: StorageOperation): readonly Entry[] {
   const { hardState, chunk, install, compactTo, entries = [] } = operation
   return (hardState ?? chunk ?? install ?? compactTo) === undefined ? entries : []

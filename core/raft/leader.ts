@@ -1,7 +1,9 @@
-// The leader's work: appends and heartbeats out, answers in, the commit rule, check-quorum.
+// Implements the leader, which sends appends and heartbeats, handles the responses, advances the
+// commit index and checks that it still has a quorum.
 //
-// What a leader knows of a follower stands in progress.ts and followers.ts; how it is sent what it
-// lacks in replication.ts; what the host asks for in proposals.ts, transfer.ts and reads.ts.
+// The state of each follower is tracked in progress.ts and followers.ts, and replication.ts sends
+// the missing entries. Requests from the host are handled in proposals.ts, transfer.ts and
+// reads.ts.
 
 import { assert, present } from '../base/assert.ts'
 import {
@@ -66,7 +68,7 @@ export function becomeLeader(state: RaftState): void {
   broadcastHeartbeat(state)
 }
 
-/** Appends a no-op that also tells everyone which incarnations were seen. */
+/** Appends a no-op entry, which also replicates the newest known incarnation of each member. */
 export function appendNoop(state: RaftState): void {
   const data = { ...state.seen, [state.id]: state.incarnation }
   const sizeBytes = 16 + 48 * Object.keys(data).length
@@ -75,7 +77,10 @@ export function appendNoop(state: RaftState): void {
   leaderOf(state).uncommittedBytes += sizeBytes
 }
 
-/** Time passes for a leader: is there still a quorum, is the disk well, is a heartbeat due? */
+/**
+ * When a heartbeat is due, checks the quorum and the health of the disk, and then sends the
+ * heartbeat.
+ */
 export function tickLeader(state: RaftState): void {
   const leader = leaderOf(state)
   if (state.now < leader.heartbeatAt) return
@@ -96,7 +101,10 @@ export function tickLeader(state: RaftState): void {
   broadcastHeartbeat(state)
 }
 
-/** Ten round trips of the slowest voter that answers: below that, time-outs would be noise. */
+/**
+ * Raises the election timeout to ten round trips of the slowest responding voter, to avoid spurious
+ * elections on slow links.
+ */
 function adaptElectionTicks(state: RaftState): void {
   let slowest = 0
   for (const progress of leaderOf(state).progress.values()) {
@@ -105,11 +113,14 @@ function adaptElectionTicks(state: RaftState): void {
   }
   const { electionTicks, limits } = state.config
   const stretched = Math.min(Math.ceil(10 * slowest), electionTicks * limits.electionStretchMax)
-  // Down again only slowly: a new leader has measured little, and its predecessor knew better.
+  // The timeout decreases slowly, because a new leader has fewer round-trip samples than its
+  // predecessor had.
   state.electionTicks = Math.max(electionTicks, stretched, Math.floor(0.95 * state.electionTicks))
 }
 
-/** One round: every answer to it says that the sender still took us for the leader. */
+/**
+ * Starts a heartbeat round. Each response confirms that the follower still recognizes this leader.
+ */
 function broadcastHeartbeat(state: RaftState): void {
   const leader = leaderOf(state)
   leader.round++
@@ -123,10 +134,11 @@ function broadcastHeartbeat(state: RaftState): void {
       type: 'heartbeat',
       commit: Math.min(progress.match, state.commit),
       round: leader.round,
-      // For the answer. A number that stays, where none comes, is fewer bytes on the wire.
+      // The follower echoes this time. If no response is expected, a constant value makes the
+      // delta-encoded message smaller.
       sentAtTicks: isQuiet ? 0 : state.now,
       electionTicks: state.electionTicks,
-      // Who has answered a round that said it needs to hear it no more.
+      // The promises are omitted if the follower has acknowledged a round that contained them.
       promises: progress.roundAcked >= leader.promisesRound ? {} : leader.promises,
       isQuiet,
     })
@@ -135,8 +147,9 @@ function broadcastHeartbeat(state: RaftState): void {
 }
 
 /**
- * In a cluster at rest every other answer says nothing new, and is half of what such a cluster does.
- * One that answered the round before, and lacks nothing, may leave this one out.
+ * Reports whether the follower may skip its response to this heartbeat, because it is up to date
+ * and responded to the previous round. Heartbeat responses would otherwise be half of the traffic
+ * of an idle cluster.
  */
 function mayBeQuiet(state: RaftState, progress: FollowerProgress): boolean {
   const { round, reads, promisesRound } = leaderOf(state)
@@ -149,7 +162,10 @@ function mayBeQuiet(state: RaftState, progress: FollowerProgress): boolean {
   )
 }
 
-/** What is durable where, for everyone to remember: a disk that once shows less was put back. */
+/**
+ * Collects the durable term and index of every member for the next heartbeat. Members use them to
+ * detect a disk that was restored from an older image.
+ */
 function gatherPromises(state: RaftState): void {
   const leader = leaderOf(state)
   const { counter } = state.incarnation
@@ -174,7 +190,8 @@ export function onAppendReply(state: RaftState, from: MemberId, message: AppendR
   if (progress === undefined) return
   assert(message.match <= lastIndex(state.log), `${from} acknowledges no more than was sent`)
   const isNews = acknowledge(progress, message.match)
-  // Also an old answer shows where probing may end, but only news can end a snapshot.
+  // A duplicate acknowledgement can end the probe state, but only a higher match index can end the
+  // snapshot state.
   if (progress.state === 'probe' && (isNews || progress.match === message.match)) {
     becomeReplicate(progress)
   }
@@ -182,7 +199,7 @@ export function onAppendReply(state: RaftState, from: MemberId, message: AppendR
     becomeReplicate(progress)
   }
   if (isNews) maybeCommit(state)
-  // Committing may have ended our leadership.
+  // The leader may have stepped down, if it has just committed its own removal or demotion.
   if (state.leader === undefined) return
   sendAppends(state, progress)
   tickTransfer(state)
@@ -191,14 +208,16 @@ export function onAppendReply(state: RaftState, from: MemberId, message: AppendR
 export function onAppendRefusal(state: RaftState, from: MemberId, message: AppendRefusal): void {
   const progress = heardFollower(state, from, message.term)
   if (progress === undefined || progress.state === 'snapshot') return
-  // An old refusal: what it says is missing was acknowledged since, or is not what we probe.
+  // The rejection is stale if the entry has since been acknowledged, or if the leader is now
+  // probing a different index.
   if (message.prevIndex <= progress.match) return
   if (progress.state === 'replicate') {
     becomeProbe(progress, progress.match + 1)
   } else {
     if (progress.next - 1 !== message.prevIndex) return
     const meet = lastAtMost(state.log, message.hintIndex, message.hintTerm)
-    // Below our log the true meeting point is unknown: next then asks for a snapshot.
+    // If the logs diverge before the leader's first entry, `next` points into the compacted range,
+    // which triggers a snapshot.
     const next = Math.min(message.prevIndex, Math.min(meet.index, message.hintIndex) + 1)
     becomeProbe(progress, next)
   }
@@ -208,7 +227,8 @@ export function onAppendRefusal(state: RaftState, from: MemberId, message: Appen
 export function onHeartbeatReply(state: RaftState, from: MemberId, message: HeartbeatReply): void {
   const progress = heardFollower(state, from, message.term)
   if (progress === undefined) return
-  // It was put back without a restart, as a machine is that is resumed from an image of its memory.
+  // The follower lost acknowledged entries without restarting, for example because its VM was
+  // resumed from a memory image.
   if (message.round === progress.roundSent && message.lastIndex < progress.matchAtRound) {
     distrust(state, from)
     appendNoop(state)
@@ -221,14 +241,18 @@ export function onHeartbeatReply(state: RaftState, from: MemberId, message: Hear
     progress.isPaused = false
     if (progress.match < lastIndex(state.log)) sendAppends(state, progress)
   } else if (progress.state === 'replicate' && progress.match < lastIndex(state.log)) {
-    // Nothing was acknowledged for a whole round: an append may be lost. An empty one finds out.
+    // The follower acknowledged nothing for a whole round, so an append may have been lost. An
+    // empty append detects the gap.
     if (progress.match === progress.matchAtReply) sendAppend(state, progress, true)
     else sendAppends(state, progress)
   }
   progress.matchAtReply = progress.match
 }
 
-/** A majority has it, and it is of our own term: only then is it committed (thesis 3.6.2). */
+/**
+ * Commits the highest entry that a quorum has stored, provided that the entry is from the current
+ * term (Raft thesis 3.6.2).
+ */
 export function maybeCommit(state: RaftState): void {
   const { progress } = leaderOf(state)
   const index = quorumValue(membershipOf(state), (id) =>
@@ -243,7 +267,10 @@ export function maybeCommit(state: RaftState): void {
   leaveIfRemoved(state)
 }
 
-/** Followers that have the entries learn at once that they are committed. */
+/**
+ * Sends the new commit index to the followers immediately, instead of waiting for the next
+ * heartbeat.
+ */
 function sendCommit(state: RaftState): void {
   for (const progress of leaderOf(state).progress.values()) {
     if (progress.state !== 'replicate' || progress.match === 0) continue
@@ -251,7 +278,10 @@ function sendCommit(state: RaftState): void {
   }
 }
 
-/** Who was removed last is told so; if that message is lost, it learns it when it next asks for votes. */
+/**
+ * Notifies the most recently removed member of its removal. If the message is lost, the member
+ * finds out from its next pre-vote.
+ */
 function notifyRemoved(state: RaftState): void {
   const { removed } = membershipAt(state, state.commit).membership
   const id = removed.at(-1)
@@ -260,7 +290,10 @@ function notifyRemoved(state: RaftState): void {
   send(state, id, { type: 'refused', reason: 'removed', about, epochHere: state.epoch })
 }
 
-/** A leader that is no voter of a committed configuration has done its last duty. */
+/**
+ * Transfers leadership and steps down if the committed configuration no longer lists this leader as
+ * a voter.
+ */
 function leaveIfRemoved(state: RaftState): void {
   const newest = present(state.memberships.at(-1), 'a configuration')
   if (newest.index > state.commit || isVoter(newest.membership, state.id)) return
@@ -273,7 +306,7 @@ function leaveIfRemoved(state: RaftState): void {
   else becomeFollower(state, state.term, undefined)
 }
 
-/** The newest read that waits needs a round that has not been sent: send it. */
+/** Starts a heartbeat round if the pending reads need a round that has not been sent yet. */
 export function pushReads(state: RaftState): void {
   if (roundOfNewestRead(state) > leaderOf(state).round) broadcastHeartbeat(state)
 }

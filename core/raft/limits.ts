@@ -1,36 +1,46 @@
-// Every bound of raft in one table. The simulator draws small ones, to walk into each of them.
+// Defines all limits of the Raft implementation. The simulator chooses small random values so that
+// it reaches each limit.
 
 import { assert } from '../base/assert.ts'
 
 export interface RaftLimits {
-  /** Entries and bytes of one append message; a single larger entry still travels alone. */
+  /**
+   * The maximum entries and bytes in one append message. An entry that exceeds the byte limit is
+   * sent in a message of its own.
+   */
   readonly messageEntriesMax: number
   readonly messageBytesMax: number
-  /** Appends on their way to one follower without an answer. */
+  /** The maximum number of unacknowledged append messages for one follower. */
   readonly inflightMessagesMax: number
   readonly inflightBytesMax: number
-  /** One proposal; and all that are appended and not yet committed. */
+  /** The maximum size of one proposal, and of all uncommitted entries together. */
   readonly entryBytesMax: number
   readonly uncommittedBytesMax: number
-  /** Reads waiting for their confirmation. */
+  /** The maximum number of reads that wait for confirmation by a quorum. */
   readonly readsMax: number
-  /** One piece of a snapshot. One is on its way at a time for each follower. */
+  /** The maximum size of a snapshot chunk. Each follower has one chunk in flight at a time. */
   readonly chunkBytesMax: number
-  /** Entries kept behind a snapshot, so that a follower that is a little late needs none. */
+  /**
+   * The number of entries that compaction keeps before the snapshot index, so that a slightly
+   * lagging follower needs no snapshot.
+   */
   readonly entriesKept: number
   readonly membersMax: number
   readonly removedKept: number
-  /** A learner this many entries behind may be promoted. */
+  /** A learner can be promoted only if it lags by at most this many entries. */
   readonly promoteEntriesBehindMax: number
-  /** Messages of a member whose new incarnation is still being written down. */
+  /**
+   * The maximum number of messages that are deferred while the sender's new incarnation is being
+   * persisted.
+   */
   readonly deferredMax: number
-  /** Earlier starts that a member can name when it introduces itself. */
+  /** The number of earlier incarnations that a member lists in its `introduction` message. */
   readonly startsKept: number
-  /** The election time-out grows to at most this many times the configured one. */
+  /** The election timeout grows to at most this multiple of the configured timeout. */
   readonly electionStretchMax: number
 }
 
-/** What the product runs with. */
+/** The limits used in production. */
 export const raftLimits: RaftLimits = {
   messageEntriesMax: 1024,
   messageBytesMax: 1024 * 1024,
@@ -49,7 +59,10 @@ export const raftLimits: RaftLimits = {
   electionStretchMax: 10,
 }
 
-/** Bounds that depend on each other. A broken one is a bug of the caller. */
+/**
+ * Asserts that the limits are valid and consistent with each other. A violation is a bug in the
+ * caller.
+ */
 export function assertLimits(limits: RaftLimits): void {
   for (const [name, value] of Object.entries(limits)) {
     assert(Number.isSafeInteger(value) && value >= 0, `limit ${name} is a whole number: ${value}`)

@@ -1,21 +1,22 @@
-// The log in memory: every entry behind the last compaction, and the place where it was cut.
+// The in-memory Raft log. It holds every entry after the last compaction, and the index and term of
+// the last compacted entry.
 //
 //   compacted      | entries
 //   1 ... base     | base+1 ... last
 //
-// What is durable of it is not known here; state.ts counts that.
+// This module does not know which entries are durable. That is tracked in state.ts.
 
 import { assert, present } from '../base/assert.ts'
 import type { Entry } from './types.ts'
 
 export interface RaftLog {
-  /** Index and term of the last entry that is no longer here. */
+  /** The index and term of the last compacted entry. */
   baseIndex: number
   baseTerm: number
   entries: Entry[]
 }
 
-/** A log of the entries behind (index, term). */
+/** Creates a log whose entries directly follow `base`. */
 export function makeLog(base: { index: number; term: number }, entries: readonly Entry[]): RaftLog {
   entries.forEach((entry, at) => {
     assert(entry.index === base.index + 1 + at, `entry ${entry.index} stands without a gap`)
@@ -31,7 +32,10 @@ export function lastTerm(log: RaftLog): number {
   return log.entries.at(-1)?.term ?? log.baseTerm
 }
 
-/** The term at an index, or undefined where the log does not reach or no longer does. */
+/**
+ * Returns the term of the entry at `index`, or undefined if the entry is compacted or past the end
+ * of the log.
+ */
 export function termAt(log: RaftLog, index: number): number | undefined {
   if (index === log.baseIndex) return log.baseTerm
   return log.entries[index - log.baseIndex - 1]?.term
@@ -41,14 +45,17 @@ export function entryAt(log: RaftLog, index: number): Entry | undefined {
   return log.entries[index - log.baseIndex - 1]
 }
 
-/** Entries from `from` up to and including `to`. Both must be here. */
+/** Returns the entries from `from` to `to`, inclusive. Both must be in the log. */
 export function slice(log: RaftLog, from: number, to: number): Entry[] {
   assert(from > log.baseIndex, `entry ${from} is not compacted`)
   assert(to <= lastIndex(log), `entry ${to} exists`)
   return log.entries.slice(from - log.baseIndex - 1, to - log.baseIndex)
 }
 
-/** Entries from `from` on, as many as fit; at least one if there is one. */
+/**
+ * Returns as many entries starting at `from` as fit the limits. The first entry is included even if
+ * it is too large.
+ */
 export function batch(
   log: RaftLog,
   from: number,
@@ -72,13 +79,13 @@ export function append(log: RaftLog, entry: Entry): void {
   log.entries.push(entry)
 }
 
-/** Drops everything from `from` on. */
+/** Removes the entry at `from` and all later entries. */
 export function truncate(log: RaftLog, from: number): void {
   assert(from > log.baseIndex, `entry ${from} is not compacted`)
   log.entries.length = Math.min(log.entries.length, from - log.baseIndex - 1)
 }
 
-/** Forgets everything up to and including `to`. */
+/** Discards all entries up to and including `to`. */
 export function compact(log: RaftLog, to: number): void {
   if (to <= log.baseIndex) return
   const term = present(termAt(log, to), `the term of entry ${to}`)
@@ -87,14 +94,17 @@ export function compact(log: RaftLog, to: number): void {
   log.baseTerm = term
 }
 
-/** Forgets the whole log for a snapshot that stands for it. */
+/** Discards the whole log because a snapshot replaces it. */
 export function reset(log: RaftLog, base: { index: number; term: number }): void {
   log.baseIndex = base.index
   log.baseTerm = base.term
   log.entries = []
 }
 
-/** The last place at or before `index` whose term is at most `term`: where two logs may still agree. */
+/**
+ * Returns the last position at or before `index` whose term is at most `term`. Two diverging logs
+ * may still match at that position.
+ */
 export function lastAtMost(
   log: RaftLog,
   index: number,
@@ -107,7 +117,10 @@ export function lastAtMost(
   return { index: log.baseIndex, term: log.baseTerm }
 }
 
-/** True if a log that ends in (index, term) lacks nothing that this one may have promised. */
+/**
+ * Reports whether the other log is at least as up-to-date as this log, by Raft's election
+ * restriction.
+ */
 export function isUpToDate(log: RaftLog, other: { lastIndex: number; lastTerm: number }): boolean {
   const term = lastTerm(log)
   return other.lastTerm > term || (other.lastTerm === term && other.lastIndex >= lastIndex(log))

@@ -1,5 +1,6 @@
-// Who belongs to the cluster, and how that may change: one member at a time (thesis 4.1-4.2), so
-// that any majority of the old and any of the new have a member in common.
+// Defines the cluster's membership and the rules for changing it. Only one member changes at a time
+// (Raft thesis 4.1-4.2), so every quorum of the old configuration overlaps every quorum of the new
+// configuration.
 
 import type { Member, MemberId, Membership, MembershipChange, RefusalCause } from './types.ts'
 
@@ -18,19 +19,19 @@ export function voterCount(membership: Membership): number {
   return count
 }
 
-/** Voters that make a majority: more than half. */
+/** Returns the size of a quorum, which is more than half of the voters. */
 export function quorumOf(membership: Membership): number {
   return Math.floor(voterCount(membership) / 2) + 1
 }
 
-/** True if the voters for which `has` holds are a majority. */
+/** Reports whether the voters that satisfy `has` form a quorum. */
 export function hasQuorum(membership: Membership, has: (id: MemberId) => boolean): boolean {
   let count = 0
   for (const member of membership.members) if (member.isVoter && has(member.id)) count++
   return count >= quorumOf(membership)
 }
 
-/** The highest value that a majority of voters has reached. */
+/** Returns the highest value that a quorum of voters has reached. */
 export function quorumValue(membership: Membership, reached: (id: MemberId) => number): number {
   const values: number[] = []
   for (const member of membership.members) {
@@ -43,7 +44,7 @@ export function quorumValue(membership: Membership, reached: (id: MemberId) => n
   return values[quorumOf(membership) - 1] ?? 0
 }
 
-/** What the leader knows of the members when it judges a change. */
+/** The information that the leader needs to validate a membership change. */
 export interface ChangeView {
   readonly isReachable: (id: MemberId) => boolean
   readonly entriesBehind: (id: MemberId) => number
@@ -52,7 +53,7 @@ export interface ChangeView {
   readonly removedKept: number
 }
 
-/** The membership after the change, or why it is refused. */
+/** Returns the membership after the change, or the reason why the change is rejected. */
 export function changeMembership(
   now: Membership,
   change: MembershipChange,
@@ -138,7 +139,7 @@ function applyChange(now: Membership, change: MembershipChange, removedKept: num
   }
 }
 
-/** What an entry with this membership costs. */
+/** Estimates the size of a configuration entry that holds this membership. */
 export function membershipSizeBytes(membership: Membership): number {
   let sizeBytes = 16
   for (const member of membership.members) sizeBytes += member.id.length + member.address.length + 8

@@ -1,10 +1,10 @@
-// A follower in its leader's eyes.
+// Tracks the replication progress of one follower on the leader, like etcd's `Progress`.
 //
-//   probe     --answer--> replicate      one append at a time until the logs are known to meet
-//   replicate --refusal, loss--> probe   appends are sent ahead, within a window
-//   any       --its entries are compacted--> snapshot --installed, or it can be appended to--> ...
+//   probe     --acknowledgement--> replicate   probe sends one append at a time until the logs match
+//   replicate --rejection, loss--> probe       replicate pipelines appends within a window
+//   any       --needed entries are compacted--> snapshot --follower catches up--> replicate
 //
-// Two rules: `match` never moves back, and `next` never moves to `match` or below it.
+// `match` never decreases, and `next` is always greater than `match`.
 
 import { assert } from '../base/assert.ts'
 import type { MemberId, Snapshot } from './types.ts'
@@ -18,30 +18,48 @@ export interface Transfer {
 export interface FollowerProgress {
   readonly id: MemberId
   state: 'probe' | 'replicate' | 'snapshot'
-  /** The follower's log is durable and equal to ours up to here. */
+  /** The highest index up to which the follower's log is durable and matches the leader's log. */
   match: number
-  /** The next entry to send. */
+  /** The index of the next entry to send. */
   next: number
-  /** In probe: one append is on its way; wait for its answer, or for a heartbeat's. */
+  /**
+   * In the probe state, whether an append is in flight. The leader then waits for an append
+   * response or a heartbeat response.
+   */
   isPaused: boolean
-  /** In replicate: last index and size of each append on its way, oldest first. */
+  /** In the replicate state, the last index and the size of each append in flight, oldest first. */
   inflight: { readonly index: number; readonly sizeBytes: number }[]
   inflightBytes: number
   transfer: Transfer | undefined
-  /** When it was last heard, in the leader's ticks. */
+  /** The time of the follower's last response, in the leader's ticks. */
   heardAt: number
-  /** When it was last told that it need not answer: its silence counts from then at the earliest. */
+  /**
+   * The time of the last heartbeat that required no response. The follower's inactivity is measured
+   * from this time at the earliest.
+   */
   excusedAt: number
-  /** It has answered this leader at all; until then `heardAt` is only the grace of a new one. */
+  /**
+   * Whether the follower has ever responded to this leader. Until it has, `heardAt` is the time at
+   * which tracking began.
+   */
   hasAnswered: boolean
-  /** The newest heartbeat round that it answered, and the newest that was sent. */
+  /**
+   * The newest heartbeat round that the follower has acknowledged, and the newest round that was
+   * sent to it.
+   */
   roundAcked: number
   roundSent: number
-  /** `match` when that round was sent: an answer to it that shows less log betrays a lost disk. */
+  /**
+   * The value of `match` when the newest round was sent. A response with a shorter log shows that
+   * the follower lost data.
+   */
   matchAtRound: number
-  /** `match` at the last heartbeat answer: no movement since means that an append was lost. */
+  /**
+   * The value of `match` at the last heartbeat response. If `match` has not advanced since then, an
+   * append may have been lost.
+   */
   matchAtReply: number
-  /** Smoothed round trip; undefined before the first answer. */
+  /** The smoothed round-trip time, or undefined before the first response. */
   roundTripTicks: number | undefined
 }
 
@@ -93,7 +111,10 @@ export function becomeSnapshot(progress: FollowerProgress, snapshot: Snapshot, n
   clearInflight(progress)
 }
 
-/** Counts an append of entries up to `index` as on its way, and moves on without waiting. */
+/**
+ * Records an append up to `index` as in flight, and advances `next` without waiting for the
+ * acknowledgement.
+ */
 export function sentAhead(progress: FollowerProgress, index: number, sizeBytes: number): void {
   assert(progress.state === 'replicate', 'only a replicating follower is sent to ahead')
   assert(index >= progress.next, `entries up to ${index} are new to ${progress.id}`)
@@ -102,7 +123,9 @@ export function sentAhead(progress: FollowerProgress, index: number, sizeBytes: 
   progress.inflightBytes += sizeBytes
 }
 
-/** Moves `match` up to an acknowledged index; false if that is old news. */
+/**
+ * Advances `match` to an acknowledged index. Returns false if that index was already acknowledged.
+ */
 export function acknowledge(progress: FollowerProgress, match: number): boolean {
   while (progress.inflight.length > 0) {
     const oldest = progress.inflight[0]
@@ -116,7 +139,10 @@ export function acknowledge(progress: FollowerProgress, match: number): boolean 
   return true
 }
 
-/** A new sample of the round trip, smoothed by an eighth; a single late answer does not rule. */
+/**
+ * Adds a round-trip sample with a weight of one eighth, so that a single late response has little
+ * effect.
+ */
 export function measureRoundTrip(progress: FollowerProgress, sampleTicks: number): void {
   if (progress.roundTripTicks === undefined) progress.roundTripTicks = sampleTicks
   progress.roundTripTicks += (sampleTicks - progress.roundTripTicks) / 8

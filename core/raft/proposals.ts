@@ -1,4 +1,4 @@
-// What a leader is asked to do by its host: append entries, change the membership, hand over.
+// Handles the host's proposals on the leader, both for normal entries and for membership changes.
 
 import { present } from '../base/assert.ts'
 import { isAnswering, leaderOf, syncProgress } from './followers.ts'
@@ -7,7 +7,7 @@ import { changeMembership, membershipSizeBytes } from './membership.ts'
 import { appendEntry, membershipOf, type RaftState, refuse } from './state.ts'
 import type { Accepted, MembershipChange, Proposal, RaftRefusal, RefusalCause } from './types.ts'
 
-/** Why nothing may be appended now, or undefined. */
+/** Returns the reason why this member cannot append entries now, or undefined if it can. */
 function judgeAppend(state: RaftState): RefusalCause | undefined {
   if (state.leader === undefined) {
     const whom = state.leaderId ?? 'again, when there is one'
@@ -23,7 +23,7 @@ function judgeAppend(state: RaftState): RefusalCause | undefined {
   return undefined
 }
 
-/** Appends all of the entries, or refuses all of them. */
+/** Appends all of the proposals, or rejects all of them. */
 export function propose(state: RaftState, proposals: readonly Proposal[]): void {
   const cause = judgeAppend(state) ?? judgeSize(state, proposals)
   if (cause !== undefined) {
@@ -57,7 +57,10 @@ function proposeOne(state: RaftState, proposal: Proposal): Accepted {
   return { index, term }
 }
 
-/** Appends a changed configuration, which is in force from here on; one at a time. */
+/**
+ * Appends a new configuration, which takes effect immediately. Only one change may be uncommitted
+ * at a time.
+ */
 export function proposeMembership(state: RaftState, change: MembershipChange): void {
   const cause = judgeAppend(state) ?? judgeChange(state)
   if (cause !== undefined) {
@@ -69,7 +72,8 @@ export function proposeMembership(state: RaftState, change: MembershipChange): v
   const next = changeMembership(membershipOf(state), change, {
     isReachable: (id) => isAnswering(state, id),
     entriesBehind: (id) => {
-      // A learner that has acknowledged nothing may have no log at all, and would never vote.
+      // A learner that has acknowledged nothing may have an empty log, and a member with an empty
+      // log does not vote.
       const match = progress.get(id)?.match ?? 0
       return match === 0 ? Number.POSITIVE_INFINITY : lastIndex(state.log) - match
     },
@@ -95,7 +99,8 @@ function judgeChange(state: RaftState): RefusalCause | undefined {
     const text = `the change at entry ${newest.index} is not committed yet (${state.commit}): wait for it`
     return { reason: 'change-in-flight', text }
   }
-  // Without this a deposed leader's change and ours could overlap (raft-dev, July 2015).
+  // Without this check, the new change could overlap an uncommitted change of a deposed leader
+  // (raft-dev list, July 2015).
   if (state.commit < leaderOf(state).firstIndex) {
     const text = `nothing of term ${state.term} is committed yet: wait for it`
     return { reason: 'no-entry-of-own-term', text }
@@ -103,7 +108,7 @@ function judgeChange(state: RaftState): RefusalCause | undefined {
   return undefined
 }
 
-/** What a refusal of anything says before the start and after the end. */
+/** Rejects a request that arrives before the member has started or after it has stopped. */
 export function refuseEverything(
   state: RaftState,
   what: RaftRefusal['what'],

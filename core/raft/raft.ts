@@ -1,8 +1,10 @@
-// One member of a Raft cluster: `createRaft(config, restored)`, then `step(event)` for ever.
+// One member of a Raft cluster. The host calls `createRaft(config, restored)` once, and then calls
+// `step(event)` for every event.
 //
-// Here stand the beginning, the rules that hold for every message whatever the role, and the table
-// of who handles what. The algorithm is that of Ongaro's thesis ("Consensus: Bridging Theory and
-// Practice", 2014); README.md lists the states, messages, invariants and differences.
+// This file contains startup, the rules that apply to messages in every role, and the dispatch of
+// events to their handlers. The algorithm follows Ongaro's thesis ("Consensus: Bridging Theory and
+// Practice", 2014). README.md lists the states, the messages, the invariants and the differences
+// from the thesis.
 
 import { assert, unreachable } from '../base/assert.ts'
 import { CodedError } from '../base/error.ts'
@@ -64,7 +66,7 @@ import type {
 } from './types.ts'
 import { flush } from './update.ts'
 
-/** A member as it was restored. Its first event is `started`. */
+/** Creates a member from its restored state. The first event must be `started`. */
 export function createRaft(config: RaftConfig, restored: Restored): Raft {
   const state = makeState(config, restored)
   return {
@@ -130,7 +132,7 @@ function makeState(config: RaftConfig, restored: Restored): RaftState {
   assert(config.heartbeatTicks >= 1, 'a heartbeat takes at least 1 tick')
   assert(config.electionTicks > config.heartbeatTicks, 'an election takes longer than a heartbeat')
   const { hardState, snapshot } = restored
-  // A snapshot may be ahead of the durable state in this too.
+  // The snapshot may have a later term than the stored hard state.
   const term = Math.max(hardState.term, snapshot?.term ?? 0)
   const state: RaftState = {
     config,
@@ -174,7 +176,10 @@ function makeState(config: RaftConfig, restored: Restored): RaftState {
   return state
 }
 
-/** The stored log, from entry 1 on, or from the snapshot on, or from an entry before that. */
+/**
+ * Builds the in-memory log from the stored entries. They begin at index 1, directly after the
+ * snapshot, or inside the snapshot's range.
+ */
 function restoreLog(restored: Restored): RaftLog {
   const { hardState, snapshot, entries } = restored
   const first = entries[0]
@@ -189,13 +194,15 @@ function restoreLog(restored: Restored): RaftLog {
   if (first === undefined || first.index === 1) return makeLog(zero, entries)
   assert(snapshot !== undefined, `entry 1 is there, or a snapshot, before entry ${first.index}`)
   if (first.index > snapshot.index) return makeLog(snapshot, entries)
-  // The term before the first entry is unknown, so that entry itself becomes the base.
+  // The term before the first stored entry is unknown, so the first entry becomes the base of the
+  // log.
   return makeLog(first, entries.slice(1))
 }
 
 /**
- * True if the stored log ends before the stored snapshot, or has another entry where it stands. A
- * snapshot may be ahead of the log that was durable: others had made its entries durable.
+ * Reports whether the stored log ends before the snapshot or conflicts with it. A snapshot can be
+ * ahead of the local log, because an entry is applied as soon as a quorum has stored it, even if
+ * this member has not.
  */
 function isLogStale({ snapshot, entries }: Restored): boolean {
   if (snapshot === undefined) return false
@@ -207,14 +214,14 @@ function isLogStale({ snapshot, entries }: Restored): boolean {
 
 const zero = { index: 0, term: 0 }
 
-/** Finds in the restored log what stands there beside data. */
+/** Recovers the configurations and the durable index from the restored snapshot and log. */
 function readLog(state: RaftState, restored: Restored): void {
   const { snapshot } = restored
   if (snapshot !== undefined) {
     const { membershipIndex: index, membership } = snapshot
     state.memberships.push({ index, membership })
   }
-  // Of the log that is kept, not of the one that was stored: a stale one may hold anything.
+  // This reads the in-memory log, because the stored entries may be stale and were then discarded.
   for (const entry of state.log.entries) {
     assert(entry.term <= state.term, `entry ${entry.index} is of no later term than the state`)
     if (snapshot !== undefined && entry.index <= snapshot.index) continue
@@ -238,7 +245,10 @@ function step(state: RaftState, event: RaftEvent, elapsedTicks: number): RaftUpd
   return flush(state)
 }
 
-/** Raises the incarnation; until that is durable nothing is sent and nothing is read. */
+/**
+ * Begins a new incarnation. The member neither sends nor handles messages until the incarnation is
+ * durable.
+ */
 function start(state: RaftState): void {
   assert(state.startOperation === undefined, 'a member starts once')
   const { incarnation, config, starts } = state
@@ -253,14 +263,17 @@ function start(state: RaftState): void {
   }
   state.out.isHardStateDirty = true
   state.startOperation = state.operationNext
-  // The stored log must not keep what raft does not: its next entry would leave a gap.
+  // A stale stored log must be discarded on disk too, or the next append would leave a gap.
   if (state.isLogStale) state.out.install = state.snapshot
-  // What was known to be committed can be shown again before any leader is heard.
+  // Entries that were known to be committed can be applied again before a leader is found.
   commitTo(state, Math.max(state.commit, state.restoredCommit))
   logEvent(state, 'raft.started', { incarnation: state.incarnation.counter })
 }
 
-/** Before the start and after the end only the own host is listened to, and requests are refused. */
+/**
+ * Handles events before the member has started and after it has stopped. Messages are ignored, and
+ * requests are rejected.
+ */
 function idle(state: RaftState, event: RaftEvent): void {
   if (event.type === 'persisted') persisted(state, event.operation)
   else if (event.type === 'ticked') state.now += event.ticks
@@ -369,13 +382,19 @@ function receive(state: RaftState, from: MemberId, message: Message): void {
   }
 }
 
-/** False for an answer of another term; a higher one ends ours (thesis 3.3). */
+/**
+ * Reports whether a response is from the current term. A higher term makes this member a follower
+ * (Raft thesis 3.3).
+ */
 function isCurrent(state: RaftState, message: Message): boolean {
   if (message.term > state.term) becomeFollower(state, message.term, undefined)
   return message.term === state.term
 }
 
-/** Everything up to an operation is durable: what waited for it may leave, and counts. */
+/**
+ * Completes all storage operations up to `operation`, and releases the messages that waited for
+ * them.
+ */
 function persisted(state: RaftState, operation: number): void {
   while (state.pending.length > 0) {
     const oldest = state.pending[0]
@@ -389,12 +408,12 @@ function complete(state: RaftState, operation: PendingOperation, isLast: boolean
   if (operation.id === state.startOperation) becomeStarted(state)
   state.durableIndex = Math.max(state.durableIndex, operation.lastIndex)
   for (const outgoing of operation.withheld) {
-    // A promise of a term that is over is of no use to anyone.
+    // A withheld message from an earlier term is obsolete and is dropped.
     if (outgoing.message.term === state.term) state.out.send.push(outgoing)
   }
   if (state.role === 'stopped') return
   if (operation.selfVoteTerm !== undefined) countOwnVote(state, operation.selfVoteTerm)
-  // Once for all that one sync has made durable: each commit is a message to each follower.
+  // The leader commits once per disk sync, because every commit sends a message to each follower.
   if (state.leader !== undefined && isLast) maybeCommit(state)
   for (const from of operation.introduced) {
     const messages = state.deferred.get(from) ?? []
@@ -405,7 +424,10 @@ function complete(state: RaftState, operation: PendingOperation, isLast: boolean
   }
 }
 
-/** Nobody higher was seen, and we were not stopped, while the message waited. */
+/**
+ * Reports whether a deferred message is still valid. It is invalid if this member has stopped or
+ * has seen a newer incarnation of the sender.
+ */
 function isStillSeen(state: RaftState, from: MemberId, message: Message): boolean {
   if (state.role === 'stopped') return false
   return state.seen[from]?.counter === message.incarnation.counter
@@ -415,7 +437,7 @@ function becomeStarted(state: RaftState): void {
   state.isStarted = true
   resetElectionTimer(state)
   for (const { id } of membershipOf(state).members) if (id !== state.id) introduce(state, id)
-  // The only voter has nobody to wait for.
+  // The only voter of a cluster can campaign immediately.
   const isAlone = hasQuorum(membershipOf(state), (id) => id === state.id)
   if (isAlone && mayCampaign(state)) state.electionAt = state.now
 }
@@ -425,7 +447,10 @@ function unreachableMember(state: RaftState, member: MemberId): void {
   if (progress?.state === 'replicate') becomeProbe(progress, progress.match + 1)
 }
 
-/** A leader that cannot write hands over; with nobody to take over it goes on serving reads. */
+/**
+ * Makes a leader with a full disk transfer its leadership. If no member can take over, the leader
+ * continues to serve reads.
+ */
 function becomeDiskFull(state: RaftState): void {
   state.isDiskFull = true
   logEvent(state, 'raft.disk-full')

@@ -1,16 +1,17 @@
-// Linearizable reads without the log (ReadIndex, thesis 6.4).
+// Implements linearizable reads that bypass the log (ReadIndex, Raft thesis 6.4).
 //
-// A read waits for three things: an entry of our own term is committed (else our commit index may
-// be behind the truth), a majority answers a heartbeat that was sent after the read came (else we
-// may have been deposed), and the host has applied everything up to the index (the host's part).
+// A read waits for three conditions. The leader must have committed an entry in its own term,
+// because its commit index may be outdated until then. A quorum must respond to a heartbeat sent
+// after the read arrived, which proves that the leader has not been deposed. Finally, the host must
+// apply all entries up to the read index.
 //
-// Reads that come while a round is out share the next one: one broadcast for all that wait.
+// Reads that arrive while a heartbeat round is in flight share the next round.
 
 import { present } from '../base/assert.ts'
 import { hasQuorum } from './membership.ts'
 import { membershipOf, type RaftState, refuse } from './state.ts'
 
-/** The host wants to read. Answered by `reads` or `refused` with the same context. */
+/** Registers a read. A later update lists the same `context` in either `reads` or `refused`. */
 export function requestRead(state: RaftState, context: number): void {
   const { leader } = state
   if (leader === undefined) {
@@ -28,7 +29,7 @@ export function requestRead(state: RaftState, context: number): void {
   leader.reads.push({ context, index, round: leader.round + 1 })
 }
 
-/** The first entry of our term was committed: reads that waited for it get their index. */
+/** Assigns a read index to the reads that waited for the first commit of the leader's term. */
 export function openReads(state: RaftState): void {
   const leader = present(state.leader, 'the leader state')
   if (state.commit < leader.firstIndex) return
@@ -36,7 +37,7 @@ export function openReads(state: RaftState): void {
   confirmReads(state)
 }
 
-/** Hands out the reads whose round a majority has answered. */
+/** Releases the reads whose heartbeat round a quorum has acknowledged. */
 export function confirmReads(state: RaftState): void {
   const leader = present(state.leader, 'the leader state')
   const membership = membershipOf(state)
@@ -53,11 +54,14 @@ export function confirmReads(state: RaftState): void {
   }
 }
 
-/** The round that the newest read needs and no earlier broadcast will do for; 0 if none waits. */
+/**
+ * Returns the unsent heartbeat round that the pending reads need. Returns 0 if no read is pending
+ * or a round is still in flight.
+ */
 export function roundOfNewestRead(state: RaftState): number {
   const leader = present(state.leader, 'the leader state')
   const oldest = leader.reads[0]
   if (oldest === undefined) return 0
-  // A round is out that the oldest waits for: the rest goes with the next one.
+  // While the oldest read waits for a round in flight, newer reads wait for the following round.
   return oldest.round > leader.round ? oldest.round : 0
 }

@@ -1,4 +1,5 @@
-// Replication: sends followers what they lack, entries or a snapshot, as far as their windows allow.
+// Replicates the log. The leader sends each follower its missing entries, or a snapshot if those
+// entries are compacted.
 
 import { assert } from '../base/assert.ts'
 import { leaderOf } from './followers.ts'
@@ -7,7 +8,7 @@ import { type FollowerProgress, sentAhead } from './progress.ts'
 import { sendSnapshot } from './snapshots.ts'
 import { type RaftState, send } from './state.ts'
 
-/** Sends every follower what it lacks, as far as its window allows. */
+/** Sends every follower its missing entries, up to the limit on appends in flight. */
 export function replicate(state: RaftState): void {
   for (const progress of leaderOf(state).progress.values()) sendAppends(state, progress)
 }
@@ -28,7 +29,10 @@ export function sendAppends(state: RaftState, progress: FollowerProgress): void 
   }
 }
 
-/** Sends one append from `next` on; false if a snapshot must take its place. */
+/**
+ * Sends one append that starts at `next`. Returns false if the entries are compacted, and sends a
+ * snapshot instead.
+ */
 export function sendAppend(
   state: RaftState,
   progress: FollowerProgress,

@@ -1,14 +1,15 @@
-// Snapshots: taken by the host, sent in pieces, installed.
+// Handles snapshots. The host takes them, the leader sends them in chunks, and the follower
+// installs them.
 //
 //   leader                                     follower
-//     |-- chunk {id, head, offset 0} ------------> |  what it has suffices? acknowledge that
-//     |<- reply {id, nextOffset} ----------------- |  the piece is staged, durably
+//     |-- chunk {id, head, offset 0} ------------> |  acknowledges at once if its log covers the snapshot
+//     |<- reply {id, nextOffset} ----------------- |  the chunk is staged on disk
 //     |-- chunk {id, offset: nextOffset} --------> |  ...
-//     |<- appendReply {match: index} ------------- |  complete, installed, durable
+//     |<- appendReply {match: index} ------------- |  the snapshot is installed and durable
 //
-// The receiver says where to go on, so a lost piece, a restart or a new leader resumes. Pieces are
-// told apart by the snapshot's id (a digest of its bytes) and accepted only at the very offset
-// that is expected, so that two snapshots are never mixed.
+// The follower reports the next offset that it needs, so a transfer resumes after a lost chunk, a
+// restart or a change of leader. Each chunk carries the snapshot's ID (a digest of its bytes) and
+// is accepted only at the expected offset, so two snapshots are never mixed.
 
 import { assert, present } from '../base/assert.ts'
 import { heardFollower, leaderOf } from './followers.ts'
@@ -34,7 +35,10 @@ import type {
   SnapshotHead,
 } from './types.ts'
 
-/** What stands in a snapshot at `index`: committed, applied, and still in the log. */
+/**
+ * Returns the metadata for a snapshot at `index`. That entry must be committed, applied and still
+ * in the log.
+ */
 export function snapshotHead(state: RaftState, index: number): SnapshotHead {
   assert(index <= state.commit, `entry ${index} is committed (${state.commit})`)
   const placed = membershipAt(state, index)
@@ -49,7 +53,10 @@ export function snapshotHead(state: RaftState, index: number): SnapshotHead {
   }
 }
 
-/** The host has a durable snapshot: the entries that it covers may go, but for the newest few. */
+/**
+ * Compacts the log after the host has stored a snapshot. The most recent entries that the snapshot
+ * covers are kept.
+ */
 export function onSnapshotTaken(
   state: RaftState,
   { snapshot, entriesKept = 0 }: Extract<RaftEvent, { type: 'snapshotTaken' }>,
@@ -64,7 +71,7 @@ export function onSnapshotTaken(
     state.log.baseIndex,
   )
   for (const progress of state.leader?.progress.values() ?? []) {
-    // Who is being sent a snapshot will next need the entries behind it.
+    // A follower that is receiving a snapshot will need the entries that follow that snapshot.
     if (progress.transfer !== undefined) to = Math.min(to, progress.transfer.snapshot.index)
   }
   if (to <= state.log.baseIndex) return
@@ -74,7 +81,7 @@ export function onSnapshotTaken(
   state.out.compactTo = to
 }
 
-/** The entries that a follower needs are gone: begin to send the newest snapshot. */
+/** Starts sending the newest snapshot to a follower that needs compacted entries. */
 export function sendSnapshot(state: RaftState, progress: FollowerProgress): void {
   const snapshot = present(state.snapshot, `the snapshot that covers entry ${progress.next}`)
   becomeSnapshot(progress, snapshot, state.now)
@@ -98,12 +105,16 @@ function sendChunk(state: RaftState, progress: FollowerProgress): void {
   })
 }
 
-/** A piece without an answer for an election time-out is sent again; a silent follower is let go. */
+/**
+ * Resends a chunk that is unacknowledged after an election timeout. Abandons the transfer if the
+ * follower stays unreachable.
+ */
 export function tickSnapshot(state: RaftState, progress: FollowerProgress): void {
   const { transfer } = progress
   if (transfer === undefined || state.now - transfer.sentAt < state.electionTicks) return
   if (state.now - progress.heardAt > 10 * state.electionTicks) {
-    // It is gone for long: entries need not be kept for it. A heartbeat's answer starts anew.
+    // Abandoning the transfer allows compaction to continue. The follower's next heartbeat response
+    // restarts replication.
     becomeProbe(progress, progress.match + 1)
     progress.isPaused = true
     return
@@ -121,14 +132,15 @@ export function onSnapshotChunkReply(
   if (progress === undefined || transfer === undefined) return
   const { snapshot } = transfer
   if (snapshot.id !== message.snapshotId || message.nextOffset >= snapshot.sizeBytes) return
-  // Back to the start after a restart, or forward; all else is an old message.
+  // The offset may advance, or return to 0 after the follower restarts. Any other offset comes from
+  // a delayed message.
   if (message.nextOffset <= transfer.offset && message.nextOffset !== 0) return
   if (message.nextOffset === transfer.offset) return
   transfer.offset = message.nextOffset
   sendChunk(state, progress)
 }
 
-/** A piece of a snapshot from our leader. */
+/** Handles a snapshot chunk from the leader. */
 export function onSnapshotChunk(state: RaftState, from: MemberId, message: SnapshotChunk): void {
   const { snapshotId, offset, snapshot } = message
   if (snapshot !== undefined && state.staging?.snapshot.id !== snapshotId) {
@@ -160,7 +172,10 @@ export function onSnapshotChunk(state: RaftState, from: MemberId, message: Snaps
   promise(state, from, { type: 'appendReply', match })
 }
 
-/** True if our log holds all that the snapshot stands for; it then only moves the commit index. */
+/**
+ * Reports whether the log already contains everything in the snapshot. If it does, advances the
+ * commit index to the snapshot's index.
+ */
 function isCovered(state: RaftState, snapshot: Snapshot): boolean {
   if (snapshot.index <= state.commit) return true
   if (termAt(state.log, snapshot.index) !== snapshot.term) return false
@@ -168,7 +183,10 @@ function isCovered(state: RaftState, snapshot: Snapshot): boolean {
   return true
 }
 
-/** Our log is behind, or differs: the snapshot takes the place of all of it. */
+/**
+ * Replaces the whole log with the snapshot, because the log is behind the snapshot or conflicts
+ * with it.
+ */
 function install(state: RaftState, snapshot: Snapshot): void {
   assert(snapshot.index > state.commit, 'a snapshot never moves the commit index back')
   logEvent(state, 'raft.snapshot-installed', { index: snapshot.index, last: lastIndex(state.log) })
@@ -184,7 +202,7 @@ function install(state: RaftState, snapshot: Snapshot): void {
   state.out.restore = snapshot
 }
 
-/** Snapshots whose files are still being sent. */
+/** Returns the IDs of the snapshots that are still being sent. */
 export function snapshotsInUse(state: RaftState): readonly string[] {
   if (state.leader === undefined) return []
   const ids = new Set<string>()

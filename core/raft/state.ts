@@ -1,5 +1,6 @@
-// The state of one member, and what every role may do with it: send, promise, append, commit,
-// change role. A step changes the state and gathers its update in `out` (update.ts makes the update of it).
+// Defines the state of one member and the operations that all roles share, such as sending,
+// appending, committing and changing role. A step modifies the state and collects its effects in
+// `out`, which update.ts turns into a `RaftUpdate`.
 
 import { assert, present } from '../base/assert.ts'
 import type { LogFields, LogRecord } from '../base/log-record.ts'
@@ -28,42 +29,56 @@ import type {
   StopReason,
 } from './types.ts'
 
-/** A storage operation in flight, and what waits for it. */
+/** A storage operation in flight, with the messages and actions that wait for it. */
 export interface PendingOperation {
   readonly id: number
   readonly startedAt: number
-  /** Durable up to here once it completes; lowered when a later operation cuts the log. */
+  /**
+   * The index up to which the log is durable when this operation completes. A later truncation
+   * lowers it.
+   */
   lastIndex: number
-  /** The term in which this operation makes our own vote durable. */
+  /** The term in which this member voted for itself, if this operation persists that vote. */
   readonly selfVoteTerm: number | undefined
   readonly withheld: readonly Outgoing[]
-  /** Members whose new incarnation this operation writes down. */
+  /** The members whose new incarnation this operation persists. */
   readonly introduced: readonly MemberId[]
 }
 
-/** Only a leader has this. */
+/** The state that exists only while the member is the leader. */
 export interface LeaderState {
   readonly progress: Map<MemberId, FollowerProgress>
-  /** Index of the no-op of this term: nothing is known to be committed before it is. */
+  /**
+   * The index of the no-op that starts this term. The leader's commit index may be outdated until
+   * that entry is committed.
+   */
   readonly firstIndex: number
   round: number
-  /** What heartbeats say that members have promised, and the round that first said so. */
+  /**
+   * The members' promises as sent in heartbeats, and the first round that carried this version of
+   * them.
+   */
   promises: Promises
   promisesRound: number
   heartbeatAt: number
-  /** Reads and the round whose confirmation they need; `index` is undefined before the no-op's commit. */
+  /**
+   * The pending reads, each with the heartbeat round that must confirm it. `index` is undefined
+   * until the term's no-op is committed.
+   */
   reads: { readonly context: number; index: number | undefined; readonly round: number }[]
   transfer: { readonly to: MemberId; readonly deadline: number; isSent: boolean } | undefined
   uncommittedBytes: number
 }
 
-/** A configuration in the log; the last one is in force. */
+/**
+ * A configuration and its index in the log. The last configuration in the log is the current one.
+ */
 export interface PlacedMembership {
   readonly index: number
   readonly membership: Membership
 }
 
-/** What a step gathers. */
+/** The effects that one step collects. */
 interface Out {
   send: Outgoing[]
   restore: Snapshot | undefined
@@ -73,7 +88,10 @@ interface Out {
   refused: RaftRefusal[]
   stopReason: StopReason | undefined
   logRecords: LogRecord[]
-  /** To be written at the end of the step. */
+  /**
+   * This field and the following fields describe the storage operation that is created at the end
+   * of the step.
+   */
   isHardStateDirty: boolean
   unsavedFrom: number | undefined
   chunk: SnapshotPiece | undefined
@@ -88,11 +106,14 @@ export interface RaftState {
   readonly config: RaftConfig
   readonly id: MemberId
   isStarted: boolean
-  /** The operation that makes this start durable. */
+  /** The ID of the storage operation that persists this incarnation. */
   startOperation: number | undefined
-  /** The commit index that the disk knew. */
+  /** The commit index that was read from disk at startup. */
   readonly restoredCommit: number
-  /** The stored snapshot must take the place of the stored log. */
+  /**
+   * Whether the stored log is behind the stored snapshot or conflicts with it, and must be
+   * discarded.
+   */
   readonly isLogStale: boolean
   term: number
   votedFor: MemberId | undefined
@@ -113,18 +134,22 @@ export interface RaftState {
   staging: { readonly snapshot: Snapshot; offset: number } | undefined
   role: Role
   leaderId: MemberId | undefined
-  /** Up to here our log is known to be that of the present term's leader. */
+  /** The index up to which this log is known to match the log of the current term's leader. */
   matched: number
   now: number
   electionAt: number
   leaderHeardAt: number
-  /** The configured time-out, or more: adapted to the link by the leader. */
+  /**
+   * The current election timeout. The leader raises it above the configured value on slow links.
+   */
   electionTicks: number
-  /** Campaigns in a row that led to nothing; each makes the next wait longer. */
+  /**
+   * The number of consecutive failed campaigns. Each failure lengthens the next election timeout.
+   */
   campaignsLost: number
   votes: Map<MemberId, boolean>
   leader: LeaderState | undefined
-  /** As the host has heard it last. */
+  /** The role, term and leader that were last reported to the host. */
   reportedRole: RoleState
   isSupersededReported: boolean
   out: Out
@@ -151,14 +176,17 @@ export function emptyOut(): Out {
   }
 }
 
-/** The configuration in force: the newest in the log, committed or not (thesis 4.1). */
+/**
+ * Returns the current configuration, which is the newest in the log even if it is uncommitted (Raft
+ * thesis 4.1).
+ */
 export function membershipOf(state: RaftState): Membership {
   return state.memberships.at(-1)?.membership ?? emptyMembership
 }
 
 const emptyMembership: Membership = { members: [], removed: [] }
 
-/** The newest configuration at or before an index. */
+/** Returns the newest configuration at or before `index`. */
 export function membershipAt(state: RaftState, index: number): PlacedMembership {
   const placed = state.memberships.findLast((each) => each.index <= index)
   return placed ?? { index: 0, membership: emptyMembership }
@@ -176,24 +204,33 @@ function address(state: RaftState, body: MessageBody): Message {
   return { ...body, term, epoch: state.epoch.id, incarnation } as Message
 }
 
-/** Sends a message that promises nothing. It leaves with this step's update. */
+/** Sends a message that does not depend on durable state. It is included in this step's update. */
 export function send(state: RaftState, to: MemberId, body: MessageBody): void {
   state.out.send.push({ to, message: address(state, body) })
 }
 
-/** Sends a promise. It leaves once everything that this step and earlier ones wrote is durable. */
+/**
+ * Sends a vote or an acknowledgement. The message is withheld until all writes of this step and
+ * earlier steps are durable.
+ */
 export function promise(state: RaftState, to: MemberId, body: MessageBody): void {
   state.out.withheld.push({ to, message: address(state, body) })
 }
 
-/** False while the disk is full, or has not answered for a whole election time-out. */
+/**
+ * Reports whether the disk is healthy, which means that it is not full and no write has been
+ * pending for `ticksMax`.
+ */
 export function isDiskWell(state: RaftState, ticksMax = state.config.electionTicks): boolean {
   if (state.isDiskFull) return false
   const oldest = state.pending[0]
   return oldest === undefined || state.now - oldest.startedAt < ticksMax
 }
 
-/** Appends to our own log, and takes note of what the entry says beside its data. */
+/**
+ * Appends an entry to the local log, and records the configuration or the incarnations that the
+ * entry carries.
+ */
 export function appendEntry(state: RaftState, entry: Entry): void {
   push(state.log, entry)
   state.out.unsavedFrom ??= entry.index
@@ -204,7 +241,7 @@ export function appendEntry(state: RaftState, entry: Entry): void {
   if (entry.type === 'noop') mergeSeen(state, entry.data)
 }
 
-/** Cuts our log from `from` on, with the configurations that stood there. */
+/** Removes the entries starting at `from`, and rolls back the configurations among them. */
 export function truncateLog(state: RaftState, from: number): void {
   assert(from > state.commit, `entry ${from} is committed (${state.commit}) and cannot be cut`)
   logEvent(state, 'raft.truncated', { from, last: lastIndex(state.log) })
@@ -219,7 +256,10 @@ export function truncateLog(state: RaftState, from: number): void {
   }
 }
 
-/** What an operation in flight wrote from `from` on is about to be overwritten: it counts no more. */
+/**
+ * Stops counting the entries starting at `from` as durable, even for writes in flight, because they
+ * are about to be overwritten.
+ */
 export function forgetDurable(state: RaftState, from: number): void {
   state.durableIndex = Math.min(state.durableIndex, from - 1)
   for (const operation of state.pending) {
@@ -227,7 +267,7 @@ export function forgetDurable(state: RaftState, from: number): void {
   }
 }
 
-/** Moves the commit index up and hands out what it passes. */
+/** Advances the commit index and passes the newly committed entries to the host. */
 export function commitTo(state: RaftState, index: number): void {
   assert(
     index <= lastIndex(state.log),
@@ -241,21 +281,25 @@ export function commitTo(state: RaftState, index: number): void {
     if (state.leader !== undefined) state.leader.uncommittedBytes -= entry.sizeBytes
     if (entry.type === 'config') {
       logEvent(state, 'raft.membership-committed', { index: entry.index })
-      // A leader has last duties first (leader.ts).
+      // A removed leader stops later, after it has transferred its leadership (leader.ts).
       const isRemoved = entry.data.removed.includes(state.id)
       if (isRemoved && state.leader === undefined) stop(state, { type: 'removed' })
     }
   }
 }
 
-/** Merges what others have seen. Facts only grow: a higher counter wins, two nonces of one are lost. */
+/**
+ * Merges the incarnations that other members have seen. A higher counter wins. A member that has
+ * two nonces for the same counter is permanently distrusted.
+ */
 export function mergeSeen(state: RaftState, others: Incarnations): void {
   for (const [id, incarnation] of Object.entries(others)) {
     const known = state.seen[id]
     if (known !== undefined && known.counter > incarnation.counter) continue
     if (known !== undefined && isSameStart(known, incarnation)) continue
     if (id === state.id) {
-      // Somebody heard a later start of ours than this one: our disk is an old one, or a copy.
+      // Another member has seen a later incarnation of this member, so the local disk is an old
+      // image or a copy.
       const isOld = incarnation.counter >= state.incarnation.counter
       if (isOld && !isSameStart(incarnation, state.incarnation)) stop(state, { type: 'outdated' })
       continue
@@ -270,18 +314,21 @@ export function isSameStart(a: Incarnation, b: Incarnation): boolean {
   return a.counter === b.counter && a.nonce === b.nonce
 }
 
-/** True if a start found less on its disk than had been promised before it. */
+/**
+ * Reports whether an incarnation found less on its disk than an earlier incarnation had promised.
+ */
 export function isBroken(promised: Promised | undefined, start: Incarnation): boolean {
   if (promised === undefined || promised.counter >= start.counter) return false
   const { foundTerm, foundIndex } = start
   return foundTerm < promised.term || (foundTerm === promised.term && foundIndex < promised.index)
 }
 
-/** Merges what members are known to have promised: the furthest counts. */
+/** Merges the known promises of members, and keeps the highest term and index for each member. */
 export function mergePromises(state: RaftState, others: Promises): void {
   for (const [id, promised] of Object.entries(others)) {
     const start = id === state.id ? state.incarnation : state.seen[id]
-    // Of a start that we do not know we cannot tell which came after it.
+    // A promise from an unknown incarnation is ignored, because it cannot be ordered against the
+    // known incarnation.
     if (start === undefined || start.counter < promised.counter) continue
     const before = state.promises[id]
     if (before !== undefined && !isFurther(promised, before)) continue
@@ -296,25 +343,37 @@ function isFurther(a: Promised, b: Promised): boolean {
   return a.term > b.term || (a.term === b.term && a.index > b.index)
 }
 
-/** This member has promised us something in our term: its log up to `index`, or its vote. */
+/**
+ * Records that a member has acknowledged the log up to `index` in the current term, or has granted
+ * its vote (index 0).
+ */
 export function recordPromise(state: RaftState, id: MemberId, index: number): void {
   const counter = state.seen[id]?.counter
   if (counter !== undefined) mergePromises(state, { [id]: { counter, term: state.term, index } })
 }
 
-/** Keeps what a follower of ours acknowledged, for the time when we no longer lead. */
+/**
+ * Records a follower's match index as a promise, so that the index is still known after this leader
+ * steps down.
+ */
 export function recordAcknowledged(state: RaftState, id: MemberId): void {
   const index = state.leader?.progress.get(id)?.match ?? 0
   if (index > 0) recordPromise(state, id, index)
 }
 
-/** Its disk forgot what it promised, and so did its vote: it must join anew. */
+/**
+ * Permanently rejects a member whose disk lost promised state, because it may also have lost its
+ * vote. The member must rejoin the cluster.
+ */
 export function distrust(state: RaftState, id: MemberId): void {
   logEvent(state, 'raft.member-forgot', { member: id })
   recordSeen(state, id, lostIncarnation)
 }
 
-/** Stands for a member whose disk is known to have forgotten: no start of it is ever higher. */
+/**
+ * The placeholder incarnation of a distrusted member. Its counter is so high that every real
+ * incarnation is rejected as outdated.
+ */
 const lostIncarnation: Incarnation = {
   counter: Number.MAX_SAFE_INTEGER,
   nonce: 0,
@@ -351,13 +410,16 @@ export function setVote(state: RaftState, votedFor: MemberId): void {
   state.out.isHardStateDirty = true
 }
 
-/** A new random time-out, of once to twice the election time. */
+/** Sets a new random election deadline, between one and two election timeouts from now. */
 export function resetElectionTimer(state: RaftState, stretch = 1): void {
   const ticks = Math.ceil(state.electionTicks * stretch)
   state.electionAt = state.now + ticks + below(state.config.random, ticks)
 }
 
-/** Follows `leaderId`, or nobody yet, in `term`, which may be the present one. */
+/**
+ * Becomes a follower in `term`, which may be the current term. `leaderId` is undefined if the
+ * leader is not known yet.
+ */
 export function becomeFollower(
   state: RaftState,
   term: number,
@@ -365,7 +427,8 @@ export function becomeFollower(
 ): void {
   assert(term >= state.term, `term ${term} is not below ${state.term}`)
   assert(state.role !== 'stopped', 'a stopped member follows nobody')
-  // First: what was acknowledged to us was acknowledged in the term that ends.
+  // This must happen before the term changes, because the followers' acknowledgements belong to the
+  // old term.
   if (state.leader !== undefined) leaveLeadership(state)
   if (term > state.term) setTerm(state, term)
   if (state.role !== 'follower') resetElectionTimer(state)
@@ -374,7 +437,7 @@ export function becomeFollower(
   state.votes = new Map()
 }
 
-/** Ends everything for good: the host shows why. */
+/** Stops the member permanently and reports the reason to the host. */
 export function stop(state: RaftState, reason: StopReason): void {
   if (state.leader !== undefined) leaveLeadership(state)
   state.role = 'stopped'
@@ -394,15 +457,18 @@ function leaveLeadership(state: RaftState): void {
   logEvent(state, 'raft.stepped-down')
 }
 
-/** Refuses what the present event asked for. The state is untouched: it may be asked again. */
+/**
+ * Rejects the request of the current event. The state is unchanged, so the host may retry the
+ * request.
+ */
 export function refuse(state: RaftState, refusal: Omit<RaftRefusal, 'leaderId'>): void {
   state.out.refused.push({ ...refusal, leaderId: state.leaderId })
 }
 
 /**
- * True for a member that may campaign: a voter of the configuration in force, or, while that one
- * is not committed, of the one before it. Otherwise an entry that removes its leader could block
- * a cluster: whoever has the longest log must be able to lead.
+ * Reports whether this member may campaign. It must be a voter in the current configuration or,
+ * while that configuration is uncommitted, in the previous one. Otherwise an uncommitted removal
+ * could block the cluster, because the member with the longest log must be able to become leader.
  */
 export function mayCampaign(state: RaftState): boolean {
   if (isVoter(membershipOf(state), state.id)) return true
@@ -415,7 +481,7 @@ export function isMember(state: RaftState, id: MemberId): boolean {
   return memberOf(membershipOf(state), id) !== undefined
 }
 
-/** The term of an entry that must be there. */
+/** Returns the term of an entry that must be in the log. */
 export function termOf(state: RaftState, index: number): number {
   return present(termAt(state.log, index), `the term of entry ${index}`)
 }

@@ -1,4 +1,5 @@
-// Transfer: a leader hands over to a follower that has everything (thesis 3.10).
+// Implements leadership transfer, in which the leader hands over to a follower that has the whole
+// log (Raft thesis 3.10).
 
 import { isAnswering, leaderOf } from './followers.ts'
 import { lastIndex } from './log.ts'
@@ -7,7 +8,10 @@ import { sendAppends } from './replication.ts'
 import { logEvent, membershipOf, type RaftState, refuse, send } from './state.ts'
 import type { MemberId, RefusalCause } from './types.ts'
 
-/** Starts to hand over, to the given member or the best one. */
+/**
+ * Starts a leadership transfer to the given member or, by default, to the most up-to-date
+ * responding voter.
+ */
 export function startTransfer(state: RaftState, to: MemberId | undefined): void {
   const { leader } = state
   const refuseIt = (cause: RefusalCause): void => refuse(state, { what: 'transfer', ...cause })
@@ -41,7 +45,9 @@ function bestSuccessor(state: RaftState): MemberId | undefined {
   return best?.id
 }
 
-/** Tells the successor to campaign once it has everything; gives up in time. */
+/**
+ * Sends `timeoutNow` to the successor once it has caught up. Aborts the transfer at its deadline.
+ */
 export function tickTransfer(state: RaftState): void {
   const leader = leaderOf(state)
   const { transfer } = leader

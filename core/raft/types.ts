@@ -1,11 +1,12 @@
-// The contract of core/raft: every event that goes in, every update that comes out.
+// Defines the interface of core/raft, which consists of the input events and the resulting updates.
 //
-// A member is a state machine without a clock, a disk or a socket: each step takes one event and returns
-// what to write (`save`), what to send now (`send`), and what is committed (`committed`). The host does it.
+// A member is a state machine without a clock, a disk or a socket. Each step takes one event and
+// returns what to write (`save`), what to send (`send`) and what to apply (`committed`). The
+// caller, called the host, performs these actions.
 //
-// Persist before reply: a promise (a vote, an acknowledgement) may only leave once the write that it rests
-// on is durable. So raft keeps such messages back, and they come out of the update of the `persisted`
-// event. A host cannot send them early, because it does not have them.
+// A promise (a vote or an acknowledgement) may be sent only after the write that it depends on is
+// durable. Raft withholds such messages and returns them in the update of the `persisted` event, so
+// the host cannot send them too early.
 //
 //   host                                    raft
 //    |-- received, proposed, ticked ... -->  |
@@ -18,46 +19,59 @@ import type { LogRecord } from '../base/log-record.ts'
 import type { Random } from '../base/random.ts'
 import type { RaftLimits } from './limits.ts'
 
-/** A unique text. An id that was removed is never taken again: who comes back, comes as another. */
+/**
+ * A unique string. The ID of a removed member is never reused, so a node that rejoins gets a new
+ * ID.
+ */
 export type MemberId = string
 
-/** `address` is a hint for the transport, never the identity. */
+/**
+ * A member of the cluster. `address` is only a hint for the transport and does not identify the
+ * member.
+ */
 export interface Member {
   readonly id: MemberId
   readonly address: string
-  /** A learner receives the log, and neither votes nor counts. */
+  /** False for a learner, which receives the log but does not vote or count toward a quorum. */
   readonly isVoter: boolean
 }
 
-/** Who belongs to the cluster. In force from the moment that its entry is appended. */
+/** A configuration of the cluster. It takes effect as soon as its entry is appended. */
 export interface Membership {
   readonly members: readonly Member[]
-  /** Ids that were removed, newest last, bounded by `limits.removedKept`. */
+  /** The IDs of removed members, newest last. At most `limits.removedKept` are kept. */
   readonly removed: readonly MemberId[]
 }
 
-/** A line of descent of the cluster. `recoverState` starts a new one; messages of others are refused. */
+/**
+ * One lineage of the cluster. `recoverState` starts a new epoch, and members reject messages from
+ * other epochs.
+ */
 export interface Epoch {
   readonly counter: number
-  /** 128 random bits as text. */
+  /** 128 random bits, encoded as text. */
   readonly id: string
   readonly parent: string | undefined
 }
 
-/** One start of one member. Two starts with the same counter betray a copied or rewound disk. */
+/**
+ * Identifies one start of a member. Two incarnations with the same counter show that a disk was
+ * copied or restored.
+ */
 export interface Incarnation {
   readonly counter: number
   readonly nonce: number
-  /** The term, and the last index of the log, that this start found on its disk. */
+  /** The term and the last log index that the member found on its disk when it started. */
   readonly foundTerm: number
   readonly foundIndex: number
 }
 export type Incarnations = Readonly<Record<MemberId, Incarnation>>
 
 /**
- * What a member has promised: in its start `counter` or before, its disk held this term and, as
- * acknowledged to the leader of that term, the log up to `index`. Terms never go back, nor is the
- * log cut below that while the term lasts: a later start that finds less has an older disk.
+ * The state that a member has promised to keep. In incarnation `counter` or earlier, the member
+ * stored this term and acknowledged the log up to `index` to that term's leader. Terms never
+ * decrease, and acknowledged entries are not truncated within the term. A later incarnation that
+ * finds less on its disk was therefore restored from an older image.
  */
 export interface Promised {
   readonly counter: number
@@ -69,42 +83,53 @@ export type Promises = Readonly<Record<MemberId, Promised>>
 interface EntryBase {
   readonly index: number
   readonly term: number
-  /** What the entry costs in memory and on the wire, as its proposer said. */
+  /** The size of the entry in memory and on the wire, as stated by the proposer. */
   readonly sizeBytes: number
 }
 export interface NormalEntry extends EntryBase {
   readonly type: 'normal'
-  /** Plain data that only the host understands. */
+  /** Plain data that is opaque to Raft and is interpreted by the host. */
   readonly data: unknown
 }
 export interface ConfigEntry extends EntryBase {
   readonly type: 'config'
   readonly data: Membership
 }
-/** The first entry of a leader's term; it also spreads which incarnations were seen. */
+/**
+ * The first entry of a leader's term. It also replicates the newest known incarnation of each
+ * member.
+ */
 export interface NoopEntry extends EntryBase {
   readonly type: 'noop'
   readonly data: Incarnations
 }
 export type Entry = NormalEntry | ConfigEntry | NoopEntry
 
-/** What a member must never forget, written as a whole. */
+/** The state that a member must persist. It is written atomically. */
 export interface HardState {
   readonly term: number
   readonly votedFor: MemberId | undefined
-  /** A lower bound: restored as the highest of this and of all operations' `commit`. */
+  /**
+   * A lower bound of the commit index. On restore, the host uses the maximum of this value and of
+   * every operation's `commit`.
+   */
   readonly commit: number
   readonly epoch: Epoch
   readonly incarnation: Incarnation
-  /** Earlier starts, newest first, bounded by `limits.startsKept`. */
+  /** This member's earlier incarnations, newest first. At most `limits.startsKept` are kept. */
   readonly starts: readonly Incarnation[]
-  /** The highest incarnation seen of each peer; lower ones are refused. */
+  /** The highest known incarnation of each peer. Messages from lower incarnations are rejected. */
   readonly seen: Incarnations
-  /** The furthest promise known of each peer: a lower bound, written when other things are. */
+  /**
+   * The highest known promise of each peer. It may lag, because it is saved only when the hard
+   * state changes for another reason.
+   */
   readonly promises: Promises
 }
 
-/** What stands in a snapshot beside the host's data, as of its index. */
+/**
+ * The Raft metadata that a snapshot stores alongside the host's data, as of the snapshot's index.
+ */
 export interface SnapshotHead {
   readonly index: number
   readonly term: number
@@ -112,43 +137,54 @@ export interface SnapshotHead {
   readonly membershipIndex: number
   readonly epoch: Epoch
   readonly seen: Incarnations
-  /** Always empty. Agents of the first release want it, in files and in messages. */
+  /** Always empty. Agents of the first release require this field in files and in messages. */
   readonly requests: readonly unknown[]
 }
-/** A snapshot that a host holds. `id` names its bytes (a digest): equal id, equal bytes. */
+/**
+ * A snapshot that the host has stored. `id` is a digest of its bytes, so equal IDs mean equal
+ * contents.
+ */
 export interface Snapshot extends SnapshotHead {
   readonly id: string
   readonly sizeBytes: number
 }
 
-/** What a member starts from: made by `bootstrapState`, `joinState`, `recoverState`, or the disk. */
+/**
+ * The initial state of a member. It is read from disk or created by `bootstrapState`, `joinState`
+ * or `recoverState`.
+ */
 export interface Restored {
   readonly hardState: HardState
   readonly snapshot: Snapshot | undefined
-  /** Without gaps, from at most `snapshot.index + 1` on. */
+  /** Consecutive entries that start no later than `snapshot.index + 1`. */
   readonly entries: readonly Entry[]
 }
 
 /**
- * One write. The host carries these out in the order of their ids, with one sync for as many as
- * wait, and answers each (or the last of a group) with `persisted`. Within one operation:
- * chunk, install, hardState, entries, in this order, and all or nothing after a crash.
+ * One write to storage. The host performs operations in the order of their IDs, may sync several
+ * together, and reports the last one of each group with `persisted`. The parts of an operation are
+ * applied in the order chunk, install, hardState, entries, and must be atomic across a crash.
  */
 export interface StorageOperation {
   readonly id: number
-  /** A lower bound, to be kept with whatever is written; never a reason for a write or a sync. */
+  /**
+   * A lower bound of the commit index. The host stores it with the other data, but never writes or
+   * syncs only for this value.
+   */
   readonly commit: number
   readonly hardState?: HardState
-  /** Drops every stored entry from `entries[0].index` on, then appends these. */
+  /** The entries to append, after removing every stored entry from `entries[0].index` onward. */
   readonly entries?: readonly Entry[]
-  /** A piece of a snapshot on its way in: to be staged aside at `offset`; offset 0 starts afresh. */
+  /**
+   * A chunk of an incoming snapshot, to be staged at `offset`. Offset 0 starts a new staging file.
+   */
   readonly chunk?: SnapshotPiece
   /**
-   * This snapshot, now completely staged, takes the place of the whole stored log. In the operation
-   * of `started` it is one that is stored already: only the log goes, because it ends before it.
+   * A fully staged snapshot that replaces the whole stored log. In the operation of the `started`
+   * event, the snapshot is already stored, and the host only discards the stale log.
    */
   readonly install?: Snapshot
-  /** Entries up to this index are no longer needed: a snapshot that covers them is durable. */
+  /** The host may delete the entries up to this index, because a durable snapshot covers them. */
   readonly compactTo?: number
 }
 export interface SnapshotPiece {
@@ -158,11 +194,17 @@ export interface SnapshotPiece {
   readonly data: unknown
 }
 
-/** `ticks` of all times are of one length that the host chooses, the same for all members. */
+/**
+ * The settings of a member. The host chooses the length of a tick, which must be the same on all
+ * members.
+ */
 export interface RaftConfig {
   readonly id: MemberId
   readonly heartbeatTicks: number
-  /** A follower waits this long, up to twice as long, for its leader; adapted upwards to the link. */
+  /**
+   * The base election timeout. A follower waits between one and two times this long, and longer on
+   * slow links.
+   */
   readonly electionTicks: number
   readonly limits: RaftLimits
   readonly random: Random
@@ -176,7 +218,7 @@ interface Header {
 }
 export interface PreVote extends Header {
   readonly type: 'preVote'
-  /** The term that the sender would campaign in. */
+  /** The term in which the sender would campaign. */
   readonly nextTerm: number
   readonly lastIndex: number
   readonly lastTerm: number
@@ -190,7 +232,10 @@ export interface Vote extends Header {
   readonly type: 'vote'
   readonly lastIndex: number
   readonly lastTerm: number
-  /** The old leader asked for this: a live leader is no reason to refuse. */
+  /**
+   * Whether the old leader requested this election. If so, members vote even though they have
+   * recently heard from a leader.
+   */
   readonly isTransfer: boolean
 }
 export interface VoteReply extends Header {
@@ -204,19 +249,22 @@ export interface Append extends Header {
   readonly commit: number
   readonly entries: readonly Entry[]
 }
-/** The log matches the leader's up to `match`, durably. */
+/** Acknowledges that the follower's log is durable and matches the leader's log up to `match`. */
 export interface AppendReply extends Header {
   readonly type: 'appendReply'
   readonly match: number
 }
-/** No entry (prevIndex, prevTerm) here; the last that might match is (hintIndex, hintTerm). */
+/**
+ * Reports that the follower lacks the entry (prevIndex, prevTerm). The last entry that might match
+ * is (hintIndex, hintTerm).
+ */
 export interface AppendRefusal extends Header {
   readonly type: 'appendRefusal'
   readonly prevIndex: number
   readonly hintIndex: number
   readonly hintTerm: number
 }
-/** One-way notice that the commit index moved. */
+/** Notifies a follower that the commit index has advanced. It has no response. */
 export interface Commit extends Header {
   readonly type: 'commit'
   readonly commit: number
@@ -224,14 +272,23 @@ export interface Commit extends Header {
 export interface Heartbeat extends Header {
   readonly type: 'heartbeat'
   readonly commit: number
-  /** Grows with every broadcast; an answer confirms reads asked for before it was sent. */
+  /**
+   * Increases with every broadcast. A response confirms the reads that were requested before this
+   * round was sent.
+   */
   readonly round: number
   readonly sentAtTicks: number
-  /** The leader's election time-out, adapted to the link. */
+  /** The leader's election timeout, adapted to the round-trip time. */
   readonly electionTicks: number
-  /** What the leader knows its followers and itself to have promised; empty if that was heard. */
+  /**
+   * The promises of all members, as known to the leader. It is empty if the follower has already
+   * received them.
+   */
   readonly promises: Promises
-  /** The follower has answered the last one, and its log is the leader's: no answer is needed. */
+  /**
+   * Whether the follower may skip its response, because it is up to date and responded to the
+   * previous heartbeat.
+   */
   readonly isQuiet: boolean
 }
 export interface HeartbeatReply extends Header {
@@ -240,7 +297,10 @@ export interface HeartbeatReply extends Header {
   readonly sentAtTicks: number
   readonly lastIndex: number
 }
-/** The host fills in `data` when it sends this. The head travels with offset 0 only. */
+/**
+ * One chunk of a snapshot. The host fills in `data` before sending it. Only the chunk at offset 0
+ * carries the `snapshot` metadata.
+ */
 export interface SnapshotChunk extends Header {
   readonly type: 'snapshotChunk'
   readonly snapshotId: string
@@ -249,7 +309,7 @@ export interface SnapshotChunk extends Header {
   readonly sizeBytes: number
   readonly data: unknown
 }
-/** The receiver is the authority on where to go on. */
+/** Tells the leader at which offset to continue sending a snapshot. */
 export interface SnapshotChunkReply extends Header {
   readonly type: 'snapshotChunkReply'
   readonly snapshotId: string
@@ -258,19 +318,27 @@ export interface SnapshotChunkReply extends Header {
 export interface TimeoutNow extends Header {
   readonly type: 'timeoutNow'
 }
-/** Tells the sender of a stale request that the term has moved on. */
+/** Tells the sender of a stale request that a later term has begun. */
 export interface TermNotice extends Header {
   readonly type: 'termNotice'
 }
-/** A new start names the ones before it, so that peers see whether it descends from the one they know. */
+/**
+ * Lists the sender's earlier incarnations, so that a peer can check that they include the
+ * incarnation that it knows.
+ */
 export interface Introduction extends Header {
   readonly type: 'introduction'
   readonly starts: readonly Incarnation[]
 }
-/** `about` is the incarnation that is refused, so that an old message cannot stop a new start. */
+/**
+ * Rejects a sender. `about` names the rejected incarnation, so that a delayed rejection cannot stop
+ * a newer incarnation.
+ */
 export interface Refused extends Header {
   readonly type: 'refused'
-  /** `unknown`: introduce yourself first. The others are final for the receiver. */
+  /**
+   * `unknown` asks the receiver to send an `introduction` first. The other reasons are permanent.
+   */
   readonly reason: 'epoch' | 'outdated' | 'removed' | 'unknown'
   readonly about: Incarnation
   readonly epochHere: Epoch
@@ -306,25 +374,27 @@ export interface Proposal {
 }
 
 export type RaftEvent =
-  /** Must come first. Nothing is sent before the start's own operation is durable. */
+  /** Must be the first event. No message is sent until its storage operation is durable. */
   | { readonly type: 'started' }
   | { readonly type: 'ticked'; readonly ticks: number }
   | { readonly type: 'received'; readonly from: MemberId; readonly message: Message }
-  /** Every operation up to this id is durable. */
+  /** Reports that every storage operation up to this ID is durable. */
   | { readonly type: 'persisted'; readonly operation: number }
   | { readonly type: 'proposed'; readonly entries: readonly Proposal[] }
-  /** `context` is the host's, and only handed back. */
+  /** Requests a linearizable read. Raft returns `context` to the host unchanged. */
   | { readonly type: 'readRequested'; readonly context: number }
   | { readonly type: 'membershipProposed'; readonly change: MembershipChange }
   | { readonly type: 'transferRequested'; readonly to?: MemberId }
-  /** The host has a durable snapshot, headed by `raft.snapshotHead(index)`. */
-  /** `entriesKept`: how many entries behind it followers may still need, if more than usual. */
+  /**
+   * Reports that the host has stored a snapshot with the metadata from `raft.snapshotHead(index)`.
+   */
+  /** `entriesKept` asks compaction to keep more entries than usual for lagging followers. */
   | {
       readonly type: 'snapshotTaken'
       readonly snapshot: Snapshot
       readonly entriesKept?: number
     }
-  /** The transport lost or dropped messages to this member. */
+  /** Reports that the transport lost or dropped messages to this member. */
   | { readonly type: 'unreachable'; readonly member: MemberId }
   | { readonly type: 'diskFull' }
   | { readonly type: 'diskFreed' }
@@ -352,29 +422,29 @@ export type RefusalReason =
   | 'quorum-unreachable'
   | 'nobody-to-take-over'
 
-/** Why something is refused; `text` names the value, the bound and the remedy. */
+/** The reason why a request was rejected. `text` names the value, the limit and the remedy. */
 export interface RefusalCause {
   readonly reason: RefusalReason
   readonly text: string
 }
 
-/** `context` is given for reads. */
+/** A rejected request. `context` is set only for reads. */
 export interface RaftRefusal extends RefusalCause {
   readonly what: 'proposal' | 'read' | 'membership' | 'transfer'
   readonly leaderId: MemberId | undefined
   readonly context?: number
 }
 
-/** Where a proposal stands in the log. */
+/** The position of an accepted proposal in the log. */
 export interface Accepted {
   readonly index: number
   readonly term: number
 }
 
 /**
- *   follower --time-out--> preCandidate --quorum--> candidate --quorum--> leader
- *      ^--- leader heard ------'---------------------'--- higher term -------'
- *   any --removed, or refused as outdated--> stopped
+ *   follower --timeout--> preCandidate --quorum--> candidate --quorum--> leader
+ *      ^--- leader found -----'----------------------'--- higher term ------'
+ *   any --removed, or rejected as outdated--> stopped
  */
 export type Role = 'follower' | 'preCandidate' | 'candidate' | 'leader' | 'stopped'
 
@@ -384,7 +454,10 @@ export interface RoleState {
   readonly leaderId: MemberId | undefined
 }
 
-/** `removed` and `outdated` are final; `superseded`: a younger epoch of this cluster is alive. */
+/**
+ * `removed` and `outdated` stop the member permanently. `superseded` reports that a newer epoch of
+ * this cluster is running.
+ */
 export type StopReason =
   | { readonly type: 'removed' }
   | { readonly type: 'outdated' }
@@ -395,29 +468,35 @@ export interface Outgoing {
   readonly message: Message
 }
 
-/** Orders to the host, to be carried out in the order of the fields. */
+/** The actions that the host must perform after a step, in the order of these fields. */
 export interface RaftUpdate {
   readonly save: StorageOperation | undefined
-  /** To leave at once. `snapshotChunk` messages get their `data` from the host. */
+  /** The messages to send immediately. The host fills in the `data` of `snapshotChunk` messages. */
   readonly send: readonly Outgoing[]
-  /** Replace the state machine by this snapshot, which is staged, before applying `committed`. */
+  /** A staged snapshot that must replace the state machine before `committed` is applied. */
   readonly restore: Snapshot | undefined
-  /** Newly committed, in order, without gaps: to be applied now. */
+  /** The newly committed entries, in order and without gaps. The host applies them now. */
   readonly committed: readonly Entry[]
-  /** One for each entry of the `proposed` event, or for the membership change. */
+  /** The log position of each entry of the `proposed` event, or of the membership change. */
   readonly accepted: readonly Accepted[]
-  /** Confirmed: may be served as soon as everything up to `index` is applied. */
+  /**
+   * The confirmed reads. The host may serve each read once it has applied all entries up to
+   * `index`.
+   */
   readonly reads: readonly { readonly context: number; readonly index: number }[]
   readonly refused: readonly RaftRefusal[]
-  /** Present when role, term or leader changed. */
+  /** Set only if the role, the term or the leader has changed. */
   readonly role: RoleState | undefined
   readonly stopReason: StopReason | undefined
   readonly logRecords: readonly LogRecord[]
-  /** Ticks until raft has something to do by itself; undefined: never. */
+  /**
+   * The number of ticks until Raft needs the next `ticked` event, or undefined if no timer is
+   * running.
+   */
   readonly wakeTicks: number | undefined
 }
 
-/** A follower in its leader's eyes, for inspection. */
+/** The leader's view of a follower, for status reports. */
 export interface FollowerStatus {
   readonly id: MemberId
   readonly state: 'probe' | 'replicate' | 'snapshot'
@@ -426,11 +505,14 @@ export interface FollowerStatus {
   readonly heardTicksAgo: number
 }
 
-/** The machine. Its state is its own; what can be read of it is here. */
+/**
+ * The Raft state machine. Only `step` changes its state, and the other members of this interface
+ * read it.
+ */
 export interface Raft {
   /**
-   * `elapsedTicks` passed since the last step, for an event other than `ticked`: it keeps what
-   * raft measures exact. Timers are looked at by `ticked` alone.
+   * Handles one event. For events other than `ticked`, `elapsedTicks` is the time since the last
+   * step, which keeps measurements accurate. Only `ticked` fires timers.
    */
   readonly step: (event: RaftEvent, elapsedTicks?: number) => RaftUpdate
   readonly id: MemberId
@@ -442,22 +524,27 @@ export interface Raft {
   readonly firstIndex: number
   readonly lastIndex: number
   readonly commit: number
-  /** In force: of the newest entry of its kind, committed or not. */
+  /** The current configuration, which is the newest in the log even if it is uncommitted. */
   readonly membership: Membership
   readonly committedMembership: Membership
-  /** The newest snapshot that raft knows of. */
+  /** The newest snapshot that was taken or installed. */
   readonly snapshot: Snapshot | undefined
-  /** Ids of snapshots that are being sent: the host keeps their files. */
+  /** The IDs of the snapshots that are being sent. The host must keep their files. */
   readonly snapshotsInUse: readonly string[]
   readonly followers: readonly FollowerStatus[]
-  /** No follower that has heard of its leader turns from it in less than this. */
+  /**
+   * The minimum time that a follower waits after hearing from the leader before it campaigns or
+   * grants a vote.
+   */
   readonly electionTicksMin: number
-  /** The same as things are: long lines have taught more patience. */
+  /**
+   * The current election timeout, which exceeds `electionTicksMin` on links with a long round trip.
+   */
   readonly electionTicks: number
   readonly votedFor: MemberId | undefined
   readonly seen: Incarnations
   readonly termAt: (index: number) => number | undefined
   readonly entryAt: (index: number) => Entry | undefined
-  /** What must stand in a snapshot taken at `index`, which is committed and not compacted. */
+  /** Returns the metadata for a snapshot at `index`, which must be committed and not compacted. */
   readonly snapshotHead: (index: number) => SnapshotHead
 }

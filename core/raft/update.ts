@@ -1,12 +1,12 @@
-// The update of a step: what must be written as one storage operation, with the messages that may only leave
-// once that is durable, and when raft wants to be woken.
+// Builds the update that a step returns. It combines the step's writes into one storage operation,
+// withholds messages until that operation is durable, and computes when the next tick is needed.
 
 import { defined } from '../base/defined.ts'
 import { lastIndex, slice } from './log.ts'
 import type { RaftState } from './state.ts'
 import type { HardState, RaftUpdate, RoleState } from './types.ts'
 
-/** Ends a step: makes its storage operation, if any, and returns the update. */
+/** Finishes a step by creating its storage operation, if one is needed, and returns the update. */
 export function flush(state: RaftState): RaftUpdate {
   const { out } = state
   const save = makeOperation(state)
@@ -56,7 +56,10 @@ function makeOperation(state: RaftState): RaftUpdate['save'] {
   }
 }
 
-/** Promises of a step that wrote nothing wait for the newest operation in flight, if there is one. */
+/**
+ * Handles the withheld messages of a step that wrote nothing. They wait for the newest write in
+ * flight, or are sent now if there is none.
+ */
 function releaseOrAttach(state: RaftState): void {
   const { withheld } = state.out
   if (withheld.length === 0) return
@@ -80,7 +83,7 @@ function changedRole(state: RaftState): RoleState | undefined {
 function wakeTicks(state: RaftState): number | undefined {
   if (!state.isStarted || state.role === 'stopped') return undefined
   if (state.leader !== undefined) {
-    // Nobody waits for the heartbeats of a leader that is alone: it looks after itself now and then.
+    // A leader without followers sends no heartbeats, so it wakes only once per election timeout.
     if (state.leader.progress.size === 0) return state.config.electionTicks
     return Math.max(1, state.leader.heartbeatAt - state.now)
   }

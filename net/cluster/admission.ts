@@ -1,15 +1,18 @@
-// Admission control: how many unknown callers may be in their handshake, and how many handshakes are computed a
-// second. A caller costs a socket until it has spoken, and four multiplications on a curve when it has.
+// Admission control limits how many unauthenticated connections may be in a handshake, and how many
+// handshakes are computed per second. A client costs one socket until it sends data, and then four
+// elliptic-curve multiplications.
 //
-// When the bound is reached, the source with the most pending handshakes loses its oldest: a thousand silent
-// connections from one source do not keep out one from another, which is through within milliseconds.
+// At the connection limit, the source with the most pending handshakes loses its oldest connection.
+// A thousand idle connections from one source therefore cannot lock out a client from another
+// source.
 //
-//   IPv4    a source is an address
-//   IPv6    it is a network of 64 bits, all of which one host can have; the most are looked for by
-//           networks of 48 bits first, which is what one customer gets
+//   IPv4    A source is one address.
+//   IPv6    A source is a /64 network, because one host can own a whole /64. Sources are first
+//           grouped by /48 network, which is what one customer usually gets.
 //
-// However slow the machine is, only some handshakes are computed in one turn of the event loop (a token bucket): else
-// many nodes that reconnect at once would hold up a leader's heartbeats, another is elected, and all come again.
+// A token bucket limits the handshakes in one iteration of the event loop. Without it, many nodes
+// that reconnect together would delay the leader's heartbeats, cause an election, and then all
+// reconnect again.
 
 import { formatCidr, type Ip, parseIp, subnetOf } from '../../core/base/address.ts'
 import { CodedError } from '../../core/base/error.ts'
@@ -17,15 +20,15 @@ import { FairShare } from '../../core/base/fair-share.ts'
 import type { SteadyClock } from '../base/clock.ts'
 
 export interface AdmissionLimits {
-  /** Connections within their handshake. Each costs a socket and up to 64 KiB. */
+  /** The maximum number of connections in a handshake. Each costs a socket and up to 64 KiB. */
   readonly halfOpenMax: number
-  /** A handshake takes half a millisecond of a core. */
+  /** The sustained rate. One handshake takes half a millisecond of CPU time. */
   readonly handshakesPerSecond: number
-  /** In one turn of the event loop. */
+  /** The maximum number of handshakes in one iteration of the event loop. */
   readonly handshakesBurst: number
 }
 
-/** A thousand workers that lost their manager are back within three seconds. */
+/** With these limits, a thousand workers that lost their manager reconnect within three seconds. */
 export const admissionLimits: AdmissionLimits = {
   halfOpenMax: 512,
   handshakesPerSecond: 400,
@@ -33,17 +36,23 @@ export const admissionLimits: AdmissionLimits = {
 }
 
 export interface PendingHandshake {
-  /** Waits for its turn to be computed. Rejects with unavailable if it ends before. */
+  /**
+   * Waits until the rate limit allows this handshake. Rejects with unavailable if the connection
+   * closes first.
+   */
   readonly turn: () => Promise<void>
-  /** It is over, or its connection has ended. */
+  /** Releases the slot, after the handshake has finished or the connection has closed. */
   readonly leave: () => void
 }
 
 export interface Admission {
-  /** `evict` is called when this one must end to make room. */
+  /**
+   * Registers a new connection. `evict` is called if the connection must be closed to make room for
+   * another.
+   */
   readonly enter: (address: string, evict: () => void) => PendingHandshake
   readonly halfOpen: () => number
-  /** Pending handshakes ended so far to make room. */
+  /** Returns the number of pending handshakes that have been evicted. */
   readonly evicted: () => number
 }
 
@@ -78,7 +87,8 @@ export function createAdmission(clock: SteadyClock, limits = admissionLimits): A
       waiting.delete(pending)
       resolve()
     }
-    // Time that passes within a turn gives nothing: a timer comes with the next.
+    // Only the timer refills the bucket, so a slow iteration of the event loop cannot earn more
+    // tokens while it runs.
     if (tokens >= limits.handshakesBurst || cancelTimer !== undefined) return
     cancelTimer = clock.after(1_000 / limits.handshakesPerSecond, () => {
       cancelTimer = undefined
@@ -113,7 +123,7 @@ export function createAdmission(clock: SteadyClock, limits = admissionLimits): A
 }
 
 function sourceOf(address: string): { readonly source: string; readonly region: string } {
-  // A link's own address has the link behind it.
+  // A link-local address has a zone suffix such as `%eth0`, which must be removed before parsing.
   const ip = parseIp(address.replace(/%.*$/, ''))
   if (ip?.version !== 6) return { source: address, region: address }
   return { source: networkOf(ip, 64), region: networkOf(ip, 48) }

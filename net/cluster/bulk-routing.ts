@@ -1,13 +1,14 @@
-// Bulk routing: on a connection with a long round trip, one-way messages that are too large to share it with
-// heartbeats take the bulk connection instead. What the kernel holds of a large message, and what it sends
-// again after a loss, would else come before every heartbeat, for seconds.
+// Routes large one-way messages over the bulk connection when the round trip is long. On the
+// control connection, the kernel's buffering and retransmission of a large message would delay
+// heartbeats for seconds.
 //
-//   control --a large one, and bulk stands or is dialed--> draining --all earlier have come--> bulk
-//      ^                                                                                       |
-//      '---- no large one for a second, and all has come; or there is no bulk (any more) ------'
+//   control --large message, bulk is open or dialing--> draining --earlier messages delivered--> bulk
+//      ^                                                                                          |
+//      '---- no large message for a second and all are delivered, or bulk is unavailable ---------'
 //
-// What follows a large message takes the same connection, so that the order is kept. Where no bulk connection
-// can be had, and on short round trips, all stay on control. For one that is being dialed they wait.
+// Messages that follow a large message use the same connection, which preserves their order. They
+// wait while the bulk connection is being dialed. If no bulk connection is possible, or the round
+// trip is short, all messages use the control connection.
 
 import { CodedError } from '../../core/base/error.ts'
 import { recordTargetBytes } from '../wire/frames.ts'
@@ -20,29 +21,37 @@ import {
 } from '../wire/send-queue.ts'
 
 export interface BulkRoutingOptions {
-  /** Messages for the control connection; they wait there while there is none. */
+  /** The queue of the control connection. Messages wait in it while the peer is disconnected. */
   readonly sendQueue: SendQueue
-  /** Today's connections; undefined for one that does not stand or is closing. */
+  /**
+   * These two functions return the current connection, or undefined if it is missing or closing.
+   */
   readonly control: () => Mux | undefined
   readonly bulk: () => Mux | undefined
-  /** The round trip is so long that a large message would hold up others. */
+  /** Reports whether the round trip is so long that a large message would delay other messages. */
   readonly isFar: () => boolean
   readonly after: (ms: number, callback: () => void) => () => void
-  /** Has a bulk connection dialed; undefined if none may come of it soon. */
+  /** Dials a bulk connection. Returns undefined if the dial is unlikely to succeed soon. */
   readonly connectBulk: () => Promise<Mux | undefined> | undefined
 }
 
 export interface BulkRouting {
-  /** As SendQueue.put, on either connection. Throws too-large as that does. */
+  /** Queues a message for either connection. Like `SendQueue.put`, it throws too-large. */
   readonly put: (bytes: Uint8Array, options?: SendOptions) => void
-  /** Messages that were dropped on their way to the bulk connection. */
+  /** Returns the counters of the bulk connection's queue. */
   readonly counts: () => SendQueueCounts
 }
 
-/** A message is large if more than this waits with it: it would fill more than one record. */
+/**
+ * A message counts as large if it and the messages already queued exceed this size, which is one
+ * record.
+ */
 export const bulkRoutingBytesMin = recordTargetBytes
 
-/** Changing the connection and back costs a round trip each. */
+/**
+ * How long messages stay on the bulk connection after the last large message. Each switch costs a
+ * round trip.
+ */
 const lingerMs = 1_000
 
 export function createBulkRouting(options: BulkRoutingOptions): BulkRouting {
@@ -56,7 +65,8 @@ export function createBulkRouting(options: BulkRoutingOptions): BulkRouting {
     try {
       const bulk = await connecting
       if (bulk === undefined) return
-      // What is lost with its connection is not waited for.
+      // If the control connection fails, its messages are lost and there is nothing left to wait
+      // for.
       await options.control()?.flushed().catch(ignoreLoss)
       if (!bulk.isUsable) return
       bulk.attachQueue(bulkQueue)

@@ -1,5 +1,6 @@
-// One connection to one peer: a multiplexer, and the tables of handlers behind it. A kind that is not in
-// its table is answered with `unimplemented`; a handler says which roles may use it.
+// One connection to a peer, which consists of a multiplexer and the handlers for incoming traffic.
+// A kind without a handler gets the error `unimplemented`. Each handler lists the roles that may
+// call it.
 
 import type { Socket } from 'node:net'
 import { CodedError } from '../../core/base/error.ts'
@@ -16,52 +17,57 @@ import { bulkRecordBytes, Mux, type MuxHandlers } from '../wire/mux.ts'
 import type { Served } from '../wire/mux-requests.ts'
 import type { MuxStream } from '../wire/mux-stream.ts'
 
-/** A member, as its handshake has proved it and as the table of members has it now. */
+/** A peer that has authenticated as a member, with its current role from the member table. */
 export interface MemberPeer {
   readonly nodeId: NodeId
   readonly role: PeerRole
   readonly certificate: Certificate
-  /** Another at each start of its agent. */
+  /** Changes every time the peer's agent starts. */
   readonly incarnation: string
-  /** Its address as our socket sees it. */
+  /** The remote address of the socket. */
   readonly host: string
-  /** Protocol version and features that both know. */
+  /** The protocol version and the features that both sides support. */
   readonly agreement: Agreement
 }
 
 /** A node that has only a join token. */
 export interface Newcomer {
-  /** Its X25519 key, which it has proved to hold. */
+  /** The newcomer's X25519 public key, which the handshake has authenticated. */
   readonly key: Uint8Array
-  /** What its token is for. */
+  /** The role that the join token grants. */
   readonly role: CertificateRole
-  /** Of that token, which may be rotated while the connection stands. */
+  /** The secret of the join token. The token may be rotated while the connection is open. */
   readonly secret: string
   readonly host: string
 }
 
 export interface MessageHandler {
   readonly from: readonly PeerRole[]
-  /** A CodedError is logged, and the message dropped. */
+  /**
+   * Handles a message. If it throws a CodedError, the error is logged and the message is dropped.
+   */
   readonly handle: (peer: MemberPeer, body: unknown) => void
 }
 export interface RequestHandler {
   readonly from: readonly PeerRole[]
-  /** Returns a promise of the reply, or the reply: that costs no timer, and is worth it for heartbeats. */
+  /**
+   * Returns the reply or a promise of the reply. A synchronous reply needs no timer, which matters
+   * for heartbeats.
+   */
   readonly handle: (peer: MemberPeer, body: unknown, served: Served) => unknown
 }
 export interface StreamHandler {
   readonly from: readonly PeerRole[]
-  /** The stream is reset with the error if this rejects. */
+  /** Handles a stream. If the promise rejects, the stream is reset with the error. */
   readonly handle: (peer: MemberPeer, stream: MuxStream) => Promise<void>
 }
 
-/** Handlers by the kind of what comes in. */
+/** The handlers for incoming traffic, keyed by kind. */
 export interface PeerHandlers {
   readonly messages: Readonly<Record<string, MessageHandler>>
   readonly requests: Readonly<Record<string, RequestHandler>>
   readonly streams: Readonly<Record<string, StreamHandler>>
-  /** Requests of newcomers that have a token. */
+  /** The handlers for requests from nodes that have only a join token. */
   readonly guests: Readonly<
     Record<string, (newcomer: Newcomer, body: unknown, served: Served) => Promise<unknown>>
   >
@@ -77,7 +83,10 @@ export interface ConnectionOptions {
   readonly handlers: PeerHandlers
   readonly log: Log
   readonly onFault: (error: unknown) => void
-  /** Both have sent their hello; nothing else of the peer was handled yet. */
+  /**
+   * Called when both sides have sent their hello, before any other message from the peer is
+   * handled.
+   */
   readonly onOpen: () => void
   readonly onLargeMessage: () => void
   readonly onLeave: () => void
@@ -91,16 +100,19 @@ export interface Connection {
   readonly connectionClass: ConnectionClass
   readonly isDialer: boolean
   readonly openedAtMs: number
-  /** The member; undefined for a newcomer, and until its hello has come. */
+  /** Returns the peer, or undefined if the peer is a newcomer or its hello has not arrived yet. */
   readonly peer: () => MemberPeer | undefined
-  /** After a change of the table of members. */
+  /** Updates the peer's role after the member table has changed. */
   readonly setRole: (role: PeerRole) => void
 }
 
-/** What is in progress may end within this time when a connection is closed. */
+/** How long requests and streams may take to finish when their connection is being closed. */
 export const closeGraceMs = 2_000
 
-/** Makes the multiplexer of an open stream. Nothing is received until the caller starts it. */
+/**
+ * Creates a multiplexer on a secure stream. Nothing is received until the caller starts the
+ * multiplexer.
+ */
 export function createConnection(options: ConnectionOptions): Connection {
   const { host, socket, isDialer, stream, clock } = options
   const { peer: proof } = stream
@@ -137,7 +149,10 @@ export function createConnection(options: ConnectionOptions): Connection {
   return { mux, proof, socket, connectionClass, isDialer, openedAtMs, peer, setRole }
 }
 
-/** Records are small where something urgent may wait behind them; a newcomer only waits for the table of members. */
+/**
+ * Returns the record size for a connection. Records are small if urgent messages may have to wait
+ * behind them. A newcomer only waits for the member table, so it gets the largest size.
+ */
 function recordBytesOf(proof: PeerProof): number {
   if (proof.type === 'guest') return recordBytesMax
   return proof.lane === 'bulk' ? bulkRecordBytes : recordTargetBytes
@@ -155,7 +170,8 @@ function messageDispatcher(options: ConnectionOptions, peer: FindPeer): MuxHandl
       handler?.handle(member, body)
     } catch (error) {
       if (!(error instanceof CodedError)) return options.onFault(error)
-      // Each kind is logged once, and a peer that makes up kinds does not fill the log.
+      // Each kind is logged once, and the number of kinds is limited, so that a peer cannot fill
+      // the log.
       if (refusedKinds.has(kind) || refusedKinds.size > 64) return
       refusedKinds.add(kind)
       const { code, message: reason } = error
@@ -195,7 +211,9 @@ function streamDispatcher(options: ConnectionOptions, peer: FindPeer): MuxHandle
   }
 }
 
-/** The member, if its role may use the handler. Throws unimplemented or permission-denied. */
+/**
+ * Returns the member if its role may call the handler. Throws unimplemented or permission-denied.
+ */
 function permitted(
   handler: { readonly from: readonly PeerRole[] } | undefined,
   kind: string,
@@ -214,12 +232,12 @@ function permitted(
   )
 }
 
-/** The node's id, or what stands for it in logs. */
+/** Returns the node ID for logging, or "guest" for a newcomer. */
 function nodeIdOf(proof: PeerProof): string {
   return proof.type === 'member' ? proof.certificate.nodeId : 'guest'
 }
 
-/** An entry that is really of the table, whatever kind the peer names. */
+/** Looks up a handler and ignores inherited properties, because the peer chooses the key. */
 function own<T>(table: Readonly<Record<string, T>>, kind: string): T | undefined {
   return Object.hasOwn(table, kind) ? table[kind] : undefined
 }

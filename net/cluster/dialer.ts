@@ -1,5 +1,5 @@
-// Dialing addresses: a TCP connection with the handshake over it, and the first of several addresses to
-// answer. Each address is tried a little after the one before, as Happy Eyeballs (RFC 8305) does.
+// Opens a TCP connection and performs the handshake. If a node has several addresses, the attempts
+// start at short intervals and the first success wins, as in Happy Eyeballs (RFC 8305).
 
 import type { Socket } from 'node:net'
 import { assert } from '../../core/base/assert.ts'
@@ -10,14 +10,14 @@ import type { InitiatorOptions } from '../secure/handshake.ts'
 import { dialSecure, type SecureStream } from '../secure/secure-stream.ts'
 import { type Address, dial, formatAddress } from './tcp.ts'
 
-/** Between the tries of several addresses. */
+/** The delay between attempts on different addresses. */
 const staggerMs = 300
-/** Without a reason of its own an abort makes an exception, with its stack. */
+/** An explicit abort reason avoids the cost of creating an exception with a stack trace. */
 const reasonUnread = 'done'
 
 export interface DialOptions {
   readonly timers: Timers
-  /** Gives the dial up. */
+  /** Cancels the dial. */
   readonly signal: AbortSignal
 }
 
@@ -26,7 +26,10 @@ export interface DialedStream {
   readonly socket: Socket
 }
 
-/** Connects and shakes hands. Rejects with CodedError; the address is in its text. */
+/**
+ * Connects and performs the handshake. Rejects with a CodedError, which names the address if the
+ * network failed.
+ */
 export async function dialStream(
   address: Address,
   initiator: InitiatorOptions,
@@ -46,14 +49,14 @@ export async function dialStream(
 }
 
 /**
- * The first of the addresses where `attempt` succeeds; the other attempts are given up. Rejects with
- * what a node has answered, else with the first failure.
+ * Returns the result of the first successful attempt and cancels the other attempts. If all fail,
+ * rejects with an error that a node sent, or else with the first failure.
  */
 export async function dialFirst<T>(
   addresses: readonly Address[],
   options: DialOptions & {
     readonly attempt: (address: Address, signal: AbortSignal) => Promise<T>
-    /** Ends one that succeeded after the first. */
+    /** Closes the result of an attempt that succeeded after the winner. */
     readonly dispose: (late: T) => void
   },
 ): Promise<T> {
@@ -83,7 +86,7 @@ export async function dialFirst<T>(
   } catch (error) {
     const bug = error instanceof AggregateError ? error.errors.find(isNotCoded) : error
     if (bug !== undefined) throw bug
-    // What a node has answered says more than that another was silent.
+    // An error that a node sent is more informative than a timeout on another address.
     const answer = errors.find(({ code }) => code !== 'unavailable' && code !== 'timeout')
     throw answer ?? errors[0] ?? dialAborted()
   } finally {
@@ -91,7 +94,7 @@ export async function dialFirst<T>(
   }
 }
 
-/** Finds out whether anybody takes connections there. Rejects with unavailable or timeout. */
+/** Checks whether the address accepts TCP connections. Rejects with unavailable or timeout. */
 export async function probeAddress(
   address: Address,
   options: DialOptions & { readonly timeoutMs: number },

@@ -1,29 +1,37 @@
-// Keepalive: one timer looks at all connections every 2 s. A silent one is pinged after 4 s and given up
-// after 12 s; a bulk connection that nobody has used for a minute is closed by the side that dialed it.
+// Detects dead and idle connections with one timer that runs every 2 s. A connection that receives
+// nothing is pinged after 4 s and closed after 12 s. A bulk connection that is unused for a minute
+// is closed by the side that dialed it.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { SteadyClock } from '../base/clock.ts'
 import { type Connection, closeGraceMs } from './connection.ts'
 
 const checkMs = 2_000
-/** Checks without a record until a ping, and until the connection is given up. */
+/**
+ * The number of checks without a received record before a ping is sent, and before the connection
+ * is closed.
+ */
 const silentChecksToPing = 2
 const silentChecksMax = 6
-/** Checks without a stream until a bulk connection is closed: a minute. */
+/** The number of idle checks before a bulk connection is closed, which amounts to one minute. */
 const idleChecksMax = 30
-/** A connection under a key that its holder has changed is closed after this time: the other side learns
- * of the new key meanwhile. */
+/**
+ * How long a connection stays open after the peer has rotated its key. The delay lets the other
+ * side learn the new key.
+ */
 const supersededMs = 5_000
-/** Streams of such a connection may end in this time. */
+/**
+ * How long the streams of a bulk connection may take to finish after the peer has rotated its key.
+ */
 const bulkGraceMs = 60_000
 
-/** What was seen of a connection at the last check. */
+/** The counters of a connection at the last check. */
 interface Watch {
   records: number
   silentChecks: number
   messagesMoved: number
   idleChecks: number
-  /** Since when its holder has another key. */
+  /** The time at which the peer's key for this connection was found to be superseded. */
   supersededAtMs: number | undefined
 }
 
@@ -47,7 +55,10 @@ export class Keepalive {
     this.#watches.delete(connection)
   }
 
-  /** Whether the peer goes by another key than this connection's: then it is closed soon. */
+  /**
+   * Records whether the peer has replaced the key that authenticated this connection. If so, the
+   * connection is closed soon.
+   */
   setSuperseded(connection: Connection, isSuperseded: boolean): void {
     const watch = this.#watches.get(connection)
     if (watch === undefined) return
@@ -65,7 +76,8 @@ export class Keepalive {
     const dueAtMs = this.#clock.steadyMs() + checkMs
     this.#cancelCheck = this.#clock.after(checkMs, () => {
       this.#cancelCheck = undefined
-      // If this process itself was stopped, what the others have sent still lies in the sockets.
+      // If this process was suspended, the peers' data is still unread in the sockets, so the peers
+      // must not be considered dead.
       const wasStopped = this.#clock.steadyMs() - dueAtMs > checkMs
       for (const [connection, watch] of [...this.#watches]) {
         this.#update(connection, watch, wasStopped)

@@ -1,5 +1,6 @@
-// The listener on the one port of the cluster: takes connections through admission and handshake, and hands over
-// those whose peer has proved who it is. Wrong tokens are answered late and counted.
+// Listens on the cluster port. Each connection goes through admission control and the handshake,
+// and is passed on once the peer is authenticated. Invalid join tokens are counted and rejected
+// after a delay.
 
 import type { Server, Socket } from 'node:net'
 import { CodedError, hasCode, reasonOf, shortReasonOf } from '../../core/base/error.ts'
@@ -19,7 +20,10 @@ export interface ListenerOptions {
   readonly address: Address
   readonly identity: () => Identity
   readonly trust: TrustPolicy
-  /** The role that a token's secret gives. Throws no-leader if nobody can tell now, else it is wrong. */
+  /**
+   * Returns the role that a token's secret grants. Throws no-leader if the secret cannot be checked
+   * now. Any other error means that it is invalid.
+   */
   readonly admitGuest: (secret: string, host: string) => CertificateRole | Promise<CertificateRole>
   readonly clock: SteadyClock
   readonly log: Log
@@ -28,7 +32,7 @@ export interface ListenerOptions {
 }
 
 export interface Listener {
-  /** Where it listens; the port is the real one if 0 was asked. */
+  /** The listening address. If port 0 was requested, this has the assigned port. */
   readonly address: Address
   readonly counts: () => {
     readonly halfOpen: number
@@ -38,13 +42,18 @@ export interface Listener {
   readonly close: () => Promise<void>
 }
 
-/** A wrong secret is answered after this time: not for its 129 bits, but to keep the log short. */
+/**
+ * The delay before an invalid token is rejected. It limits log output; the 129-bit secret cannot be
+ * guessed anyway.
+ */
 const wrongTokenDelayMs = 1_000
-/** Log records about refused connections, a minute. */
+/** The maximum number of log records per minute about rejected connections. */
 const refusalsLoggedMax = 20
 const backlog = 1_024
 
-/** Listens. Rejects with unavailable, the address in its text, if it cannot. */
+/**
+ * Starts listening. Rejects with an unavailable error that names the address if it cannot be bound.
+ */
 export async function openListener(options: ListenerOptions): Promise<Listener> {
   const { clock, log } = options
   const admission = createAdmission(clock, options.limits)
@@ -87,8 +96,8 @@ export async function openListener(options: ListenerOptions): Promise<Listener> 
         log('debug', 'peer.unheard', { host: socket.remoteAddress, reason: error.message })
       })
     },
-    // A failed accept (no descriptors) concerns one connection; the next may do better. Why the server
-    // cannot listen is handled in `listen`.
+    // A failed accept, for example for lack of file descriptors, affects only one connection.
+    // `listen` handles bind errors.
     onError: (error) => {
       if (error.syscall === 'accept' && mayLog()) {
         log('warn', 'peer.not-accepted', { reason: reasonOf(error) })
@@ -112,7 +121,10 @@ export async function openListener(options: ListenerOptions): Promise<Listener> 
   }
 }
 
-/** Listens for a moment, and rejects as `openListener` would. */
+/**
+ * Checks that the address can be bound by listening on it briefly. Rejects with the same errors as
+ * `openListener`.
+ */
 export async function checkListening(address: Address): Promise<void> {
   const server = makeTcpServer({
     noDelay: true,
@@ -123,7 +135,7 @@ export async function checkListening(address: Address): Promise<void> {
   await new Promise((resolve) => server.close(resolve))
 }
 
-/** Checks the tokens of newcomers, and knows which connection had a wrong one. */
+/** Wraps `admitGuest` to count invalid tokens and to record which connection presented one. */
 function countWrongTokens(admitGuest: ListenerOptions['admitGuest']) {
   let wrongCount = 0
   return {
@@ -170,7 +182,10 @@ function explain(error: NodeJS.ErrnoException, address: Address): string {
   return `this machine has no such address; 0.0.0.0:${address.port} listens on all that it has`
 }
 
-/** Who has the address, and what lets both run: mostly it is a Swarm, whose port ours is by default. */
+/**
+ * Names the process that holds the port and suggests a remedy. It is usually Docker Swarm, which
+ * has the same default port.
+ */
 function explainTaken({ host, port }: Address): string {
   const holder = findPortHolder(port)
   const by = holder === undefined ? '' : ` by ${holder.name} (process ${holder.pid})`
@@ -180,7 +195,7 @@ function explainTaken({ host, port }: Address): string {
   return `the address is in use${by}, which is in a Docker Swarm: ${remedy} and leaves that one alone`
 }
 
-/** True while the minute has log records left. */
+/** Returns a function that reports whether another log record is allowed in the current minute. */
 function createLogBudget(clock: SteadyClock): () => boolean {
   let startedAtMs = clock.steadyMs()
   let used = 0
@@ -193,7 +208,7 @@ function createLogBudget(clock: SteadyClock): () => boolean {
   }
 }
 
-/** An IPv4 address in its own form, also when it came over a socket for IPv6. */
+/** Converts an IPv4-mapped IPv6 address to a plain IPv4 address. */
 function withoutMapping(host: string): string {
   return host.startsWith('::ffff:') && host.includes('.') ? host.slice('::ffff:'.length) : host
 }

@@ -1,5 +1,5 @@
-// A newcomer's call: one request with a join token, to the first of several addresses where a manager
-// answers. The caller is no member yet and has no other connection.
+// Sends one request from a node that is not a member yet. The node authenticates with a join token,
+// and uses the first of several addresses at which a manager responds.
 
 import { assert } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
@@ -12,21 +12,23 @@ import { type DialedStream, dialFirst, dialStream } from './dialer.ts'
 import type { OpenConnections } from './open-connections.ts'
 import { type Address, formatAddress } from './tcp.ts'
 
-/** What a call to an address has brought. */
+/** The manager's reply, with information from the handshake. */
 export interface CallReply {
   readonly value: unknown
-  /** Who answered. */
+  /** The certificate of the manager that responded. */
   readonly certificate: Certificate
   readonly clusterKey: Uint8Array
   readonly successions: readonly Succession[]
-  /** Our own address, as the socket has it: others will see it so, unless it is translated. */
+  /** The local address of the socket. Other nodes see this address unless there is a NAT. */
   readonly localHost: string
 }
 
 export interface CallOptions {
-  /** Several are tried, each a little after the one before; the first that answers is asked. */
+  /**
+   * The addresses are dialed at short intervals, and the request goes to the first that responds.
+   */
   readonly addresses: readonly Address[]
-  /** The newcomer's own. */
+  /** The newcomer's key pair. */
   readonly keys: KeyPair
   readonly token: JoinToken
   readonly kind: string
@@ -38,13 +40,13 @@ export interface CallOptions {
 export interface CallContext {
   readonly connections: OpenConnections
   readonly clock: SteadyClock
-  /** Aborts when this side closes. */
+  /** Aborts when this node shuts down its connections. */
   readonly signal: AbortSignal
 }
 
 const noHandlers = { messages: {}, requests: {}, streams: {}, guests: {} }
 
-/** Rejects with what the manager answers, with unavailable, or with timeout. */
+/** Sends the request. Rejects with the manager's error, with unavailable or with timeout. */
 export async function callAsNewcomer(call: CallOptions, context: CallContext): Promise<CallReply> {
   const { addresses, keys, token, timeoutMs } = call
   const { clock } = context
@@ -83,12 +85,14 @@ async function request(
   const value = await mux
     .request(kind, body, { timeoutMs: context.leftMs(), signal })
     .catch((error: unknown) => {
-      // Done or not, nobody knows: a newcomer that asks again must be recognized.
+      // If the connection was lost, the request may or may not have been executed, so the manager
+      // must recognize a retry.
       const isLost = mux.loss !== undefined && error instanceof CodedError
       if (!isLost) throw error
       throw new CodedError(error.code, error.message, { detail: { isLost }, cause: error })
     })
-    // Nothing else is under way, so the good-bye needs no leave before it.
+    // No other request is in progress, so the stream can be closed without sending a `leave` frame
+    // first.
     .finally(() => stream.close())
   const { certificate, clusterKey, successions } = proof
   return { value, certificate, clusterKey, successions, localHost }

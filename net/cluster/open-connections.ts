@@ -1,5 +1,5 @@
-// All open connections of this node, to members and newcomers: each begins here with a stream that has been
-// through the handshake, has 5 s for the peer's hello, and is watched by the keepalive until it ends.
+// Tracks all open connections of this node, both to members and to newcomers. After the handshake,
+// the peer has 5 s to send its hello. The keepalive then monitors the connection until it closes.
 
 import type { Socket } from 'node:net'
 import { CodedError } from '../../core/base/error.ts'
@@ -18,16 +18,16 @@ import { Keepalive } from './keepalive.ts'
 export interface OpenConnectionsOptions {
   readonly trust: TrustPolicy
   readonly agentVersion: string
-  /** What this agent knows beyond its protocol version. */
+  /** The optional protocol features that this agent supports. */
   readonly features: readonly string[]
   readonly clock: SteadyClock
   readonly log: Log
   readonly onFault: (error: unknown) => void
-  /** Both have sent their hello. Not called for one that `open` was told to leave alone. */
+  /** Called when both sides have sent their hello, except on single-use connections. */
   readonly onOpen: (connection: Connection) => void
-  /** A message larger than a record is coming in. */
+  /** Called when a message that is larger than one record starts to arrive. */
   readonly onLargeMessage: (connection: Connection) => void
-  /** The peer is closing it. */
+  /** Called when the peer starts to close the connection. */
   readonly onLeave: (connection: Connection) => void
   readonly onClose: (connection: Connection, error: CodedError | undefined) => void
 }
@@ -37,7 +37,7 @@ export interface OpenOptions {
   readonly socket: Socket
   readonly isDialer: boolean
   readonly handlers: PeerHandlers
-  /** For one request only: `onOpen` is not called. */
+  /** Whether the connection carries only one request. If so, `onOpen` is not called. */
   readonly isSingleUse?: boolean
 }
 
@@ -48,7 +48,7 @@ const newcomerMs = 60_000
 export class OpenConnections {
   readonly #options: OpenConnectionsOptions
   readonly #all = new Set<Connection>()
-  /** Each with how to cancel its time limit. */
+  /** Maps each newcomer's connection to the function that cancels its time limit. */
   readonly #newcomers = new Map<Connection, () => void>()
   readonly #keepalive: Keepalive
   readonly #isAesQuick = hasAes()
@@ -62,7 +62,9 @@ export class OpenConnections {
     return this.#all.has(connection)
   }
 
-  /** Makes a connection of the stream; `opened` resolves when both sides have sent their hello. */
+  /**
+   * Creates a connection on the stream. `opened` resolves when both sides have sent their hello.
+   */
   open(
     stream: SecureStream,
     options: OpenOptions,
@@ -99,14 +101,18 @@ export class OpenConnections {
       mux.destroy(new CodedError('timeout', 'the peer has shaken hands and says nothing')),
     )
     const opened = mux.opened().then(() => connection)
-    // The handshake has asked the table a round trip ago, and no recheck since has seen this connection.
+    // The member table may have changed since the handshake checked it, and `recheck` did not know
+    // this connection then.
     if (options.isSingleUse !== true) this.#recheck(connection)
     mux.start()
     opened.then(cancel, cancel)
     return { connection, opened }
   }
 
-  /** A newcomer has called: it gets a minute, if not too many are here. */
+  /**
+   * Accepts a newcomer's connection for up to one minute, unless too many newcomers are already
+   * connected.
+   */
   openForNewcomer(stream: SecureStream, options: OpenOptions): void {
     if (this.#newcomers.size >= newcomersMax) return stream.destroy()
     const { connection } = this.open(stream, options)
@@ -115,7 +121,10 @@ export class OpenConnections {
     this.#newcomers.set(connection, cancel)
   }
 
-  /** After a change of the table of members: ends connections of those who are out, changes roles. */
+  /**
+   * Applies a change of the member table by updating roles and closing the connections of removed
+   * nodes.
+   */
   recheck(): void {
     for (const connection of [...this.#all]) this.#recheck(connection)
   }
@@ -128,7 +137,7 @@ export class OpenConnections {
     return { connections: this.#all.size, guests: this.#newcomers.size }
   }
 
-  /** Closes all in good order. */
+  /** Closes all connections gracefully. */
   async close(): Promise<void> {
     this.#keepalive.stop()
     await Promise.all([...this.#all].map(({ mux }) => mux.close(closeGraceMs)))

@@ -1,17 +1,17 @@
-// The connections to one peer, at most one of each class, and the choice among duplicates.
+// Holds the connections to one peer, at most one of each class, and resolves duplicates.
 //
-//   both have dialed at once          the one that the node with the smaller id has dialed stays
-//   the peer's agent has restarted    all earlier connections end
-//   an earlier start comes back       two agents run with one state folder: the earlier is refused
+//   Both nodes dial at the same time    The connection dialed by the smaller node ID is kept.
+//   The peer's agent has restarted      All earlier connections are closed.
+//   An earlier incarnation reconnects   It is rejected, because its state directory was copied.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { ConnectionClass } from '../secure/handshake.ts'
 import { type Connection, closeGraceMs } from './connection.ts'
 
-/** Two dials that cross do so within this time. */
+/** Two connections that open within this time are treated as simultaneous dials. */
 const crossingMs = 10_000
-/** Earlier starts of a peer that are remembered. */
+/** The number of a peer's earlier incarnations that are remembered. */
 const formerIncarnationsMax = 8
 
 export class PeerConnections {
@@ -28,7 +28,7 @@ export class PeerConnections {
     return this.#byClass.get(connectionClass)
   }
 
-  /** The same, unless one side is closing it. */
+  /** Returns the connection of this class, unless either side is closing it. */
   usable(connectionClass: ConnectionClass): Connection | undefined {
     const connection = this.#byClass.get(connectionClass)
     return connection?.mux.isUsable === true ? connection : undefined
@@ -46,7 +46,10 @@ export class PeerConnections {
     if (this.has(connection)) this.#byClass.delete(connection.connectionClass)
   }
 
-  /** Makes it the one of its class. If another one stays, it is closed and the answer is false. */
+  /**
+   * Makes the connection the current one of its class. If an existing connection wins, closes the
+   * new connection and returns false.
+   */
   add(connection: Connection, ownId: () => NodeId): boolean {
     const { connectionClass, mux, proof } = connection
     const incarnation = proof.type === 'member' ? proof.incarnation : ''
@@ -67,7 +70,10 @@ export class PeerConnections {
     return true
   }
 
-  /** Why this start of the peer's agent is refused: a later one is connected. */
+  /**
+   * Returns an error if a later incarnation of the peer's agent is connected, and undefined
+   * otherwise.
+   */
   refusalOf(incarnation: string): CodedError | undefined {
     if (!this.#formerIncarnations.has(incarnation) || this.#byClass.size === 0) return undefined
     return new CodedError(
@@ -81,7 +87,8 @@ export class PeerConnections {
   #isPreferred(connection: Connection, old: Connection, ownId: () => NodeId): boolean {
     if (!old.mux.isUsable) return true
     if (old.isDialer === connection.isDialer) return true
-    // Who has a connection does not dial: one dialed much later means that the peer has lost the old one.
+    // A node does not dial while it has a connection, so a much later dial means that the peer has
+    // lost the old connection.
     if (connection.openedAtMs - old.openedAtMs > crossingMs) return true
     return connection.isDialer === ownId() < this.#nodeId
   }

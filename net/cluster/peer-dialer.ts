@@ -1,10 +1,11 @@
-// When to dial one peer: once for all who wait, with exponential back-off between failures.
+// Decides when to dial one peer. Concurrent callers share one dial, and failed dials are retried
+// with exponential backoff.
 //
 //   not connected --request, message--> dialing --> connected
 //                                        |  ^
-//                                   fails|  |after a pause that grows to 5 s, if messages wait
+//                                   fails|  |after a delay of up to 5 s, if messages are queued
 //                                        v  |
-//                                       pause (requests fail at once, one-way messages wait)
+//                                      backoff (requests fail immediately, one-way messages wait)
 
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
@@ -24,13 +25,13 @@ export interface PeersClock extends SteadyClock {
 
 export interface PeerDialerOptions {
   readonly nodeId: NodeId
-  /** Those that stand. Who opens one adds it there. */
+  /** The open connections to the peer. The code that opens a connection adds it here. */
   readonly connections: PeerConnections
   /** Messages that wait for a control connection. */
   readonly sendQueue: SendQueue
   readonly clock: PeersClock
   readonly log: Log
-  /** Aborts when nothing is to be dialed any more. */
+  /** Aborts when the node shuts down and must stop dialing. */
   readonly signal: AbortSignal
   /** Resolves when both sides have sent their hello. */
   readonly dialMember: (address: Address, want: DialedMember) => Promise<Connection>
@@ -44,14 +45,23 @@ export interface DialedMember {
 
 const backoffMsMin = 100
 const backoffMsMax = 5_000
-/** A connection that ends within this time counts as a failed dial. */
+/** A connection that fails within this time counts as a failed dial. */
 const shortLivedMs = 5_000
-/** How often, and after what time, another connection is asked for when the one dialed is closing. */
+/**
+ * The number of retries, and the delay between them, when a newly dialed connection is already
+ * closing.
+ */
 const closingTries = 20
 const closingMs = 25
-/** Between dials of a bulk connection for messages alone: they can do without. */
+/**
+ * The minimum time between bulk dials for one-way messages, which can fall back to the control
+ * connection.
+ */
 const bulkRetryMs = 5_000
-/** Large messages wait so long for a bulk connection: some round trips of a slow network. */
+/**
+ * How long large messages wait for a bulk connection. It allows several round trips on a slow
+ * network.
+ */
 const bulkWaitMs = 2_000
 
 export class PeerDialer {
@@ -63,7 +73,9 @@ export class PeerDialer {
   #retryAtMs = 0
   #cancelRetry: (() => void) | undefined
   #bulkRetryAtMs = 0
-  /** The last dial of a bulk connection for messages has failed: they do not wait for the next. */
+  /**
+   * Whether the last bulk dial for messages failed. If so, messages do not wait for the next dial.
+   */
   #isBulkDoubtful = false
 
   constructor(options: PeerDialerOptions) {
@@ -78,13 +90,13 @@ export class PeerDialer {
     const isSame = this.#addresses.map(formatAddress).join() === addresses.map(formatAddress).join()
     if (isSame) return
     this.#addresses = addresses
-    // A new address deserves a try at once.
+    // A new address is tried immediately, without backoff.
     this.#retryAtMs = 0
     this.stop()
     this.dialForMessages()
   }
 
-  /** If messages wait, dials a control connection for them, now or when the pause is over. */
+  /** Dials a control connection if messages are queued, either now or when the backoff expires. */
   dialForMessages(): void {
     const { clock, connections, sendQueue, signal } = this.#options
     if (!sendQueue.hasMessage(true) && !sendQueue.hasMessage(false)) return
@@ -103,9 +115,9 @@ export class PeerDialer {
   }
 
   /**
-   * A connection of the class, dialed if there is none. Rejects at once during the pause after a
-   * failure. One that was just dialed may be closing already: the peer has dialed too, and its
-   * connection is the one that stays, or will be in a moment.
+   * Returns a connection of the class, and dials if there is none. Rejects immediately during the
+   * backoff after a failure. If both nodes dial simultaneously, the new connection may already be
+   * closing, so this method waits for the peer's connection.
    */
   async connect(connectionClass: ConnectionClass): Promise<Connection> {
     for (let tries = closingTries; ; tries--) {
@@ -116,8 +128,8 @@ export class PeerDialer {
   }
 
   /**
-   * A bulk connection for large messages. undefined if there can be none, or none soon: the peer's
-   * address is not known, or nobody has answered there lately.
+   * Returns a bulk connection for large messages. The result is undefined if the peer's address is
+   * unknown, or if a recent dial failed or was too slow.
    */
   connectBulk(): Promise<Mux | undefined> | undefined {
     const { clock, signal } = this.#options
@@ -143,26 +155,29 @@ export class PeerDialer {
     return Promise.race([dialed, late])
   }
 
-  /** Dials a control connection although there is one; the new one will take its place. */
+  /** Dials a new control connection to replace the existing one. */
   redial(): void {
     if (this.#addresses.length === 0 || this.#options.signal.aborted) return
     if (this.#dials.has('control')) return
     this.#dial('control').catch(() => undefined)
   }
 
-  /** A connection to the peer stands. */
+  /** Records that a connection to the peer has opened. */
   connected(): void {
     this.#lastError = undefined
   }
 
-  /** One has ended. If that was soon and with an error, the next dial waits its turn. */
+  /**
+   * Records that a connection has closed. If it failed soon after opening, the next dial is
+   * delayed.
+   */
   disconnected({ openedAtMs }: Connection, error: CodedError | undefined): void {
     const isShortLived = this.#options.clock.steadyMs() - openedAtMs < shortLivedMs
     if (error !== undefined && isShortLived) this.#failed(error)
     else this.#failures = 0
   }
 
-  /** Cancels the next dial. */
+  /** Cancels the scheduled retry. */
   stop(): void {
     this.#cancelRetry?.()
     this.#cancelRetry = undefined
@@ -198,14 +213,15 @@ export class PeerDialer {
         attempt: (address, signal) => dialMember(address, { connectionClass, nodeId, signal }),
         dispose: ({ mux }) => void mux.close(closeGraceMs),
       })
-      // If the two dials crossed, the other connection may be the one to use.
+      // If both nodes dialed simultaneously, the peer's connection may have been kept instead of
+      // this one.
       const chosen = connections.get(connectionClass) ?? dialed
       if (chosen.mux.loss !== undefined) throw chosen.mux.loss
       return chosen
     } catch (error) {
       if (!(error instanceof CodedError)) throw error
       const unreachable = this.#failed(error)
-      // The first failure is news; those that follow say the same.
+      // Only the first failure is logged at the info level, because later failures repeat it.
       log(this.#failures === 1 ? 'info' : 'debug', 'peer.unreachable', {
         node: nodeId,
         lane: connectionClass,
@@ -216,7 +232,7 @@ export class PeerDialer {
     }
   }
 
-  /** The pause before the next dial grows. Returns the error for requests. */
+  /** Increases the backoff, and returns the error that requests receive until the next dial. */
   #failed(error: CodedError): CodedError {
     const { clock, nodeId } = this.#options
     this.#failures++
@@ -224,7 +240,7 @@ export class PeerDialer {
     const jitter = 0.5 + ((clock.randomBytes(1)[0] ?? 0) / 256) * 0.5
     this.#retryAtMs = clock.steadyMs() + growing * jitter
     const text = `node ${nodeId}: ${error.message}`
-    // Nothing of such a request has left.
+    // The request was never sent, so it is safe to retry.
     const detail = { isUnsent: true }
     this.#lastError = new CodedError('unavailable', text, { detail, cause: error })
     return this.#lastError

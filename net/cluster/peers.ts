@@ -1,16 +1,17 @@
-// Peers: everything that this node sends to other nodes and receives from them, by their ids. Addresses
-// are hints, connections come and go; a message names a node and a kind.
+// Sends and receives all traffic between this node and other nodes. Callers specify a node ID and a
+// message kind, and this module manages the addresses and connections. Each peer has up to three
+// connections:
 //
-//   to each peer   control  requests, one-way messages     dialed when there is something to send
-//                  bulk     streams, large messages        dialed when there is one of them to send
-//                  ports    clients of published ports     driven by others: see PortsConnection
+//   control   requests, one-way messages    dialed when there is something to send
+//   bulk      streams, large messages       dialed when a stream or a large message needs it
+//   ports     clients of published ports    handed to the caller (see PortsConnection)
 //
-//   listener.ts          takes connections            open-connections.ts  all that are open
-//   dialer.ts            dials addresses              peer-connections.ts  those to one peer; duplicates
-//   peer-dialer.ts       when to dial, back-off       keepalive.ts         silent and idle ones
-//   bulk-routing.ts      control or bulk              newcomer-call.ts     the request of a joining node
+//   listener.ts       accepts connections        open-connections.ts  tracks all open connections
+//   dialer.ts         dials addresses            peer-connections.ts  resolves duplicate connections
+//   peer-dialer.ts    retries with backoff       keepalive.ts         closes dead and idle connections
+//   bulk-routing.ts   chooses control or bulk    newcomer-call.ts     sends a joining node's request
 //
-// What messages, sessions and joins mean is left to their handlers.
+// The handlers define the meaning of each kind of message.
 
 import type { Socket } from 'node:net'
 import { assert } from '../../core/base/assert.ts'
@@ -37,33 +38,38 @@ import type { OtherProtocol } from './protocol-detection.ts'
 import { type Address, roundTripMs } from './tcp.ts'
 
 export interface PeersOptions {
-  /** Asked for each handshake, so that a new key or certificate is used from then on. */
+  /** Called for every handshake, so that a new key or certificate takes effect immediately. */
   readonly identity: () => Identity
   readonly trust: TrustPolicy
-  /** The role that a token's secret gives. Throws CodedError, in Swarm's words, for a wrong one. */
+  /**
+   * Returns the role that a token's secret grants. Throws a CodedError with Swarm's message if the
+   * secret is invalid.
+   */
   readonly admitGuest: (secret: string, host: string) => CertificateRole | Promise<CertificateRole>
   readonly handlers: PeerHandlers
   readonly agentVersion: string
-  /** What this agent knows beyond its protocol version. */
+  /** The optional protocol features that this agent supports. */
   readonly features?: readonly string[]
   readonly clock: PeersClock
   readonly log: Log
-  /** A first control connection to the peer stands. Also after each of its restarts. */
+  /**
+   * Called when a disconnected peer gets a control connection, including after the peer restarts.
+   */
   readonly onPeerUp?: (peer: MemberPeer) => void
-  /** The last control connection is gone. A hint, no verdict. */
+  /** Called when the last control connection to the peer closes. The peer may still be running. */
   readonly onPeerDown?: (nodeId: NodeId, error: CodedError | undefined) => void
-  /** A bug in a handler. */
+  /** Called when a handler throws an unexpected error, which indicates a bug. */
   readonly onFault: (error: unknown) => void
   readonly admissionLimits?: AdmissionLimits
-  /** From this round trip on, large messages leave the control connection. */
+  /** The round-trip time at or above which large messages use the bulk connection. */
   readonly bulkRoundTripMs?: number
-  /** Another protocol on the same port. */
+  /** Another protocol that shares the cluster port. */
   readonly others?: OtherProtocol
-  /** Another node has dialed one; without this it is refused. */
+  /** Receives incoming `ports` connections. If it is absent, such connections are rejected. */
   readonly onPortsConnection?: (connection: PortsConnection) => void
 }
 
-/** A connection of the class `ports`: whoever takes it drives it without a multiplexer. */
+/** A connection of the class `ports`. Its owner uses it directly, without a multiplexer. */
 export interface PortsConnection {
   readonly stream: SecureStream
   readonly proof: PeerProof & { readonly type: 'member' }
@@ -74,26 +80,31 @@ export interface PortsConnection {
 export interface RequestOptions {
   readonly timeoutMs: number
   readonly signal?: AbortSignal
-  /** The connection class; `bulk` for a reply that is large and has time. */
+  /** The connection class. Use `bulk` if the reply is large and not urgent. */
   readonly lane?: ConnectionClass
 }
 
 export interface Peers {
-  /** Listens for others. Rejects with unavailable if the address cannot be had. */
+  /** Starts accepting connections. Rejects with unavailable if the address cannot be bound. */
   readonly listen: (address: Address) => Promise<Address>
-  /** Where a node may be found; replaces what was known. None: it is only reached if it dials. */
+  /**
+   * Replaces the known addresses of a node. A node without addresses is reachable only after it has
+   * dialed this node.
+   */
   readonly setAddresses: (nodeId: NodeId, addresses: readonly Address[]) => void
   /**
-   * One-way, and perhaps lost. While there is no connection, up to 1,024 messages (12 MiB) wait;
-   * then the oldest is dropped. With neither a connection nor an address, it is dropped at once.
+   * Sends a one-way message, which may be lost. While the node is disconnected, up to 1,024
+   * messages (12 MiB) are queued, and then the oldest is dropped. If the node has neither a
+   * connection nor an address, the message is dropped immediately.
    */
   readonly send: (nodeId: NodeId, kind: string, body: unknown, options?: SendOptions) => void
-  /** The same to each of them; it is encoded once. */
+  /** Sends the same one-way message to several nodes, and encodes it only once. */
   readonly sendToAll: (nodeIds: readonly NodeId[], kind: string, body: unknown) => void
   /**
-   * Asks, dialing if needed. Rejects with the handler's CodedError; with unavailable if the node
-   * cannot be reached or the connection ends (done or not, nobody knows); with timeout. A body that
-   * is a function is called when the connection stands, to give the state of that moment.
+   * Sends a request, and dials first if necessary. Rejects with the handler's CodedError, with
+   * timeout, or with unavailable if the node is unreachable or the connection closes. In the last
+   * case, the request may have been executed. If `body` is a function, it is called once the
+   * connection is open, so that it can return current data.
    */
   readonly request: (
     nodeId: NodeId,
@@ -108,44 +119,53 @@ export interface Peers {
     header: unknown,
     options?: { readonly signal?: AbortSignal },
   ) => Promise<MuxStream>
-  /** Dials one for published ports; the caller's from then on. Rejects as `request` does. */
+  /**
+   * Dials a connection for published ports, which the caller then owns. Rejects with the same
+   * errors as `request`.
+   */
   readonly dialPorts: (nodeId: NodeId) => Promise<PortsConnection>
   /**
-   * Finds out whether anybody takes connections there. Rejects with unavailable or timeout, the
-   * address and the reason in the text.
+   * Checks whether the address accepts TCP connections. Rejects with an unavailable or timeout
+   * error that names the address and the reason.
    */
   readonly probe: (address: Address, timeoutMs: number) => Promise<void>
-  /** A newcomer's one request, with its token. */
+  /** Sends one request as a newcomer that authenticates with a join token. */
   readonly call: (options: CallOptions) => Promise<CallReply>
   /**
-   * True if a stream to the node can be opened: the bulk connection stands, or the node has an
-   * address and has not dialed us. One that has may be asked to dial again.
+   * Reports whether a stream to the node can be opened. This requires an open bulk connection, or a
+   * known address of a node that did not dial this node. A node that did dial can be asked to open
+   * the stream itself.
    */
   readonly isStreamable: (nodeId: NodeId) => boolean
-  /** The peer if a control connection stands. */
+  /** Returns the peer if a control connection to it is open. */
   readonly peer: (nodeId: NodeId) => MemberPeer | undefined
   readonly list: () => readonly MemberPeer[]
-  /** Records received from the node so far: while they grow, it lives. */
+  /**
+   * Returns the number of records received from the node. An increase shows that the node is alive.
+   */
   readonly heard: (nodeId: NodeId) => number
-  /** A large one-way message is coming in from somewhere. */
+  /** Reports whether a large one-way message is being received from any peer. */
   readonly isReceiving: () => boolean
   /**
-   * After a change of the table: closes connections of those who are out, changes roles. One whose
-   * holder has another key by now is closed in good order a little later.
+   * Applies a change of the member table by updating roles and closing the connections of removed
+   * nodes. If a peer has rotated its key, its old connections are closed gracefully a little later.
    */
   readonly recheck: () => void
-  /** We have another key: connections are made anew, and take the place of those that stand. */
+  /** Replaces the control connections with new ones after this node has rotated its key. */
   readonly redial: () => void
-  /** Ends the connections to one node, e.g. because it left. */
+  /** Closes the connections to a node, for example because it has left the cluster. */
   readonly disconnect: (nodeId: NodeId, error?: CodedError) => void
   readonly counts: () => Readonly<Record<string, number>>
-  /** Closes all in good order and stops listening. */
+  /** Closes all connections gracefully and stops listening. */
   readonly close: () => Promise<void>
 }
 
-/** From this round trip on, what a record of a large message holds up is worth another connection. */
+/**
+ * At or above this round-trip time, large messages delay other traffic enough to justify a second
+ * connection.
+ */
 const bulkRoundTripMsUsual = 20
-/** For a stream's connection to stand. */
+/** How long `openStream` waits for a connection. */
 const streamTimeoutMs = 10_000
 
 interface Peer {
@@ -155,11 +175,11 @@ interface Peer {
   /** One-way messages for the control connection. */
   readonly sendQueue: SendQueue
   readonly bulkRouting: BulkRouting
-  /** Was reported by `onPeerUp`, and not yet by `onPeerDown`. */
+  /** True between the calls of `onPeerUp` and `onPeerDown`. */
   isUp: boolean
 }
 
-/** Nothing listens or dials until it is asked to. */
+/** Creates the peer table. It does not listen or dial until the caller asks it to. */
 export function createPeers(options: PeersOptions): Peers {
   return new PeerTable(options)
 }
@@ -214,7 +234,7 @@ class PeerTable implements Peers {
   }
 
   setAddresses(nodeId: NodeId, addresses: readonly Address[]): void {
-    // Of most members of a large cluster a node knows no address, and keeps nothing.
+    // In a large cluster, a node has no address for most members, and it keeps no state for them.
     if (addresses.length === 0 && !this.#peers.has(nodeId)) return
     this.#ensurePeer(nodeId).dialer.setAddresses(addresses)
   }
@@ -261,7 +281,8 @@ class PeerTable implements Peers {
     const peer = this.#peers.get(nodeId)
     if (peer === undefined) return false
     if (peer.connections.usable('bulk') !== undefined) return true
-    // Who has dialed us may sit where nobody can dial it, whatever address it gives.
+    // A node that dialed this node may be behind a NAT, so its advertised address may be
+    // unreachable.
     const hasDialedUs = peer.connections.get('control')?.isDialer === false
     return peer.dialer.addresses.length > 0 && !hasDialedUs
   }
@@ -361,7 +382,10 @@ class PeerTable implements Peers {
     await this.#listener?.close()
   }
 
-  /** For a message; undefined, and counted as dropped, with neither a connection nor an address. */
+  /**
+   * Returns the routing for a message. If the node has neither a connection nor an address, counts
+   * a dropped message and returns undefined.
+   */
   #routingTo(nodeId: NodeId): BulkRouting | undefined {
     const peer = this.#peers.get(nodeId)
     const isReachable =
@@ -401,7 +425,10 @@ class PeerTable implements Peers {
     return peer
   }
 
-  /** Whose connection of its class this is; undefined for a newcomer's, and for one that was replaced. */
+  /**
+   * Returns the peer that owns the connection, or undefined for a newcomer's connection or a
+   * replaced connection.
+   */
   #peerOf(connection: Connection): Peer | undefined {
     const { proof } = connection
     if (proof.type !== 'member') return undefined
@@ -442,7 +469,10 @@ class PeerTable implements Peers {
     connection.mux.destroy(refusal)
   }
 
-  /** Makes it the peer's connection of its class, unless another one stays. */
+  /**
+   * Makes a newly opened connection the peer's current connection of its class, unless an existing
+   * connection wins.
+   */
   #opened(connection: Connection): void {
     const { proof, connectionClass, mux } = connection
     if (proof.type !== 'member' || !this.#connections.has(connection)) return
@@ -479,7 +509,10 @@ class PeerTable implements Peers {
     peer.dialer.dialForMessages()
   }
 
-  /** The next message has a new control connection dialed. */
+  /**
+   * Detaches the send queue from a closing control connection, so that the next message triggers a
+   * new dial.
+   */
   #releaseQueue({ sendQueue, dialer }: Peer, { connectionClass, mux }: Connection): void {
     if (connectionClass !== 'control') return
     mux.detachQueue()
@@ -487,7 +520,7 @@ class PeerTable implements Peers {
   }
 }
 
-/** The promise's value, unless the time is up or the signal comes first. */
+/** Waits for the promise, but rejects if the timeout expires or the signal aborts first. */
 function within<T>(
   clock: PeersClock,
   promise: Promise<T>,

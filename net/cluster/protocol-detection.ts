@@ -1,23 +1,26 @@
-// Protocol detection: another protocol on the cluster's port is told by the first bytes of its connections, for
-// the data plane has no port of its own.
+// Recognizes a second protocol on the cluster port by the first bytes of a connection. The data
+// plane needs this because it has no TCP port of its own.
 
 import type { Socket } from 'node:net'
 import { CodedError } from '../../core/base/error.ts'
 import type { Timers } from '../base/clock.ts'
 
 export interface OtherProtocol {
-  /** True if a connection that begins so is of this protocol; undefined while that cannot be said. */
+  /**
+   * Reports whether a connection that starts with `head` uses this protocol. Returns undefined if
+   * more bytes are needed.
+   */
   readonly isTheirs: (head: Uint8Array) => boolean | undefined
-  /** The connection is theirs from now on, with what was read of it. */
+  /** Takes ownership of the socket. `head` holds the bytes that were already read. */
   readonly take: (socket: Socket, head: Uint8Array) => void
 }
 
-/** A connection that sends nothing for so long is ended. */
+/** A connection that sends nothing for this long is closed. */
 const firstBytesMsMax = 10_000
 
 /**
- * Looks at the first bytes of a connection. True if the other protocol has taken it; else they can be
- * read again. Throws unavailable for a connection that ends before, or says nothing.
+ * Reads the first bytes of a connection, and reports whether the other protocol has taken it. If
+ * not, the bytes are put back. Throws unavailable if the connection closes or times out first.
  */
 export async function isTakenByOther(
   socket: Socket,

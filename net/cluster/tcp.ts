@@ -1,4 +1,4 @@
-// TCP as the cluster uses it: dialing with a deadline, and how sockets between nodes are set.
+// Dials TCP connections with a timeout, and sets the socket options for connections between nodes.
 
 import type { Socket } from 'node:net'
 import { CodedError, shortReasonOf } from '../../core/base/error.ts'
@@ -6,28 +6,31 @@ import type { Timers } from '../base/clock.ts'
 import { descriptorOf, roundTripMsOf, setTcpOptions } from '../linux/sockets/socket.ts'
 import { dialTcp } from '../linux/sockets/tcp-socket.ts'
 
-/** Where a node listens. */
+/** The address on which a node listens. */
 export interface Address {
   readonly host: string
   readonly port: number
 }
 
-/** "host:port", with brackets around IPv6. */
+/** Formats an address as "host:port", with brackets around an IPv6 host. */
 export function formatAddress({ host, port }: Address): string {
   return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
 }
 
-/** For the TCP handshake alone. */
+/** The timeout for the TCP handshake, which excludes the Noise handshake. */
 const connectTimeoutMs = 3_000
 const keepAliveMs = 10_000
-/** As long as peers wait for a sign of life. */
+/** The value of TCP_USER_TIMEOUT. It equals the timeout in keepalive.ts. */
 const userTimeoutMs = 12_000
-/** What waits in the kernel cannot be overtaken by a heartbeat: on a slow network it must be little. */
+/**
+ * The limit on unsent data in the kernel. It is small because a heartbeat cannot overtake that data
+ * on a slow network.
+ */
 const unsentBytesMax = 64 * 1024
 
 /**
- * A connected socket, set for our use. Rejects with unavailable (the address and the reason in the
- * text), timeout, or invalid-argument for a port that is none.
+ * Returns a connected and configured socket. Rejects with unavailable (naming the address and the
+ * reason), with timeout, or with invalid-argument if the port is invalid.
  */
 export function dial(
   address: Address,
@@ -63,7 +66,10 @@ export function dial(
   })
 }
 
-/** Small messages leave at once; a peer that is gone is noticed by the kernel too. */
+/**
+ * Configures the socket to send small messages immediately and to let the kernel detect a dead
+ * peer.
+ */
 export function tune(socket: Socket): void {
   socket.setNoDelay(true)
   socket.setKeepAlive(true, keepAliveMs)
@@ -72,12 +78,13 @@ export function tune(socket: Socket): void {
   try {
     setTcpOptions(fd, { userTimeoutMs, unsentBytesMax })
   } catch (error) {
-    // Another kernel, or a socket that has just ended: it works without.
+    // The kernel may not support these options, or the socket may have just closed. The options are
+    // not essential.
     if (!(error instanceof CodedError)) throw error
   }
 }
 
-/** The round trip as the kernel measures it; 0 where it cannot be had. */
+/** Returns the round-trip time that the kernel has measured, or 0 if it is unavailable. */
 export function roundTripMs(socket: Socket): number {
   const fd = descriptorOf(socket)
   if (fd === undefined) return 0

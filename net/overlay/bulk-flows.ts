@@ -1,17 +1,20 @@
-// The bulk-flow detector: which TCP flows of the containers carry bulk. A node that is reached by UDP may
-// have a connection beside it, which costs less a byte and does far better where packets are lost; all others
-// are better off without waiting behind bulk. A flow changes over as a whole, or its packets would overtake
-// each other, and comes back when it has become quiet. Detected by bytes, not by the size of frames: where
-// much is lost a stream has small ones.
+// Detects which TCP flows of the containers are bulk transfers. For a peer that is reached by UDP,
+// bulk flows use an additional TCP connection, which is cheaper per byte and handles packet loss
+// much better. Other flows stay on UDP, so they do not wait behind bulk data. A flow switches as a
+// whole to avoid reordering, and switches back when it becomes quiet. Detection counts bytes
+// instead of frame sizes, because a transfer on a lossy path has small frames.
 //
-// Flows are known by a hash of their addresses and ports, each with its slot in a table. Where two
-// have the same slot the one with bulk keeps it, and the other one goes by UDP.
+// A hash of the addresses and ports selects a flow's slot in a table. If two flows collide, the
+// bulk flow keeps the slot and the other flow uses UDP.
 
 import { ethernetBytes, etherType, ip6HeaderBytes, ipProtocol } from './ethernet.ts'
 
-/** How long the bytes of a flow are counted, again and again. */
+/** The length of each interval in which a flow's bytes are counted. */
 export const countMs = 250
-/** A flow with so many bytes in that time is bulk, until it has less than the least. */
+/**
+ * A flow becomes bulk when it sends this much in one interval, and stays bulk until it sends less
+ * than `bulkBytesLeast`.
+ */
 export const bulkBytes = 64 * 1024
 const bulkBytesLeast = 8 * 1024
 const slots = 1_024
@@ -22,7 +25,10 @@ export class BulkFlows {
   readonly #bytes = new Float64Array(slots)
   readonly #isBulk = new Uint8Array(slots)
 
-  /** Counts the frame; true if its flow has bulk. It was checked before, so its headers are there. */
+  /**
+   * Counts the frame and reports whether its flow is bulk. The caller has checked that the frame's
+   * headers are complete.
+   */
   isBulk(
     frame: { readonly view: DataView; readonly at: number; readonly length: number },
     nowMs: number,
@@ -32,7 +38,7 @@ export class BulkFlows {
     const slot = number & (slots - 1)
     const ageMs = nowMs - (this.#sinceMs[slot] ?? 0)
     if (this.#numbers[slot] !== number) {
-      // The other one is still at work with bulk: this one goes without being counted.
+      // An active bulk flow owns this slot, so the colliding flow is not counted.
       if (this.#isBulk[slot] === 1 && ageMs < 2 * countMs) return false
       this.#numbers[slot] = number
       this.#start(slot, nowMs, 0)
@@ -53,7 +59,7 @@ export class BulkFlows {
   }
 }
 
-/** 32 bits of a TCP flow; undefined for what is none. */
+/** Returns a 32-bit hash of a TCP flow, or undefined if the frame is not TCP. */
 function flowNumber(frame: {
   readonly view: DataView
   readonly at: number
@@ -77,7 +83,10 @@ function flowNumber(frame: {
   return portsAt + 4 > at + length ? undefined : mix(number, view.getInt32(portsAt))
 }
 
-/** Multiplies by an odd constant and folds the high bits down, so that each bit counts. */
+/**
+ * Multiplies by an odd constant and folds the high bits down, so that every input bit affects the
+ * slot.
+ */
 function mix(number: number, more: number): number {
   const product = Math.imul(number ^ more, 0x9e37_79b1)
   return product ^ (product >>> 15)

@@ -1,44 +1,54 @@
-// Which TCP congestion control is good for the path under a connection.
+// Chooses the TCP congestion control algorithm for a connection.
 //
-//   cubic   a third less of the processor: it hands 64 KB to the card and is done. A lost segment is a
-//           full queue to it, so on a long path that loses some it hardly moves
-//   bbr     sends at the rate that it has measured, by a timer, and bears loss
+//   cubic   Uses a third less CPU, because it passes 64 KB at a time to the network card. It treats
+//           every loss as congestion, so it is very slow on a long, lossy path.
+//   bbr     Paces packets at the measured rate, and tolerates loss.
 //
-// A connection begins with cubic and takes bbr when its path turns out to be long or to lose, until it
-// ends: taking turns, each undoing what the other has measured, would be the worst.
+// A connection starts with cubic, and switches to bbr if its path is long or lossy. It never
+// switches back, because each switch discards the algorithm's measurements.
 
 import type { TcpInfo } from '../linux/sockets/socket.ts'
 
-/** Longer than a building or a town: cubic would need seconds to recover from a loss. */
+/**
+ * Above this round-trip time, the path leaves the local area, and cubic would need seconds to
+ * recover from a loss.
+ */
 const longMs = 3
-/** One segment in so many is lost. */
+/** A sample counts as lossy if more than this fraction of its segments was lost. */
 const lossyShare = 1 / 1_000
-/** Fewer segments say nothing: not of loss, nor of length, when both ends were at other work. */
+/**
+ * Fewer segments give no reliable measure of loss or round-trip time, because both ends may have
+ * been busy.
+ */
 const segmentsMin = 100
 /**
- * A connection that begins fast overfills a queue once, which two samples may show, this far apart; a
- * path that loses does so again.
+ * A fast start overflows a queue once, which can affect two samples at this interval. Only a lossy
+ * path produces three lossy samples in a row.
  */
 const sampleMsMin = 200
 const lossySamplesMax = 3
 
-/** What the samples of a connection have shown so far. */
+/** The accumulated samples of a connection. */
 export interface PathSample {
-  /** When the last sample was taken. */
+  /** The time of the last sample. */
   readonly atMs: number
   readonly sent: number
   readonly lost: number
-  /** Lossy ones in a row, until now. */
+  /** The current number of consecutive lossy samples. */
   readonly lossy: number
 }
 
 export const noSamples: PathSample = { atMs: -Infinity, sent: 0, lost: 0, lossy: 0 }
 
-/** One more sample; too soon after the last one, or with too little sent since, it is none. */
+/**
+ * Takes a sample. Returns `before` unchanged if too little time has passed or too few segments were
+ * sent.
+ */
 export function samplePath(info: TcpInfo, before: PathSample, nowMs: number): PathSample {
   const sent = info.sent - before.sent
   if (nowMs - before.atMs < sampleMsMin || sent < segmentsMin) return before
-  // A segment that was only overtaken, as on a busy host, is sent again too.
+  // Duplicates are subtracted, because TCP also retransmits segments that were only reordered, as
+  // happens on a busy host.
   const lost = info.retransmitted - info.duplicates
   const isLossy = lost - before.lost > sent * lossyShare
   const lossy = isLossy ? before.lossy + 1 : 0

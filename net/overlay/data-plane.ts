@@ -1,10 +1,12 @@
-// The data plane: a thread that moves the frames, and here its handle and its handshakes.
+// The main thread's handle to the data plane, which is a worker thread that forwards Ethernet
+// frames between nodes. Handshakes run in the main thread.
 //
 //   main thread: tables, handshakes, stats          the plane's thread: frames, paths
 //        |  -- postMessage, then an eventfd -->            |
 //        |  <------------------ postMessage --             |
 //
-// The thread starts with the first network, not before: a node without overlays does not pay for it.
+// The thread starts with the first overlay network, so it costs nothing on a node without overlay
+// networks.
 
 import type { Worker, WorkerOptions } from 'node:worker_threads'
 import { unreachable } from '../../core/base/assert.ts'
@@ -24,34 +26,37 @@ import { nodeTagBytes } from './wire.ts'
 export interface DataPlaneOptions {
   readonly ownId: NodeId
   /**
-   * X25519, static: the public one is what others have in their tables. Asked for each handshake: a
-   * node changes its keys now and then.
+   * Returns this node's static X25519 key pair. It is called for every handshake, because nodes
+   * rotate their keys.
    */
   readonly keys: () => KeyPair
   readonly hasAes: boolean
-  /** Port 0: any. Without a host: all addresses of both families. */
+  /**
+   * Port 0 selects any free port. Without a host, the data plane listens on all IPv4 and IPv6
+   * addresses.
+   */
   readonly listen: { readonly host?: string; readonly port: number }
   readonly steadyMs: () => number
-  /** Milliseconds since 1970: old handshake messages are known by it. */
+  /** Returns milliseconds since 1970. The time is used to detect replayed handshake messages. */
   readonly nowMs: () => number
   readonly log: Log
-  /** How long keys are used, 2 minutes if absent. */
+  /** The interval at which session keys are renewed. The default is 2 minutes. */
   readonly rekeyMs?: number
-  /** How a thread is started from its program's path (net/base/assets.ts). */
+  /** Starts a worker thread from the path of its program (net/base/assets.ts). */
   readonly startWorker: (path: string, options: WorkerOptions) => Worker
-  /** The thread has ended by itself: no frame passes any more. */
+  /** Called if the thread exits unexpectedly, after which no frames are forwarded. */
   readonly onFatal: (error: unknown) => void
 }
 
 const program = 'net/overlay/data-plane.worker.ts'
 const rekeyMs = 120_000
 const statsMsMax = 5_000
-/** Its heap is small: frames live outside of it. */
+/** The thread needs only a small heap, because frames are stored outside the heap. */
 const heapMegabytes = { maxYoungGenerationSizeMb: 2, maxOldGenerationSizeMb: 64 }
 
 /**
- * Starts the thread and listens. Rejects with unavailable if the port is taken or the system lacks
- * what is needed; nothing is left then.
+ * Starts the thread and begins listening. If the port is in use or the system lacks a required
+ * feature, releases all resources and rejects with unavailable.
  */
 export async function openDataPlane(options: DataPlaneOptions): Promise<DataPlane> {
   const wakeFd = openEventFd()
@@ -74,7 +79,7 @@ class WorkerDataPlane implements DataPlane {
   readonly #wakeFd: number
   readonly #ended: Promise<void>
   readonly #handshakes: Handshakes
-  /** Who waits for figures, by the number of the question. */
+  /** The callers that wait for statistics, keyed by request number. */
   readonly #statsWaiters = new Map<number, (stats: PlaneStats) => void>()
   #lastStats = 0
   #isOpen = false
@@ -85,7 +90,8 @@ class WorkerDataPlane implements DataPlane {
     this.#options = options
     this.#worker = worker
     this.#wakeFd = wakeFd
-    // A process that exits would wait for a thread that sleeps in the kernel.
+    // Without this wake-up, an exiting process would wait for the thread, which may be blocked in a
+    // system call.
     process.on('exit', this.#wake)
     this.#ended = new Promise<void>((resolve) => {
       worker.once('exit', () => {
@@ -116,7 +122,7 @@ class WorkerDataPlane implements DataPlane {
     closeEventFd(this.#wakeFd)
   }
 
-  /** Resolves when the thread listens. */
+  /** Resolves when the thread is listening. */
   async open(): Promise<void> {
     this.port = await opened(this.#worker, this.#ended)
     this.#isOpen = true
@@ -124,7 +130,7 @@ class WorkerDataPlane implements DataPlane {
     this.#worker.on('error', (error) => {
       throw error
     })
-    // The plane lives as long as the agent does; it does not keep it alive.
+    // The thread must not keep the agent's process alive.
     this.#worker.unref()
   }
 
@@ -203,7 +209,7 @@ class WorkerDataPlane implements DataPlane {
   }
 }
 
-/** Closes the event descriptor if the system has no thread to give. */
+/** Starts the worker thread, and closes the eventfd if that fails. */
 function start({ startWorker }: DataPlaneOptions, workerData: WorkerSettings): Worker {
   try {
     return startWorker(program, { workerData, resourceLimits: heapMegabytes })
@@ -213,7 +219,7 @@ function start({ startWorker }: DataPlaneOptions, workerData: WorkerSettings): W
   }
 }
 
-/** A node's short name on the wire. */
+/** Returns a node's tag, which is the 6-byte hash of its ID that identifies it on the wire. */
 export function nodeTag(id: NodeId): number {
   const digest = sha256(encodeText(`skep-node ${id}`))
   return digest.subarray(0, nodeTagBytes).reduce((sum, byte) => sum * 256 + byte, 0)

@@ -1,5 +1,6 @@
-// The program of the plane's thread. It never returns to its event loop while the plane is open:
-// commands are fetched when the eventfd becomes readable, reports leave as they are made.
+// The entry point of the data plane thread. The thread never returns to Node's event loop while the
+// data plane is open. It fetches commands when the eventfd becomes readable, and posts reports
+// immediately.
 
 import { parentPort, receiveMessageOnPort, workerData } from 'node:worker_threads'
 import { present } from '../../core/base/assert.ts'
@@ -11,12 +12,13 @@ import type { PlaneCommand, PlaneReport, WorkerSettings } from './plane-messages
 const port = present(parentPort, 'the port to the main thread')
 const report = (message: PlaneReport): void => port.postMessage(message)
 
-// As the main thread is: a busy one must not hold packets up.
+// This thread gets the same raised priority as the main thread, so that a busy main thread does not
+// delay packets.
 preferThisThread()
 
 try {
   new PacketEngine({
-    // Ours: data-plane.ts has started us.
+    // The cast is safe because only data-plane.ts starts this thread.
     settings: workerData as WorkerSettings,
     receive: () => receiveMessageOnPort(port)?.message as PlaneCommand | undefined,
     report,

@@ -1,10 +1,10 @@
-// Reading Ethernet frames where they lie: offsets and numbers, nothing is made for a frame.
+// Reads Ethernet frames in place, by offset, without allocating objects for each frame.
 
-/** Bytes of the header. */
+/** The size of the Ethernet header. */
 export const ethernetBytes = 14
 export const arpBytes = 28
 export const ip6HeaderBytes = 40
-/** A neighbour solicitation or advertisement with its one option. */
+/** The size of a neighbor solicitation or advertisement with one option. */
 export const neighborBytes = 32
 
 export const etherType = { ip4: 0x0800, arp: 0x0806, ip6: 0x86dd } as const
@@ -18,7 +18,7 @@ export const icmp6Type = {
   redirect: 137,
 } as const
 
-/** A MAC as one number: six bytes, the first the highest. */
+/** Reads a MAC address as a 48-bit big-endian number. */
 export function readMac(view: DataView, at: number): number {
   return view.getUint16(at) * 2 ** 32 + view.getUint32(at + 2)
 }
@@ -28,17 +28,20 @@ export function writeMac(view: DataView, at: number, mac: number): void {
   view.setUint32(at + 2, mac >>> 0)
 }
 
-/** True for broadcast and multicast. */
+/** Reports whether the MAC address is a broadcast or multicast address. */
 export function isGroupMac(mac: number): boolean {
   return (Math.floor(mac / 2 ** 40) & 1) === 1
 }
 
-/** An IPv6 address where it lies, as a key of a table. */
+/** Returns a map key for the IPv6 address at offset `at`. */
 export function ip6Key(view: DataView, at: number): string {
   return `${view.getUint32(at)},${view.getUint32(at + 4)},${view.getUint32(at + 8)},${view.getUint32(at + 12)}`
 }
 
-/** The link-local address that a kernel makes of a MAC (RFC 4291, appendix A), as a key. */
+/**
+ * Returns the map key of the link-local address that the kernel derives from a MAC address (RFC
+ * 4291, appendix A).
+ */
 export function linkLocalKey(mac: number): string {
   const high = Math.floor(mac / 2 ** 24) ^ 0x02_0000
   const low = mac % 2 ** 24
@@ -47,12 +50,15 @@ export function linkLocalKey(mac: number): string {
   return `${0xfe80_0000},0,${left},${right}`
 }
 
-/** fe80::/10. */
+/** Reports whether the IPv6 address is in fe80::/10. */
 export function isLinkLocal(view: DataView, at: number): boolean {
   return (view.getUint16(at) & 0xffc0) === 0xfe80
 }
 
-/** Ones' complement sum of 16-bit words, not folded. An odd last byte counts as the high one. */
+/**
+ * Returns the unfolded ones' complement sum of 16-bit words. An odd last byte counts as the high
+ * byte of a word.
+ */
 export function sumWords(
   view: DataView,
   { at, length, start }: { readonly at: number; readonly length: number; readonly start: number },
@@ -63,7 +69,7 @@ export function sumWords(
   return length % 2 === 0 ? sum : sum + (view.getUint8(even) << 8)
 }
 
-/** The sum in 16 bits; its complement is the checksum. */
+/** Folds a sum into 16 bits. The complement of the result is the checksum. */
 export function foldSum(sum: number): number {
   let folded = sum
   while (folded > 0xffff) folded = (folded & 0xffff) + Math.floor(folded / 2 ** 16)

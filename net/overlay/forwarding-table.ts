@@ -1,18 +1,18 @@
-// The forwarding table (FDB) of one network: behind which node each MAC lives and which addresses it may
-// use. Every frame is checked against it, outbound and inbound; so a container cannot use another's
-// address, on this node or on another one.
+// The forwarding table (FDB) of one network. For each MAC address, it records the node that hosts
+// it and the IP addresses that it may use. Every outbound and inbound frame is checked against the
+// table, so a container cannot spoof another container's address.
 //
-//   from a container            from a peer
-//     | the MAC is local?         | the MAC lives behind that peer?
-//     | the address is its own?   | the address is its own?
-//     v                           v
-//   known MAC   -> forward      local MAC, or a group's -> to the TAP
-//   ARP, ND     -> answer       else                    -> dropped
-//   group's MAC -> flood
-//   else        -> dropped
+//   from a container                from a peer
+//     | is the source MAC local?      | is the source MAC on that peer?
+//     | does it own the source IP?    | does it own the source IP?
+//     v                               v
+//   known MAC     -> forward        local or multicast MAC -> deliver to the TAP
+//   ARP, ND       -> reply          anything else          -> drop
+//   multicast MAC -> flood
+//   anything else -> drop
 //
-// The kernel's bridge does the same between containers of one node; gateways mean something else on
-// each node and never cross.
+// The kernel's bridge makes the same checks between containers on one node. Gateway addresses are
+// local to each node, so traffic for them is never forwarded.
 
 import { type Ip, parseIp, parseMac } from '../../core/base/address.ts'
 import {
@@ -31,18 +31,21 @@ import {
   readMac,
 } from './ethernet.ts'
 
-/** The owner that means this node. Others are the caller's numbers. */
+/** The owner number of this node. The caller assigns the numbers of other nodes. */
 export const ownNode = 0
 
 export interface TableEndpoint {
   readonly mac: number
   readonly owner: number
   readonly ip4: readonly number[]
-  /** Keys as `ip6Key` makes them, the link-local address of the MAC among them. */
+  /**
+   * The IPv6 addresses in the form of `ip6Key`, including the link-local address derived from the
+   * MAC address.
+   */
   readonly ip6: readonly string[]
 }
 
-/** A frame where it lies, and the node that it comes from. */
+/** The location of a frame in memory, and the node that sent it. */
 export interface OwnedFrame {
   readonly view: DataView
   readonly at: number
@@ -50,7 +53,7 @@ export interface OwnedFrame {
   readonly owner: number
 }
 
-/** Why a frame is dropped. */
+/** The reason why a frame is dropped. */
 export type DropReason =
   | 'truncated'
   | 'spoofed-mac'
@@ -59,17 +62,20 @@ export type DropReason =
   | 'guarded'
   | 'not-forwarded'
 
-/** What to do with a frame. 'forward' goes to `target`, 'answer' means what `asked` says. */
+/**
+ * The action for a frame. For 'forward', the table's `target` is the destination. For 'answer', its
+ * `asked` is the requested endpoint.
+ */
 export type ForwardingVerdict = 'forward' | 'flood' | 'answer' | 'deliver' | DropReason
 
-/** Frames the plane never carries: link control, VLAN tags, router messages, answers of others. */
+/** The EtherTypes of VLAN-tagged frames, which the data plane never forwards. */
 const tagged: ReadonlySet<number> = new Set([0x8100, 0x88a8, 0x9100])
 
 /** The endpoints of one network. */
 export class ForwardingTable {
-  /** After 'forward': whose the MAC is. */
+  /** After a 'forward' verdict, the node that hosts the destination MAC address. */
   target = ownNode
-  /** After 'answer': the endpoint that was asked for. */
+  /** After an 'answer' verdict, the endpoint whose address was requested. */
   asked: TableEndpoint | undefined
   readonly #byMac = new Map<number, TableEndpoint>()
   readonly #byIp4 = new Map<number, TableEndpoint>()
@@ -86,7 +92,10 @@ export class ForwardingTable {
     }
   }
 
-  /** Adds an endpoint, or replaces the one of the same MAC. Texts that are no addresses are left out. */
+  /**
+   * Adds an endpoint, or replaces the endpoint with the same MAC address. Invalid addresses are
+   * ignored.
+   */
   set(entry: {
     readonly mac: string
     readonly addresses: readonly string[]
@@ -113,7 +122,7 @@ export class ForwardingTable {
     const endpoint = number === undefined ? undefined : this.#byMac.get(number)
     if (endpoint === undefined) return
     this.#byMac.delete(endpoint.mac)
-    // An address may have moved on to another MAC meanwhile.
+    // An IP address may have been reassigned to another MAC address in the meantime.
     for (const ip of endpoint.ip4) if (this.#byIp4.get(ip) === endpoint) this.#byIp4.delete(ip)
     for (const ip of endpoint.ip6) if (this.#byIp6.get(ip) === endpoint) this.#byIp6.delete(ip)
     const left = (this.#counts.get(endpoint.owner) ?? 1) - 1
@@ -125,7 +134,7 @@ export class ForwardingTable {
     for (const table of [this.#byMac, this.#byIp4, this.#byIp6, this.#counts]) table.clear()
   }
 
-  /** The nodes that have endpoints here; ours among them. */
+  /** Returns the nodes that have endpoints in this network, including this node. */
   owners(): Iterable<number> {
     return this.#counts.keys()
   }
@@ -134,7 +143,7 @@ export class ForwardingTable {
     return this.#counts.has(owner)
   }
 
-  /** Judges a frame that a container of this node has sent. */
+  /** Decides what to do with a frame from a local container. */
   checkOutbound(view: DataView, at: number, length: number): ForwardingVerdict {
     const source = this.#source({ view, at, length, owner: ownNode })
     if (typeof source === 'string') return source
@@ -152,13 +161,14 @@ export class ForwardingTable {
     return 'forward'
   }
 
-  /** Judges a frame that a peer has sent: 'deliver', or why not. */
+  /** Checks a frame from a peer, and returns 'deliver' or the reason for dropping it. */
   checkInbound(frame: OwnedFrame): ForwardingVerdict {
     const { view, at, length } = frame
     const source = this.#source(frame)
     if (typeof source === 'string') return source
     const type = view.getUint16(at + 12)
-    // Each node answers these out of its table; nobody has a reason to send them to another node.
+    // Each node responds to ARP and neighbor discovery from its own table, so a peer has no reason
+    // to send them.
     if (type === etherType.arp) return 'not-forwarded'
     if (type === etherType.ip6 && isNeighborDiscovery(view, at, length)) return 'not-forwarded'
     const destination = readMac(view, at)
@@ -168,7 +178,10 @@ export class ForwardingTable {
     return this.#isGuarded(view, at, type) ? 'guarded' : 'deliver'
   }
 
-  /** The endpoint that sent the frame, if it belongs to `owner` and uses its own address. */
+  /**
+   * Returns the endpoint that sent the frame, or a drop reason if the source MAC or IP address is
+   * spoofed.
+   */
   #source(frame: OwnedFrame): TableEndpoint | DropReason {
     const { view, at, length } = frame
     if (length < ethernetBytes) return 'truncated'
@@ -197,7 +210,8 @@ export class ForwardingTable {
   #ownsIp6(endpoint: TableEndpoint, view: DataView, at: number): boolean {
     const key = ip6Key(view, at)
     if (endpoint.ip6.includes(key) || key === '0,0,0,0') return true
-    // Containers may make link-local addresses of their own, but not another's.
+    // A container may choose additional link-local addresses, but may not use the address of
+    // another container.
     return isLinkLocal(view, at) && !this.#byIp6.has(key)
   }
 
@@ -219,7 +233,10 @@ export class ForwardingTable {
     return this.#answerFor(this.#byIp6.get(ip6Key(view, icmpAt + 8)), frame.source)
   }
 
-  /** Containers of this node answer for themselves, over the bridge. */
+  /**
+   * Decides whether to reply to an address query. Local containers reply for themselves over the
+   * bridge.
+   */
   #answerFor(endpoint: TableEndpoint | undefined, source: TableEndpoint): ForwardingVerdict {
     if (endpoint === undefined) return 'unknown-destination'
     if (endpoint === source || endpoint.owner === ownNode) return 'not-forwarded'
@@ -234,7 +251,10 @@ export class ForwardingTable {
   }
 }
 
-/** Neighbour and router messages (RFC 4861): those that only make sense on one link. */
+/**
+ * Reports whether the frame is a neighbor or router discovery message (RFC 4861), which is valid
+ * only on one link.
+ */
 function isNeighborDiscovery(view: DataView, at: number, length: number): boolean {
   const icmpAt = at + ethernetBytes + ip6HeaderBytes
   if (view.getUint8(at + 20) !== ipProtocol.icmp6 || length < icmpAt - at + 4) return false
@@ -242,7 +262,10 @@ function isNeighborDiscovery(view: DataView, at: number, length: number): boolea
   return type >= icmp6Type.routerSolicitation && type <= icmp6Type.redirect
 }
 
-/** Least bytes of a solicitation with the option of its sender, the length of our answer. */
+/**
+ * The size of a neighbor solicitation with the source address option, which is also the size of the
+ * reply.
+ */
 export const solicitationBytes = ethernetBytes + ip6HeaderBytes + neighborBytes
 
 function keyOf(ip: Ip): string {

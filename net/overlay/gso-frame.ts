@@ -1,13 +1,13 @@
-// Frames of up to 64 KB (TSO, USO): one TCP or UDP header and many packets' worth of bytes behind
-// it, cut by the kernel at the last moment. Over UDP they travel in slices, and when a slice is lost
-// the others are still good: their headers are patched to match what is there.
+// Handles GSO frames (TSO and USO), which have one TCP or UDP header and up to 64 KB of payload
+// that the kernel later splits into packets. Over UDP, such a frame is sent in slices. If a slice
+// is lost, the other slices are still delivered, with their headers patched to match.
 //
 //   sent      | header | slice 0 | slice 1 | slice 2 |
 //   arrived   | header | slice 0 |         | slice 2 |    slice 1 was lost
 //   written   | header | slice 0 |  and  | header' | slice 2 |
 //
-// header' has the sequence number, IP id, lengths and checksums of slice 2, and only the last part
-// keeps FIN and PSH.
+// header' has the sequence number, IP ID, lengths and checksums of slice 2. Only the last part
+// keeps the FIN and PSH flags.
 
 import { ethernetBytes, etherType, foldSum, ipProtocol, sumWords } from './ethernet.ts'
 import { vnetBytes } from './wire.ts'
@@ -15,24 +15,24 @@ import { vnetBytes } from './wire.ts'
 /** virtio_net_hdr's gso_type (linux/virtio_net.h). */
 export const gsoType = { none: 0, tcp4: 1, tcp6: 4, udp: 5, ecnBit: 0x80 } as const
 
-/** The fields of a vnet header that we read, at their offsets. */
+/** The offsets of the vnet header fields that this module uses. */
 const vnet = { flags: 0, gsoType: 1, headerLength: 2, gsoSize: 4, csumStart: 6 } as const
 
 const tcpFlags = { fin: 0x01, psh: 0x08, cwr: 0x80 } as const
 const headerBytesMax = 256
 
-/** What a GSO frame is made of. */
+/** The layout of a GSO frame. */
 export interface GsoShape {
-  /** Ethernet, IP and transport header. */
+  /** The combined length of the Ethernet, IP and transport headers. */
   readonly headerLength: number
-  /** Payload bytes of each packet that it will be cut into. */
+  /** The payload size of each packet after segmentation. */
   readonly gsoSize: number
   readonly isTcp: boolean
 }
 
 /**
- * Reads the shape of the frame behind the vnet header at `at`, or undefined where it is an ordinary
- * frame, or one that does not add up: that can only be sent whole.
+ * Reads the layout of the frame that follows the vnet header at `at`. Returns undefined for a frame
+ * that is not GSO or is inconsistent. Such a frame cannot be sliced.
  */
 export function readGsoShape(view: DataView, at: number, length: number): GsoShape | undefined {
   const type = view.getUint8(at + vnet.gsoType) & ~gsoType.ecnBit
@@ -57,9 +57,9 @@ export function readGsoShape(view: DataView, at: number, length: number): GsoSha
 }
 
 /**
- * How many bytes of a GSO frame, from `offset` on, go into the next slice of at most `room` bytes.
- * TCP does not mind where it is cut, so its slices fill the room: their pieces are all of one length
- * then, and leave in one batch. Datagrams are cut between packets.
+ * Returns the length of the slice that starts at `offset`, given `room` bytes of space. TCP can be
+ * split anywhere, so its slices fill the space, which gives equal-sized datagrams that can be sent
+ * in one batch. UDP is split only at packet boundaries.
  */
 export function sliceLength(plan: {
   readonly shape: GsoShape
@@ -69,7 +69,8 @@ export function sliceLength(plan: {
 }): number {
   const { shape, offset, total, room } = plan
   const left = total - offset
-  // The first slice has the header at its front, later ones beside their bytes.
+  // The length of the first slice includes the frame's header. Later slices carry a separate copy
+  // of the header.
   const head = offset === 0 ? shape.headerLength : 0
   if (left <= room) return left
   if (shape.isTcp) return room
@@ -77,17 +78,17 @@ export function sliceLength(plan: {
   return packets === 0 ? left : head + packets * shape.gsoSize
 }
 
-/** Part of a GSO frame: payload from `from` to `to`, counted from the first payload byte. */
+/** A range of a GSO frame's payload. `from` and `to` are relative to the first payload byte. */
 export interface GsoPart {
   readonly from: number
   readonly to: number
-  /** Payload bytes of the whole. */
+  /** The payload size of the whole frame. */
   readonly total: number
 }
 
 /**
- * Makes the headers at `at` (a vnet header, then Ethernet, IP, transport as in the whole frame) say
- * that they stand before this part alone.
+ * Rewrites the vnet, Ethernet, IP and transport headers at `at`, so that they describe only this
+ * part of the frame.
  */
 export function patchHeaders(view: DataView, at: number, part: GsoPart, shape: GsoShape): void {
   const frameAt = at + vnetBytes
@@ -104,7 +105,8 @@ export function patchHeaders(view: DataView, at: number, part: GsoPart, shape: G
   else view.setUint16(transportAt + 4, transportBytes)
   const protocol = shape.isTcp ? ipProtocol.tcp : ipProtocol.udp
   const addresses = isIp4 ? { at: ipAt + 12, length: 8 } : { at: ipAt + 8, length: 32 }
-  // The kernel or card adds the rest of the sum: so it stands here without its complement.
+  // The kernel or the network card completes the checksum, so only the pseudo-header sum is stored,
+  // without the complement.
   const sum = sumWords(view, { ...addresses, start: protocol + transportBytes })
   view.setUint16(transportAt + (shape.isTcp ? 16 : 6), foldSum(sum))
   if (bytes <= shape.gsoSize) {

@@ -1,5 +1,5 @@
-// Handshake messages between the main thread, which makes and reads them, and the network: as datagrams,
-// over TCP connections, or passed on by a relay.
+// Carries handshake messages between the main thread, which creates and processes them, and the
+// network. They travel as UDP datagrams, over TCP connections or through a relay.
 
 import { steadyMs } from '../linux/clock.ts'
 import { decodeDualStackAddress } from '../linux/sockets/socket-address.ts'
@@ -15,7 +15,10 @@ import type { SocketAddresses } from './socket-addresses.ts'
 import type { TcpLinks } from './tcp-links.ts'
 import { datagramType, groupKind, handshakeBytes, relayHeadBytes, writeKind } from './wire.ts'
 
-/** Hellos that may still be answered; more than are pending in the main thread. */
+/**
+ * The number of sent hellos that are remembered. It exceeds the main thread's limit on pending
+ * handshakes.
+ */
 const sentHellosMax = 8_192
 
 export interface HandshakeTransportOptions {
@@ -30,7 +33,7 @@ export interface HandshakeTransportOptions {
 
 export class HandshakeTransport {
   readonly #options: HandshakeTransportOptions
-  /** Indices of the hellos that we have sent. */
+  /** The session indices of the hellos that this node has sent. */
   readonly #sentHellos = new Set<number>()
   readonly #budget = new HelloBudget(steadyMs)
   readonly #messageAt: number
@@ -45,8 +48,9 @@ export class HandshakeTransport {
   }
 
   /**
-   * Gives a message to the main thread, which a flood of them must not reach: answers need a hello of ours,
-   * and hellos have a rate limit here already. False: it is dropped.
+   * Passes a handshake message to the main thread, or returns false if the message is dropped. To
+   * protect the main thread from floods, hellos are rate-limited and a welcome must match a sent
+   * hello.
    */
   receive(bytes: Uint8Array, origin: Origin): boolean {
     if (bytes.length !== handshakeBytes) return false
@@ -62,7 +66,7 @@ export class HandshakeTransport {
     return true
   }
 
-  /** Where the answer goes. */
+  /** Returns the route on which to respond to a message. */
   #routeOf(origin: Origin): HandshakeRoute {
     if (origin.type === 'udp') {
       return {
@@ -74,7 +78,7 @@ export class HandshakeTransport {
     return { type: 'tcp', link: origin.link.number, host: origin.link.host }
   }
 
-  /** To be called before a hello is sent: its answers are let through from now on. */
+  /** Registers a hello before it is sent, so that responses to it are accepted. */
   expectAnswer(hello: Uint8Array): void {
     this.#sentHellos.add(new DataView(hello.buffer, hello.byteOffset).getUint32(4, true))
     for (const oldest of this.#sentHellos) {
@@ -83,7 +87,7 @@ export class HandshakeTransport {
     }
   }
 
-  /** Sends an answer the way that its hello came. */
+  /** Sends a response over the route on which the hello arrived. */
   answer(bytes: Uint8Array, route: HandshakeRoute): void {
     const { addresses, links, peerOfId } = this.#options
     if (route.type === 'udp') {
@@ -96,7 +100,7 @@ export class HandshakeTransport {
     }
   }
 
-  /** Sends it as a datagram. */
+  /** Sends a handshake message as a UDP datagram. */
   sendTo(address: Uint8Array, bytes: Uint8Array): void {
     const { memory, socket } = this.#options
     memory.bytes.set(address, this.#addressAt)
@@ -106,7 +110,7 @@ export class HandshakeTransport {
     socket.send({ addressAt: this.#addressAt, iovecsAt: this.#iovecAt, iovecs: 1, pieceBytes: 0 })
   }
 
-  /** Has `via` pass it on to the node of this tag. */
+  /** Asks the relay `via` to forward a handshake message to the node with this tag. */
   sendThrough(via: OverlayPeer, tag: number, bytes: Uint8Array): void {
     const { path } = via
     if (path === undefined || path.type === 'relay') return

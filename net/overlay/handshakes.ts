@@ -1,19 +1,20 @@
-// Handshakes of the data plane: Noise KK in two messages between nodes whose static keys stand in the
-// cluster's table. The messages go by any path that there is, the keys to the plane's thread.
+// Performs the data plane's handshakes, which use the two-message Noise KK pattern with the static
+// keys from the member table. The messages travel over any available path, and the resulting keys
+// are passed to the data plane thread.
 //
-//   hello     1 | version | clock 2 | our index 4 | our tag 6, clock 2 | noise(flags 1, index 4)
-//   welcome   2 | version | zeros 2 | its index 4 | zeros 8            | noise(flags 1, index 4)
+//   hello     1 | version | clock 2 | initiator's index 4 | its tag 6, clock 2 | noise(flags 1, index 4)
+//   welcome   2 | version | zeros 2 | initiator's index 4 | zeros 8            | noise(flags 1, index 4)
 //
-// An index names a session for whoever receives under it. The responder's new keys are used by it
-// only after something has come with them. Who is not in the table gets no answer at all.
+// An index identifies a session at the receiving node. The responder uses the new keys only after
+// it has received data encrypted with them. A node that is not in the table gets no response.
 //
-// A hello can be sent again by whoever has seen it. The clock in it, which noise protects as all of the
-// header, shows which are old:
+// An attacker can replay a captured hello. The timestamp in the header, which Noise authenticates,
+// reveals old hellos:
 //
-//   the one that was answered last     the same answer again: it comes by several paths
-//   later than that                    answered
-//   earlier, or without a clock        answered, but rarely: the clock was set back, or the agent is an
-//                                      older one
+//   same as the last hello    It gets the same response, because a hello arrives over several paths.
+//   later timestamp           It gets a response.
+//   earlier or no timestamp   It gets a rate-limited response, because the peer's clock may have been
+//                             set back or the peer may run an older agent.
 
 import { assert } from '../../core/base/assert.ts'
 import { concatBytes } from '../../core/base/bytes.ts'
@@ -30,11 +31,17 @@ import { datagramType, handshakeBytes, headerBytes, wireVersion } from './wire.t
 const prologueText = encodeText('skep-overlay-1')
 const payloadBytes = 5
 const hasAesFlag = 1
-/** Two hellos to one node are further apart than a tick of their clock. */
+/**
+ * The resolution of a hello's timestamp. It is shorter than the minimum interval between two hellos
+ * to one node.
+ */
 const clockMs = 500
-/** Between answers to hellos that may be old ones: less than attemptMs. */
+/**
+ * The minimum interval between responses to hellos that may be replays. It is shorter than
+ * `attemptMs`.
+ */
 const oldHelloMs = 800
-/** Hellos that are waited for, in all; each is some 300 bytes. */
+/** The maximum number of hellos that await a response. Each takes about 300 bytes. */
 const pendingMax = 4_096
 const pendingMsMax = 10_000
 const attemptMs = 900
@@ -42,13 +49,16 @@ const attemptMsMax = 8_000
 
 export interface HandshakesOptions {
   readonly ownTag: number
-  /** Asked for each handshake: a node changes its keys now and then. */
+  /** Called for every handshake, because nodes rotate their keys. */
   readonly keys: () => KeyPair
   readonly hasAes: boolean
   readonly steadyMs: () => number
-  /** Milliseconds since 1970; without it the steady clock, which begins anew with the agent. */
+  /**
+   * Returns milliseconds since 1970. The default is the monotonic clock, which restarts with the
+   * agent.
+   */
   readonly nowMs?: () => number
-  /** Sends a message; without a route by all paths to the peer. */
+  /** Sends a message over the given route or, without a route, over all paths to the peer. */
   readonly send: (peer: string, bytes: Uint8Array, route?: HandshakeRoute) => void
   readonly onKeys: (peer: string, keys: SessionKeys, route: HandshakeRoute) => void
 }
@@ -59,11 +69,11 @@ interface Pending {
   readonly sentMs: number
 }
 
-/** The hello of a peer that was answered last. */
+/** The last hello from a peer that received a response. */
 interface Answered {
   readonly hello: Uint8Array
   readonly welcome: Uint8Array
-  /** The latest clock of all of them. */
+  /** The latest timestamp among all accepted hellos from this peer. */
   readonly clock: number
   readonly atMs: number
 }
@@ -77,7 +87,7 @@ export class Handshakes {
   readonly #options: HandshakesOptions
   #byId = new Map<string, TaggedNode>()
   #byTag = new Map<number, TaggedNode>()
-  /** Hellos of ours, by their index. */
+  /** The hellos that await a response, keyed by session index. */
   readonly #pending = new Map<number, Pending>()
   readonly #attempts = new Map<string, Attempts>()
   readonly #answers = new Map<string, Answered>()
@@ -102,7 +112,10 @@ export class Handshakes {
     }
   }
 
-  /** A session with the peer is needed. May be called again and again: we try again in good time. */
+  /**
+   * Starts a handshake with the peer. It is safe to call repeatedly, because attempts are spaced
+   * with backoff.
+   */
   request(peer: string): void {
     const node = this.#byId.get(peer)
     if (node === undefined || this.#pending.size >= pendingMax) return
@@ -114,14 +127,14 @@ export class Handshakes {
     this.#sendHello(node)
   }
 
-  /** A message has come. Anything that is not one of ours is passed over. */
+  /** Handles a received handshake message. Invalid messages are ignored. */
   receive(bytes: Uint8Array, route: HandshakeRoute): void {
     if (bytes.length !== handshakeBytes || bytes[1] !== wireVersion) return
     try {
       if (bytes[0] === datagramType.hello) this.#answer(bytes, route)
       else if (bytes[0] === datagramType.welcome) this.#finish(bytes, route)
     } catch (error) {
-      // Not from whom it says: as if it had never come.
+      // A message that fails authentication is silently dropped.
       if (!hasCode(error, 'bad-request')) throw error
     }
   }
@@ -161,12 +174,12 @@ export class Handshakes {
     if (welcome === undefined || keys === undefined) return
     const latest = Math.max(clock, last?.clock ?? 0)
     this.#answers.set(node.id, { hello, welcome, clock: latest, atMs: nowMs })
-    // The keys first: what the other sends with them may be there at once.
+    // The keys are installed before the welcome is sent, because the peer may use them immediately.
     this.#options.onKeys(node.id, keys, route)
     this.#options.send(node.id, welcome, route)
   }
 
-  /** Throws bad-request for a hello that is not from this node. */
+  /** Builds the response to a hello. Throws bad-request if the hello is not from `node`. */
   #makeWelcome(
     node: TaggedNode,
     bytes: Uint8Array,
@@ -193,7 +206,7 @@ export class Handshakes {
     const index = viewOf(bytes).getUint32(4, true)
     const waiting = this.#pending.get(index)
     if (waiting === undefined || !this.#byId.has(waiting.peer)) return
-    // A forged answer ends this attempt, and only this one: the next is on its way soon.
+    // A forged response aborts only this attempt, and a retry follows soon.
     this.#pending.delete(index)
     const { noise, peer } = waiting
     const welcome = readPayload(noise.read(bytes.slice(headerBytes)))
@@ -249,7 +262,9 @@ function readPayload(bytes: Uint8Array): { readonly hasAes: boolean; readonly in
   return { hasAes: (view.getUint8(0) & hasAesFlag) !== 0, index: view.getUint32(1, true) }
 }
 
-/** A number that nobody can guess, so that nobody off the path can pretend to belong to a session. */
+/**
+ * Returns a random session index, so that an off-path attacker cannot guess the index of a session.
+ */
 function freshIndex(taken: ReadonlyMap<number, unknown>): number {
   for (;;) {
     const index = viewOf(makeRandomBytes(4)).getUint32(0)
@@ -264,7 +279,7 @@ function expire(pending: Map<number, Pending>, nowMs: number): void {
   }
 }
 
-/** 32 bits, and never 0: that is what older agents send. */
+/** Returns a 32-bit timestamp. It is never 0, because older agents send 0. */
 function clockOf(nowMs: number): number {
   return 1 + (Math.floor(nowMs / clockMs) % (2 ** 32 - 1))
 }

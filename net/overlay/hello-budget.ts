@@ -1,31 +1,32 @@
-// Rate limit of handshakes. A hello costs four multiplications on the curve before we know whose it is,
-// and anybody can write any sender's address and any node's name on a datagram.
+// Limits the rate of handshakes. A hello costs four elliptic-curve multiplications before its
+// sender is authenticated, and an attacker can forge both the source address and the node tag of a
+// datagram.
 //
-//   a second has so many answers; nobody takes more of them than are left:
+// Each second has a fixed budget of responses, and no sender may take more than remain. A flooding
+// sender thus gets 200 of 400 responses, and each further sender gets at most half of the rest.
 //
-//     one who floods      200 of 400, then no more                 200 are left for the others
-//     each one after him  half of what is left
-//
-// Who floods under ever new addresses can take them all. So those who come by a connection, or are passed on by
-// a node, have a budget of their own: they cannot lie about where they are. A node that gets no answer by
-// datagram tries these next (path-manager.ts).
+// An attacker who keeps changing source addresses can exhaust the UDP budget. TCP connections and
+// relays therefore have separate budgets, because their source cannot be forged. A node that gets
+// no response over UDP tries those paths next (path-manager.ts).
 
 import type { HandshakeRoute } from './plane-messages.ts'
 
-/** By datagrams, and by paths on which nobody can lie about his address. */
+/** The number of responses per second for each kind of path. */
 const perSecond = { udp: 400, tcp: 100, relay: 100 } as const
 
 export interface Hello {
-  /** The node that it claims to be from. */
+  /** The tag of the node that the hello claims to be from. */
   readonly tag: number
   readonly route: HandshakeRoute
 }
 
-/** The answers of each second. */
+/** Tracks the handshake responses that remain in the current second. */
 export class HelloBudget {
   readonly #steadyMs: () => number
   readonly #left = { ...perSecond }
-  /** Taken in this second: by address, and of each address by name. */
+  /**
+   * The responses used in this second, counted by address and by the pair of address and node tag.
+   */
   readonly #taken = new Map<string, number>()
   #startedMs = Number.NEGATIVE_INFINITY
 
@@ -33,7 +34,7 @@ export class HelloBudget {
     this.#steadyMs = steadyMs
   }
 
-  /** False when nobody gets an answer by this kind of path in this second. */
+  /** Reports whether any budget remains in this second for this kind of path. */
   hasAny(type: HandshakeRoute['type']): boolean {
     const nowMs = this.#steadyMs()
     if (nowMs - this.#startedMs > 1_000) {
@@ -44,14 +45,14 @@ export class HelloBudget {
     return this.#left[type] > 0
   }
 
-  /** Takes an answer; false if there is none for this one. */
+  /** Takes one response from the budget. Returns false if this sender has used up its share. */
   take({ tag, route }: Hello): boolean {
     if (!this.hasAny(route.type)) return false
     const left = this.#left[route.type]
     const address = addressOf(route)
     const name = `${address} ${tag}`
     const [ofAddress, ofName] = [this.#taken.get(address) ?? 0, this.#taken.get(name) ?? 0]
-    // An address may be that of many nodes, behind one router.
+    // An address gets a larger share than a single node, because many nodes may be behind one NAT.
     if (ofName >= left || ofAddress >= 2 * left) return false
     this.#taken.set(address, ofAddress + 1)
     this.#taken.set(name, ofName + 1)

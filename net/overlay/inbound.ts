@@ -1,12 +1,14 @@
-// Datagrams and units from peers: decrypted, checked and written to the TAPs.
+// Decrypts and checks the data that arrives from peers over UDP or TCP, and writes the frames to
+// the TAP devices.
 //
-//   header known, counter fresh -> whole group -> authentic -> by kind
-//                                                   frame  -> checked -> TAP
-//                                                   slice  -> checked -> reassembled -> TAP
-//                                                   relay  -> for another node, or ours to open
-//                                                   ping, pong -> path-manager
+//   known session, new counter -> reassemble group -> authenticate -> dispatch by kind
+//                                           frame  -> check -> TAP
+//                                           slice  -> check -> reassemble -> TAP
+//                                           relay  -> forward to another node, or decrypt
+//                                           ping, pong -> path-manager
 //
-// Nothing is believed before the group is authentic, and afterwards only what that peer may say.
+// No content is trusted until its group is authenticated. Even then, a peer may send frames only
+// from its own endpoints.
 
 import type { Memory } from '../native/memory.ts'
 import { syscallBatch } from '../native/syscall-batch.ts'
@@ -37,13 +39,16 @@ import {
   vnetBytes,
 } from './wire.ts'
 
-/** How a datagram came: by UDP from the address at `nameAt`, over a link, or passed on by a peer. */
+/**
+ * How a datagram arrived: over UDP from the address at `addressAt`, over a TCP link, or through a
+ * relay.
+ */
 export type Origin =
   | { readonly type: 'udp'; readonly addressAt: number }
   | { readonly type: 'tcp'; readonly link: PeerLink }
   | { readonly type: 'relay'; readonly via: OverlayPeer; readonly tag: number }
 
-/** A datagram where it lies. */
+/** The location of a received datagram in memory. */
 export interface Datagram {
   readonly memory: Memory
   readonly at: number
@@ -51,7 +56,7 @@ export interface Datagram {
   readonly origin: Origin
 }
 
-/** Plain bytes of a group. */
+/** The location of a decrypted group in memory. */
 export interface OpenedDatagram {
   readonly memory: Memory
   readonly at: number
@@ -59,7 +64,7 @@ export interface OpenedDatagram {
 }
 
 export interface InboundOptions {
-  /** The memory of the UDP socket. */
+  /** The memory that holds the UDP socket's buffers. */
   readonly memory: Memory
   readonly drops: Drops
   readonly sessions: ReadonlyMap<
@@ -67,7 +72,10 @@ export interface InboundOptions {
     { readonly session: OverlaySession; readonly peer: OverlayPeer }
   >
   readonly networks: ReadonlyMap<number, AttachedNetwork>
-  /** A group of this peer was authentic. `isNewest`: none later has come before. */
+  /**
+   * Called for every authenticated group. `isNewest` is true if its counter is the highest received
+   * so far.
+   */
   readonly onAuthenticated: (group: {
     readonly peer: OverlayPeer
     readonly session: OverlaySession
@@ -76,9 +84,15 @@ export interface InboundOptions {
   }) => void
   readonly onPing: (peer: OverlayPeer, origin: Origin, ping: OpenedDatagram) => void
   readonly onPong: (peer: OverlayPeer, pong: OpenedDatagram) => void
-  /** Something to be passed on to the node of this tag; `at` is where the relay's head begins. */
+  /**
+   * Called for a group that must be forwarded to the node with this tag. `opened.at` is the offset
+   * of the relay header.
+   */
   readonly onRelay: (from: OverlayPeer, tag: number, opened: OpenedDatagram) => void
-  /** A handshake message, perhaps. False if nobody wants it. */
+  /**
+   * Called for a datagram that looks like a handshake message. Returns false if the message is
+   * dropped.
+   */
   readonly onHandshake: (bytes: Uint8Array, origin: Origin) => boolean
 }
 
@@ -88,7 +102,7 @@ export class Inbound {
   readonly #slices: SliceReassembly
   readonly #syscalls = syscallBatch()
   readonly #copyAt: number
-  /** The slot of the group being looked at was kept by somebody. */
+  /** Whether slice reassembly has taken ownership of the current group's slot. */
   #isSlotKept = false
   #slot: GroupSlot | undefined
 
@@ -99,7 +113,7 @@ export class Inbound {
     this.#copyAt = options.memory.take(groupBytesMax)
   }
 
-  /** Takes a datagram or a unit. */
+  /** Processes one UDP datagram or one unit from a TCP link. */
   take(datagram: Datagram): void {
     const { drops, sessions } = this.#options
     const { memory, at, length } = datagram
@@ -126,12 +140,14 @@ export class Inbound {
     this.#takePiece({ peer, session, counter, datagram, pieces })
   }
 
-  /** No more is at hand: slices that wait for others go to their TAP. */
+  /**
+   * Writes incomplete frames to their TAP devices. It is called when no more input is available.
+   */
   flush(): void {
     this.#slices.flush()
   }
 
-  /** A session has ended. */
+  /** Discards the incomplete groups of a session that has ended. */
   forget(session: OverlaySession): void {
     this.#pieces.forget(session)
   }
@@ -242,13 +258,17 @@ export class Inbound {
     }
     if (!isSliceSound(slice)) return count(peer.tally.dropped, 'malformed')
     const frame = { view, at: opened.at + sliceHeadBytes, length: headerLength, owner: peer.index }
-    // What goes on with a frame does so under the header of its first slice.
+    // A slice that continues a frame needs no check, because it is written with the checked header
+    // of the first slice.
     if (!this.#slices.continues(slice) && !this.#isAllowed(peer, network, frame)) return
     if (!this.#slices.add(slice, this.#slot)) return count(peer.tally.dropped, 'malformed')
     this.#isSlotKept = this.#slot !== undefined
   }
 
-  /** A relayed slice that came over a connection: slices are put together in the memory of the UDP socket. */
+  /**
+   * Handles a relayed slice that arrived over TCP. It is copied first, because slices are
+   * reassembled in the UDP socket's memory.
+   */
   #takeCopied(peer: OverlayPeer, opened: OpenedDatagram): void {
     const { memory } = this.#options
     if (opened.length > groupBytesMax) return count(peer.tally.dropped, 'oversized')
@@ -270,7 +290,7 @@ export class Inbound {
   #takeRelayed(via: OverlayPeer, opened: OpenedDatagram): void {
     if (opened.length < relayHeadBytes + headerBytes) return count(via.tally.dropped, 'malformed')
     const { memory } = opened
-    // Two bytes behind the tag: 0 on the way to the relay, 1 on the way from it.
+    // The two bytes after the tag are 0 on the way to the relay, and 1 on the way from the relay.
     const tag = readMac(memory.view, opened.at + 4)
     if (memory.view.getUint16(opened.at + 10) === 0) return this.#options.onRelay(via, tag, opened)
     const at = opened.at + relayHeadBytes

@@ -1,5 +1,5 @@
-// Answers to "who has this address?", written out of the table: ARP (RFC 826) and IPv6 neighbour
-// advertisements (RFC 4861 §4.4). Nobody across the network has to be woken for it.
+// Builds ARP replies (RFC 826) and IPv6 neighbor advertisements (RFC 4861 §4.4) from the forwarding
+// table, so that address queries never cross the network.
 
 import {
   arpBytes,
@@ -16,14 +16,14 @@ import {
   writeMac,
 } from './ethernet.ts'
 
-/** Solicited, and it overrides what the asker has. */
+/** The Solicited and Override flags of a neighbor advertisement. */
 const solicitedOverride = 0x6000_0000
 const override = 0x2000_0000
 const targetOption = 2
 
 /**
- * Turns the question at `at` into its answer, `mac` being the one asked for, and returns its length.
- * A neighbour solicitation needs room for 86 bytes.
+ * Overwrites the query at `at` with a reply that announces `mac`, and returns the reply's length.
+ * The reply to a neighbor solicitation needs 86 bytes.
  */
 export function writeNeighborAnswer(memory: Uint8Array, at: number, mac: number): number {
   const view = new DataView(memory.buffer, memory.byteOffset, memory.byteLength)
@@ -55,7 +55,8 @@ function writeAdvertisement(
   const icmpAt = ipAt + ip6HeaderBytes
   const asker = readMac(view, at + 6)
   const isDetection = isZero(memory, ipAt + 8)
-  // Who only checks whether the address is free has none yet: the answer goes to all.
+  // During duplicate address detection, the sender has no address yet, so the reply is multicast to
+  // all nodes.
   writeMac(view, at, isDetection ? 0x3333_0000_0001 : asker)
   writeMac(view, at + 6, mac)
   if (isDetection) writeAllNodes(view, ipAt + 24)
@@ -81,7 +82,7 @@ function isZero(memory: Uint8Array, at: number): boolean {
   return memory.subarray(at, at + 16).every((byte) => byte === 0)
 }
 
-/** ff02::1. */
+/** Writes the all-nodes multicast address, ff02::1. */
 function writeAllNodes(view: DataView, at: number): void {
   view.setUint32(at, 0xff02_0000)
   view.setUint32(at + 4, 0)

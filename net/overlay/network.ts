@@ -1,10 +1,11 @@
-// A network as the plane's thread sees it: its TAP, its table, what may be flooded, what was counted.
+// The state of one overlay network in the data plane thread: its TAP device, forwarding table,
+// flood limit and counters.
 
 import { ForwardingTable } from './forwarding-table.ts'
 import type { PlaneNetwork } from './plane.ts'
 import { Tally } from './tally.ts'
 
-/** Broadcast and multicast frames of this node's containers, a second and at once. */
+/** The rate and the burst size allowed for broadcast and multicast frames from local containers. */
 const floodPerSecond = 2_000
 const floodBurst = 500
 
@@ -14,7 +15,7 @@ export class AttachedNetwork {
   readonly name: string
   readonly table: ForwardingTable
   readonly tally = new Tally()
-  /** The last turn of the plane's thread in which frames were taken from it. */
+  /** The last iteration of the thread's event loop that read frames from this network. */
   lastTurn = 0
   #budget = floodBurst
   #budgetMs = 0
@@ -26,7 +27,10 @@ export class AttachedNetwork {
     this.table = new ForwardingTable(network.guarded)
   }
 
-  /** True if one more frame may be copied to many; a bucket that fills with time. */
+  /**
+   * Takes a token from the flood limit's bucket, and reports whether another frame may be sent to
+   * all peers.
+   */
   mayFlood(nowMs: number): boolean {
     const more = ((nowMs - this.#budgetMs) * floodPerSecond) / 1000
     this.#budget = Math.min(floodBurst, this.#budget + more)

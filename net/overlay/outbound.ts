@@ -1,7 +1,7 @@
-// Frames from containers to peers, encrypted for the path that each peer has.
+// Encrypts frames from local containers and sends them over each peer's current path.
 //
-//   whole     | room | kind, vni | vnet | frame |   sealed in one go, head and all
-//   slices    the head is written before the frame for the first, beside it for the others
+//   whole frame   | headroom | kind, vni | vnet | frame |   encrypted in one call
+//   slices        The first slice's header is in the headroom. Later headers use a separate buffer.
 
 import type { Memory } from '../native/memory.ts'
 import { BulkFlows } from './bulk-flows.ts'
@@ -26,22 +26,24 @@ import {
   writeKind,
 } from './wire.ts'
 
-/** Room before a frame for the longest head. */
+/** The headroom before a frame, which fits the longest header. */
 export const frameRoomBytes = 64
-/** Frame headers that a slice takes along. */
+/** The maximum size of the frame headers that are copied into each slice. */
 const copyBytesMax = 256
 
-/** What a relay can pass on whatever the path behind it: a group of pieces of the shortest kind. */
+/** The largest group that a relay can forward over any path. It assumes the minimum MTU. */
 const relayedBytesMax = piecesMax * strideOf(pathMtuMin, 6) - groupTagBytes
 
-/** A frame that was read: where it stands, its vnet header in front of it. */
+/**
+ * The location of a frame that was read from a TAP device. Its vnet header directly precedes it.
+ */
 export interface OutboundFrame {
   readonly network: AttachedNetwork
   readonly at: number
   readonly length: number
 }
 
-/** What is sealed as one: two stretches of memory. */
+/** The plaintext of one group, given as two ranges of memory. */
 export interface Plain {
   readonly headAt: number
   readonly headLength: number
@@ -50,9 +52,12 @@ export interface Plain {
 }
 
 export class Outbound {
-  /** A link's queue is over its mark: no more frames are to be read for now. */
+  /**
+   * Whether a TCP link's queue is above its high-water mark, so that reading from the TAP devices
+   * must pause.
+   */
   isCongested = false
-  /** The time of this turn. */
+  /** The time at which the current iteration of the event loop began. */
   nowMs = 0
   readonly #memory: Memory
   readonly #batch: SendBatch
@@ -65,7 +70,7 @@ export class Outbound {
   constructor(options: {
     readonly memory: Memory
     readonly batch: SendBatch
-    /** A flow has bulk for this peer, and there is no connection for it. */
+    /** Called when a bulk flow targets a peer that has no TCP connection for bulk traffic. */
     readonly onBulk: (peer: OverlayPeer) => void
   }) {
     const { memory } = options
@@ -76,7 +81,10 @@ export class Outbound {
     this.#relayAt = memory.take(groupBytesMax)
   }
 
-  /** Sends a frame by the path of its peer; false if it was dropped and counted. */
+  /**
+   * Sends a frame over the peer's path. Returns false if the frame was dropped, and counts the
+   * drop.
+   */
   sendFrame(peer: OverlayPeer, frame: OutboundFrame): boolean {
     const { path } = peer
     if (path === undefined || peer.current === undefined) return drop(peer, 'no-session')
@@ -93,7 +101,7 @@ export class Outbound {
     return true
   }
 
-  /** The connection beside UDP, for frames of flows that have bulk. */
+  /** Returns the peer's TCP path for bulk traffic if the frame belongs to a bulk flow. */
   #bulkPath(peer: OverlayPeer, { at, length }: OutboundFrame): Path | undefined {
     if (!this.#flows.isBulk({ view: this.#memory.view, at, length }, this.nowMs)) return undefined
     peer.bulkMs = this.nowMs
@@ -101,12 +109,15 @@ export class Outbound {
     return peer.bulk
   }
 
-  /** Sends what was put together so far: what follows is not to travel with it. */
+  /** Sends the current batch, so that the following datagrams start a new batch. */
   flush(): void {
     this.#batch.flush()
   }
 
-  /** Encrypts one group and sends it by a path; false if it was dropped and counted. */
+  /**
+   * Encrypts one group and sends it over `path`. Returns false if the group was dropped, and counts
+   * the drop.
+   */
   send(peer: OverlayPeer, path: Path, plain: Plain): boolean {
     const session = peer.current
     if (session === undefined) return drop(peer, 'no-session')
@@ -116,7 +127,7 @@ export class Outbound {
     return this.#sendByRelay(peer, session, path.via, plain)
   }
 
-  /** The most plain bytes of a group of so many pieces on the peer's path. */
+  /** Returns how much plaintext fits in a group of `pieces` datagrams on the peer's path. */
   #roomOf(peer: OverlayPeer, pieces: number): number {
     const { path } = peer
     if (path?.type === 'relay') {
@@ -162,7 +173,7 @@ export class Outbound {
       const headAt = isFirst ? frame.at - sliceHeadBytes : this.#headAt
       const copied = isFirst ? 0 : shape.headerLength
       const least = sliceHeadBytes + copied + shape.gsoSize + shape.headerLength
-      // At least one packet must fit, whatever the loss.
+      // A slice must hold at least one packet, even if high loss has reduced the group size.
       const room = Math.max(
         this.#roomOf(peer, pieces),
         Math.min(least, this.#roomOf(peer, piecesMax)),
@@ -220,7 +231,7 @@ export class Outbound {
     return true
   }
 
-  /** Seals for the peer, then that as a whole for the one who passes it on. */
+  /** Encrypts a group for the peer, and then encrypts the result again for the relay. */
   #sendByRelay(
     peer: OverlayPeer,
     session: OverlaySession,

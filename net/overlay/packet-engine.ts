@@ -1,14 +1,15 @@
-// The event loop of the data plane's thread: TAPs on one side, one UDP socket and some TCP connections on
-// the other, one epoll for all of them.
+// The event loop of the data plane thread. One epoll instance watches the TAP devices, the UDP
+// socket and the TCP connections.
 //
 //   TAP --read--> check --> encrypt --> send batch --> UDP       or --> link --> TCP
 //   TAP <--write-- check <-- decrypt <-- reassembly <-- UDP      or <-- link <-- TCP
 //
-// An outbound frame is never copied: it is read behind the room for its head, and encrypted to where it
-// leaves from. An inbound one is decrypted where it arrived.
+// Frames are not copied. An outbound frame is read into a buffer with headroom and encrypted
+// directly into the send buffer. An inbound frame is decrypted in place.
 //
-// While a queue is full no TAP is read, and the containers wait. Which path a peer has is left to
-// path-manager.ts, who the peers are to peer-table.ts, handshakes to the main thread.
+// While a send queue is full, the TAP devices are not read, which applies backpressure to the
+// containers. Paths are chosen in path-manager.ts, peers are tracked in peer-table.ts, and
+// handshakes run in the main thread.
 
 import { unreachable } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
@@ -38,14 +39,17 @@ import { queueBytesMax } from './tcp-link.ts'
 import { frameBytesMax, groupBytesMax, vnetBytes } from './wire.ts'
 
 const memoryBytes = 4 * 1024 * 1024
-/** Frames taken from one TAP before the others have their turn. */
+/** The maximum number of frames read from one TAP device before other descriptors are served. */
 const framesPerTurn = 32
 const shortFrameBytes = 2_048
-/** Full buffers taken from the UDP socket before the TAPs have their turn. */
+/** The maximum number of batches read from the UDP socket before the TAP devices are served. */
 const receivesPerTurn = 4
-/** The thread wakes at least so often: the process cannot exit while it sleeps. */
+/** The longest time that the thread sleeps. The process cannot exit while the thread is blocked. */
 const sleepMsMax = 1_000
-/** While a connection holds up all others, the thread looks so often whether it still may. */
+/**
+ * While a congested connection pauses all traffic, the thread rechecks the congestion at this
+ * interval.
+ */
 const congestedWakeMs = 2
 
 export interface PacketEngineOptions {
@@ -70,15 +74,15 @@ export class PacketEngine {
   readonly #drops: Drops = {}
   readonly #frameAt: number
   readonly #relayAt: number
-  /** A queue is full: nothing is taken from the containers. */
+  /** Whether reading from the containers is paused because a send queue is full. */
   #isPaused = false
-  /** TAPs that are not looked at until that is over. */
+  /** The TAP devices that epoll ignores until the pause ends. */
   readonly #pausedTaps: AttachedNetwork[] = []
   #turn = 0
   #isClosed = false
   #nowMs = steadyMs()
 
-  /** Listens. Throws unavailable if the port is taken. */
+  /** Binds the UDP socket. Throws unavailable if the port is in use. */
   constructor(options: PacketEngineOptions) {
     this.#options = options
     const { settings } = options
@@ -141,12 +145,15 @@ export class PacketEngine {
     options.report({ type: 'opened', port: this.#socket.port })
   }
 
-  /** Works until the command to close. */
+  /** Runs the event loop until the `close` command arrives. */
   run(): void {
     while (!this.#isClosed) this.#takeTurn()
   }
 
-  /** A function of its own: V8 optimises a loop that never ends only late, and anew after each surprise. */
+  /**
+   * Runs one iteration. It is a separate function because V8 optimizes an endless loop late, and
+   * again after every deoptimization.
+   */
   #takeTurn(): void {
     const paths = this.#paths
     const outbound = this.#outbound
@@ -213,8 +220,9 @@ export class PacketEngine {
   }
 
   /**
-   * A short frame that comes alone is often waited for: it leaves before we look for more. And mostly
-   * nothing more is there, so that epoll is asked first, unless the last turn had frames, too.
+   * Reads frames from a TAP device. A single short frame is often latency-sensitive, so it is sent
+   * before the next read. Usually no frame follows it, so this method then returns to epoll, unless
+   * the previous iteration also had frames.
    */
   #readTap(network: AttachedNetwork, isBurst: boolean): void {
     const address = this.#memory.locate(this.#frameAt - vnetBytes)
@@ -234,7 +242,7 @@ export class PacketEngine {
     }
   }
 
-  /** Its device was removed under us. */
+  /** Stops watching a TAP device that was deleted from outside the agent. */
   #loseTap(network: AttachedNetwork): void {
     this.#log('warn', 'overlay.tap-lost', { vni: network.vni, name: network.name })
     this.#epoll.remove(network.fd)
@@ -271,7 +279,10 @@ export class PacketEngine {
     this.#syscalls.call(write, frame.network.fd, from, length + vnetBytes)
   }
 
-  /** Stops reading frames while a queue is full, and goes on when it is not. */
+  /**
+   * Pauses reading from the TAP devices while a send queue is full, and resumes when the queue has
+   * drained.
+   */
   #watchQueues(): void {
     if (this.#batch.isBlocked) this.#epoll.change(this.#socket.fd, EPOLLIN | EPOLLOUT)
     const isOver = this.#outbound.isCongested && this.#paths.links.isCongested(this.#nowMs)
@@ -282,7 +293,7 @@ export class PacketEngine {
     this.#pausedTaps.length = 0
   }
 
-  /** Passes on what one peer has for another. */
+  /** Forwards a group from one peer to another, acting as their relay. */
   #relay(from: OverlayPeer, tag: number, opened: OpenedDatagram): void {
     const to = this.#peers.withTag(tag)
     const { path } = to ?? {}
@@ -309,7 +320,8 @@ export class PacketEngine {
       try {
         this.#execute(command)
       } catch (error) {
-        // One network's TAP that is no TAP any more must not end all others.
+        // A failed command, for example on an invalid TAP descriptor, must not stop the other
+        // networks.
         if (!(error instanceof CodedError)) throw error
         this.#log('error', 'overlay.refused', { what: command.type, reason: error.message })
       }

@@ -1,24 +1,24 @@
-// Which path to take to a peer: direct UDP before a TCP connection before a relay, as long as it answers.
-// Pure: what was sent and received goes in, what to do comes out.
+// Pure rules for choosing the path to a peer. Among the paths that respond to pings, direct UDP is
+// preferred to a TCP connection, and TCP is preferred to a relay.
 //
-//   path    | silent --pong--> up --4 pings unanswered--> silent
+//   down --pong--> up --4 unanswered pings--> down
 //
-// The path in use is pinged often enough to notice its death within a few seconds; better ones now and
-// then, so that they are taken as soon as they work.
+// The current path is pinged often enough to detect a failure within a few seconds. Better paths
+// are pinged periodically, so that they are used as soon as they work.
 
 import type { PathKind } from './plane.ts'
 import { piecesMax } from './wire.ts'
 
-/** The best first. */
+/** The kinds of path, best first. */
 const pathsByPreference: readonly PathKind[] = ['udp', 'tcp', 'relay']
 
-/** One kind of path to one peer. */
+/** The state of one kind of path to one peer. */
 export interface PathState {
   readonly kind: PathKind
-  /** The last answer, -Infinity before the first. */
+  /** The time of the last pong, or -Infinity if there has been none. */
   readonly pongMs: number
   readonly pingMs: number
-  /** Pings since the last answer. */
+  /** The number of pings since the last pong. */
   readonly unanswered: number
 }
 
@@ -34,19 +34,19 @@ export function ponged(path: PathState, nowMs: number): PathState {
   return { ...path, pongMs: nowMs, unanswered: 0 }
 }
 
-/** A path that is known to be gone: its connection ended. */
+/** Marks a path as down, for example because its connection has closed. */
 export function broken(path: PathState): PathState {
   return { ...path, pongMs: Number.NEGATIVE_INFINITY }
 }
 
-/** So many pings without an answer, and nobody is there. */
+/** A path counts as down after this many unanswered pings. */
 const unansweredMax = 4
 
 export function isUp(path: PathState): boolean {
   return path.pongMs > Number.NEGATIVE_INFINITY && path.unanswered < unansweredMax
 }
 
-/** The path to use; undefined when none is up. */
+/** Returns the best path that is up, or undefined if all paths are down. */
 export function choosePath(paths: readonly PathState[]): PathKind | undefined {
   return pathsByPreference.find((kind) => paths.some((path) => path.kind === kind && isUp(path)))
 }
@@ -58,8 +58,9 @@ const upgradeMs = 5_000
 const retryMsMax = 8_000
 
 /**
- * When the path needs its next ping. `isBusy`: frames went there since the last one, so loss is
- * worth knowing. A path that is worse than the one in use gets none.
+ * Returns the time of the path's next ping. `isBusy` means that frames were sent since the last
+ * ping, so loss should be measured more often. Paths that are worse than the current path are not
+ * pinged.
  */
 export function nextPingMs(
   path: PathState,
@@ -76,24 +77,27 @@ export function nextPingMs(
   return path.pingMs + Math.min(retryMsMax, retryMs * 2 ** Math.min(waits, 10))
 }
 
-/** True if `kind` is worth less than `than`. */
+/** Reports whether `kind` is less preferred than `than`. */
 export function isWorse(kind: PathKind, than: PathKind): boolean {
   return pathsByPreference.indexOf(kind) > pathsByPreference.indexOf(than)
 }
 
-/** Sizes of IP packets that are tried, the longest first. Between them lie the usual tunnels. */
+/**
+ * The IP packet sizes that path MTU discovery tries, largest first. They cover the common tunnel
+ * overheads.
+ */
 export const pathMtus: readonly number[] = [
   ...[8_950, 1_500, 1_492, 1_472, 1_450, 1_420, 1_400, 1_360, 1_320, 1_280],
 ]
 
-/** The next shorter size. */
+/** Returns the next smaller size in `pathMtus`. */
 export function shorterMtu(mtu: number): number {
   return pathMtus.find((size) => size < mtu) ?? 1_280
 }
 
 /**
- * Pieces of a group at such a loss (0 to 1): a piece lost takes its group along, so that no more than
- * some two groups in a hundred may go.
+ * Returns the number of pieces per group for a loss rate between 0 and 1. One lost piece loses its
+ * whole group, so groups get smaller as loss increases.
  */
 export function groupPiecesAt(loss: number): number {
   if (loss <= 0.002) return piecesMax
@@ -101,14 +105,17 @@ export function groupPiecesAt(loss: number): number {
   return loss <= 0.02 ? 4 : 2
 }
 
-/** The loss after one more look, old ones fading. `sent` pieces went out, `received` arrived. */
+/**
+ * Updates the moving average of the loss rate with a sample in which `received` of `sent` pieces
+ * arrived.
+ */
 export function nextLoss(
   loss: number,
   { sent, received }: { sent: number; received: number },
 ): number {
   if (sent <= 0) return loss
   const seen = Math.min(1, Math.max(0, 1 - received / sent))
-  // A look at few pieces says little.
+  // A sample with few pieces gets a small weight.
   const weight = Math.min(0.5, sent / 2_000)
   return loss * (1 - weight) + seen * weight
 }

@@ -1,9 +1,9 @@
-// How each peer is reached: by UDP, a TCP connection or a relay. Sets each peer's path by the rules of
-// path-choice.ts, out of what is sent and received.
+// Decides whether each peer is reached over UDP, a TCP connection or a relay, by applying the rules
+// of path-choice.ts to the observed traffic.
 //
-//   path-probes          pings, round-trip time, loss, path MTU
-//   tcp-links            connections
-//   handshake-transport  handshake messages, which take all paths until one answers
+//   path-probes          measures round-trip time, loss and path MTU with pings
+//   tcp-links            manages the TCP connections
+//   handshake-transport  sends handshake messages, which try all paths until one responds
 
 import type { Level, LogFields } from '../../core/base/log-record.ts'
 import type { Epoll } from '../linux/sockets/epoll.ts'
@@ -32,32 +32,41 @@ import { SocketAddresses } from './socket-addresses.ts'
 import { countersOf } from './tally.ts'
 import { TcpLinks } from './tcp-links.ts'
 
-/** How often a connection for bulk is tried, and how long it is kept in use without any. */
+/**
+ * The retry interval for opening a bulk connection, and the idle time after which that connection
+ * is no longer used.
+ */
 const bulkTryMs = 1_000
 const bulkIdleMs = 10_000
-/** So many pieces by UDP since the last tick are bulk, too, as who receives them sees it. */
+/** Receiving more than this many UDP pieces between two ticks also counts as bulk traffic. */
 const bulkPieces = 1_000
 const relaysTried = 3
-/** Between pings that answer what a peer does, not a timer. */
+/**
+ * The minimum interval between pings that are triggered by the peer's traffic instead of by a
+ * timer.
+ */
 const extraPingPauseMs = 500
-/** The side that answered the last handshake waits a little: one of the two is enough. */
+/**
+ * The responder of the last handshake waits this much longer before rekeying, so that only one side
+ * starts a handshake.
+ */
 const rekeyGraceMs = 10_000
 const rekeyBytes = 2 ** 36
-/** Older keys are not used, whatever happens. */
+/** Keys older than this are never used, even if rekeying fails. */
 const keyMsMax = 600_000
 const handshakeRetryMs = 1_000
 
-/** What is known of the paths to one peer. */
+/** The state of all paths to one peer. */
 interface PeerState {
   readonly paths: Record<PathKind, PathState>
-  /** Addresses that may be it, as struct sockaddr. */
+  /** The peer's possible addresses, each encoded as a struct sockaddr. */
   candidates: readonly Uint8Array[]
   link: PeerLink | undefined
   relay: OverlayPeer | undefined
-  /** When a connection for bulk was tried last. */
+  /** The time of the last attempt to open a bulk connection. */
   bulkTriedMs: number
   dials: number
-  /** Handshake messages sent since the last handshake. */
+  /** The number of hellos sent since the last completed handshake. */
   handshakesSent: number
   handshakeWantedMs: number
   extraPingMs: number
@@ -79,7 +88,7 @@ export interface PathManagerOptions {
 }
 
 export class PathManager {
-  /** When tick() wants to be called. */
+  /** The time at which `tick` must next be called. */
   wakeAtMs = 0
   readonly links: TcpLinks
   readonly #options: PathManagerOptions
@@ -94,7 +103,8 @@ export class PathManager {
     this.links = new TcpLinks({
       epoll: options.epoll,
       inbound: options.inbound,
-      // The other side knows whose it is when something authentic has come.
+      // The ping identifies this node to the peer, which does not know who dialed until it receives
+      // authenticated data.
       onOpened: ({ peer }, nowMs) => {
         if (peer !== undefined) this.#pingPath(peer, this.#stateOf(peer), { kind: 'tcp', nowMs })
       },
@@ -105,7 +115,7 @@ export class PathManager {
     this.#handshakes = new HandshakeTransport(shared)
   }
 
-  /** The addresses of the peer's node are known, or have changed. */
+  /** Updates the peer's candidate addresses from its node record. */
   setAddresses(peer: OverlayPeer, nowMs: number): void {
     const { addresses = [], port = 0 } = peer.node ?? {}
     this.#stateOf(peer).candidates = addresses.flatMap(
@@ -116,12 +126,15 @@ export class PathManager {
 
   // Handshakes
 
-  /** False: nobody expects it, and it is dropped. */
+  /** Handles a handshake message. Returns false if it is unexpected and was dropped. */
   receiveHandshake(bytes: Uint8Array, origin: Origin): boolean {
     return this.#handshakes.receive(bytes, origin)
   }
 
-  /** Sends a handshake message by its route, or by all paths that may lead to the peer. */
+  /**
+   * Sends a handshake message over its route or, without a route, over all paths that may reach the
+   * peer.
+   */
   sendHandshake(
     peer: OverlayPeer | undefined,
     message: { readonly bytes: Uint8Array; readonly route?: HandshakeRoute },
@@ -144,7 +157,10 @@ export class PathManager {
     if (count >= 3 && !isUp(state.paths[path?.type ?? 'udp'])) peer.path = undefined
   }
 
-  /** Managers may reach it; with those that we have no keys with, a handshake is made first. */
+  /**
+   * Sends a hello through managers that may be able to reach the peer. If there is no session with
+   * a manager yet, requests one.
+   */
   #sendThroughRelays(peer: OverlayPeer, bytes: Uint8Array): void {
     let tried = 0
     for (const via of this.#options.peers()) {
@@ -156,7 +172,9 @@ export class PathManager {
     }
   }
 
-  /** A handshake is done; its last message came by this route. */
+  /**
+   * Updates the paths after a handshake has completed. `route` is the route of its last message.
+   */
   onSession(peer: OverlayPeer, route: HandshakeRoute | undefined, nowMs: number): void {
     const state = this.#stateOf(peer)
     state.handshakesSent = 0
@@ -177,16 +195,20 @@ export class PathManager {
         this.#answered(peer, 'relay', nowMs)
       }
     }
-    // The peer uses the new keys, and learns of our paths, when it has received something under them. An
-    // idle path would leave it with the old keys until these are renewed.
+    // The peer switches to the new keys, and learns this node's path, only when it receives data
+    // under those keys. Without this ping, a peer on an idle path would keep the old keys until the
+    // next rekey.
     const kind = peer.path?.type
     if (kind !== undefined) this.#pingPath(peer, state, { kind, nowMs })
     this.wakeAtMs = nowMs
   }
 
-  // What is received
+  // Received traffic
 
-  /** A group from this peer was authentic. `isNewest`: none sent later has come before. */
+  /**
+   * Updates the paths after an authenticated group has arrived. `isNewest` is true if its counter
+   * is the highest received so far.
+   */
   onAuthenticated(
     group: {
       readonly peer: OverlayPeer
@@ -223,7 +245,10 @@ export class PathManager {
     this.#tryAddress(peer, addressAt, nowMs)
   }
 
-  /** It sends from another address: follow it if UDP is the path, else try that address. */
+  /**
+   * Handles a datagram from a new address of the peer. Switches to that address, or only probes it
+   * if the current path is not UDP.
+   */
   #roam(peer: OverlayPeer, addressAt: number, nowMs: number): void {
     if (peer.path !== undefined && peer.path.type !== 'udp') {
       return this.#tryAddress(peer, addressAt, nowMs)
@@ -234,19 +259,28 @@ export class PathManager {
     this.wakeAtMs = nowMs
   }
 
-  /** Its datagrams reach us while our path is another: do ours reach it? */
+  /**
+   * Pings the peer's UDP address while another path is in use, to test whether UDP works in both
+   * directions.
+   */
   #tryAddress(peer: OverlayPeer, addressAt: number, nowMs: number): void {
     if (!this.#mayPing(peer, nowMs)) return
     this.#probes.pingAddress(peer, this.#addresses.copy(addressAt), nowMs)
   }
 
-  /** It takes a worse path to us than we to it, and learns of ours when a ping comes there. */
+  /**
+   * Pings over UDP when the peer uses a worse path than this node, so that the peer discovers the
+   * UDP path.
+   */
   #showPath(peer: OverlayPeer, nowMs: number): void {
     if (!this.#mayPing(peer, nowMs)) return
     this.#pingPath(peer, this.#stateOf(peer), { kind: 'udp', nowMs })
   }
 
-  /** Not measured by the pings that are due: both sides would send theirs at the same time. */
+  /**
+   * Rate-limits extra pings. It ignores the scheduled pings, because both sides would otherwise
+   * ping at the same time.
+   */
   #mayPing(peer: OverlayPeer, nowMs: number): boolean {
     const state = this.#stateOf(peer)
     if (nowMs - state.extraPingMs < extraPingPauseMs) return false
@@ -265,14 +299,14 @@ export class PathManager {
     if (kind === 'udp') this.#probes.learnLoss(peer, pong, nowMs)
   }
 
-  /** A batch for this address could not be sent. */
+  /** Handles a failure to send a batch to this address. */
   onFault(fault: SendFault, addressAt: number): void {
     if (fault === 'too-long') this.#probes.shortenMtu(addressAt)
   }
 
   // TCP connections
 
-  /** The connection belongs to the peer: something authentic of it has come through. */
+  /** Assigns a connection to the peer after authenticated data from the peer has arrived on it. */
   #bind(peer: OverlayPeer, link: PeerLink, nowMs: number): void {
     link.peer = peer
     link.receivedMs = nowMs
@@ -303,8 +337,8 @@ export class PathManager {
   }
 
   /**
-   * A flow has bulk for a peer that is reached by UDP: it may go by a connection as soon as one answers.
-   * Where none can be had it is tried again, now and then, for as long as there is bulk.
+   * Opens a TCP connection for bulk flows to a peer that is reached over UDP. Failed attempts are
+   * retried with backoff for as long as the bulk traffic continues.
    */
   openBulk(peer: OverlayPeer, nowMs: number): void {
     const state = this.#stateOf(peer)
@@ -314,21 +348,23 @@ export class PathManager {
     this.#pingPath(peer, state, { kind: 'tcp', nowMs })
   }
 
-  /** The connection is used beside UDP while it answers and there is something for it. */
+  /**
+   * Uses the TCP connection alongside UDP while the connection responds and there is bulk traffic.
+   */
   #chooseBulk(peer: OverlayPeer, state: PeerState, nowMs: number): void {
     const { link } = state
     const tcp = state.paths.tcp
     const isWanted = nowMs - peer.bulkMs < bulkIdleMs
-    // One that was idle may be dead: it has to answer first.
+    // A connection that was idle may be dead, so it must respond to a ping before it is used again.
     const isAlive = isUp(tcp) && (peer.bulk !== undefined || tcp.unanswered === 0)
     if (link === undefined || peer.path?.type !== 'udp' || !isWanted || !isAlive) {
       peer.bulk = undefined
     } else if (peer.bulk?.link !== link) peer.bulk = { type: 'tcp', link }
   }
 
-  // What is due
+  // Timers
 
-  /** Does what is due. */
+  /** Runs the scheduled handshakes, pings and expirations. */
   tick(nowMs: number): void {
     this.wakeAtMs = nowMs + 60_000
     for (const peer of this.#options.peers()) this.#tickPeer(peer, nowMs)
@@ -344,7 +380,8 @@ export class PathManager {
     this.#choosePath(peer, state)
     this.#chooseBulk(peer, state, nowMs)
     state.link?.chooseCongestionControl(nowMs)
-    // Who sends it may not be able to dial us, behind our router.
+    // The receiver of bulk traffic also dials, because the sender may be unable to reach a node
+    // behind a NAT.
     const isFlooded = peer.receivedPieces - state.receivedAtTick > bulkPieces
     state.receivedAtTick = peer.receivedPieces
     if (isFlooded && state.link === undefined) this.openBulk(peer, nowMs)
@@ -364,7 +401,7 @@ export class PathManager {
       const dueMs = nextPingMs(path, use)
       if (dueMs > nowMs) {
         this.#wake(Math.max(dueMs, nowMs))
-        // Traffic that starts while we sleep is looked at soon enough.
+        // The thread wakes within a second, so that it notices new traffic and pings more often.
         if (path.kind === current) this.#wake(nowMs + 1_000)
         continue
       }
@@ -373,7 +410,9 @@ export class PathManager {
     }
   }
 
-  /** Asks for a handshake where there is none, or the keys are old. */
+  /**
+   * Requests a handshake if a session is needed and missing, or if the keys are due for renewal.
+   */
   #requestHandshake(peer: OverlayPeer, state: PeerState, nowMs: number): void {
     const session = peer.current
     const isNeeded = peer.isNeighbor || state.handshakesSent > 0
@@ -413,7 +452,7 @@ export class PathManager {
     }
   }
 
-  // The choice
+  // Path selection
 
   #answered(peer: OverlayPeer, kind: PathKind, nowMs: number): void {
     const state = this.#stateOf(peer)
@@ -421,7 +460,7 @@ export class PathManager {
     state.paths[kind] = ponged(state.paths[kind], nowMs)
     if (!wasUp && kind === 'udp') this.#probes.probeMtuAt(peer, nowMs)
     if (!wasUp) this.wakeAtMs = nowMs
-    // A better path is taken at once; leaving one is the tick's.
+    // A better path is used immediately. A failed path is abandoned in `tick`.
     const isAny = choosePath(Object.values(state.paths)) !== undefined
     if (isAny && (peer.current !== undefined || peer.path === undefined)) {
       this.#choosePath(peer, state)
@@ -442,7 +481,8 @@ export class PathManager {
       })
     }
     if (peer.path === undefined) {
-      // Nothing answers: the handshake tries all paths again, connections and relays at once.
+      // No path responds, so a new handshake tries all paths, including TCP and relays from the
+      // first attempt.
       state.handshakesSent = Math.max(state.handshakesSent, 2)
       peer.current = undefined
     }
@@ -479,7 +519,7 @@ export class PathManager {
     return state
   }
 
-  /** The peer is no node of ours any more. */
+  /** Discards the path state of a peer that has left the cluster. */
   forget(peer: OverlayPeer): void {
     const link = this.#states.get(peer)?.link
     if (link !== undefined) this.links.end(link)
@@ -510,7 +550,7 @@ export class PathManager {
     }
   }
 
-  /** An address, or the relay's id. */
+  /** Returns the remote address of the current path, or the node ID of the relay. */
   #describePath({ path, node, addressAt }: OverlayPeer): string | undefined {
     if (path === undefined) return undefined
     if (path.type === 'relay') return path.via.id

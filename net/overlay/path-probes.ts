@@ -1,9 +1,11 @@
-// Pings and pongs: whether a path answers, how fast, how much it loses, and how long its packets may be.
+// Sends pings and pongs to measure whether a path works, and to measure its round-trip time, loss
+// and MTU.
 //
-//   ping   token, pieces sent so far            pong   the same, and how many of them have come
-//   ping filled up to an MTU -- pong -->        so much gets through
+//   ping          a token and the number of pieces sent so far
+//   pong          the same values, and the number of pieces received
+//   padded ping   tests whether a packet of that size gets through
 //
-// What follows for the choice of paths is left to path-manager.ts.
+// path-manager.ts uses the results to choose paths.
 
 import type { Memory } from '../native/memory.ts'
 import type { OpenedDatagram, Origin } from './inbound.ts'
@@ -16,26 +18,26 @@ import { groupKind, groupTagBytes, pingBytes, pongBytes, writeKind } from './wir
 
 const pingsMax = 4_096
 const pongMsMax = 5_000
-/** Pauses between tries of longer packets; the last one stays. */
+/** The delays between MTU probes. The last delay repeats. */
 const mtuProbeMs = [2_000, 10_000, 600_000] as const
-/** Long pieces in a row without one arriving, and the path is taken for narrower. */
+/** If this many consecutive long pieces are lost, the path MTU is assumed to have decreased. */
 const lostLongMax = 3
 
 interface Ping {
   readonly peer: OverlayPeer
   readonly kind: PathKind
   readonly sentMs: number
-  /** The size of packet that was tried. */
+  /** The packet size that this ping tests, if it is an MTU probe. */
   readonly mtu: number | undefined
-  /** Where it was sent, if not to the address in use. */
+  /** The destination of the ping, if it is not the peer's current address. */
   readonly address: Uint8Array | undefined
 }
 
-/** What is known of the path of datagrams to a peer. */
+/** The measurements of the UDP path to a peer. */
 interface UdpProbes {
-  /** As of the last pong, to see what went between. */
+  /** The counts in the last pong, which are the baseline for the next loss sample. */
   counts: PieceCounts | undefined
-  /** Long pieces sent since one has arrived. */
+  /** The number of long pieces sent since a long piece last arrived. */
   lostLong: number
   mtuProbeAtMs: number
   mtuProbes: number
@@ -68,7 +70,7 @@ export class PathProbes {
     this.#plainAt = options.memory.take(16_384)
   }
 
-  /** Asks by UDP at the address in use, or at another one. */
+  /** Sends a UDP ping to `address` or, if that is undefined, to the peer's current address. */
   pingAddress(peer: OverlayPeer, address: Uint8Array | undefined, nowMs: number): void {
     const addressAt = address === undefined ? peer.addressAt : this.#addresses.keep(address)
     const stride = strideOf(pathMtuMin, this.#addresses.familyOf(addressAt))
@@ -99,7 +101,7 @@ export class PathProbes {
     this.#send(peer, path, length)
   }
 
-  /** Answers a ping the way it came. */
+  /** Responds to a ping over the path on which it arrived. */
   pong(peer: OverlayPeer, origin: Origin, ping: OpenedDatagram): void {
     const { view } = this.#memory
     const at = this.#plainAt
@@ -126,7 +128,10 @@ export class PathProbes {
     return { type: 'udp', addressAt, stride: strideOf(pathMtuMin, 6) }
   }
 
-  /** Takes a pong; returns the kind of path that has answered, unless only its MTU was in question. */
+  /**
+   * Processes a pong and returns the kind of path that responded. Returns undefined for MTU probes
+   * and unknown pongs.
+   */
   takePong(peer: OverlayPeer, pong: OpenedDatagram, nowMs: number): PathKind | undefined {
     const token = pong.memory.view.getUint32(pong.at + 4, true)
     const ping = this.#pings.get(token)
@@ -140,7 +145,7 @@ export class PathProbes {
     return undefined
   }
 
-  /** Learns from the counts in a pong that came by UDP. */
+  /** Updates the loss estimate from the counts in a UDP pong. */
   learnLoss(peer: OverlayPeer, pong: OpenedDatagram, nowMs: number): void {
     const probes = this.#probesOf(peer)
     const read = (at: number): number => pong.memory.view.getUint32(pong.at + at, true)
@@ -150,21 +155,21 @@ export class PathProbes {
     if (before === undefined) return
     const sent = (counts.sent - before.sent) >>> 0
     const received = (counts.received - before.received) >>> 0
-    // The peer has started anew.
+    // The counts have decreased, which means that the peer has restarted.
     if (sent > 2 ** 31 || received > 2 ** 31) return
     peer.loss = nextLoss(peer.loss, { sent, received })
     peer.groupPieces = groupPiecesAt(peer.loss)
     if (counts.receivedLong !== before.receivedLong) probes.lostLong = 0
     else probes.lostLong += (counts.sentLong - before.sentLong) >>> 0
     if (probes.lostLong < lostLongMax || peer.pathMtu === pathMtuMin) return
-    // Pings pass and long pieces do not: the path has become narrower.
+    // Pings arrive but long pieces do not, so the path MTU has decreased.
     this.#setPathMtu(peer, pathMtuMin)
     probes.lostLong = 0
     probes.mtuProbeAtMs = nowMs
     probes.mtuProbes = 0
   }
 
-  /** The peer is reached by UDP at this address from now on. */
+  /** Sets the peer's current UDP address. */
   setAddress(peer: OverlayPeer, address: Uint8Array): void {
     this.#memory.bytes.set(address, peer.addressAt)
     this.#setPathMtu(peer, peer.pathMtu)
@@ -176,20 +181,22 @@ export class PathProbes {
     if (peer.path?.type === 'udp') peer.path = { ...peer.path, stride: peer.stride }
   }
 
-  /** Longer packets are tried with the next `probeMtu` after this time. */
+  /** Schedules the next MTU probe for the first call of `probeMtu` after `atMs`. */
   probeMtuAt(peer: OverlayPeer, atMs: number): void {
     this.#probesOf(peer).mtuProbeAtMs = atMs
   }
 
-  /** Tries longer packets if that is due; returns when it is the next time. */
+  /** Probes larger packet sizes if a probe is due, and then returns the time of the next probe. */
   probeMtu(peer: OverlayPeer, nowMs: number): number | undefined {
     const probes = this.#probesOf(peer)
     if (nowMs < probes.mtuProbeAtMs) return undefined
-    // At an address of their own: what our own device refuses as too long says nothing of the path.
+    // Probes use a copy of the address, so that a local "message too long" error does not lower the
+    // peer's path MTU.
     const address = this.#addresses.copy(peer.addressAt)
     for (const mtu of pathMtus) {
       if (mtu <= peer.pathMtu) continue
-      // Each alone: one that is too long takes its whole batch along.
+      // Each probe is sent separately, because one oversized packet would make its whole batch
+      // fail.
       this.#outbound.flush()
       const addressAt = this.#addresses.keep(address)
       const stride = strideOf(mtu, this.#addresses.familyOf(addressAt))
@@ -203,7 +210,7 @@ export class PathProbes {
     return probes.mtuProbeAtMs
   }
 
-  /** The kernel has refused a packet to this address as too long. */
+  /** Lowers the path MTU after the kernel has rejected a packet to this address as too long. */
   shortenMtu(addressAt: number): void {
     for (const [peer, probes] of this.#probes) {
       if (peer.addressAt !== addressAt || peer.pathMtu <= pathMtuMin) continue
@@ -221,7 +228,7 @@ export class PathProbes {
     return probes
   }
 
-  /** Forgets pings that nobody will answer any more. */
+  /** Discards pings that have timed out. */
   expire(nowMs: number): void {
     for (const [token, ping] of this.#pings) {
       if (nowMs - ping.sentMs < pongMsMax) return

@@ -1,5 +1,5 @@
-// The other nodes and their sessions, as the data plane's thread knows them: who is there, who shares a
-// network with us, and which keys are in use with whom.
+// The data plane thread's table of other nodes. It tracks which nodes share a network with this
+// node, and the sessions with each node.
 
 import { equal } from '../../core/base/equal.ts'
 import { CodedError } from '../../core/base/error.ts'
@@ -14,7 +14,10 @@ import { yieldsTo } from './session-choice.ts'
 
 const peersMax = 4_096
 const addressBytes = 32
-/** Older sessions are kept for what is still under way, newer ones until they are confirmed. */
+/**
+ * The number of sessions kept per peer. Old sessions decrypt packets in flight, and new sessions
+ * wait for confirmation.
+ */
 const sessionsMax = 4
 
 export interface PeerTableOptions {
@@ -26,9 +29,9 @@ export interface PeerTableOptions {
 }
 
 export class PeerTable {
-  /** By their numbers in the forwarding tables; 0 is this node. */
+  /** The peers, indexed by their owner number in the forwarding tables. Index 0 is this node. */
   readonly byIndex: (OverlayPeer | undefined)[] = [undefined]
-  /** By the number that we have given to each. */
+  /** All sessions, keyed by their local index. */
   readonly sessions = new Map<
     number,
     { readonly session: OverlaySession; readonly peer: OverlayPeer }
@@ -57,7 +60,10 @@ export class PeerTable {
     return this.#byTag.get(tag)
   }
 
-  /** The peer of this id, made if there is none. Throws resource-exhausted. */
+  /**
+   * Returns the peer with this ID, and creates it if necessary. Throws resource-exhausted if the
+   * table is full.
+   */
   take(id: string): OverlayPeer {
     const known = this.#byId.get(id)
     if (known !== undefined) return known
@@ -71,7 +77,10 @@ export class PeerTable {
     return peer
   }
 
-  /** All nodes: who is not among them, or has another key, is cut off at once. */
+  /**
+   * Replaces the list of nodes. A peer that is no longer listed, or whose key has changed, is
+   * disconnected immediately.
+   */
   setNodes(nodes: readonly TaggedNode[], nowMs: number): void {
     const wanted = new Set(nodes.map((node) => node.id as string))
     for (const peer of this.#byId.values()) {
@@ -90,7 +99,10 @@ export class PeerTable {
     this.chooseNeighbors(nowMs)
   }
 
-  /** Handshakes with those that share a network with us are made before there is anything to send. */
+  /**
+   * Marks the peers that share a network with this node. Sessions with them are established before
+   * there is any traffic.
+   */
   chooseNeighbors(nowMs: number): void {
     for (const peer of [...this.#byId.values()]) {
       peer.isNeighbor = false
@@ -102,7 +114,7 @@ export class PeerTable {
     this.#options.paths().wakeAtMs = nowMs
   }
 
-  /** From now on nothing goes to it, and nothing of it is taken. */
+  /** Ends all sessions with the peer, so that nothing more is sent to it or accepted from it. */
   #disconnect(peer: OverlayPeer): void {
     for (const session of [...peer.sessions]) this.#endSession(peer, session)
     this.#options.paths().forget(peer)
@@ -111,7 +123,7 @@ export class PeerTable {
     this.#forgetUnused(peer)
   }
 
-  /** A peer goes when neither a node nor an endpoint needs it. */
+  /** Removes a peer that is neither in the node list nor the owner of an endpoint. */
   #forgetUnused(peer: OverlayPeer): void {
     if (peer.node !== undefined) return
     const { networks } = this.#options
@@ -127,7 +139,7 @@ export class PeerTable {
     nowMs: number,
   ): void {
     const peer = this.#byId.get(made.peer)
-    // It may have been removed while the handshake was going on.
+    // The peer may have been removed during the handshake.
     if (peer?.node === undefined) return
     const { memory, paths } = this.#options
     const session = new OverlaySession(made.keys, { memory, nonceAt: this.#nonceAt, nowMs })
@@ -135,7 +147,8 @@ export class PeerTable {
     peer.handshakes++
     this.sessions.set(session.localIndex, { session, peer })
     this.#trimSessions(peer, session)
-    // A first message may be an old one that somebody sends again: only who goes on with it counts.
+    // The hello may have been a replay, so the responder uses a session only after the initiator
+    // has sent data with it.
     if (!session.isConfirmed) return
     this.confirm(peer, session, nowMs)
     paths().onSession(peer, made.route, nowMs)
@@ -149,7 +162,10 @@ export class PeerTable {
     }
   }
 
-  /** The peer has these keys too: from now on we encrypt with them, unless there are better ones. */
+  /**
+   * Records that the peer has this session's keys, and encrypts with them from now on unless the
+   * current session is preferred.
+   */
   confirm(peer: OverlayPeer, session: OverlaySession, nowMs: number): void {
     session.isConfirmed = true
     const rival = peer.current

@@ -1,4 +1,5 @@
-// A peer: another node as the data plane's thread sees it. Its sessions, its path, what was counted.
+// The state of another node in the data plane thread, including its sessions, its path and its
+// counters.
 
 import type { OverlayNode } from '../../core/dispatch/overlay.ts'
 import type { OverlaySession } from './session.ts'
@@ -6,52 +7,52 @@ import { Tally } from './tally.ts'
 import type { TcpLink } from './tcp-link.ts'
 import { headerBytes, piecesMax } from './wire.ts'
 
-/** The least that every path carries (IPv6, RFC 8200 §5); we start with it. */
+/** The initial path MTU, which is the minimum that IPv6 guarantees (RFC 8200 §5). */
 export const pathMtuMin = 1_280
 
-/** A TCP connection, and the peer that it leads to. */
+/** A TCP connection to a peer. */
 export type PeerLink = TcpLink<OverlayPeer>
 
-/** Where a group goes. */
+/** The route over which a group is sent. */
 export type Path =
   | { readonly type: 'udp'; readonly addressAt: number; readonly stride: number }
   | { readonly type: 'tcp'; readonly link: PeerLink }
   | { readonly type: 'relay'; readonly via: OverlayPeer }
 
 export class OverlayPeer {
-  /** Its number in the switch tables. */
+  /** The peer's owner number in the forwarding tables. */
   readonly index: number
   readonly id: string
-  /** Its short name on the wire. */
+  /** The hash of the node ID that identifies the peer on the wire. */
   tag = 0
-  /** It shares a network with us. */
+  /** Whether the peer shares a network with this node. */
   isNeighbor = false
   node: OverlayNode | undefined
-  /** What we seal with; older and newer ones still open. */
+  /** The session used for encryption. All sessions in `sessions` can decrypt. */
   current: OverlaySession | undefined
   readonly sessions: OverlaySession[] = []
-  /** How frames go to it now. */
+  /** The path that frames to this peer currently use. */
   path: Path | undefined
-  /** While the path is UDP: the connection that flows with bulk take. */
+  /** The TCP connection that bulk flows use while the main path is UDP. */
   bulk: Extract<Path, { type: 'tcp' }> | undefined
-  /** When something of such a flow went there last. */
+  /** The time at which a frame of a bulk flow was last sent to this peer. */
   bulkMs = Number.NEGATIVE_INFINITY
-  /** Where its UDP socket address stands in the thread's memory. */
+  /** The offset of the peer's UDP socket address in the thread's memory. */
   readonly addressAt: number
   pathMtu = pathMtuMin
-  /** Sealed bytes of a piece. */
+  /** The number of encrypted bytes in each piece. */
   stride = strideOf(pathMtuMin, 6)
   groupPieces = piecesMax
-  /** Pieces sent to and received from it by UDP, ever: what loss is computed from. */
+  /** The total numbers of pieces sent and received over UDP, which are used to compute loss. */
   sentPieces = 0
   receivedPieces = 0
-  /** Those that only a path of more than the least MTU takes. */
+  /** The numbers of long pieces, which need more than the minimum MTU. */
   sentLong = 0
   receivedLong = 0
   loss = 0
   rttMs: number | undefined
   handshakes = 0
-  /** When something authentic came from it last. */
+  /** The time at which authenticated data last arrived from this peer. */
   receivedMs = 0
   readonly tally = new Tally()
 
@@ -66,7 +67,9 @@ export class OverlayPeer {
   }
 }
 
-/** Sealed bytes of a piece in an IP packet of `mtu` bytes; `family` is that of the packet. */
+/**
+ * Returns how many encrypted bytes fit in an IP packet of `mtu` bytes and of the given IP version.
+ */
 export function strideOf(mtu: number, family: 4 | 6): number {
   const udpHeader = 8
   return mtu - (family === 4 ? 20 : 40) - udpHeader - headerBytes

@@ -1,8 +1,8 @@
-// Reassembly of groups from the datagrams (pieces) that they were cut into.
+// Reassembles encrypted groups from the datagrams (pieces) into which they were split.
 //
-// A slot holds the sealed bytes of one group while its pieces come in, in whatever order. There are
-// few slots: groups come one after the other, so a slot that is long open has lost a piece; the
-// oldest is given to whoever needs one.
+// A slot holds one group while its pieces arrive in any order. Few slots are needed, because groups
+// arrive one after another and a slot that stays incomplete has lost a piece. When no slot is free,
+// the oldest is reused.
 
 import type { Memory } from '../native/memory.ts'
 import type { OverlaySession } from './session.ts'
@@ -10,18 +10,18 @@ import { groupBytesMax, piecesMax } from './wire.ts'
 
 const slotsCount = 32
 
-/** A group whose pieces are coming in. */
+/** The buffer for a group that is being reassembled. */
 export class GroupSlot {
   readonly at: number
   session: OverlaySession | undefined
   counter = 0
   count = 0
   stride = 0
-  /** Sealed bytes; known when the last piece is here. */
+  /** The encrypted length of the group, which is known once the last piece has arrived. */
   length = 0
-  /** A bit for each piece that is here. */
+  /** A bitmap of the pieces that have arrived. */
   got = 0
-  /** Which was opened first: the order of age. */
+  /** A sequence number that orders the slots by the time at which they were taken. */
   age = 0
 
   constructor(at: number) {
@@ -33,14 +33,14 @@ export class GroupSlot {
   }
 }
 
-/** What a piece says of itself. */
+/** The header fields and the location of one piece. */
 export interface DatagramPiece {
   readonly session: OverlaySession
   readonly counter: number
   readonly index: number
   readonly count: number
   readonly stride: number
-  /** Where its sealed bytes are, and how many. */
+  /** The offset and the length of the piece's encrypted bytes. */
   readonly at: number
   readonly length: number
 }
@@ -56,15 +56,14 @@ export class PieceReassembly {
     this.#memory = memory
     this.#slots = Array.from(
       { length: slotsCount },
-      // Room in front, for the nonce and header of what opens it.
       () => new GroupSlot(memory.take(groupBytesMax)),
     )
     this.#free = [...this.#slots]
   }
 
   /**
-   * Takes a piece; returns the slot when its group is whole, then the caller's until release().
-   * undefined: not yet, or the piece contradicts itself and is dropped.
+   * Adds a piece. If the group is now complete, returns its slot, which the caller must pass to
+   * `release`. Returns undefined if the group is incomplete or the piece is invalid.
    */
   add(piece: DatagramPiece): GroupSlot | undefined {
     const isLast = piece.index === piece.count - 1
@@ -93,19 +92,19 @@ export class PieceReassembly {
     return slot
   }
 
-  /** Gives a slot back that add() has returned. */
+  /** Frees a slot that `add` has returned. */
   release(slot: GroupSlot): void {
     slot.session = undefined
     this.#free.push(slot)
   }
 
-  /** Forgets the groups of a session that ends. */
+  /** Discards the incomplete groups of a session that has ended. */
   forget(session: OverlaySession): void {
     for (const slot of this.#open.filter((one) => one.session === session)) this.#drop(slot)
   }
 
   #find(piece: DatagramPiece): GroupSlot | undefined {
-    // The newest is nearly always the one.
+    // The search starts with the newest slot, because it is almost always the match.
     for (let index = this.#open.length - 1; index >= 0; index--) {
       const slot = this.#open[index]
       if (slot?.counter === piece.counter && slot.session === piece.session) return slot

@@ -1,17 +1,18 @@
-// Messages between the main thread and the plane's thread. Structured clones, so plain data.
+// Defines the messages between the main thread and the data plane thread. They are sent by
+// structured cloning, so they must be plain data.
 
 import type { Log } from '../../core/base/log-record.ts'
 import type { OverlayNode } from '../../core/dispatch/overlay.ts'
 import type { PlaneEndpoints, PlaneNetwork, PlaneStats } from './plane.ts'
 import type { SessionKeys } from './session.ts'
 
-/** Where a handshake message came from, and where its answer goes. */
+/** The route on which a handshake message arrived, which its response also takes. */
 export type HandshakeRoute =
   | { readonly type: 'udp'; readonly host: string; readonly port: number }
   | { readonly type: 'tcp'; readonly link: number; readonly host?: string }
   | { readonly type: 'relay'; readonly via: string; readonly tag: number }
 
-/** A node with its short name on the wire. */
+/** A node and the tag that identifies it on the wire. */
 export interface TaggedNode extends OverlayNode {
   readonly tag: number
 }
@@ -22,11 +23,11 @@ export interface WorkerSettings {
   readonly port: number
   /** Keys are renewed after this time. */
   readonly rekeyMs: number
-  /** An eventfd: readable when there are commands. */
+  /** An eventfd that becomes readable when commands are waiting. */
   readonly wakeFd: number
 }
 
-/** To the plane's thread. */
+/** A command from the main thread to the data plane thread. */
 export type PlaneCommand =
   | { readonly type: 'network'; readonly network: PlaneNetwork }
   | { readonly type: 'network-removed'; readonly vni: number }
@@ -38,7 +39,7 @@ export type PlaneCommand =
       readonly keys: SessionKeys
       readonly route?: HandshakeRoute
     }
-  /** Without a route: by all paths that the thread has to this peer. */
+  /** Sends a handshake message. Without a route, it is sent over all paths to the peer. */
   | {
       readonly type: 'handshake'
       readonly peer: string
@@ -49,12 +50,12 @@ export type PlaneCommand =
   | { readonly type: 'stats'; readonly number: number }
   | { readonly type: 'close' }
 
-/** From the plane's thread. */
+/** A report from the data plane thread to the main thread. */
 export type PlaneReport =
   | { readonly type: 'opened'; readonly port: number }
   | { readonly type: 'failed'; readonly code: string; readonly message: string }
   | { readonly type: 'handshake'; readonly bytes: Uint8Array; readonly route: HandshakeRoute }
-  /** A session with this peer is needed: there is none, or it is old. */
+  /** Requests a handshake, because the session with this peer is missing or due for renewal. */
   | { readonly type: 'handshake-wanted'; readonly peer: string }
   | { readonly type: 'stats'; readonly number: number; readonly stats: PlaneStats }
   | { readonly type: 'log'; readonly record: Parameters<Log> }

@@ -1,91 +1,96 @@
-// The data plane as the rest of the agent sees it: types only. data-plane.ts opens one.
+// Defines the data plane's interface to the rest of the agent. data-plane.ts implements it.
 //
-// A plane carries the frames of all overlay networks of this node: each network has a TAP, each
-// other node is a peer, and a table says behind which peer a MAC lives. What is not in the table
-// goes nowhere.
+// The data plane carries the frames of all overlay networks on this node. Each network has a TAP
+// device, each other node is a peer, and a forwarding table maps MAC addresses to peers. Frames for
+// unknown addresses are dropped.
 
 import type { NetworkId, NodeId } from '../../core/base/id.ts'
 import type { OverlayNode } from '../../core/dispatch/overlay.ts'
 
-/** One network as the plane needs it. */
+/** The settings of one overlay network. */
 export interface PlaneNetwork {
   readonly id: NetworkId
   readonly vni: number
-  /** A TAP with a vnet header, non-blocking. The plane reads and, at the end, closes it. */
+  /**
+   * A non-blocking TAP device with vnet headers. The data plane reads from it and eventually closes
+   * it.
+   */
   readonly tap: { readonly fd: number; readonly name: string }
-  /** Of the containers' interfaces. */
+  /** The MTU of the containers' interfaces. */
   readonly mtu: number
-  /** Addresses that mean something else on each node (gateways): nothing about them crosses. */
+  /**
+   * Addresses that are local to each node, such as gateways. Traffic for them is never forwarded.
+   */
   readonly guarded: readonly string[]
 }
 
-/** Where a MAC lives and which addresses it may use. */
+/** A MAC address, the node that hosts it, and the IP addresses that it may use. */
 export interface PlaneEndpoint {
   readonly mac: string
   readonly addresses: readonly string[]
   readonly nodeId: NodeId
 }
 
-/** A difference of one network's endpoints, or all of them if `isComplete`. */
+/** A change to one network's endpoints. If `isComplete` is true, it replaces all endpoints. */
 export interface PlaneEndpoints {
-  /** Replaces what was known of these MACs. */
+  /** The endpoints to add or replace. */
   readonly set: readonly PlaneEndpoint[]
-  /** MACs. */
+  /** The MAC addresses to remove. */
   readonly removed: readonly string[]
   readonly isComplete: boolean
 }
 
 export type PathKind = 'udp' | 'tcp' | 'relay'
 
-/** Packets are frames as they were given to us: up to 64 KB each. */
+/** Traffic counters. A packet here is one frame from a TAP device, which can be up to 64 KB. */
 export interface Counters {
   readonly sentPackets: number
   readonly sentBytes: number
   readonly receivedPackets: number
   readonly receivedBytes: number
-  /** Reason -> frames. */
+  /** The number of dropped frames for each reason. */
   readonly dropped: Readonly<Record<string, number>>
 }
 
 export interface PeerStats extends Counters {
   readonly id: NodeId
-  /** undefined: no path to it is known. */
+  /** The current kind of path, or undefined if no path works. */
   readonly path: PathKind | undefined
-  /** Where to: "10.99.0.12:2377", or the relay's id. */
+  /** The remote address, such as "10.99.0.12:2377", or the node ID of the relay. */
   readonly address: string | undefined
   readonly cipher: 'aes-256-gcm' | 'chacha20-poly1305' | undefined
   readonly rttMs: number | undefined
-  /** Share of what we sent lately that did not arrive, 0 to 1. */
+  /** The fraction of recently sent packets that were lost, from 0 to 1. */
   readonly loss: number
-  /** Bytes of an IP packet that gets through to it. */
+  /** The size of the largest IP packet that is known to reach the peer. */
   readonly pathMtu: number
-  /** By UDP: flows with bulk take a TCP connection beside it. */
+  /** Whether bulk flows use a TCP connection alongside the UDP path. */
   readonly hasBulkPath: boolean
-  /** Handshakes done with it. */
+  /** The number of completed handshakes with the peer. */
   readonly handshakes: number
 }
 
 export interface PlaneStats {
   readonly peers: readonly PeerStats[]
   readonly networks: readonly (Counters & { readonly vni: number })[]
-  /** What belonged to no peer: reason -> datagrams. */
+  /** The number of dropped datagrams that could not be attributed to a peer, for each reason. */
   readonly dropped: Readonly<Record<string, number>>
 }
 
-/** The handle in the main thread. Calls are carried out in their order, a little later. */
+/** The main thread's handle to the data plane. Calls take effect asynchronously and in order. */
 export interface DataPlane {
-  /** Where it listens; the port is the real one if 0 was asked. */
+  /** The listening port. If port 0 was requested, this is the assigned port. */
   readonly port: number
   readonly addNetwork: (network: PlaneNetwork) => void
-  /** Closes its TAP too. An unknown one is passed over. */
+  /** Removes a network and closes its TAP device. An unknown VNI is ignored. */
   readonly removeNetwork: (vni: number) => void
   readonly setEndpoints: (vni: number, change: PlaneEndpoints) => void
-  /** All of them: who is not among them any more is cut off at once. */
+  /** Replaces the list of nodes. A node that is no longer listed is disconnected immediately. */
   readonly setNodes: (nodes: readonly OverlayNode[]) => void
   /**
-   * A TCP connection that the one port has accepted and whose first bytes are `tcpGreeting`: the
-   * descriptor is the plane's from now on (adopt-stream.ts takes it from a socket of Node's), `head`
-   * what was read from it, the greeting included.
+   * Takes ownership of a TCP connection that was accepted on the cluster port and starts with
+   * `tcpGreeting` (see adopt-stream.ts). `head` holds the bytes that were already read, including
+   * the greeting.
    */
   readonly adoptTcp: (fd: number, head: Uint8Array) => void
   readonly stats: () => Promise<PlaneStats>

@@ -1,18 +1,18 @@
-// Which counters have been seen: the highest, and one bit for each of the 2,048 before it (RFC 6479
-// explains why a ring of words is enough). Older ones count as seen.
+// A sliding window that detects replayed packets (RFC 6479). It stores the highest counter and a
+// ring with one bit for each of the previous 2,048 counters. Older counters are treated as replays.
 
-/** How far behind the highest a counter may come. */
+/** How far a counter may lag behind the highest counter and still be accepted. */
 export const replayWindowSize = 2_048
 
-// One word more than the window, so that the words being cleared are never asked about.
+// The ring has one extra word, so that a word that is being cleared is never inside the window.
 const words = replayWindowSize / 32 + 1
 
-/** The counters of one session. */
+/** Tracks the received counters of one session. */
 export class ReplayWindow {
   #highest = -1
   readonly #seen = new Uint32Array(words)
 
-  /** True if the counter was not seen and is not too old. */
+  /** Reports whether the counter has not been seen and is not too old. */
   isFresh(counter: number): boolean {
     if (counter > this.#highest) return true
     if (counter + replayWindowSize <= this.#highest) return false
@@ -20,7 +20,9 @@ export class ReplayWindow {
     return (word & (1 << (counter % 32))) === 0
   }
 
-  /** Marks a counter whose message was authentic. It was fresh. */
+  /**
+   * Marks a counter as seen. The caller must have checked `isFresh` and authenticated the message.
+   */
   accept(counter: number): void {
     if (counter > this.#highest) {
       const last = Math.floor(counter / 32)
@@ -32,7 +34,7 @@ export class ReplayWindow {
     this.#seen[at] = (this.#seen[at] ?? 0) | (1 << (counter % 32))
   }
 
-  /** The highest accepted, -1 before the first. */
+  /** The highest accepted counter, or -1 if there is none. */
   get highest(): number {
     return this.#highest
   }

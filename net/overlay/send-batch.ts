@@ -1,22 +1,25 @@
-// The send batch: pieces to one address that leave with one system call (UDP_SEGMENT). All but the last are
-// equally long; a shorter one closes the batch.
+// Batches datagrams (pieces) for one address, so that one system call sends them all (UDP_SEGMENT).
+// All pieces but the last must have the same length, so a shorter piece ends the batch.
 //
 //   memory   ... | header | sealed bytes of piece 0 | of piece 1 | of piece 2 | ...
 //   iovecs         [ header and piece 0 ] [ header 1 ] [ piece 1 ] [ header 2 ] [ piece 2 ]
 //
-// A group is sealed in one go where it will leave from; the headers of its later pieces stand apart
-// and the kernel gathers them.
+// A group is encrypted directly into the send buffer. The headers of its later pieces are stored
+// separately, and the kernel gathers them through iovecs.
 
 import { EAGAIN, EINVAL } from '../linux/constants.ts'
 import type { UdpSocket } from '../linux/sockets/udp.ts'
 import type { Memory } from '../native/memory.ts'
 import { groupBytesMax, headerBytes } from './wire.ts'
 
-/** The kernel cuts a buffer into no more than this (UDP_MAX_SEGMENTS). */
+/** The maximum number of datagrams into which the kernel splits one buffer (UDP_MAX_SEGMENTS). */
 const batchPiecesMax = 64
-/** What fits one IP packet before it is cut. */
+/** A batch must fit into one IP packet before segmentation. */
 const batchBytesMax = 65_000
-/** Where sealed groups stand until they have left; above `flushBytes` the batch has to leave first. */
+/**
+ * The size of the buffer for encrypted groups. The batch is sent when more than `flushBytes` of it
+ * is used.
+ */
 const bufferBytes = 192 * 1024
 const flushBytes = bufferBytes - groupBytesMax - 4_096
 
@@ -24,18 +27,21 @@ const EIO = 5
 const EMSGSIZE = 90
 const EOPNOTSUPP = 95
 
-/** What sending has met. */
+/** The reason why a batch could not be sent. */
 export type SendFault = 'queue-full' | 'too-long' | 'unreachable'
 
 export interface SendBatchOptions {
   readonly memory: Memory
   readonly socket: UdpSocket
-  /** A batch for this address could not leave: it is lost, unless the queue is full. */
+  /**
+   * Called when a batch could not be sent. The batch is kept if the fault is 'queue-full', and is
+   * lost otherwise.
+   */
   readonly onFault: (fault: SendFault, addressAt: number) => void
 }
 
 export class SendBatch {
-  /** The queue of the socket is full; nothing is taken until flush() succeeds. */
+  /** Whether the socket's queue is full. No groups are accepted until `flush` succeeds. */
   isBlocked = false
   readonly #options: SendBatchOptions
   readonly #bufferAt: number
@@ -62,12 +68,18 @@ export class SendBatch {
     this.#hasSegments = options.socket.hasSegments
   }
 
-  /** Where the header of the next group has to stand, its sealed bytes behind it. */
+  /**
+   * The offset at which the caller must write the next group's header, followed by its encrypted
+   * bytes.
+   */
   get groupAt(): number {
     return this.#groupAt
   }
 
-  /** Takes the group that was sealed at `groupAt`, its header in front: `length` sealed bytes. */
+  /**
+   * Adds the group that the caller has written at `groupAt`. `length` counts the encrypted bytes
+   * after the header.
+   */
   add(group: {
     readonly addressAt: number
     readonly length: number
@@ -88,7 +100,7 @@ export class SendBatch {
       const piece = this.#pieces
       const ownHeaderAt = index === 0 ? headerAt : this.#headersAt + piece * headerBytes
       if (index > 0) {
-        // Word by word: a call of copyWithin costs more than 16 bytes.
+        // For 16 bytes, copying word by word is faster than calling copyWithin.
         for (let byte = 0; byte < headerBytes; byte += 4) {
           view.setUint32(ownHeaderAt + byte, view.getUint32(headerAt + byte, true), true)
         }
@@ -99,7 +111,7 @@ export class SendBatch {
     if (this.#groupAt > this.#bufferAt + flushBytes) this.flush()
   }
 
-  /** Sends what is there. */
+  /** Sends the pending pieces. */
   flush(): void {
     if (this.#pieces > 0) this.#sendBatch()
     if (this.#pieces === 0) this.#groupAt = this.#bufferAt
@@ -149,7 +161,7 @@ export class SendBatch {
     }
     this.isBlocked = false
     if ((error === EIO || error === EOPNOTSUPP) && this.#hasSegments && socket.hasSegments) {
-      // The device cannot make checksums, so the kernel does not cut batches for it.
+      // The kernel does not segment batches for a device that lacks checksum offload.
       this.#hasSegments = false
       this.#sendBatch()
       return
@@ -158,7 +170,10 @@ export class SendBatch {
     if (error !== 0) onFault(isTooLong(error) ? 'too-long' : 'unreachable', this.#addressAt)
   }
 
-  /** One after the other; what does not fit the queue any more is lost like any datagram. */
+  /**
+   * Sends the pieces with one call each. Pieces that no longer fit into the socket's queue are
+   * dropped.
+   */
   #sendOneByOne(): number {
     for (let index = 0; index < this.#pieces; index++) {
       const error = this.#sendPieces(index, index + 1, 0)
@@ -183,7 +198,7 @@ export class SendBatch {
       const length = this.#pieceLength[index] ?? 0
       if (headerAt + headerBytes === at) {
         if (headerAt === end) {
-          // Small groups stand one behind the other: one iovec for all of them.
+          // Small groups are adjacent in memory, so they share one iovec.
           const sizeAt = this.#iovecsAt + (count - 1) * 16 + 8
           memory.view.setUint32(
             sizeAt,

@@ -1,20 +1,21 @@
-// Which of two sessions with a peer to seal with. Mostly the younger one. But two nodes may begin a
-// handshake at the same time, and then each has a session that it began and one that the other did: both
-// must take the same, or each goes on sealing with what the other has put aside, and neither learns
-// from what it receives which path leads to the other. So both take the one that the smaller id began.
+// Chooses which of two sessions with a peer is used for encryption. Normally the newer session
+// wins. If both nodes start a handshake at the same time, they must agree on one of the two
+// sessions, because a node learns about paths only from traffic on its current session. Both
+// therefore choose the session that the node with the smaller ID initiated.
 
-/** As much of a session as the choice needs. */
+/** The properties of a session that affect the choice. */
 export interface SessionCandidate {
   readonly createdMs: number
   readonly isInitiator: boolean
 }
 
-/** Sessions born within this time may be two handshakes that crossed. */
+/** Two sessions that are created within this time may come from simultaneous handshakes. */
 export const crossingMs = 3_000
 
 /**
- * True if the session, which the peer has just used, is not to take the place of the one in use. A peer
- * that goes on with the other one after the crossing has no choice: it has started anew, perhaps.
+ * Reports whether the current session (`rival`) should be kept although the peer has just used
+ * `session`. If the peer still uses `session` after `crossingMs`, it may have restarted and have no
+ * other session, so this node switches.
  */
 export function yieldsTo(
   session: SessionCandidate,

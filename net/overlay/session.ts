@@ -1,5 +1,5 @@
-// A session: the keys of one handshake with one peer, for both directions. It seals with a counter
-// that never comes twice and opens what is fresh.
+// A session holds the keys for both directions that result from one handshake with a peer. It
+// encrypts each group with a unique counter, and tracks received counters to detect replays.
 
 import { type CipherName, Opener, Sealer } from '../native/aead.ts'
 import type { Memory } from '../native/memory.ts'
@@ -13,7 +13,7 @@ import {
 } from './wire.ts'
 
 export interface SessionKeys {
-  /** The number that we have given to it: the peer puts it on what it sends. */
+  /** The index that this node assigned to the session. The peer includes it in every datagram. */
   readonly localIndex: number
   readonly remoteIndex: number
   readonly sendKey: Uint8Array
@@ -23,12 +23,12 @@ export interface SessionKeys {
 }
 
 /**
- * Groups of a connection are counted apart, from here on: they may come much later than datagrams that
- * were sealed after them.
+ * Groups sent over TCP use a separate counter range that starts here, because they may arrive much
+ * later than UDP datagrams that were encrypted after them.
  */
 const linkCounter = 2 ** 48
 
-/** GCM is safe for 2^32 messages of a key; a new key is asked for long before. */
+/** GCM is safe for 2^32 messages per key. Keys are renewed long before this limit. */
 const groupsMax = 2 ** 32
 
 export class OverlaySession {
@@ -38,7 +38,10 @@ export class OverlaySession {
   readonly createdMs: number
   readonly #window = new ReplayWindow()
   readonly #linkWindow = new ReplayWindow()
-  /** The responder sends nothing with new keys before the initiator has: it may not have them. */
+  /**
+   * Whether the peer is known to have the keys. The responder does not use them until the initiator
+   * has used them.
+   */
   isConfirmed: boolean
   sentBytes = 0
   #counter = 0
@@ -50,7 +53,7 @@ export class OverlaySession {
   readonly #sealer: Sealer
   readonly #opener: Opener
 
-  /** `nonceAt`: 12 bytes of the memory for whoever is at work. */
+  /** `nonceAt` is the offset of a 12-byte scratch area that all sessions share. */
   constructor(
     keys: SessionKeys,
     where: { readonly memory: Memory; readonly nonceAt: number; readonly nowMs: number },
@@ -68,22 +71,22 @@ export class OverlaySession {
     this.#opener = new Opener(keys.cipher, keys.receiveKey)
   }
 
-  /** Groups sealed so far. */
+  /** The number of groups encrypted so far. */
   get count(): number {
     return this.#counter + this.#linkCounter - linkCounter
   }
 
-  /** True when no more may be sealed. */
+  /** Whether the key has reached its message limit. */
   get isUsedUp(): boolean {
     return this.count >= groupsMax
   }
 
-  /** Which groups have come, of those that this one is counted with. */
+  /** Returns the replay window for the counter's range, which is either UDP or TCP. */
   windowOf(counter: number): ReplayWindow {
     return counter >= linkCounter ? this.#linkWindow : this.#window
   }
 
-  /** Writes the header of the next group at `at` and makes ready to seal it. */
+  /** Writes the header of the next UDP group at `at` and starts encrypting the group. */
   begin(at: number, group: { readonly count: number; readonly stride: number }): void {
     this.#begin(this.#memory.view, at, {
       type: datagramType.data,
@@ -95,7 +98,9 @@ export class OverlaySession {
     })
   }
 
-  /** The same for a group that a connection takes, in its memory. */
+  /**
+   * Writes the header of the next TCP group into the link's memory and starts encrypting the group.
+   */
   beginIn(memory: Memory, at: number): void {
     this.#begin(memory.view, at, {
       type: datagramType.data,
@@ -113,21 +118,23 @@ export class OverlaySession {
     this.#sealer.begin(this.#nonce)
   }
 
-  /** Seals the next part of the group; between memories, so by addresses. */
+  /**
+   * Encrypts the next part of the group. `to` and `from` are absolute addresses, because they may
+   * be in different buffers.
+   */
   add(to: number, from: number, length: number): void {
     this.#sealer.add(to, from, length)
     this.sentBytes += length
   }
 
-  /** Writes the tag of the group. */
+  /** Writes the group's authentication tag. */
   finish(tagTo: number): void {
     this.#sealer.finish(tagTo)
   }
 
   /**
-   * Opens in place a group whose header is at `headerAt` and whose `length` sealed bytes, the tag
-   * among them, are at `at` of `memory`. False if it is not authentic; a counter that was seen is
-   * the caller's to refuse before.
+   * Decrypts a group in place, and returns false if authentication fails. `length` includes the
+   * tag. The caller must reject replayed counters first.
    */
   open(
     memory: Memory,

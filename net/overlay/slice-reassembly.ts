@@ -1,5 +1,5 @@
-// Reassembly of GSO frames from slices. Those that have come are kept where they lie until the frame is
-// whole or no more of it is at hand, then written to the TAP in one call.
+// Reassembles GSO frames from slices. The slices stay in their receive buffers until the frame is
+// complete or no more input is available, and are then written to the TAP device with one call.
 
 import type { Memory } from '../native/memory.ts'
 import { syscallBatch } from '../native/syscall-batch.ts'
@@ -18,12 +18,12 @@ export interface Slice {
   readonly network: AttachedNetwork
   readonly peer: OverlayPeer
   readonly id: number
-  /** Where its vnet header stands, the frame's headers behind it. */
+  /** The offset of the slice's vnet header, which is followed by the frame's headers. */
   readonly vnetAt: number
   readonly headerLength: number
   readonly offset: number
   readonly total: number
-  /** Where its bytes of the frame begin, and how many there are. */
+  /** The offset and the length of the frame data in this slice. */
   readonly at: number
   readonly length: number
 }
@@ -47,7 +47,7 @@ export class SliceReassembly {
     this.#headerAt = memory.take(headerBytesMax + vnetBytes)
   }
 
-  /** True if the slice goes on where the gathered ones end. */
+  /** Reports whether the slice directly follows the slices collected so far. */
   continues(slice: Slice): boolean {
     const first = this.#first
     return (
@@ -62,8 +62,9 @@ export class SliceReassembly {
   }
 
   /**
-   * Takes a slice, and its slot if it lies in one. What cannot stand together with what is there
-   * sends that on its way first. False: the slice does not add up and is dropped.
+   * Adds a slice, and takes ownership of its slot if it has one. If the slice does not continue the
+   * collected slices, they are written first. Returns false if the slice is inconsistent and was
+   * dropped.
    */
   add(slice: Slice, slot: GroupSlot | undefined): boolean {
     if (!this.continues(slice)) {
@@ -83,7 +84,7 @@ export class SliceReassembly {
     return true
   }
 
-  /** Writes what is there. */
+  /** Writes the collected slices to the TAP device. */
   flush(): void {
     const first = this.#first
     const shape = this.#shape
@@ -95,7 +96,8 @@ export class SliceReassembly {
       first.vnetAt + vnetBytes + shape.headerLength,
     )
     if (first.offset === 0) {
-      // Its header lies in front of its bytes, and goes out from where it was copied to.
+      // The first slice's data includes the frame's header. It is skipped here, because the copy of
+      // the header is written instead.
       const iovecAt = this.#iovecsAt + 16
       this.#memory.setPointer(iovecAt, first.at + shape.headerLength)
       this.#memory.setSize(iovecAt + 8, first.length - shape.headerLength)
@@ -132,7 +134,7 @@ export class SliceReassembly {
   }
 }
 
-/** True if the numbers of a slice's head can be. */
+/** Reports whether the lengths and the offset in a slice's header are valid. */
 export function isSliceSound(slice: {
   readonly headerLength: number
   readonly offset: number
@@ -146,7 +148,8 @@ export function isSliceSound(slice: {
     total <= frameBytesMax &&
     length > 0 &&
     offset + length <= total &&
-    // The first one brings the header with it, later ones are behind it.
+    // The first slice must contain the frame's header, and later slices must start after that
+    // header.
     (offset === 0 ? length > headerLength : offset >= headerLength)
   )
 }

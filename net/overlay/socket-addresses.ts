@@ -1,4 +1,4 @@
-// UDP socket addresses (struct sockaddr) where they lie in the memory that system calls read.
+// Stores and compares UDP socket addresses (struct sockaddr) in the memory that system calls read.
 
 import {
   decodeDualStackAddress,
@@ -16,19 +16,24 @@ export class SocketAddresses {
   readonly #slotsAt: number
   #lastSlot = 0
 
-  /** `family` is that of the socket. */
+  /** `family` is the IP version of the socket. */
   constructor(memory: Memory, family: 4 | 6) {
     this.#memory = memory
     this.#family = family
     this.#slotsAt = memory.take(slots * slotBytes)
   }
 
-  /** As the socket takes it; undefined for what it cannot reach. */
+  /**
+   * Encodes an address for the socket. Returns undefined if the socket cannot reach the address.
+   */
   encode(to: { readonly host: string; readonly port: number }): Uint8Array | undefined {
     return encodeDualStackAddress(this.#family, to)
   }
 
-  /** Writes an address where a send batch may still need it after its peer has another one. */
+  /**
+   * Copies an address into a ring of slots and returns its offset. A pending batch can use the copy
+   * even if the peer's address changes.
+   */
   keep(address: Uint8Array): number {
     this.#lastSlot = (this.#lastSlot + 1) % slots
     const at = this.#slotsAt + this.#lastSlot * slotBytes
@@ -40,7 +45,10 @@ export class SocketAddresses {
     return this.#memory.bytes.slice(at, at + socketAddressBytes)
   }
 
-  /** True if port and address are the same; flow label and scope do not count. */
+  /**
+   * Reports whether two socket addresses have the same IP address and port. The flow label and the
+   * scope are ignored.
+   */
   isSame(a: number, b: number): boolean {
     const { view } = this.#memory
     return (
@@ -52,13 +60,16 @@ export class SocketAddresses {
     )
   }
 
-  /** Of the packets that go there: a socket for both versions has IPv4 addresses, too. */
+  /**
+   * Returns the IP version of packets sent to this address. A dual-stack socket also holds
+   * IPv4-mapped addresses.
+   */
   familyOf(at: number): 4 | 6 {
     if (this.#family === 4) return 4
     return decodeDualStackAddress(this.copy(at)).host.includes(':') ? 6 : 4
   }
 
-  /** "10.99.0.12:2377". */
+  /** Formats the address, for example as "10.99.0.12:2377". */
   format(at: number): string {
     const { host, port } = decodeDualStackAddress(this.copy(at))
     return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`

@@ -1,15 +1,17 @@
-// What the data plane counts: frames that passed, and what was dropped and why.
+// The data plane's counters of forwarded and dropped frames.
 
 import type { Counters } from './plane.ts'
 
-/** Reason -> how many. */
+/** The number of drops for each reason. */
 export type Drops = Record<string, number>
 
 export function count(drops: Drops, reason: string, more = 1): void {
   drops[reason] = (drops[reason] ?? 0) + more
 }
 
-/** Frames and their bytes, as containers sent and receive them. */
+/**
+ * Counts frames and bytes as the containers send and receive them, without the tunnel's overhead.
+ */
 export class Tally {
   sentPackets = 0
   sentBytes = 0
@@ -23,7 +25,7 @@ export class Tally {
   }
 }
 
-/** A copy to hand out. */
+/** Returns a copy of the counters. */
 export function countersOf(tally: Tally): Counters {
   return {
     sentPackets: tally.sentPackets,

@@ -1,11 +1,12 @@
-// A TCP link: a connection between two planes. Units go through it one after the other, each behind
-// its length; a unit is a datagram of wire.ts with everything in one piece, up to a frame of 64 KB.
+// A TCP connection between the data planes of two nodes. It carries length-prefixed units. A unit
+// is an unsplit datagram in the format of wire.ts, and holds a frame of up to 64 KB.
 //
-//   | greeting 8 |   once, from who dials
-//   | length 4 | header 16 | sealed ... |   | length 4 | ...
+//   | greeting 8 |   sent once by the dialer
+//   | length 4 | header 16 | encrypted ... |   | length 4 | ...
 //
-// Units are sealed where they will leave from. The queue is short: above its mark the plane reads no
-// more frames for a while, so that what waits is the sender's own queue and not one more.
+// Units are encrypted directly into the send queue. The queue is short, and the data plane stops
+// reading frames above its high-water mark, so that data waits in the sending container's socket
+// instead of in another buffer.
 
 import { EAGAIN, MSG_DONTWAIT, MSG_NOSIGNAL } from '../linux/constants.ts'
 import { tcpInfoOf } from '../linux/sockets/socket.ts'
@@ -16,34 +17,36 @@ import { syscallBatch } from '../native/syscall-batch.ts'
 import { needsBbr, noSamples, type PathSample, samplePath } from './congestion-control.ts'
 import { headerBytes, tcpGreeting, unitBytesMax } from './wire.ts'
 
-/** Above so many bytes waiting, no more is taken from the containers. */
+/** The high-water mark of the send queue. Above it, no frames are read from the containers. */
 export const queueBytesMax = 256 * 1024
 const lengthBytes = 4
 const outBytes = queueBytesMax + 4 * unitBytesMax
 const inBytes = 4 * unitBytesMax
 
-/** `Peer`: what the caller has for whoever is at the other end. */
+/** `Peer` is the caller's type for the remote node. */
 export class TcpLink<Peer> {
   readonly fd: number
   readonly number: number
-  /** Who is at the other end. */
+  /** The remote IP address. */
   readonly host: string
   readonly memory: Memory
-  /** Whom it leads to, once something authentic has come through it. */
+  /**
+   * The remote node. For an accepted connection, it is set when authenticated data first arrives.
+   */
   peer: Peer | undefined
-  /** Still connecting. */
+  /** Whether the TCP handshake is still in progress. */
   isOpening: boolean
   isBroken = false
-  /** It was accepted, and its first bytes are not here yet. */
+  /** Whether this is an accepted connection whose greeting has not arrived yet. */
   awaitsGreeting: boolean
   readonly createdMs: number
-  /** When something authentic came through it last. */
+  /** The time at which authenticated data last arrived. */
   receivedMs: number
-  /** Waits until it can be written. */
+  /** Whether the link is waiting for the socket to become writable. */
   isBlocked = false
-  /** Since when the queue stands above its mark. */
+  /** The time at which the queue rose above its high-water mark. */
   congestedSinceMs: number | undefined
-  /** undefined: it has taken bbr. */
+  /** The path samples, or undefined once the connection has switched to bbr. */
   #samples: PathSample | undefined = noSamples
   readonly #syscalls = syscallBatch()
   readonly #outAt: number
@@ -71,34 +74,37 @@ export class TcpLink<Peer> {
     this.#inAt = this.memory.take(inBytes)
   }
 
-  /** Bytes that wait to leave. */
+  /** The number of bytes in the send queue. */
   get waiting(): number {
     return this.#outEnd - this.#outStart
   }
 
-  /** True if a unit of any size still fits. */
+  /** Whether a unit of the maximum size still fits into the queue. */
   get hasRoom(): boolean {
     return this.waiting + lengthBytes + unitBytesMax <= outBytes && !this.isBroken
   }
 
-  /** True if senders should wait. */
+  /** Whether the queue is above its high-water mark. */
   get isOverMark(): boolean {
     return this.waiting > queueBytesMax
   }
 
-  /** Where the header of the next unit has to stand. Only if hasRoom. */
+  /**
+   * The offset at which the caller must write the next unit's header. It is valid only if `hasRoom`
+   * is true.
+   */
   get unitAt(): number {
     if (this.#outEnd + lengthBytes + unitBytesMax > outBytes) this.#compact()
     return this.#outAt + this.#outEnd + lengthBytes
   }
 
-  /** Takes the unit written at `unitAt`: its header and `length` bytes behind it. */
+  /** Queues the unit that the caller has written at `unitAt`. `length` excludes the header. */
   add(length: number): void {
     this.memory.view.setUint32(this.#outAt + this.#outEnd, headerBytes + length, true)
     this.#outEnd += lengthBytes + headerBytes + length
   }
 
-  /** Takes plain bytes: the greeting, or a unit (with its length) that was made elsewhere. */
+  /** Queues raw bytes, such as the greeting or a unit that already has its length prefix. */
   write(bytes: Uint8Array): void {
     if (this.#outEnd + bytes.length > outBytes) this.#compact()
     if (this.#outEnd + bytes.length > outBytes) return
@@ -106,7 +112,7 @@ export class TcpLink<Peer> {
     this.#outEnd += bytes.length
   }
 
-  /** A handshake message as a unit. */
+  /** Queues a handshake message as a unit. */
   writeHandshake(bytes: Uint8Array): void {
     const head = new Uint8Array(lengthBytes)
     new DataView(head.buffer).setUint32(0, bytes.length, true)
@@ -114,7 +120,10 @@ export class TcpLink<Peer> {
     this.write(bytes)
   }
 
-  /** Sends what fits; false if some is left, or the connection is broken. */
+  /**
+   * Sends as much as the socket accepts. Returns false if data remains or the connection has
+   * failed.
+   */
   flush(): boolean {
     while (this.#outEnd > this.#outStart && !this.isBroken && !this.isOpening) {
       const at = this.memory.locate(this.#outAt + this.#outStart)
@@ -133,7 +142,7 @@ export class TcpLink<Peer> {
     return true
   }
 
-  /** To be called now and then: takes the congestion control that its path needs. */
+  /** Samples the path and switches to bbr if necessary. The caller invokes it periodically. */
   chooseCongestionControl(nowMs: number): void {
     if (this.#samples === undefined || this.isOpening || this.isBroken) return
     const info = tcpInfoOf(this.fd)
@@ -143,15 +152,15 @@ export class TcpLink<Peer> {
     this.#samples = undefined
   }
 
-  /** Puts in front what was read from the connection before it was ours. */
+  /** Adds the bytes that were read from the socket before the data plane took it over. */
   prepend(bytes: Uint8Array): void {
     this.memory.bytes.set(bytes, this.#inAt + this.#inEnd)
     this.#inEnd += bytes.length
   }
 
   /**
-   * Reads once and hands over each whole unit: its offset in the link's memory and its length.
-   * Returns false when nothing more is there now. A length that cannot be breaks the connection.
+   * Reads once, and calls `onUnit` with the offset and length of each complete unit. Returns false
+   * if no more data is available now. An invalid length marks the connection as broken.
    */
   receive(onUnit: (at: number, length: number) => void): boolean {
     const room = inBytes - this.#inEnd
@@ -166,7 +175,7 @@ export class TcpLink<Peer> {
     return got === room && !this.isBroken
   }
 
-  /** Hands over the whole units that are there. */
+  /** Calls `onUnit` for each complete unit in the receive buffer. */
   takeUnits(onUnit: (at: number, length: number) => void): void {
     let start = this.#takeGreeting()
     if (this.awaitsGreeting) return
@@ -184,7 +193,7 @@ export class TcpLink<Peer> {
     this.#inEnd -= start
   }
 
-  /** Whoever has dialed sends the greeting first. Returns how many bytes that took. */
+  /** Checks the greeting that the dialer sends first, and returns the number of bytes consumed. */
   #takeGreeting(): number {
     if (!this.awaitsGreeting || this.#inEnd < tcpGreeting.length) return 0
     const bytes = this.memory.bytes.subarray(this.#inAt, this.#inAt + tcpGreeting.length)

@@ -1,5 +1,5 @@
-// The TCP connections of the data plane: dialing, accepting, their queues, their end. Which peer uses one,
-// and for what, is left to path-manager.ts.
+// Dials, accepts, flushes and closes the data plane's TCP connections. path-manager.ts decides how
+// each connection is used.
 
 import { EPOLLIN, EPOLLOUT, type Epoll } from '../linux/sockets/epoll.ts'
 import { remoteAddress } from '../linux/sockets/socket.ts'
@@ -10,21 +10,27 @@ import type { OverlayPeer, PeerLink } from './peer.ts'
 import { TcpLink } from './tcp-link.ts'
 import { tcpGreeting } from './wire.ts'
 
-/** Accepted connections that have not shown yet whose they are, and how long they may take. */
+/**
+ * The maximum number of accepted connections that have not authenticated yet, and the time that
+ * they have to do so.
+ */
 const unidentifiedMax = 64
 const unidentifiedMsMax = 10_000
 const idleMs = 60_000
 const dialMs = 5_000
-/** Reads of one connection before the others have their turn. */
+/** The maximum number of reads from one connection before other descriptors are served. */
 const readsPerTurn = 4
-/** How long a full connection may hold up all others: one that is its peer's path, one beside UDP. */
+/**
+ * How long a congested connection may pause all other traffic. The first limit is for a peer's main
+ * path, and the second for a bulk connection.
+ */
 const congestedMsMax = 50
 const bulkCongestedMsMax = 2
 
 export interface TcpLinksOptions {
   readonly epoll: Epoll
   readonly inbound: () => Inbound
-  /** A connection that we have dialed stands. */
+  /** Called when a dialed connection is established. */
   readonly onOpened: (link: PeerLink, nowMs: number) => void
   readonly onClosed: (link: PeerLink) => void
 }
@@ -39,12 +45,14 @@ export class TcpLinks {
     this.#options = options
   }
 
-  /** By its number, which never comes twice, as descriptors do. */
+  /** Returns the link with this number. Unlike file descriptors, link numbers are never reused. */
   get(number: number): PeerLink | undefined {
     return this.#byNumber.get(number)
   }
 
-  /** A connection under way to the peer; undefined where it cannot be reached from here. */
+  /**
+   * Starts connecting to the peer. Returns undefined if the address is unreachable from this node.
+   */
   dial(
     peer: OverlayPeer,
     to: { readonly host: string; readonly port: number },
@@ -60,7 +68,10 @@ export class TcpLinks {
     }
   }
 
-  /** Takes a connection that the one port has accepted; `head` is what was read of it. */
+  /**
+   * Takes over a connection that was accepted on the cluster port. `head` holds the bytes that were
+   * already read.
+   */
   adopt(fd: number, head: Uint8Array, nowMs: number): void {
     tuneStream(fd)
     this.#expireUnidentified(nowMs)
@@ -69,7 +80,9 @@ export class TcpLinks {
     link.takeUnits((at, length) => this.#takeUnit(link, at, length))
   }
 
-  /** Throws with the errno where it cannot be watched; it is closed then. */
+  /**
+   * Registers a socket with epoll. If that fails, closes the socket and throws the system error.
+   */
   #add(
     fd: number,
     options: { readonly host: string; readonly isOpening: boolean; readonly nowMs: number },
@@ -87,7 +100,7 @@ export class TcpLinks {
     return link
   }
 
-  /** Serves a descriptor that epoll reports; one of somebody else is passed over. */
+  /** Handles the epoll events of a descriptor. A descriptor that is not a link is ignored. */
   serve(fd: number, events: number, nowMs: number): void {
     const link = this.#byFd.get(fd)
     if (link === undefined) return
@@ -111,7 +124,7 @@ export class TcpLinks {
     this.#options.inbound().take({ memory: link.memory, at, length, origin })
   }
 
-  /** Sends what waits on all of them. */
+  /** Sends the queued data of all links. */
   flush(): void {
     if (this.#byFd.size === 0) return
     for (const link of this.#byFd.values())
@@ -126,7 +139,10 @@ export class TcpLinks {
     this.#options.epoll.change(link.fd, isEmpty ? EPOLLIN : EPOLLIN | EPOLLOUT)
   }
 
-  /** True while a connection's queue is over its mark, but for those that have been so for long. */
+  /**
+   * Reports whether any link's queue is above its high-water mark. Links that have been congested
+   * for too long are ignored.
+   */
   isCongested(nowMs: number): boolean {
     let isAny = false
     for (const link of this.#byFd.values()) {
@@ -141,7 +157,7 @@ export class TcpLinks {
     return isAny
   }
 
-  /** Ends those that are idle, or do not come to stand. */
+  /** Closes the links that are idle or that failed to connect in time. */
   expire(nowMs: number): void {
     for (const link of [...this.#byFd.values()]) {
       const isIdle = nowMs - link.receivedMs > idleMs && link.peer?.path?.type !== 'tcp'
@@ -172,7 +188,7 @@ export class TcpLinks {
   }
 }
 
-/** Who is at the other end; nobody any more, perhaps. */
+/** Returns the remote IP address, or an empty string if the socket is already disconnected. */
 function hostOf(fd: number): string {
   try {
     return remoteAddress(fd).host

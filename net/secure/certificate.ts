@@ -110,13 +110,13 @@ export interface Succession {
   readonly signature: Uint8Array
 }
 
-/** Reads a link of a chain. Throws bad-request. */
+/** Reads one link of a chain of cluster keys. Throws bad-request if it is malformed. */
 export const readSuccession = struct<Succession>('succession', {
   nextKey: bytes(keyBytes),
   signature: signatureSchema,
 })
 
-/** Signs the next cluster key with the one in use. */
+/** Signs the next cluster key with the current cluster key. */
 export function signSuccession(clusterKey: Uint8Array, nextKey: Uint8Array): Succession {
   return { nextKey, signature: sign(clusterKey, concatBytes([successionPurpose, nextKey])) }
 }
