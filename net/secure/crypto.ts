@@ -1,14 +1,16 @@
-// Cryptography: one function for each thing that we do, raw bytes in and out; the keys of web sites are PEM.
+// The cryptographic primitives, with one function for each operation. They take and return raw
+// bytes, except that the keys of websites are PEM.
 //
-// Data at rest (keys, logs, snapshots on disk) is encrypted by nacl's secretbox, as SwarmKit does; data in transit
-// (handshakes, frames, signed tables) by OpenSSL through node:crypto, a hundred times quicker at signatures.
+// Data at rest (keys, logs and snapshots on disk) is encrypted with NaCl's secretbox, as in
+// SwarmKit. Data in transit (handshakes, frames and signed tables) uses OpenSSL through
+// node:crypto, whose signatures are a hundred times faster.
 //
-//   sealed   +-----------+-----------+-----------------+
-//            | nonce, 24 | MAC, 16   | as long as plain |
-//            +-----------+-----------+-----------------+
+//   encrypted   +-----------+-----------+------------+
+//   at rest     | nonce, 24 | MAC, 16   | ciphertext |
+//               +-----------+-----------+------------+
 //
-// The only importer of tweetnacl, and of node:crypto in this part. Who holds which key is left to the keystore and to
-// the handshake.
+// This is the only file that imports tweetnacl, and the only file in this directory that imports
+// node:crypto. The keystore and the handshake manage the keys.
 
 import {
   createCipheriv,
@@ -32,17 +34,20 @@ import {
 import nacl from 'tweetnacl'
 import { assert } from '../../core/base/assert.ts'
 
-/** Bytes of every symmetric key, private key, public key, and of a SHA-256 digest. */
+/** The size of every symmetric key, private key and public key, and of a SHA-256 digest. */
 export const keyBytes = 32
 export const signatureBytes = 64
-/** Bytes of AEAD's nonce and of its tag behind the ciphertext. */
+/** The sizes of the AEAD nonce and of the authentication tag that follows the ciphertext. */
 export const aeadNonceBytes = 12
 export const aeadTagBytes = 16
 const sealNonceBytes = nacl.secretbox.nonceLength
-/** What sealing adds to the length. */
+/** The number of bytes that `seal` adds to the plaintext. */
 export const sealOverheadBytes = sealNonceBytes + nacl.secretbox.overheadLength
 
-/** XSalsa20 by itself, which tweetnacl exports without types: to, at, from, at, count, nonce, key. */
+/**
+ * The raw XSalsa20 cipher, which tweetnacl exports without types. Its arguments are the output and
+ * its offset, the input and its offset, the length, the nonce and the key.
+ */
 const { lowlevel } = nacl as unknown as {
   readonly lowlevel: {
     readonly crypto_stream_xor: (
@@ -51,22 +56,28 @@ const { lowlevel } = nacl as unknown as {
   }
 }
 
-/** A pair of raw keys, Ed25519 for signatures or X25519 for exchanges. */
+/** A raw key pair, either Ed25519 for signatures or X25519 for key exchange. */
 export interface KeyPair {
   readonly publicKey: Uint8Array
   readonly privateKey: Uint8Array
 }
 
-/** Random bytes of the operating system, for keys and nonces. */
+/** Returns secure random bytes from the operating system, for keys and nonces. */
 export function makeRandomBytes(count: number): Uint8Array {
   return new Uint8Array(randomBytes(count))
 }
 
-/** To ask the system for 24 random bytes takes as long as for 4 KiB: 15 us, more than to seal a record. */
+/**
+ * Nonces are generated in batches. Requesting 24 random bytes takes 15 us, which is as long as
+ * requesting 4 KiB and longer than encrypting a record.
+ */
 const noncesAtOnce = 160
 let nonces: Uint8Array = new Uint8Array(0)
 
-/** Each is given once. Nonces are no secret, so they may wait in memory; keys may not. */
+/**
+ * Returns an unused random nonce. Unlike keys, nonces are not secret, so they can be generated in
+ * advance.
+ */
 function freshNonce(): Uint8Array {
   if (nonces.length === 0) nonces = makeRandomBytes(noncesAtOnce * sealNonceBytes)
   const nonce = nonces.subarray(0, sealNonceBytes)
@@ -75,13 +86,15 @@ function freshNonce(): Uint8Array {
 }
 
 /**
- * Seals at rest: XSalsa20-Poly1305 with a random nonce in front. It is nacl's secretbox, but in place and with
- * OpenSSL's Poly1305, which halves its time: all that a manager stores passes here.
+ * Encrypts data at rest with XSalsa20-Poly1305 and prepends a random nonce. The result is a NaCl
+ * secretbox, but working in place with OpenSSL's Poly1305 halves the time. That matters because
+ * everything that a manager stores is encrypted here.
  */
 export function seal(key: Uint8Array, plain: Uint8Array): Uint8Array {
   assert(key.length === keyBytes, 'a key to seal with has 32 bytes')
   const nonce = freshNonce()
-  // The stream's first 32 bytes are the key of the MAC. They lie where nonce and MAC go afterwards.
+  // The first 32 bytes of the key stream are the MAC key. They are written where the nonce and the
+  // MAC are stored afterwards.
   const at = sealOverheadBytes - keyBytes
   const sealed = new Uint8Array(sealOverheadBytes + plain.length)
   sealed.set(plain, sealOverheadBytes)
@@ -92,21 +105,26 @@ export function seal(key: Uint8Array, plain: Uint8Array): Uint8Array {
   return sealed
 }
 
-/** What was sealed, or undefined if the key is another or a bit was changed. */
+/**
+ * Decrypts the result of `seal`. Returns undefined if the key is wrong or the data was modified.
+ */
 export function open(key: Uint8Array, sealed: Uint8Array): Uint8Array | undefined {
   if (key.length !== keyBytes || sealed.length < sealOverheadBytes) return undefined
   const nonce = sealed.subarray(0, sealNonceBytes)
   return nacl.secretbox.open(sealed.subarray(sealNonceBytes), nonce, key) ?? undefined
 }
 
-/** SHA-256 of the parts, one after the other. */
+/** Returns the SHA-256 digest of the concatenated parts. */
 export function sha256(...parts: readonly Uint8Array[]): Uint8Array {
   const hash = createHash('sha256')
   for (const part of parts) hash.update(part)
   return new Uint8Array(hash.digest())
 }
 
-/** MD5 or SHA-1 of the parts. Both are broken: they are here for the hashes of htpasswd files. */
+/**
+ * Returns the MD5 or SHA-1 digest of the parts. Both algorithms are insecure, and are provided only
+ * for htpasswd files.
+ */
 export function legacyDigest(
   algorithm: 'md5' | 'sha1',
   parts: readonly (Uint8Array | string)[],
@@ -116,19 +134,22 @@ export function legacyDigest(
   return hash.digest()
 }
 
-/** SHA-256 of what comes in pieces. `digest` is called once, last. */
+/** An incremental SHA-256 hash. Call `digest` once, after the last `update`. */
 export interface Digester {
   readonly update: (bytes: Uint8Array) => void
   readonly digest: () => Uint8Array
 }
 
-/** A SHA-256 to be fed. */
+/** Creates an incremental SHA-256 hash. */
 export function createSha256(): Digester {
   const hash: Hash = createHash('sha256')
   return { update: (bytes) => void hash.update(bytes), digest: () => new Uint8Array(hash.digest()) }
 }
 
-/** HKDF-SHA256 (RFC 5869). `purpose`, its "info", keeps keys for different uses apart. */
+/**
+ * Derives a key with HKDF-SHA256 (RFC 5869). `purpose` is the "info" parameter, which separates
+ * keys for different uses.
+ */
 export function deriveKey(options: {
   readonly secret: Uint8Array
   readonly purpose: string | Uint8Array
@@ -140,12 +161,12 @@ export function deriveKey(options: {
   return new Uint8Array(hkdfSync('sha256', options.secret, salt, options.purpose, length))
 }
 
-/** HMAC-SHA256 (RFC 2104). */
+/** Computes HMAC-SHA256 (RFC 2104). */
 export function hmacSha256(key: Uint8Array, message: Uint8Array): Uint8Array {
   return new Uint8Array(createHmac('sha256', key).update(message).digest())
 }
 
-/** True if equal, in a time that tells nothing of where they differ (their length is no secret). */
+/** Compares two byte strings in constant time. Their lengths are not kept secret. */
 export function isEqual(left: Uint8Array, right: Uint8Array): boolean {
   return left.length === right.length && timingSafeEqual(left, right)
 }
@@ -153,7 +174,10 @@ export function isEqual(left: Uint8Array, right: Uint8Array): boolean {
 type Curve = 'ed25519' | 'x25519'
 type Part = 'private' | 'public'
 
-/** By their bytes, which nobody changes: a node's own keys and the cluster's are used all the time. */
+/**
+ * Caches imported keys by their byte arrays, which are never modified. The node's and the cluster's
+ * keys are used constantly.
+ */
 const imported = new WeakMap<Uint8Array, { readonly kind: string; readonly key: KeyObject }>()
 
 function importKey(curve: Curve, part: Part, raw: Uint8Array): KeyObject {
@@ -172,7 +196,7 @@ function importKey(curve: Curve, part: Part, raw: Uint8Array): KeyObject {
 function makeKeys(curve: Curve): KeyPair {
   const pair = curve === 'ed25519' ? generateKeyPairSync('ed25519') : generateKeyPairSync('x25519')
   const privateKey = new Uint8Array(pair.privateKey.export({ format: 'raw-private' }))
-  // To import it would cost as much as to make it.
+  // The key is cached now, because importing it later would cost as much as generating it.
   imported.set(privateKey, { kind: `${curve} private`, key: pair.privateKey })
   return { publicKey: rawOf(pair.publicKey), privateKey }
 }
@@ -185,22 +209,25 @@ function publicKeyOf(curve: Curve, privateKey: Uint8Array): Uint8Array {
   return rawOf(createPublicKey(importKey(curve, 'private', privateKey)))
 }
 
-/** A new Ed25519 pair (RFC 8032). */
+/** Generates an Ed25519 key pair (RFC 8032). */
 export function makeSigningKeys(): KeyPair {
   return makeKeys('ed25519')
 }
 
-/** The public part of an Ed25519 private key. */
+/** Returns the public key of an Ed25519 private key. */
 export function signingPublicKey(privateKey: Uint8Array): Uint8Array {
   return publicKeyOf('ed25519', privateKey)
 }
 
-/** Ed25519 signature, 64 bytes. */
+/** Returns the 64-byte Ed25519 signature of the message. */
 export function sign(privateKey: Uint8Array, message: Uint8Array): Uint8Array {
   return new Uint8Array(opensslSign(null, message, importKey('ed25519', 'private', privateKey)))
 }
 
-/** True for a good Ed25519 signature; false for anything else, of whatever length. */
+/**
+ * Reports whether an Ed25519 signature is valid. A key or signature of the wrong length gives
+ * false.
+ */
 export function verify(
   publicKey: Uint8Array,
   signed: { readonly message: Uint8Array; readonly signature: Uint8Array },
@@ -210,19 +237,19 @@ export function verify(
   return opensslVerify(null, signed.message, key, signed.signature)
 }
 
-/** A new X25519 pair (RFC 7748). */
+/** Generates an X25519 key pair (RFC 7748). */
 export function makeExchangeKeys(): KeyPair {
   return makeKeys('x25519')
 }
 
-/** The public part of an X25519 private key. */
+/** Returns the public key of an X25519 private key. */
 export function exchangePublicKey(privateKey: Uint8Array): Uint8Array {
   return publicKeyOf('x25519', privateKey)
 }
 
 /**
- * The X25519 shared secret, or undefined for a peer's key of low order, which would give zeros to
- * everybody.
+ * Returns the X25519 shared secret. Returns undefined if the peer's key has low order, because the
+ * secret would then be all zeros.
  */
 export function exchange(privateKey: Uint8Array, peersKey: Uint8Array): Uint8Array | undefined {
   try {
@@ -232,12 +259,15 @@ export function exchange(privateKey: Uint8Array, peersKey: Uint8Array): Uint8Arr
     })
     return secret.every((byte) => byte === 0) ? undefined : new Uint8Array(secret)
   } catch {
-    // OpenSSL refuses such keys with an error that has no better name.
+    // OpenSSL rejects low-order keys with a generic error, so all errors are caught.
     return undefined
   }
 }
 
-/** ChaCha20-Poly1305 (RFC 8439): ciphertext, then the tag of 16 bytes. Never reuse a nonce. */
+/**
+ * Encrypts with ChaCha20-Poly1305 (RFC 8439), and returns the ciphertext followed by the 16-byte
+ * tag. Never reuse a nonce.
+ */
 export function sealFrame(options: {
   readonly key: Uint8Array
   readonly nonce: Uint8Array
@@ -257,7 +287,10 @@ export function sealFrame(options: {
   return sealed
 }
 
-/** The plain bytes of a sealed frame, or undefined if key, nonce, context or a bit is another. */
+/**
+ * Decrypts the result of `sealFrame`. Returns undefined if the key, nonce or context is wrong, or
+ * the data was modified.
+ */
 export function openFrame(options: {
   readonly key: Uint8Array
   readonly nonce: Uint8Array
@@ -282,13 +315,18 @@ export function openFrame(options: {
   return new Uint8Array(plain)
 }
 
-/** A new ECDSA key on P-256, as PEM (PKCS #8): what all browsers and authorities take. */
+/**
+ * Generates an ECDSA P-256 key in PEM (PKCS #8) format. All browsers and certificate authorities
+ * accept this key type.
+ */
 export function makeP256Key(): string {
   const { privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' })
   return privateKey.export({ format: 'pem', type: 'pkcs8' }).toString()
 }
 
-/** ECDSA with SHA-256. Certificates want its two numbers as `der`, JWS side by side: `ieee-p1363`. */
+/**
+ * Signs with ECDSA and SHA-256. Certificates need the `der` encoding, and JWS needs `ieee-p1363`.
+ */
 export function signP256(
   key: string,
   message: Uint8Array,
@@ -298,17 +336,17 @@ export function signP256(
 }
 
 export interface PrivateKeyInfo {
-  /** The key again, as PKCS #8. */
+  /** The private key, re-encoded as PKCS #8. */
   readonly pem: string
-  /** SubjectPublicKeyInfo, DER. */
+  /** The public key as a DER-encoded SubjectPublicKeyInfo. */
   readonly publicKey: Uint8Array
-  /** "rsa", "ec", ... */
+  /** The key type, such as "rsa" or "ec". */
   readonly type: string
-  /** Of RSA's modulus. */
+  /** The length of the modulus, for RSA keys. */
   readonly bits: number | undefined
 }
 
-/** What OpenSSL makes of a private key in PEM, of whatever kind; undefined if nothing. */
+/** Parses a PEM private key of any type with OpenSSL. Returns undefined if it is invalid. */
 export function readPrivateKey(pem: string): PrivateKeyInfo | undefined {
   try {
     const key = createPrivateKey(pem)
@@ -323,7 +361,10 @@ export function readPrivateKey(pem: string): PrivateKeyInfo | undefined {
   }
 }
 
-/** True if OpenSSL reads these bytes as a certificate, and the key (PEM), if one is given, is that certificate's. */
+/**
+ * Reports whether OpenSSL can parse the bytes as a certificate and, if a PEM key is given, whether
+ * the key matches it.
+ */
 export function isCertificate(bytes: Uint8Array, key?: string): boolean {
   try {
     const certificate = new X509Certificate(bytes)

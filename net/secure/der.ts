@@ -1,4 +1,5 @@
-// DER (X.690), as far as certificates need it, and PEM (RFC 7468), the text in which people keep it.
+// Encodes and parses the subset of DER (X.690) that certificates need, and PEM (RFC 7468), which is
+// its text form.
 //
 //   element   +--------+----------------------------------------+---------+
 //             | tag, 1 | length: below 128, or 0x8N and N bytes | content |
@@ -19,7 +20,7 @@ export const tags = {
   generalizedTime: 0x18,
   sequence: 0x30,
   set: 0x31,
-  // Those that mean something only in their place (RFC 5280, RFC 2986).
+  // The following tags are context-specific (RFC 5280, RFC 2986).
   keyId: 0x80,
   dnsName: 0x82,
   ipAddress: 0x87,
@@ -51,23 +52,23 @@ export const objectIds = {
 export interface DerElement {
   readonly tag: number
   readonly content: Uint8Array
-  /** With tag and length. */
+  /** The whole element, including its tag and length. */
   readonly whole: Uint8Array
 }
 
 export interface PemBlock {
-  /** "CERTIFICATE", "PRIVATE KEY", ... */
+  /** The label of the block, such as "CERTIFICATE" or "PRIVATE KEY". */
   readonly label: string
-  /** All between the two lines that name it. */
+  /** The text between the BEGIN and END lines. */
   readonly body: string
-  /** Undefined if that is no base64. */
+  /** The decoded body, or undefined if it is not valid base64. */
   readonly bytes: Uint8Array | undefined
 }
 
 const pemColumns = 64
 const lengthBytesMax = 3
 
-/** One element: its tag, the length of what it holds, and that: bytes, or other elements. */
+/** Encodes one DER element. Its content is either bytes or other encoded elements. */
 export function der(
   tag: keyof typeof tags,
   content: Uint8Array | readonly number[] | readonly Uint8Array[],
@@ -86,7 +87,7 @@ function derLength(length: number): readonly number[] {
   return [0x80 | bytes.length, ...bytes]
 }
 
-/** An extension of a certificate (RFC 5280, 4.1). */
+/** Encodes a certificate extension (RFC 5280, 4.1). */
 export function derExtension(
   id: keyof typeof objectIds,
   isCritical: boolean,
@@ -99,7 +100,9 @@ export function derExtension(
   ])
 }
 
-/** The elements that follow each other in these bytes; none if they are not all whole. */
+/**
+ * Parses consecutive DER elements. Returns an empty list if any of them is truncated or malformed.
+ */
 export function readDer(bytes: Uint8Array | undefined): readonly DerElement[] {
   const elements: DerElement[] = []
   for (let at = 0; bytes !== undefined && at < bytes.length; ) {
@@ -115,7 +118,7 @@ export function readDer(bytes: Uint8Array | undefined): readonly DerElement[] {
   return elements
 }
 
-/** With a line end. */
+/** Formats the bytes as a PEM block that ends with a newline. */
 export function formatPem(label: string, bytes: Uint8Array): string {
   const lines: string[] = []
   const text = encodeBase64(bytes)
@@ -123,7 +126,10 @@ export function formatPem(label: string, bytes: Uint8Array): string {
   return `-----BEGIN ${label}-----\n${lines.join('\n')}\n-----END ${label}-----\n`
 }
 
-/** The blocks of a text, whatever stands between them and however their lines begin and end. */
+/**
+ * Returns the PEM blocks in a text. It tolerates text between the blocks, indentation and any line
+ * endings.
+ */
 export function parsePem(text: string): readonly PemBlock[] {
   return text
     .split('-----BEGIN ')

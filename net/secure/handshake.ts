@@ -1,15 +1,16 @@
-// The handshake: the payloads of Noise's three messages, and what each side checks before it sends more. The responder
-// authenticates first; only then does the initiator send its certificate or, as a newcomer, its token's secret.
+// Defines the payloads of the three Noise handshake messages, and the checks that each side makes
+// before it continues. The responder authenticates first. Only then does the initiator send its
+// certificate or, if it is a newcomer, its token's secret.
 //
 //   initiator                                    responder
-//     | -- 1: nothing -------------------------> |
+//     | -- 1: empty payload -------------------> |
 //     | <- 2: cluster key, certificate --------- |
-//     |    is it my cluster? is this a member?   |
-//     | -- 3: certificate, or the token's secret>|
-//     |                                          |  is it a member? is the secret right?
-//     | <- first record: accepted, or why not -- |
+//     |    checks the cluster and membership     |
+//     | -- 3: certificate or token secret -----> |
+//     |                                          |  checks the membership or the secret
+//     | <- first record: accepted, or an error - |
 //
-// A pure machine; sockets and deadlines are left to secure-stream.ts.
+// This is a pure state machine. secure-stream.ts handles the sockets and timeouts.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { ClusterId, NodeId } from '../../core/base/id.ts'
@@ -43,35 +44,37 @@ import { checkFingerprint, type JoinToken } from './join-token.ts'
 import { createNoise, type Noise, type NoiseResult } from './noise.ts'
 
 /**
- * Which connection of a pair of nodes. The first two carry a multiplexer; `ports` carries clients of
- * published ports, by system calls alone.
+ * The kinds of connection between two nodes. `control` and `bulk` carry a multiplexer. `ports`
+ * carries the traffic of published ports, and is driven directly by system calls.
  */
 export const connectionClasses = ['control', 'bulk', 'ports'] as const
 export type ConnectionClass = (typeof connectionClasses)[number]
 
 /**
- * What a node is to the reader's table of members: a manager, a worker, or a newcomer, whose
- * certificate is newer than the table (who may open overlay and relay only).
+ * A peer's role according to the local member table. A `newcomer` has a certificate that is newer
+ * than the table, and may use only the overlay and relaying.
  */
 export type PeerRole = 'manager' | 'worker' | 'newcomer'
 
-/** A node's identity, and what proves it. */
+/** A node's identity and credentials. */
 export interface Identity {
   readonly clusterId: ClusterId
   readonly nodeId: NodeId
-  /** X25519, long-lived. */
+  /** The node's long-lived X25519 key pair. */
   readonly keys: KeyPair
-  /** Encoded and signed. */
+  /** The node's encoded and signed certificate. */
   readonly certificate: Uint8Array
   /** The newest public key of the cluster that this node knows. */
   readonly clusterKey: Uint8Array
-  /** How the cluster came to that key from the ones before. */
+  /** The chain of signatures that leads from earlier cluster keys to `clusterKey`. */
   readonly successions: readonly Succession[]
-  /** Another one at each start of the agent, so that a restart is told from a copy. */
+  /**
+   * Changes every time the agent starts, which lets peers distinguish a restart from a copied node.
+   */
   readonly incarnation: string
 }
 
-/** What a side has learned of the other. */
+/** The peer's identity, as established by the handshake. */
 export type PeerProof =
   | {
       readonly type: 'member'
@@ -79,26 +82,29 @@ export type PeerProof =
       readonly role: PeerRole
       readonly incarnation: string
       readonly lane: ConnectionClass
-      /** The newest cluster key, which the other's chain has led to. */
+      /** The newest cluster key, found by following the peer's chain of successions. */
       readonly clusterKey: Uint8Array
       readonly successions: readonly Succession[]
     }
   | {
       readonly type: 'guest'
-      /** The newcomer's key, for its certificate. */
+      /** The newcomer's public key, for which a certificate will be issued. */
       readonly key: Uint8Array
-      /** Which of the two tokens it had. */
+      /** Whether the newcomer presented the worker token or the manager token. */
       readonly role: CertificateRole
       readonly secret: string
     }
 
-/** Whom a member trusts. */
+/** Decides which peers a member trusts. */
 export interface TrustPolicy {
-  /** What this member is to the table; undefined: it is not, or no longer, in it. */
+  /**
+   * Returns the node's role in the member table, or undefined if the node is not a member with this
+   * certificate.
+   */
   readonly roleOf: (certificate: Certificate) => PeerRole | undefined
-  /** True if that member has changed its keys, and goes by another one than this by now. */
+  /** Reports whether the member has replaced the key in this certificate with a newer key. */
   readonly isSuperseded?: (certificate: Certificate) => boolean
-  /** Keys of the cluster that certificates may be signed with; the newest first. */
+  /** Returns the cluster keys that may have signed a certificate, newest first. */
   readonly clusterKeys: () => readonly Uint8Array[]
 }
 
@@ -108,7 +114,7 @@ export type InitiatorOptions =
       readonly identity: Identity
       readonly trust: TrustPolicy
       readonly lane: ConnectionClass
-      /** Who should answer there; undefined: any manager. */
+      /** The node that is expected at the address. If it is undefined, any manager is accepted. */
       readonly nodeId?: NodeId | undefined
     }
   | { readonly type: 'guest'; readonly keys: KeyPair; readonly token: JoinToken }
@@ -116,33 +122,43 @@ export type InitiatorOptions =
 export interface HandshakeResponderOptions {
   readonly identity: Identity
   readonly trust: TrustPolicy
-  /** The role that the secret of a token gives. Throws CodedError for a wrong one. */
+  /**
+   * Returns the role that a token's secret grants. Throws a CodedError if the secret is invalid.
+   */
   readonly admitGuest: (secret: string) => CertificateRole | Promise<CertificateRole>
 }
 
-/** Longest message of each turn, before anything is kept of it. */
+/**
+ * The size limits of the three handshake messages. They are checked before a message is buffered.
+ */
 export const handshakeBytesMax: readonly [number, number, number] = [96, 4096, 4096]
-/** Longest verdict. */
+/** The size limit of the verdict, which is the responder's first record. */
 export const verdictBytesMax = 2048
-/** Changes of the cluster key that are sent: an administrator makes each. */
+/**
+ * The maximum number of cluster key rotations that a handshake carries. Only an administrator can
+ * rotate the key.
+ */
 export const successionsMax = coreLimits.formerKeysMax
 
 const limits = { bytesMax: 4096, depthMax: 4, itemsMax: 256 }
 const prologue = encodeText('skep channel 1')
 const nothing = new Uint8Array(0)
 
-/** The initiator's side. Each call takes a whole message; after a CodedError the handshake is over. */
+/**
+ * The initiator's side of a handshake. Each call takes one complete message, and a CodedError
+ * aborts the handshake.
+ */
 export interface HandshakeInitiator {
   readonly first: () => Uint8Array
   readonly third: (second: Uint8Array) => { readonly message: Uint8Array } & Outcome
 }
 
-/** The responder's side. */
+/** The responder's side of a handshake. */
 export interface HandshakeResponder {
   readonly second: (first: Uint8Array) => Uint8Array
   /**
-   * Keys come out even for one that is refused, so that it can be sent the reason; only
-   * malformed bytes throw bad-request.
+   * Checks the third message. A rejected initiator still gets session keys, so that the reason can
+   * be sent to it. Throws bad-request only if the message is malformed.
    */
   readonly finish: (third: Uint8Array) => Promise<Outcome | HandshakeRefusal>
 }
@@ -201,7 +217,7 @@ export function createResponder(options: HandshakeResponderOptions): HandshakeRe
   }
 }
 
-/** How a member introduces itself. */
+/** The credentials that a member sends in the handshake. */
 interface Introduction {
   readonly certificate: Uint8Array
   readonly clusterKey: Uint8Array
@@ -248,7 +264,7 @@ interface CheckedPeer {
   readonly successions: readonly Succession[]
 }
 
-/** The responder's certificate, as a member checks it. */
+/** Verifies the responder's certificate on behalf of an initiator that is a member. */
 function checkResponder(
   responder: Introduction,
   options: InitiatorOptions & { readonly type: 'member' },
@@ -264,7 +280,10 @@ function checkResponder(
   return peer
 }
 
-/** The same for a newcomer, whose token has the digest of the cluster's key. */
+/**
+ * Verifies the responder's certificate on behalf of a newcomer, using the digest of the cluster key
+ * in its join token.
+ */
 function checkByToken(
   responder: Introduction,
   options: InitiatorOptions & { readonly type: 'guest' },
@@ -299,8 +318,9 @@ async function checkInitiator(
 }
 
 /**
- * Signature, cluster, table; in this order, so that the reason given is the right one. An initiator
- * that gets `not-a-member` finds out whether it still is one; a responder is only refused.
+ * Checks the signature, the cluster ID and the member table, in that order so that the error names
+ * the real cause. Only an initiator is rejected with `not-a-member`, which makes it check whether
+ * it was removed.
  */
 function checkMember(
   introduction: Introduction,
@@ -322,7 +342,8 @@ function checkMember(
     )
   }
   const role = trust.roleOf(certificate)
-  // A cluster key that was replaced certifies no newcomers: whoever has it could take any name.
+  // A replaced cluster key cannot certify newcomers, because anyone who has stolen that key could
+  // claim any node ID.
   const current = [newest, known[0] ?? newest]
   const isNewByOldKey =
     role === 'newcomer' && known.length > 1 && !isSignedBy(introduction.certificate, current)
@@ -340,7 +361,10 @@ function foreignCertificate(): CodedError {
   return new CodedError('permission-denied', "the certificate is not for the peer's key")
 }
 
-/** The responder's first record. */
+/**
+ * Encodes the responder's first record, which either accepts the initiator or gives the reason for
+ * rejecting it.
+ */
 export function encodeVerdict(refusal: CodedError | undefined): Uint8Array {
   if (refusal === undefined) return encode({ isAccepted: true })
   const message = refusal.message.slice(0, verdictBytesMax / 4)
@@ -353,7 +377,10 @@ const readRefusal = struct('verdict', {
   message: withDefault(text(verdictBytesMax), ''),
 })
 
-/** Returns if accepted. Throws the refusal, as the other side has worded it. */
+/**
+ * Returns normally if the responder accepted the connection, and throws the responder's error
+ * otherwise.
+ */
 export function checkVerdict(record: Uint8Array): void {
   const verdict = decode(record, { ...limits, bytesMax: verdictBytesMax })
   if (readIsAccepted(verdict)) return

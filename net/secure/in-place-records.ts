@@ -1,12 +1,13 @@
-// In-place records: encrypted and decrypted in the memory that system calls read and write, so that what is carried
-// is never copied, and no object is made for it.
+// Encrypts and decrypts records in place, in the memory that system calls read and write. The
+// payload is never copied, and no objects are allocated for it.
 //
-//   +---------------------------+------------------+---------+
-//   | u32: bit 31 AES, length   | as long as plain | tag, 16 |     count of the record as nonce
-//   +---------------------------+------------------+---------+
+//   +---------------------------+------------+---------+
+//   | u32: bit 31 AES, length   | ciphertext | tag, 16 |     the nonce is the record's sequence number
+//   +---------------------------+------------+---------+
 //
-// As in records.ts both sides count, and go on to the next key after so many records. The header names the cipher.
-// Each of the two has a key of its own, so that a bit changed on the way only makes a record that does not open.
+// As in records.ts, both sides count records and switch to the next key at a fixed interval. The
+// header selects the cipher. Each cipher has its own key, so tampering with that bit only makes
+// decryption fail.
 
 import { Opener, Sealer, tagBytes } from '../native/aead.ts'
 import { Memory } from '../native/memory.ts'
@@ -15,14 +16,17 @@ import { nextKey } from './noise.ts'
 import { aesKey, recordsPerKey } from './records.ts'
 
 export const inPlaceHeaderBytes = 4
-/** What a record takes beside what it carries. */
+/** The size of a record's header and tag. */
 export const inPlaceOverheadBytes: number = inPlaceHeaderBytes + tagBytes
 const aesBit = 0x8000_0000
 const lengthMask = 0x7fff_ffff
-/** Of OpenSSL's nonces: four zeros, then the count. */
+/** The offset of the sequence number in the nonce, which starts with four zero bytes. */
 const countAt = 4
 
-/** One direction's keys for one cipher; the context is made when it is first used, and freed. */
+/**
+ * The keys of one cipher in one direction. The cipher context is created on first use and must be
+ * freed.
+ */
 class Contexts<T extends { readonly free: () => void }> {
   readonly #make: (key: Uint8Array) => T
   readonly #perKey: number
@@ -36,7 +40,7 @@ class Contexts<T extends { readonly free: () => void }> {
     this.#make = make
   }
 
-  /** For the record with this count. */
+  /** Returns the cipher context for the record with this sequence number. */
   at(count: number): T {
     const epoch = Math.floor(count / this.#perKey)
     if (epoch > this.#epoch) this.free()
@@ -51,7 +55,7 @@ class Contexts<T extends { readonly free: () => void }> {
   }
 }
 
-/** Numbers of records, as nonces in memory. */
+/** Counts records, and writes each sequence number to memory as a nonce. */
 class Nonces {
   readonly #memory = new Memory(64)
   readonly at = this.#memory.locate(0)
@@ -64,21 +68,21 @@ class Nonces {
   }
 }
 
-/** The two keys of a direction whose records are all in place. */
+/** Derives the AES key and the ChaCha20 key for one direction of an in-place connection. */
 function inPlaceKeys(key: Uint8Array): { readonly aes: Uint8Array; readonly chacha: Uint8Array } {
   const own = deriveKey({ secret: key, purpose: 'placed records' })
   return { aes: aesKey(own), chacha: own }
 }
 
-/** Seals the records of one direction. free() it. */
+/** Encrypts the records of one direction. The caller must call `free` when it is done. */
 export class InPlaceSealer {
   readonly #nonces = new Nonces()
   readonly #aes: Contexts<Sealer>
   readonly #chacha: Contexts<Sealer>
-  /** Where both processors speak it. */
+  /** Whether to use AES. Set it only if both processors have AES instructions. */
   isAes = false
 
-  /** `perKey` is another only in tests. */
+  /** Only tests override `perKey`. */
   constructor(key: Uint8Array, perKey: number = recordsPerKey) {
     const keys = inPlaceKeys(key)
     this.#aes = new Contexts(keys.aes, perKey, (next) => new Sealer('aes-256-gcm', next))
@@ -86,7 +90,10 @@ export class InPlaceSealer {
     this.#chacha = new Contexts(keys.chacha, perKey, (next) => new Sealer(cipher, next))
   }
 
-  /** Seals what lies behind the header at `at`; returns where the record ends. */
+  /**
+   * Encrypts the `length` bytes that follow the header at `at`, and returns the offset of the
+   * record's end.
+   */
   seal(memory: Memory, at: number, length: number): number {
     const count = this.#nonces.next()
     const sealer = (this.isAes ? this.#aes : this.#chacha).at(count)
@@ -104,12 +111,12 @@ export class InPlaceSealer {
   }
 }
 
-/** What a record's header says it carries. */
+/** Reads the payload length from a record's header. */
 export function inPlaceLength(memory: Memory, at: number): number {
   return memory.view.getUint32(at) & lengthMask
 }
 
-/** Opens the records of one direction. free() it. */
+/** Decrypts the records of one direction. The caller must call `free` when it is done. */
 export class InPlaceOpener {
   readonly #nonces = new Nonces()
   readonly #aes: Contexts<Opener>
@@ -122,7 +129,10 @@ export class InPlaceOpener {
     this.#chacha = new Contexts(keys.chacha, perKey, (next) => new Opener(cipher, next))
   }
 
-  /** Opens the whole record at `at`. False if it is not the next one, or was changed. */
+  /**
+   * Decrypts the complete record at `at`. Returns false if the record is out of order or was
+   * modified.
+   */
   open(memory: Memory, at: number): boolean {
     const length = inPlaceLength(memory, at)
     const isAes = memory.view.getUint32(at) >= aesBit

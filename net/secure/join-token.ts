@@ -1,11 +1,12 @@
-// Join tokens, as Docker Swarm prints them, and ours with addresses behind:
+// Formats and parses join tokens. They have Docker Swarm's format, optionally followed by the
+// addresses of managers:
 //
 //   SWMTKN-1-<digest, 50 of base36>-<secret, 25 of base36>[-<address>,<address>...]
 //
-// The digest is SHA-256 of the cluster's public key: by it the newcomer knows the cluster, before
-// it says the secret, by which the cluster knows the newcomer. An address is `host`, `host:port`, or
-// for IPv6 `fd00::1` and `fd00::1@2399`: no brackets, which a shell would take for a pattern. Port
-// 2377 is left out.
+// The digest is the SHA-256 of the cluster's public key. A joining node uses it to authenticate the
+// cluster, and only then sends the secret, which authenticates the node. An address is `host` or
+// `host:port`. IPv6 addresses are written as `fd00::1` or `fd00::1@2399`, because a shell would
+// treat brackets as a pattern. The default port 2377 is omitted.
 
 import { formatIp, parseIp } from '../../core/base/address.ts'
 import { CodedError } from '../../core/base/error.ts'
@@ -13,35 +14,35 @@ import { encodeText } from '../../core/base/text.ts'
 import { isEqual, makeRandomBytes, sha256 } from './crypto.ts'
 
 export interface JoinAddress {
-  /** An IPv4 or IPv6 address, or a name. */
+  /** An IPv4 address, an IPv6 address or a host name. */
   readonly host: string
   readonly port: number
 }
 
 export interface JoinToken {
-  /** SHA-256 of the cluster's public key. */
+  /** The SHA-256 digest of the cluster's public key. */
   readonly digest: Uint8Array
-  /** 25 characters of base36. */
+  /** A random string of 25 base36 characters. */
   readonly secret: string
-  /** Where managers listen; empty in a token of Swarm's own form. */
+  /** The addresses of managers. It is empty for a token in Swarm's original format. */
   readonly addresses: readonly JoinAddress[]
 }
 
 export const joinPort = 2377
-/** A token names at most so many addresses: as many as a cluster has managers, and some. */
+/** The maximum number of addresses in a token, which exceeds the usual number of managers. */
 export const joinAddressesMax = 16
 const digestCharacters = 50
 const secretCharacters = 25
 const tokenCharactersMax = 2048
 
-/** The token's text. */
+/** Formats a token as text. */
 export function formatJoinToken(token: JoinToken): string {
   const digest = formatBase36(token.digest).padStart(digestCharacters, '0')
   const addresses = token.addresses.map(formatAddress).join(',')
   return `SWMTKN-1-${digest}-${token.secret}${addresses === '' ? '' : `-${addresses}`}`
 }
 
-/** Reads a token. Throws bad-request with Swarm's words for any other text. */
+/** Parses a token. Throws bad-request with Swarm's message if the text is invalid. */
 export function parseJoinToken(text: string): JoinToken {
   const parts = /^SWMTKN-1-([0-9a-z]{50})-([0-9a-z]{25})(?:-(.+))?$/.exec(text.trim())
   const [, digestText = '', secret = '', addressText] = parts ?? []
@@ -57,26 +58,29 @@ export function parseJoinToken(text: string): JoinToken {
   return { digest, secret, addresses }
 }
 
-/** The digest by which a cluster's public key is known in tokens. */
+/** Returns the digest that identifies a cluster's public key in tokens. */
 export function clusterDigest(clusterKey: Uint8Array): Uint8Array {
   return sha256(clusterKey)
 }
 
-/** Throws bad-request, in Swarm's words, unless the token was made for the cluster of this key. */
+/**
+ * Throws bad-request with Swarm's message if the token was not issued by the cluster that has this
+ * key.
+ */
 export function checkFingerprint(token: JoinToken, clusterKey: Uint8Array): void {
   if (isEqual(clusterDigest(clusterKey), token.digest)) return
   const expected = Buffer.from(token.digest).toString('hex')
   throw new CodedError('bad-request', `remote CA does not match fingerprint. Expected: ${expected}`)
 }
 
-/** A new secret: 25 characters out of 32 random bytes, 129 bits. */
+/** Generates a secret of 25 base36 characters (129 bits) from 32 random bytes. */
 export function makeJoinSecret(): string {
   return formatBase36(makeRandomBytes(32)).padStart(secretCharacters, '0').slice(-secretCharacters)
 }
 
 /**
- * True if the secrets are the same, in a time that tells nothing of where they differ, nor how long
- * the right one is.
+ * Compares two secrets in constant time. Hashing them first also hides the length of the correct
+ * secret.
  */
 export function isSameSecret(left: string, right: string): boolean {
   return isEqual(sha256(encodeText(left)), sha256(encodeText(right)))
@@ -87,7 +91,7 @@ function formatAddress({ host, port }: JoinAddress): string {
   return host.includes(':') ? `${host}@${port}` : `${host}:${port}`
 }
 
-/** undefined for a text that is no address. */
+/** Parses one address of a token. Returns undefined if it is invalid. */
 function parseAddress(text: string): JoinAddress | undefined {
   const parts = /^(.*?)(?:@(\d{1,5}))?$/.exec(text)
   const [, rest = '', atPort] = parts ?? []
@@ -103,12 +107,12 @@ function withPort(host: string, text: string | undefined): JoinAddress | undefin
   return port >= 1 && port <= 65_535 ? { host, port } : undefined
 }
 
-/** The bytes as one number in base36, without leading zeros. */
+/** Formats the bytes as one base36 number without leading zeros. */
 function formatBase36(bytes: Uint8Array): string {
   return BigInt(`0x${Buffer.from(bytes).toString('hex')}`).toString(36)
 }
 
-/** 32 bytes of a number in base36; undefined if it is more than they hold. */
+/** Parses a base36 number into 32 bytes. Returns undefined if the number is too large. */
 function parseBase36(text: string): Uint8Array | undefined {
   let value = 0n
   for (const digit of text) value = value * 36n + BigInt(Number.parseInt(digit, 36))

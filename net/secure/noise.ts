@@ -1,16 +1,17 @@
-// The Noise Protocol Framework, revision 34: a handshake that gives both sides keys that only they know, and
-// proves to each the other's static key. Noise_XX_25519_ChaChaPoly_SHA256:
+// Implements the handshakes of the Noise Protocol Framework, revision 34. A handshake establishes
+// secret session keys and authenticates each side's static key. Noise_XX_25519_ChaChaPoly_SHA256
+// has three messages:
 //
 //   initiator                              responder
-//      | -- e ------------------------------> |   payload in clear
-//      | <- e, ee, s, es ------------------- |   responder's identity, hidden from listeners
-//      | -- s, se --------------------------> |   initiator's identity, hidden from all but the responder
+//      | -- e -----------------------------> |   the payload is not encrypted
+//      | <- e, ee, s, es ------------------- |   responder's identity, hidden from eavesdroppers
+//      | -- s, se -------------------------> |   initiator's identity, visible only to the responder
 //
-// And KK, where both know each other's static keys: two messages without identities, and the first one already
-// proves who sends it.
+// The KK pattern is for peers that already know each other's static keys. It has two messages that
+// carry no identities, and the first message already authenticates its sender.
 //
-// A pure machine: bytes in, bytes and keys out. What the payloads mean, and whether the other's static key is
-// trusted, is left to handshake.ts.
+// This is a pure state machine. handshake.ts defines the payloads and decides whether a static key
+// is trusted.
 
 import { assert, present } from '../../core/base/assert.ts'
 import { concatBytes } from '../../core/base/bytes.ts'
@@ -34,7 +35,7 @@ export type NoiseSide = 'initiator' | 'responder'
 type Token = 'e' | 's' | 'ee' | 'es' | 'se' | 'ss'
 export type NoisePattern = 'XX' | 'KK'
 
-/** The tokens of each message of a pattern; the initiator writes the first. */
+/** The tokens of each message in a pattern. The initiator writes the first message. */
 const patterns: Readonly<Record<NoisePattern, readonly (readonly Token[])[]>> = {
   XX: [['e'], ['e', 'ee', 's', 'es'], ['s', 'se']],
   KK: [
@@ -43,54 +44,61 @@ const patterns: Readonly<Record<NoisePattern, readonly (readonly Token[])[]>> = 
   ],
 }
 
-/** What both messages of KK are longer than their payloads. */
+/** The number of bytes that each KK message adds to its payload. */
 export const noiseKnownOverheadBytes: number = keyBytes + aeadTagBytes
 
-/** The protocols' names are 32 bytes long, so they are the first hash as they stand. */
+/**
+ * The protocol names are exactly 32 bytes long, so they serve as the initial hash without padding
+ * or hashing.
+ */
 const protocolNames: Readonly<Record<NoisePattern, Uint8Array>> = {
   XX: encodeText('Noise_XX_25519_ChaChaPoly_SHA256'),
   KK: encodeText('Noise_KK_25519_ChaChaPoly_SHA256'),
 }
 
-/** What both have when the last message is through. */
+/** The result of a completed handshake. */
 export interface NoiseResult {
   readonly sendKey: Uint8Array
   readonly receiveKey: Uint8Array
-  /** The other's static key: proven to be its own. */
+  /** The peer's authenticated static public key. */
   readonly peersKey: Uint8Array
-  /** Hash of all that was sent; the same on both sides, and on no other connection. */
+  /**
+   * The hash of the handshake transcript. It is equal on both sides and unique to this connection.
+   */
   readonly hash: Uint8Array
 }
 
-/** One handshake. After an error it is dead: throw it away with its connection. */
+/** One handshake. After an error it cannot be used again, and its connection must be closed. */
 export interface Noise {
-  /** Our next message with this payload. A call out of turn is a bug. */
+  /** Returns the next outgoing message with this payload. Calling it out of turn is a bug. */
   readonly write: (payload: Uint8Array) => Uint8Array
-  /** The payload of the other's next message. Throws bad-request for any other bytes. */
+  /**
+   * Returns the payload of the peer's next message. Throws bad-request if the message is invalid.
+   */
   readonly read: (message: Uint8Array) => Uint8Array
-  /** The other's static key, as soon as it was received. */
+  /** Returns the peer's static key, or undefined if it has not been received yet. */
   readonly peersKey: () => Uint8Array | undefined
-  /** After the last message: the keys. */
+  /** Returns the session keys. Call it after the last message. */
   readonly finish: () => NoiseResult
 }
 
 export interface NoiseOptions {
   readonly side: NoiseSide
   readonly staticKeys: KeyPair
-  /** KK, where both static keys are known beforehand: the other's. XX without. */
+  /** The peer's static key. If it is set, the handshake uses the KK pattern instead of XX. */
   readonly knownPeersKey?: Uint8Array
-  /** What both must have in mind already, or nothing fits. */
+  /** Data that must be identical on both sides, or the handshake fails. */
   readonly prologue: Uint8Array
-  /** For the published vectors only; otherwise drawn afresh. */
+  /** Fixed ephemeral keys for the published test vectors. Normally they are generated randomly. */
   readonly ephemeralKeys?: KeyPair
 }
 
-/** A handshake at its start. */
+/** Starts a new handshake. */
 export function createNoise(options: NoiseOptions): Noise {
   return new HandshakeState(options)
 }
 
-/** Noise §5.3. */
+/** The HandshakeState object of the Noise specification (§5.3). */
 class HandshakeState implements Noise {
   readonly #options: NoiseOptions
   readonly #pattern: (typeof patterns)[NoisePattern]
@@ -184,7 +192,8 @@ class HandshakeState implements Noise {
 
   #mix(token: 'ee' | 'es' | 'se' | 'ss'): void {
     const { side, staticKeys } = this.#options
-    // The letters name the initiator's key and the responder's; ours is the first if we initiate.
+    // The token's first letter names the initiator's key, and the second letter names the
+    // responder's key.
     const [first, second] = side === 'initiator' ? [token[0], token[1]] : [token[1], token[0]]
     const ours = first === 'e' ? present(this.#ephemeralKeys, 'our ephemeral key') : staticKeys
     const theirs = second === 'e' ? this.#peersEphemeral : this.#peersStatic
@@ -194,7 +203,10 @@ class HandshakeState implements Noise {
   }
 }
 
-/** Noise §5.2: the hash of all that was sent, the chaining key, and the current key. */
+/**
+ * The SymmetricState object (Noise §5.2), which holds the transcript hash, the chaining key and the
+ * current key.
+ */
 class SymmetricState {
   #hash: Uint8Array
   #chainingKey: Uint8Array
@@ -221,7 +233,7 @@ class SymmetricState {
     this.#count = 0
   }
 
-  /** EncryptAndHash. Before the first secret, the text stays open. */
+  /** Implements EncryptAndHash. Until the first key exchange, the data stays unencrypted. */
   encrypt(plain: Uint8Array): Uint8Array {
     const [key, context] = [this.#key, this.#hash]
     const sealed =
@@ -232,7 +244,7 @@ class SymmetricState {
     return sealed
   }
 
-  /** DecryptAndHash. undefined for what was changed. */
+  /** Implements DecryptAndHash. Returns undefined if authentication fails. */
   decrypt(sealed: Uint8Array): Uint8Array | undefined {
     const [key, context] = [this.#key, this.#hash]
     const plain =
@@ -243,13 +255,16 @@ class SymmetricState {
     return plain
   }
 
-  /** The keys of both directions, the initiator's first. */
+  /** Returns the keys for both directions, with the initiator's sending key first. */
   split(): readonly [Uint8Array, Uint8Array] {
     return twoKeys(this.#chainingKey, new Uint8Array(0))
   }
 }
 
-/** The nonce of ChaChaPoly in Noise §12.3: four zero bytes, then the count, little-endian. May overwrite an earlier one. */
+/**
+ * Builds a ChaChaPoly nonce (Noise §12.3) from four zero bytes and the little-endian count. Pass
+ * `nonce` to reuse a buffer.
+ */
 export function noiseNonce(count: number, nonce = new Uint8Array(aeadNonceBytes)): Uint8Array {
   const high = Math.floor(count / 2 ** 32)
   for (let at = 0; at < 4; at++) {
@@ -259,13 +274,18 @@ export function noiseNonce(count: number, nonce = new Uint8Array(aeadNonceBytes)
   return nonce
 }
 
-/** The next key after this one (Noise §4.2, REKEY): who finds the new one cannot go back. */
+/**
+ * Derives the next key (REKEY, Noise §4.2). The previous key cannot be computed from the new key.
+ */
 export function nextKey(key: Uint8Array): Uint8Array {
   const nonce = new Uint8Array(aeadNonceBytes).fill(0xff, 4)
   return sealFrame({ key, nonce, plain: new Uint8Array(keyBytes) }).slice(0, keyBytes)
 }
 
-/** Noise's HKDF with two outputs is RFC 5869's with the chain as salt and nothing as info. */
+/**
+ * Implements Noise's HKDF with two outputs, which equals RFC 5869 with the chaining key as salt and
+ * an empty info.
+ */
 function twoKeys(chain: Uint8Array, secret: Uint8Array): readonly [Uint8Array, Uint8Array] {
   const both = deriveKey({ secret, salt: chain, purpose: '', bytes: 2 * keyBytes })
   return [both.slice(0, keyBytes), both.slice(keyBytes)]

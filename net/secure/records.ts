@@ -1,17 +1,18 @@
-// Records: a TCP stream is cut into units, and after the handshake each is encrypted (AEAD).
+// The record layer. It splits a TCP stream into length-prefixed units. After the handshake, each
+// unit is an encrypted (AEAD) record.
 //
-//   unit     +-----------------+------------------+     handshake message, or record
+//   unit     +-----------------+------------------+     a handshake message or a record
 //            | length, u16 BE  | length bytes     |
 //            +-----------------+------------------+
 //   record   +---------------------+---------+
-//            | as long as plain    | tag, 16 |          count of the record as nonce, never sent
+//            | ciphertext          | tag, 16 |          the nonce is the implicit sequence number
 //            +---------------------+---------+
 //
-// Since both sides count, a record that is replayed, left out or out of order does not open, nor does any after it.
-// An empty record says good-bye; a stream that ends without one was cut. After so many records both sides go on to
-// the next key.
+// Both sides count records, so decryption fails permanently if a record is replayed, dropped or
+// reordered. An empty record signals a graceful close, and a stream that ends without one was
+// interrupted. Both sides switch to the next key after `recordsPerKey` records.
 //
-// Pure: what carries the bytes is left to secure-stream.ts.
+// This module does no I/O. secure-stream.ts connects it to a socket.
 
 import { assert } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
@@ -20,16 +21,22 @@ import { aeadNonceBytes, aeadTagBytes, deriveKey } from './crypto.ts'
 import { nextKey, noiseNonce } from './noise.ts'
 
 const lengthBytes = 2
-/** A unit's length must fit into 16 bits; it is also the bound of a Noise message. */
+/**
+ * The maximum size of a unit, whose length must fit into 16 bits. Noise messages have the same
+ * limit.
+ */
 export const unitBytesMax = 65_535
-/** What one record carries at most. */
+/** The maximum plaintext size of one record. */
 export const recordBytesMax = unitBytesMax - aeadTagBytes
-/** What a unit holds beside what its record carries. */
+/** The size of a record's length prefix and tag. */
 export const unitOverheadBytes = lengthBytes + aeadTagBytes
-/** Records under one key. Far below any bound of the cipher: a found key opens little. */
+/**
+ * The number of records per key. It is far below the cipher's limit, so that a compromised key
+ * exposes little data.
+ */
 export const recordsPerKey = 2 ** 20
 
-/** The body with its length before it. */
+/** Prepends the length prefix to a unit's body. */
 export function encodeUnit(body: Uint8Array): Uint8Array {
   assert(body.length <= unitBytesMax, 'a unit fits into its length field')
   const unit = new Uint8Array(lengthBytes + body.length)
@@ -43,15 +50,20 @@ function writeLength(unit: Uint8Array, length: number): void {
   unit[1] = length & 0xff
 }
 
-/** Cuts a stream of bytes into units. It never holds more than one unit and what was last pushed. */
+/**
+ * Splits a byte stream into units. It buffers at most one unit plus the most recently pushed bytes.
+ */
 export interface UnitParser {
   readonly push: (bytes: Uint8Array) => void
   /**
-   * The next whole unit, perhaps a view of what was pushed. Throws bad-request for one that
-   * announces more than `bytesMax`: before anything is kept for it, and then for ever.
+   * Returns the next complete unit, which may be a view of the pushed bytes. If the announced
+   * length exceeds `bytesMax`, throws bad-request without allocating a buffer, and throws again on
+   * later calls.
    */
   readonly next: (bytesMax: number) => Uint8Array | undefined
-  /** What was pushed and is in no unit yet. Only between two units. */
+  /**
+   * Returns the pushed bytes that have not been parsed. It may be called only at a unit boundary.
+   */
   readonly rest: () => Uint8Array
 }
 
@@ -99,7 +111,10 @@ export function createUnitParser(): UnitParser {
   }
 }
 
-/** Keys and nonces of one direction, in order; both sides draw the same. Each nonce overwrites the last. */
+/**
+ * Returns a function that yields the key and nonce for each record of one direction. Each call
+ * overwrites the previous nonce.
+ */
 function createKeySchedule(firstKey: Uint8Array, perKey: number): () => KeyUse {
   let key = firstKey
   let count = 0
@@ -122,15 +137,16 @@ function cipherOf(name: CipherName): MessageCipher {
   return ciphers[name]
 }
 
-/** `perKey` is another only in tests. */
+/** Options of the record layer. Only tests override `perKey`. */
 export interface RecordOptions {
   readonly perKey?: number
-  /** Absent: Noise's own, ChaCha20-Poly1305. */
+  /** The cipher. The default is ChaCha20-Poly1305, as in the handshake. */
   readonly cipher?: CipherName
 }
 
 /**
- * Seals records one after the other; gives whole units, as the beginning of `room` if that is given.
+ * Returns a function that encrypts consecutive records into complete units. If `room` is given, the
+ * unit is written at its start.
  */
 export function createRecordSealer(
   key: Uint8Array,
@@ -148,15 +164,15 @@ export function createRecordSealer(
   }
 }
 
-/** The key for the same direction after both have gone on to AES, where processors speak it. */
+/** Derives the key that a direction uses after both sides have switched to AES. */
 export function aesKey(key: Uint8Array): Uint8Array {
   return deriveKey({ secret: key, purpose: 'records, aes-256-gcm' })
 }
 
 /**
- * Opens records one after the other, each where it lies: the sealed bytes are gone then. Throws
- * bad-request for one that is not the next: changed, replayed, out of order, or of another key. The
- * stream is then dead.
+ * Returns a function that decrypts consecutive records in place, overwriting the ciphertext. It
+ * throws bad-request if a record was modified, replayed, reordered or encrypted with another key.
+ * All later calls then fail too.
  */
 export function createRecordOpener(
   key: Uint8Array,

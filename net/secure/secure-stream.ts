@@ -1,9 +1,10 @@
-// A secure stream: a TCP socket (or any Duplex) after the handshake, which carries encrypted records. They come out in
-// order, whole, and from the peer that has proved who it is. A good-bye is told from a connection that was cut.
+// A secure stream carries encrypted records over a TCP socket or any other Duplex. Records arrive
+// complete, in order and from the authenticated peer. The stream distinguishes a graceful close
+// from a lost connection.
 //
-//   dialing/accepting --handshake, at most 5 s--> open --good-bye or cut--> closed
+//   dialing/accepting --handshake, at most 5 s--> open --graceful close or loss--> closed
 //
-// What the records mean is left to net/wire/mux.ts.
+// net/wire/mux.ts defines the contents of the records.
 
 import type { Duplex } from 'node:stream'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
@@ -35,28 +36,34 @@ import {
   unitOverheadBytes,
 } from './records.ts'
 
-/** From the first byte to the verdict. */
+/** The time limit for the whole handshake, including the responder's verdict. */
 export const handshakeTimeoutMs = 5_000
-/** How long a closed stream waits for the other's good-bye. */
+/** How long a closing stream waits for the peer's close record. */
 const lingerMs = 2_000
 
 export interface HandshakeOptions {
   readonly timers: Timers
   readonly timeoutMs?: number
-  /** Gives the handshake up. */
+  /** Cancels the handshake. */
   readonly signal?: AbortSignal
 }
 
 export interface AcceptOptions extends HandshakeOptions {
-  /** Called with the first message in hand: resolves when there is time for the costly rest. */
+  /**
+   * Called after the first message has arrived. The expensive part of the handshake waits until it
+   * resolves.
+   */
   readonly admit?: () => Promise<void>
-  /** Called with a refusal before it is sent, and waited for: that slows down guesses. */
+  /**
+   * Called and awaited before a rejection is sent, so that the caller can slow down guessing
+   * attacks.
+   */
   readonly refuse?: (error: CodedError) => Promise<void>
 }
 
 /**
- * The initiator's handshake over a connected socket. Rejects with CodedError (the other's refusal,
- * timeout, bad-request, unavailable); the socket is then destroyed.
+ * Performs the initiator's handshake on a connected socket. On failure, destroys the socket and
+ * rejects with the peer's error, timeout, bad-request or unavailable.
  */
 export async function dialSecure(
   socket: Duplex,
@@ -74,7 +81,7 @@ export async function dialSecure(
   })
 }
 
-/** The responder's handshake; otherwise as dialSecure. */
+/** Performs the responder's handshake. It fails in the same ways as `dialSecure`. */
 export async function acceptSecure(
   socket: Duplex,
   responder: HandshakeResponderOptions,
@@ -123,19 +130,25 @@ async function withDeadline<T>(
   }
 }
 
-/** What comes from a stream. */
+/** Receives the events of a secure stream. */
 export interface StreamListener {
   readonly onRecord: (plain: Uint8Array) => void
-  /** Once, last. undefined: the other said good-bye, or we closed; else what went wrong. */
+  /**
+   * Called once, as the last event. `error` is undefined if either side closed the stream
+   * gracefully.
+   */
   readonly onClose: (error: CodedError | undefined) => void
 }
 
-/** Buffers of large records, used again: new memory for each would cost more than encryption. */
+/**
+ * A pool of buffers for large records. Allocating a buffer for each record would cost more than
+ * encrypting it.
+ */
 const buffers: Uint8Array[] = []
 const buffersMax = 4
 const largeBytesMin = 4 * 1024
 
-/** An open stream. Its user must listen; until then the socket is not read. */
+/** An established secure stream. The socket is not read until `listen` is called. */
 export class SecureStream {
   readonly peer: PeerProof
   readonly #units: UnitSocket
@@ -163,7 +176,10 @@ export class SecureStream {
     }
   }
 
-  /** From the next record on this direction is encrypted by AES-256-GCM; the other side must know. */
+  /**
+   * Switches one direction to AES-256-GCM, starting with the next record. The peer must switch at
+   * the same record.
+   */
   useAes(direction: 'send' | 'receive'): void {
     const cipher = 'aes-256-gcm'
     if (direction === 'send') this.#seal = createRecordSealer(this.#aesKeys.send, { cipher })
@@ -171,8 +187,9 @@ export class SecureStream {
   }
 
   /**
-   * Gives the connection away, before anybody has listened: the keys that the handshake has brought,
-   * and what was read of the socket since. Whoever has it now derives keys of his own from them.
+   * Hands the connection over to the caller, which must not have called `listen`. Returns the
+   * session keys and the bytes read since the handshake. The caller must derive its own keys from
+   * the session keys.
    */
   release(): {
     readonly sendKey: Uint8Array
@@ -184,7 +201,7 @@ export class SecureStream {
     return { sendKey, receiveKey, rest: this.#units.release() }
   }
 
-  /** The first record, while still in the handshake. */
+  /** Reads the first record, which completes the handshake. */
   async readFirst(bytesMax: number): Promise<Uint8Array> {
     return this.#open(await this.#units.read(bytesMax))
   }
@@ -204,11 +221,15 @@ export class SecureStream {
     })
   }
 
-  /** Seals and sends one record. `onSent` is called when the kernel has it: at once, later or never. */
+  /**
+   * Encrypts and sends one record. `onSent` is called when the kernel has accepted it, which may be
+   * immediately, later or never.
+   */
   send(plain: Uint8Array, onSent: () => void): void {
     if (this.#isClosing || plain.length === 0) return
     if (plain.length < largeBytesMin || !this.#units.isOwn) {
-      // A piece of Node's pool: memory of its own would cost a heartbeat more than to seal it.
+      // The buffer comes from Node's pool, because a separate allocation would cost more than
+      // encrypting a heartbeat.
       const room = Buffer.allocUnsafe(plain.length + unitOverheadBytes)
       this.#units.writeSmall(this.#seal(plain, room), onSent)
       return
@@ -220,12 +241,12 @@ export class SecureStream {
     })
   }
 
-  /** Says good-bye after what was sent. */
+  /** Closes the stream gracefully, after the records that were already sent. */
   close(): void {
     this.#sayGoodbye(false)
   }
 
-  /** Ends at once. The other side sees a cut. */
+  /** Closes the socket immediately. The peer sees a lost connection. */
   destroy(error?: CodedError): void {
     this.#units.destroy(error)
   }
@@ -245,14 +266,17 @@ function cut(): CodedError {
 }
 
 interface UnitListener {
-  /** May throw CodedError, which ends the socket. */
+  /** Handles one unit. If it throws a CodedError, the socket is closed. */
   readonly onUnit: (unit: Uint8Array) => void
   readonly onEnd: (error: CodedError | undefined) => void
 }
 
-/** A Duplex that is read unit by unit: first each on demand, then as they come. */
+/** Reads a Duplex as a sequence of units, first on demand and later through a listener. */
 class UnitSocket {
-  /** A TCP socket: its bytes are copies, not memory that both ends of a pipe share. */
+  /**
+   * Whether this is a TCP socket. Its buffers are private, whereas both ends of an in-memory pipe
+   * share theirs.
+   */
   readonly isOwn: boolean
   readonly #socket: Duplex
   readonly #parser = createUnitParser()
@@ -266,7 +290,7 @@ class UnitSocket {
     this.#socket = socket
     this.isOwn = isTcp(socket)
     socket.on('data', (bytes: Buffer) => {
-      // Plain bytes, whose slices are copies; a Buffer's are not.
+      // The Buffer is converted to a Uint8Array, because `slice` on a Buffer does not copy.
       const { buffer, byteOffset, length } = bytes
       this.#received(
         this.isOwn ? new Uint8Array(buffer, byteOffset, length) : new Uint8Array(bytes),
@@ -275,14 +299,15 @@ class UnitSocket {
     socket.on('error', (error: Error) => this.#ended(asCoded(error)))
     socket.on('end', () => {
       this.#ended(undefined)
-      // Nobody waits for our half any more; what was written last may still leave.
+      // The peer has closed its side, so the socket is destroyed unless its last bytes are still
+      // being written.
       if (!socket.writableEnded) socket.destroy()
     })
     socket.on('close', () => this.#ended(undefined))
     socket.pause()
   }
 
-  /** The next unit. One call at a time. Rejects when the socket ends first. */
+  /** Reads the next unit, and rejects if the socket closes first. Only one call may be pending. */
   read(bytesMax: number): Promise<Uint8Array> {
     return new Promise((resolve, reject) => {
       this.#waiting = { bytesMax, resolve, reject }
@@ -291,7 +316,7 @@ class UnitSocket {
     })
   }
 
-  /** From now on all units go to the listener. */
+  /** Delivers all further units to the listener. */
   stream(listener: UnitListener): void {
     this.#listener = listener
     this.#deliver()
@@ -299,17 +324,20 @@ class UnitSocket {
     this.#socket.resume()
   }
 
-  /** What was read and belongs to no unit yet; the socket is somebody else's now. */
+  /** Gives up ownership of the socket, and returns the bytes that were read but not parsed. */
   release(): Uint8Array {
     this.#socket.uncork()
-    // Each piece comes by the listener for data.
+    // Each `read` emits a 'data' event, which pushes the chunk into the parser.
     while (this.#socket.read() !== null);
     this.#isEnded = true
     this.#isEndReported = true
     return this.#parser.rest()
   }
 
-  /** What is written in this turn, or is put off to its end by then, leaves as one packet. */
+  /**
+   * Corks the socket until the end of this event loop iteration, so that the next writes share one
+   * packet.
+   */
   gather({ soon }: Timers): void {
     if (soon === undefined) return
     this.#socket.cork()
@@ -323,7 +351,7 @@ class UnitSocket {
     })
   }
 
-  /** The same, past Node's stream if that is empty. */
+  /** Like `write`, but bypasses Node's stream when its buffer is empty. */
   writeSmall(bytes: Uint8Array, onSent: () => void): void {
     const socket = this.#socket
     const sentBytes = !this.#isEnded && isTcp(socket) ? writeAtOnce(socket, bytes) : 0
@@ -331,7 +359,7 @@ class UnitSocket {
     else this.write(bytes.subarray(sentBytes), onSent)
   }
 
-  /** Sends the last bytes and ends our half. */
+  /** Sends the final bytes and half-closes the socket. */
   end(bytes: Uint8Array): Promise<void> {
     if (this.#isEnded || this.#socket.writableEnded) return Promise.resolve()
     return new Promise((resolve) => {
@@ -340,7 +368,7 @@ class UnitSocket {
     })
   }
 
-  /** Nothing more is expected: closes once what was sent has left. */
+  /** Stops reading, and destroys the socket once the pending writes have been sent. */
   finish(): void {
     if (this.#socket.writableFinished) this.#socket.destroy()
     else this.#socket.once('finish', () => this.#socket.destroy())

@@ -84,7 +84,7 @@ export function successionsOf({
 
 export interface SignedTable {
   readonly table: MemberTable
-  /** The newest key that the table's chain leads to from the first of the known ones. */
+  /** The newest cluster key, found by following the table's chain from the first known key. */
   readonly clusterKey: Uint8Array
   readonly chain: readonly Succession[]
 }
@@ -123,7 +123,7 @@ function bodyOf({ clusterId, epoch, index, rows }: MemberTable): Uint8Array {
   })
 }
 
-/** A row is encoded once, however many tables have it. */
+/** Encodes a row. The result is cached, because consecutive tables share most rows. */
 const encodeRow = memoized((row: MemberRow): Uint8Array => {
   const { id, role, generation, rotation, managerAddress } = row
   const keys = { worker: row.keys.worker, manager: row.keys.manager }
@@ -172,7 +172,7 @@ export function applyTableChange(
   return { table, signed: encode([body, signature, by.chain]) }
 }
 
-/** Reads a change. Throws bad-request. */
+/** Validates a decoded table change. Throws bad-request if it is malformed. */
 export const readTableChange = struct<TableChange>('table change', {
   from: count(),
   epoch: optional(count()),
@@ -202,7 +202,10 @@ interface Parts {
   readonly chain: readonly Succession[]
 }
 
-/** Returns the newest key of the cluster. Throws permission-denied. */
+/**
+ * Verifies the table's signature and returns the newest cluster key. Throws permission-denied if
+ * the signature is invalid.
+ */
 function checkSignature(
   { body, signature, chain }: Parts,
   known: readonly Uint8Array[],

@@ -1,12 +1,13 @@
-// Trust root: the cluster's public key as an X.509 certificate. Nodes do not use it, they know each other by the table
-// of members; but clients of the Docker API read TLSInfo, show the PEM in it, and compare it.
+// Presents the cluster's public key as an X.509 root certificate. Nodes do not use it, because they
+// authenticate each other with the member table. It exists for Docker API clients, which read,
+// display and compare the PEM in TLSInfo.
 //
 //   Certificate { TBSCertificate, Ed25519, signature }          DER (X.690), RFC 5280, RFC 8410
 //   TBSCertificate { v3, serial, Ed25519, CN=swarm-ca, 1970 .. 9999, CN=swarm-ca, key,
-//                    may sign certificates and lists, is a CA, key id }
+//                    may sign certificates and CRLs, is a CA, key ID }
 //
-// Equal keys give equal bytes, whichever manager makes them. Nothing in a cluster expires by the
-// calendar, so the dates are the widest that the format knows.
+// The encoding is deterministic, so every manager produces the same bytes for the same key. Cluster
+// credentials have no expiry date, so the validity period spans 1970 to 9999.
 
 import { encodeText } from '../../core/base/text.ts'
 import type { KeyPair } from './crypto.ts'
@@ -14,9 +15,9 @@ import { sha256, sign } from './crypto.ts'
 import { der, derExtension, formatPem, objectIds } from './der.ts'
 
 export interface TrustRoot {
-  /** The certificate as PEM, with a line end. */
+  /** The certificate in PEM format, ending with a newline. */
   readonly certificate: string
-  /** DER of the issuer's name and of its key. */
+  /** The issuer's name and public key, both DER-encoded. */
   readonly subject: Uint8Array
   readonly publicKey: Uint8Array
 }
@@ -35,19 +36,22 @@ const subject = der('sequence', [
 ])
 const algorithm = der('sequence', [der('objectId', objectIds.ed25519)])
 
-/** The name and the key of the issuer, which need no signature. */
+/**
+ * Returns the issuer's name and public key. Unlike the certificate, they do not require the private
+ * key.
+ */
 export function issuerOf(publicKey: Uint8Array): Omit<TrustRoot, 'certificate'> {
   const key = der('sequence', [algorithm, der('bitString', [0, ...publicKey])])
   return { subject, publicKey: key }
 }
 
-/** The cluster's key as a certificate that it has signed itself. */
+/** Returns a self-signed certificate for the cluster's key. */
 export function trustRootOf(key: KeyPair): TrustRoot {
   const issuer = issuerOf(key.publicKey)
   const digest = sha256(key.publicKey)
   const body = der('sequence', [
     der('version', [der('integer', [2])]),
-    // A serial number is positive.
+    // The leading byte keeps the serial number positive.
     der('integer', [0x01, ...digest.subarray(0, serialBytes)]),
     algorithm,
     subject,

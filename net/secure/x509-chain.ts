@@ -1,6 +1,6 @@
-// X.509 for web sites, read: what a chain of certificates says of its site, and a chain with its key as people bring
-// them in one file. Whether anybody trusts it is for clients to say. OpenSSL has read all that leaves here, so a
-// server can be given it.
+// Parses the X.509 certificate chains of websites, including PEM files in which a user has combined
+// a chain with its private key. It does not check whether clients trust the chain. OpenSSL has
+// parsed everything that this module returns, so a TLS server can load it.
 
 import { encodeBase64Url } from '../../core/base/base64.ts'
 import { CodedError } from '../../core/base/error.ts'
@@ -11,46 +11,59 @@ import { isCertificate, readPrivateKey } from './crypto.ts'
 import { type DerElement, formatPem, objectIds, parsePem, readDer, tags } from './der.ts'
 
 export interface Chain {
-  /** PEM and nothing else, the site's certificate first. All that follows is of that one. */
+  /**
+   * The certificates in PEM format, with the site's certificate first. The other fields describe
+   * that first certificate.
+   */
   readonly chain: string
-  /** Its alternative names in lower case, and its addresses. Clients do not look at the common name. */
+  /**
+   * The subject alternative names in lower case, including IP addresses. Clients ignore the common
+   * name.
+   */
   readonly names: readonly string[]
   readonly notBeforeMs: number
   readonly notAfterMs: number
-  /** By which its authority knows it (RFC 9773, 4.1); undefined if it does not name the authority's key. */
+  /**
+   * The ID by which the CA identifies the certificate (RFC 9773, 4.1). It is undefined if the
+   * certificate has no authority key ID.
+   */
   readonly renewalId: string | undefined
-  /** DER. */
+  /** The DER-encoded subject. */
   readonly subject: Uint8Array
 }
 
 export interface KeyedChain extends Chain {
-  /** PEM, PKCS #8. */
+  /** The private key in PEM (PKCS #8) format. */
   readonly key: string
 }
 
-/** Real ones have two to four. */
+/** Real chains have two to four certificates. */
 const certificatesMax = 10
-/** OpenSSL serves with no shorter one. */
+/** OpenSSL does not serve TLS with a shorter RSA key. */
 const rsaBitsMin = 2048
-/** Key ids and serial numbers have 20 bytes, as a rule. */
+/** Key IDs and serial numbers usually have at most 20 bytes. */
 const idCharactersMax = 128
 const keyTypes = ['rsa', 'rsa-pss', 'ec', 'ed25519']
 const hostName = /^[\w*.-]{1,253}$/
 
-/** Reads the certificates of a PEM text, the site's first. Throws invalid-argument, with words that follow "it". */
+/**
+ * Parses a PEM chain that starts with the site's certificate. Throws invalid-argument with a
+ * message that has no subject ("has no certificate"), so the caller must prepend one.
+ */
 export function readChain(text: string): Chain {
   return chainOf(certificatesIn(text))
 }
 
-/** True if the first certificate of a chain is for that private key. */
+/** Reports whether the private key matches the first certificate of the chain. */
 export function fitsKey(site: { readonly chain: string; readonly key: string }): boolean {
   const bytes = parsePem(site.chain)[0]?.bytes
   return bytes !== undefined && isCertificate(bytes, site.key)
 }
 
 /**
- * Reads certificates and one private key, in any order: the site's is the one that fits the key. Throws
- * invalid-argument, with words that follow "it".
+ * Parses certificates and one private key in any order. The certificate that matches the key
+ * becomes the site's certificate. Throws invalid-argument with a message that has no subject, so
+ * the caller must prepend one.
  */
 export function readKeyedChain(text: string): KeyedChain {
   const certificates = certificatesIn(text)
@@ -95,7 +108,7 @@ function keyIn(text: string): string {
   return key.pem
 }
 
-/** RFC 5280, 4.1. */
+/** Reads the fields of the first certificate (RFC 5280, 4.1). */
 function chainOf(certificates: readonly Uint8Array[]): Chain {
   const [whole] = readDer(certificates[0])
   const fields = inside(inside(whole)[0]).filter(({ tag }) => tag !== tags.version)
@@ -125,7 +138,7 @@ function inside(element: DerElement | undefined): readonly DerElement[] {
   return readDer(element?.content)
 }
 
-/** What the sequence holds that is the value of an extension. */
+/** Returns the elements of the sequence that is the value of the given extension. */
 function listIn(
   extensions: readonly DerElement[],
   id: keyof typeof objectIds,
@@ -144,7 +157,7 @@ function nameOf({ tag, content }: DerElement): string | undefined {
 
 function timeOf({ tag, content }: DerElement): number | undefined {
   const text = decodeText(content) ?? ''
-  // RFC 5280, 4.1.2.5.1.
+  // Two-digit years from 50 to 99 are in the 20th century (RFC 5280, 4.1.2.5.1).
   const century = tag !== tags.utcTime ? '' : text < '50' ? '20' : '19'
   const digits = /^(\d{4})(\d\d)(\d\d)(\d\d)(\d\d)(\d\d)Z$/
   return parseTime((century + text).replace(digits, '$1-$2-$3T$4:$5:$6Z'))

@@ -1,10 +1,11 @@
-// X.509 for web sites, made: requests to an authority (PKCS #10, RFC 2986), the cluster's own root, and certificates
-// under it (RFC 5280). Keys are ECDSA on P-256, in PEM. Reading them is left to x509-chain.ts.
+// Creates X.509 objects for websites: certificate signing requests (PKCS #10, RFC 2986), the root
+// of the cluster's internal CA, and certificates signed by that root (RFC 5280). Keys are ECDSA
+// P-256 in PEM format. x509-chain.ts parses certificates.
 //
-// A site's subject is empty: clients look at the alternative names alone, and a common name has room for neither a
-// long name nor, at Let's Encrypt, an address. What clients ask besides is there: the purpose "server" and a life of
-// at most 398 days (Apple), key ids that lead to the root (Go, OpenSSL's strict mode), a serial that never comes twice
-// (Firefox).
+// A site's subject is empty, because clients check only the alternative names. A common name also
+// cannot hold a long name or, at Let's Encrypt, an IP address. The certificates meet these client
+// requirements: the serverAuth purpose and a lifetime of at most 398 days (Apple), key IDs that
+// lead to the root (Go and OpenSSL's strict mode), and unique serial numbers (Firefox).
 
 import { parseIp } from '../../core/base/address.ts'
 import { assert, present } from '../../core/base/assert.ts'
@@ -15,7 +16,7 @@ import { makeP256Key, makeRandomBytes, readPrivateKey, sha256, signP256 } from '
 import { der, derExtension, formatPem, objectIds } from './der.ts'
 import { readChain } from './x509-chain.ts'
 
-/** Both PEM. */
+/** The root certificate of the internal CA and its private key, both in PEM format. */
 export interface Root {
   readonly certificate: string
   readonly key: string
@@ -26,18 +27,24 @@ export interface Validity {
   readonly notAfterMs: number
 }
 
-/** A root is put into devices by hand, and may be made by a machine that does not know the date: 1970 to 9999. */
+/**
+ * A root is valid from 1970 to 9999, because users install it manually and the machine that creates
+ * it may have the wrong date.
+ */
 const forever: Validity = { notBeforeMs: 0, notAfterMs: 253_402_300_799_000 }
 const keyIdBytes = 20
 const serialBytes = 16
 const commonNameMax = 64
-/** RFC 5280, 4.1.2.5: from then on the year has four digits. */
+/** From this year on, dates are encoded with four-digit years (RFC 5280, 4.1.2.5). */
 const longYearMin = 2050
 
 const algorithm = der('sequence', [der('objectId', objectIds.ecdsaWithSha256)])
 const nobody = der('sequence', [])
 
-/** A request for a certificate of that key, DER. Names are in ASCII, or IP addresses. */
+/**
+ * Creates a DER-encoded certificate signing request for the key. Each name is an ASCII host name or
+ * an IP address.
+ */
 export function makeRequest(options: {
   readonly key: string
   readonly names: readonly string[]
@@ -53,7 +60,10 @@ export function makeRequest(options: {
   return signed(body, options.key)
 }
 
-/** A new root that may sign for sites, and for no other authority. `name` is what devices show in their lists. */
+/**
+ * Creates a root CA that can sign site certificates but no intermediate CAs. Devices display `name`
+ * in their lists of trusted roots.
+ */
 export function makeRoot(name: string): Root {
   assert(name.length > 0 && name.length <= commonNameMax, 'a common name has 1 to 64 characters')
   const key = makeP256Key()
@@ -67,7 +77,7 @@ export function makeRoot(name: string): Root {
     publicKey,
     validity: forever,
     extensions: [
-      // It signs certificates and lists of revoked ones.
+      // The key may sign certificates and revocation lists.
       derExtension('keyUsage', true, der('bitString', [1, 0x06])),
       derExtension('basicConstraints', true, isLastAuthority),
     ],
@@ -75,7 +85,10 @@ export function makeRoot(name: string): Root {
   return { certificate: formatPem('CERTIFICATE', signed(body, key)), key }
 }
 
-/** The certificate of a site for a public key (SubjectPublicKeyInfo, DER), PEM. */
+/**
+ * Issues a site certificate in PEM format for a public key, which is given as a DER-encoded
+ * SubjectPublicKeyInfo.
+ */
 export function certify(options: {
   readonly root: Root
   readonly names: readonly string[]
@@ -90,7 +103,7 @@ export function certify(options: {
     publicKey,
     validity,
     extensions: [
-      // It signs handshakes.
+      // The key may create digital signatures, which TLS handshakes require.
       derExtension('keyUsage', true, der('bitString', [7, 0x80])),
       derExtension('basicConstraints', true, der('sequence', [])),
       derExtension(
@@ -105,7 +118,7 @@ export function certify(options: {
   return formatPem('CERTIFICATE', signed(body, root.key))
 }
 
-/** SubjectPublicKeyInfo of a private key that is known to be one, DER. */
+/** Returns the DER-encoded SubjectPublicKeyInfo of a private key, which must be valid. */
 export function publicKeyOf(key: string): Uint8Array {
   return present(readPrivateKey(key), 'a private key').publicKey
 }
@@ -121,7 +134,7 @@ function bodyOf(fields: {
   const keyId = derExtension('subjectKeyId', false, der('octetString', keyIdOf(publicKey)))
   return der('sequence', [
     der('version', [der('integer', [2])]),
-    // A serial number is positive, and has no zero in front.
+    // The leading byte keeps the serial number positive and avoids a leading zero.
     der('integer', [0x01, ...makeRandomBytes(serialBytes)]),
     ...[algorithm, issuer],
     der('sequence', [timeOf(validity.notBeforeMs), timeOf(validity.notAfterMs)]),
@@ -134,7 +147,10 @@ function signed(body: Uint8Array, key: string): Uint8Array {
   return der('sequence', [body, algorithm, der('bitString', [0, ...signP256(key, body, 'der')])])
 }
 
-/** Critical, as it must be beside an empty subject (RFC 5280, 4.2.1.6). */
+/**
+ * Encodes the subjectAltName extension. It must be critical because the subject is empty (RFC 5280,
+ * 4.2.1.6).
+ */
 function alternativeNames(names: readonly string[]): Uint8Array {
   assert(names.length > 0, 'a certificate has a name')
   const each = names.map((name) => {

@@ -1,71 +1,87 @@
-// The codec: values to bytes and back in plain MessagePack. The only file that imports msgpackr, which decodes whatever
-// it is given: so the bytes are validated first (validation.ts). What they mean is left to messages.ts and to storage.
+// Encodes and decodes plain MessagePack. This is the only file that imports msgpackr. That library
+// does not limit its input, so the bytes are validated first (validation.ts). messages.ts and the
+// storage code define what the values mean.
 
-// The subpath is the pure JavaScript build: it never looks for the native msgpackr-extract.
+// This subpath is the pure JavaScript build, which never tries to load the native msgpackr-extract
+// module.
 import { Packr, RESET_BUFFER_MODE, Unpackr } from 'msgpackr/pack'
 import { assert } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
 import { type DecodeLimits, validate } from './validation.ts'
 
-/** For messages between members and records on disk. Pass smaller ones for what anybody may send. */
+/**
+ * The limits for messages between members and for records on disk. Use smaller limits for
+ * unauthenticated input.
+ */
 export const decodeLimits: DecodeLimits = {
   bytesMax: 16 * 1024 * 1024,
   depthMax: 32,
   itemsMax: 1_000_000,
 }
 
-/** A larger scratch buffer than this is given back after use. */
+/** A scratch buffer that has grown beyond this size is released after use. */
 const scratchBytesMax = 256 * 1024
 const scratchBytes = 16 * 1024
 
 const plainMaps = { useRecords: false, variableMapSize: true } as const
 const packr = new Packr(plainMaps)
-/** Absence is an absent key: a key with the value undefined is left out, as JSON does. Slower by half. */
+/**
+ * Omits keys whose value is undefined, as JSON does. It is about 50% slower, so it is used only
+ * when necessary.
+ */
 const skipper = new Packr({ ...plainMaps, skipValues: [undefined] })
 const plainValues = { useRecords: false, mapsAsObjects: true, int64AsType: 'number' } as const
 const unpackr = new Unpackr({ ...plainValues, copyBuffers: true })
 const viewer = new Unpackr({ ...plainValues, copyBuffers: false })
 
 /**
- * Plain data (null, booleans, numbers, strings, Uint8Array, arrays, records) as standard
- * MessagePack; equal values with equal key order give equal bytes. Keys whose value is undefined
- * are left out. Throws invalid-argument for what a peer would refuse: a key `__proto__`, a text
- * with half a surrogate pair, more than 32 levels; anything that is not plain data is a bug.
+ * Encodes plain data (null, booleans, numbers, strings, Uint8Array, arrays and records) as standard
+ * MessagePack. Equal values with the same key order give equal bytes, and keys whose value is
+ * undefined are omitted. Throws invalid-argument for values that a peer would reject: a `__proto__`
+ * key, a string with an unpaired surrogate, or more than 32 levels of nesting. Passing anything
+ * other than plain data is a bug.
  */
 export function encode(value: unknown): Uint8Array {
-  // A copy of its own: the scratch buffer is used again, and a short message must not pin it.
+  // The result is copied, because the scratch buffer is reused and a short message must not keep it
+  // alive.
   return new Uint8Array(encodeView(value))
 }
 
-/** The same in memory that the next call uses again. */
+/** Like `encode`, but returns a view of the scratch buffer, which the next call overwrites. */
 export function encodeView(value: unknown): Uint8Array {
   const packed = (checkPlain(value, 0) ? skipper : packr).pack(value, RESET_BUFFER_MODE)
-  // All packers share the buffer. A Buffer, not a Uint8Array: msgpackr writes long texts by a method of the former.
+  // All packers share this buffer. It must be a Buffer, because msgpackr writes long strings with a
+  // Buffer method.
   if (packed.buffer.byteLength > scratchBytesMax)
     packr.useBuffer(Buffer.allocUnsafeSlow(scratchBytes))
   return packed
 }
 
 /**
- * The value of exactly these bytes. Byte strings are copies, so that a small part never keeps a
- * large buffer alive. Throws bad-request, with the offset, for anything but plain data in bounds.
+ * Decodes exactly one value. Byte strings are copied, so that a small value never keeps a large
+ * buffer alive. Throws bad-request with the offset if the input is not plain data within the
+ * limits.
  */
 export function decode(bytes: Uint8Array, limits: DecodeLimits = decodeLimits): unknown {
   validate(bytes, limits)
-  // msgpackr hands out byte strings of the type it is given; a Buffer would leak into the data.
+  // msgpackr returns byte strings of the same type as its input, so a Buffer is converted to a
+  // Uint8Array first.
   return unpackr.unpack(new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.byteLength))
 }
 
 /**
- * The same, with bytes as views of the message: for many small ones that are done with at once. One
- * that is kept keeps all of the message.
+ * Like `decode`, but returns byte strings as views of the message. Use it for many short-lived byte
+ * strings, because a retained view keeps the whole message in memory.
  */
 export function decodeViews(bytes: Uint8Array, limits: DecodeLimits): unknown {
   validate(bytes, limits)
   return viewer.unpack(new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.byteLength))
 }
 
-/** True if any key in it has the value undefined. All that a manager writes passes here: nothing is allocated. */
+/**
+ * Checks that the value is plain data, and reports whether any key has the value undefined. It
+ * allocates nothing, because it runs on everything that a manager writes.
+ */
 function checkPlain(value: unknown, depth: number): boolean {
   if (typeof value === 'string') {
     if (!value.isWellFormed()) throw unfit('a text has half a surrogate pair', value)

@@ -1,37 +1,47 @@
-// Delta encoding of urgent messages, which are nearly the same several times a second: heartbeats. Both ends of
-// a connection remember the last few, and only the difference from one of them is sent.
+// Delta-encodes urgent messages such as heartbeats, which repeat with small changes several times a
+// second. Both ends of a connection remember the last few messages, and the sender transmits only
+// the difference from one of them.
 //
 //   delta   slot u8, then runs of   offset u16 BE | length u8 | bytes        (frame type `echo`)
 //
-// A delta replaces the message that it was made from; a whole message replaces the oldest. Both ends do so in the
-// same order, which the connection keeps: no answer is needed.
+// A delta replaces the message that it is based on, and a full message replaces the oldest slot.
+// The connection preserves order, so both ends stay in sync without acknowledgements.
 
 import { CodedError } from '../../core/base/error.ts'
 
-/** Used if both agents name this feature in their hello. */
+/** Delta encoding is used only if both agents announce this feature in their hello. */
 export const deltaFeature = 'echo'
 
 const slotsMax = 8
-/** What is longer is not remembered. */
+/** Messages longer than this are not remembered. */
 const rememberedBytesMax = 512
 const runHeaderBytes = 3
-/** Equal bytes between two runs that are cheaper to repeat than to begin anew after. */
+/**
+ * Runs that are separated by at most this many unchanged bytes are merged, which is cheaper than
+ * another run header.
+ */
 const bridgeBytes = 2
 
-/** One end's memory; each direction of a connection has one at either end. */
+/**
+ * The recent messages of one direction of a connection. The sender and the receiver each keep an
+ * instance.
+ */
 export class DeltaMemory {
   readonly #slots: Uint8Array[] = []
   #next = 0
 
-  /** A whole message has passed. */
+  /** Remembers a message that was sent in full. */
   remember(message: Uint8Array): void {
     if (message.length > rememberedBytesMax) return
-    // A view would keep its whole record.
+    // The message is copied, because a view would keep its whole record in memory.
     this.#slots[this.#next] = message.slice()
     this.#next = (this.#next + 1) % slotsMax
   }
 
-  /** The message as a delta, and remembers it; undefined if that saves little. */
+  /**
+   * Encodes the message as a delta and remembers it. Returns undefined if a delta would save less
+   * than half of the bytes.
+   */
   shorten(message: Uint8Array): Uint8Array | undefined {
     let best: { readonly slot: number; readonly bytes: Uint8Array } | undefined
     for (let slot = 0; slot < this.#slots.length; slot++) {
@@ -45,7 +55,7 @@ export class DeltaMemory {
     return best.bytes
   }
 
-  /** The message that a delta stands for. Throws bad-request for what cannot be one. */
+  /** Reconstructs a message from a delta. Throws bad-request if the delta is invalid. */
   restore(delta: Uint8Array): Uint8Array {
     const slot = delta[0] ?? slotsMax
     const earlier = this.#slots[slot]

@@ -1,11 +1,15 @@
-// Lists and records of values that are MessagePack already: what is part of many messages is encoded once. The bytes
-// are those that the codec gives for the whole.
+// Builds MessagePack lists and records from values that are already encoded, so that a value used
+// in many messages is encoded only once. The result is identical to encoding the whole value with
+// the codec.
 
 import { assert } from '../../core/base/assert.ts'
 import { concatBytes } from '../../core/base/bytes.ts'
 import { encode, encodeView } from './codec.ts'
 
-/** First bytes (MessagePack specification, "array format family", "map format family"). */
+/**
+ * The type bytes from the MessagePack specification ("array format family" and "map format
+ * family").
+ */
 const firstBytes = {
   nil: 0xc0,
   fixmap: 0x80,
@@ -15,7 +19,7 @@ const firstBytes = {
 } as const
 const fixCountMax = 15
 
-/** The list of encoded values; `count` of them, if a part holds several. */
+/** Builds a list from encoded values. Pass `count` if a part contains more than one value. */
 export function listOfEncoded(parts: readonly Uint8Array[], count = parts.length): Uint8Array {
   return concatBytes([headOfList(count), ...parts])
 }
@@ -26,7 +30,7 @@ function headOfList(count: number): Uint8Array {
   return Uint8Array.of(firstBytes.array32, count >>> 24, count >>> 16, count >>> 8, count)
 }
 
-/** The values of an encoded list, one after the other: a view of it. */
+/** Returns a view of an encoded list's items, without the list header. */
 export function itemsOfEncoded(list: Uint8Array): Uint8Array {
   const [first = 0] = list
   if (first === firstBytes.array16) return list.subarray(3)
@@ -35,7 +39,7 @@ export function itemsOfEncoded(list: Uint8Array): Uint8Array {
   return list.subarray(1)
 }
 
-/** The record of at most 15 encoded values. */
+/** Builds a record from at most 15 encoded values. */
 export function recordOfEncoded(fields: Readonly<Record<string, Uint8Array>>): Uint8Array {
   const entries = Object.entries(fields)
   assert(entries.length <= fixCountMax, 'the length of the record has 4 bits')
@@ -43,7 +47,10 @@ export function recordOfEncoded(fields: Readonly<Record<string, Uint8Array>>): U
   return concatBytes([Uint8Array.of(firstBytes.fixmap + entries.length), ...parts])
 }
 
-/** The record, with an encoded value in place of its last one, which is null. */
+/**
+ * Encodes a record whose last value is null, and substitutes the encoded value `last` for that
+ * null.
+ */
 export function recordEndingIn(record: object, last: Uint8Array): Uint8Array {
   const bytes = encodeView(record)
   assert(bytes.at(-1) === firstBytes.nil, 'the last value of the record is null')

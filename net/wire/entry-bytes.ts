@@ -1,32 +1,39 @@
-// Entries of the log as MessagePack, encoded once in the whole cluster. A leader needs the same bytes for its disk and
-// for each follower, and a follower has just been given those that its disk needs. So the last few runs of entries are
-// remembered with their bytes, by the identity of the entries, which never change.
+// Caches the MessagePack encoding of Raft log entries, so that each entry is encoded only once in
+// the cluster. A leader needs the same bytes for its disk and for each follower, and a follower can
+// store the bytes that it received. The cache holds the last few runs of entries, keyed by object
+// identity, which is safe because entries are immutable.
 //
-//   leader     save --> encoded, remembered --> append, append --> found
-//   follower   append --> decoded, remembered --> save --> found
+//   leader     save --> encode and cache --> append to each follower --> cache hit
+//   follower   append --> decode and cache --> save --> cache hit
 
 import type { Entry } from '../../core/raft/types.ts'
 import { encode } from './codec.ts'
 import { itemsOfEncoded, listOfEncoded } from './encoded.ts'
 
-/** The feature of an agent that reads an append with its entries as one byte string. */
+/** An agent announces this feature if it accepts an append whose entries are one byte string. */
 export const entryBytesFeature = 'entry-bytes'
 
-/** Entries in a row, and their bytes one after the other. */
+/** Consecutive entries and their concatenated encodings. */
 interface Run {
   readonly entries: readonly Entry[]
   readonly bytes: Uint8Array
 }
 
-/** A run is asked for within a round trip to a follower, or not at all. */
+/**
+ * The cache can be small, because a run is needed again within one round trip to a follower or not
+ * at all.
+ */
 const runsMax = 32
 const runsBytesMax = 256 * 1024
 
-/** By their first entries, the oldest first. */
+/** The cached runs, keyed by their first entry, oldest first. */
 const runs = new Map<Entry, Run>()
 let runsBytes = 0
 
-/** The list, as `encode` gives it, or as it came. Throws as `encode` does. */
+/**
+ * Encodes a list of entries, and reuses cached bytes where possible. Throws the same errors as
+ * `encode`.
+ */
 export function encodeEntries(entries: readonly Entry[]): Uint8Array {
   const parts: Uint8Array[] = []
   for (let at = 0; at < entries.length; ) {
@@ -37,12 +44,15 @@ export function encodeEntries(entries: readonly Entry[]): Uint8Array {
   return listOfEncoded(parts, entries.length)
 }
 
-/** These entries were read from that list, of which nobody changes a byte. */
+/** Caches entries that were decoded from `list`. The caller must not modify `list` afterwards. */
 export function rememberEntries(entries: readonly Entry[], list: Uint8Array): void {
   remember({ entries, bytes: itemsOfEncoded(list) })
 }
 
-/** A node that is a manager no more keeps none of the log, which holds secrets. */
+/**
+ * Clears the cache. A node that is no longer a manager must not keep log entries, because they
+ * contain secrets.
+ */
 export function forgetEntries(): void {
   runs.clear()
   runsBytes = 0
@@ -53,7 +63,7 @@ function knownRun(entries: readonly Entry[], from: number): Run | undefined {
   return run?.entries.every((entry, at) => entry === entries[from + at]) ? run : undefined
 }
 
-/** Up to where a known one may begin. */
+/** Encodes and caches the entries from `from` up to the start of the next cached run. */
 function newRun(all: readonly Entry[], from: number): Run {
   const next = all.findIndex((entry, at) => at > from && runs.has(entry))
   const entries = all.slice(from, next === -1 ? all.length : next)

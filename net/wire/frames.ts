@@ -1,35 +1,36 @@
-// Frames of the multiplexer: the pieces of messages and streams that are put together into one record.
+// Encodes and decodes the multiplexer's frames. A frame is a piece of a message or stream, and a
+// record holds one or more frames.
 //
 //   frame   +---------+---------+----------------+--------------+
 //           | type u8 | id u32  | length u16 BE  | length bytes |
 //           +---------+---------+----------------+--------------+
-//             bit 7: the message goes on in another frame of the same id
+//             bit 7 is set if the message continues in another frame with the same ID
 //
-// Ids: 0 for what belongs to no conversation; odd for those that the dialer began, even for the
-// other's. What the frames do is left to mux.ts.
+// ID 0 is for frames that belong to no request or stream. The dialer uses odd IDs for its requests
+// and streams, and the other side uses even IDs. mux.ts handles the frames.
 
 import { assert } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
 
-/** The types by their number on the wire. Only ever add at the end. */
+/** The frame types, indexed by their number on the wire. New types must be added at the end. */
 const frameTypes = [
-  'hello', // versions, features, limits; the first frame each way
-  'message', // one way: [kind, body]
-  'urgent', // the same, whole, between the parts of any other
-  'request', // [kind, body, timeoutMs]
-  'reply', // body
-  'failure', // { code, message, detail } in place of a reply
-  'cancel', // the requester waits no more
-  'open', // a stream begins: [kind, header]
-  'data', // bytes of a stream
-  'end', // no more bytes from this side
-  'reset', // { code, message }: neither side wants more of this stream
-  'credit', // u32: so many more bytes of the stream may come
+  'hello', // The first frame in each direction, with versions, features and limits.
+  'message', // A one-way message: [kind, body].
+  'urgent', // A one-way message in a single frame, which may overtake other messages.
+  'request', // A request: [kind, body, timeoutMs].
+  'reply', // The body of a successful reply.
+  'failure', // An error reply: { code, message, detail }.
+  'cancel', // The requester no longer waits for the reply.
+  'open', // Opens a stream: [kind, header].
+  'data', // Carries the bytes of a stream.
+  'end', // The sender has finished writing to a stream.
+  'reset', // Aborts a stream in both directions: { code, message }.
+  'credit', // Allows the peer to send more bytes on a stream: u32.
   'ping',
   'pong',
-  'leave', // nothing new from here on; with { code, message }: nothing at all
-  'echo', // an urgent message, as what differs from an earlier one
-  'aes', // the records after this one are sealed by AES
+  'leave', // Starts a graceful close or, with { code, message }, closes immediately.
+  'echo', // An urgent message, encoded as a delta from an earlier message.
+  'aes', // All later records are encrypted with AES.
 ] as const
 
 export type FrameType = (typeof frameTypes)[number]
@@ -37,13 +38,13 @@ export type FrameType = (typeof frameTypes)[number]
 export interface MuxFrame {
   readonly type: FrameType
   readonly id: number
-  /** More frames of this message follow. */
+  /** Whether more frames of this message follow. */
   readonly isPart: boolean
-  /** A view of the record. */
+  /** The payload, which is a view of the record and not a copy. */
   readonly payload: Uint8Array
 }
 
-/** What a record of frames holds at most: 64 ms at 2 Mbit/s. */
+/** The maximum size of a record of frames. It takes 64 ms to send at 2 Mbit/s. */
 export const recordTargetBytes = 16 * 1024
 
 export const frameHeaderBytes = 7
@@ -53,7 +54,7 @@ const numbers: ReadonlyMap<string, number> = new Map(
   frameTypes.map((type, number) => [type, number]),
 )
 
-/** A whole frame: no other of its message follows. */
+/** Creates a frame that holds a complete message. */
 export function makeFrame(type: FrameType, id: number, payload: Uint8Array): MuxFrame {
   return { type, id, isPart: false, payload }
 }
@@ -64,14 +65,14 @@ export function encodeFrame(frame: MuxFrame): Uint8Array {
   return bytes
 }
 
-/** What a frame takes of its record. */
+/** Returns the encoded size of a frame. */
 export function frameBytes({ payload }: MuxFrame): number {
   return frameHeaderBytes + payload.length
 }
 
 let record = new Uint8Array(0)
 
-/** A record of these frames, in memory that the next call uses again. */
+/** Encodes the frames as one record, in a buffer that the next call overwrites. */
 export function encodeRecord(frames: readonly MuxFrame[]): Uint8Array {
   const length = frames.reduce((sum, frame) => sum + frameBytes(frame), 0)
   if (length > record.length) record = new Uint8Array(length)
@@ -80,7 +81,7 @@ export function encodeRecord(frames: readonly MuxFrame[]): Uint8Array {
   return record.subarray(0, length)
 }
 
-/** Returns where the next frame begins. */
+/** Writes a frame at `at` and returns the offset of its end. */
 function writeFrame(frame: MuxFrame, to: Uint8Array, at: number): number {
   const { type, id, isPart, payload } = frame
   assert(payload.length <= framePayloadBytesMax, 'a payload fits into a frame')
@@ -96,8 +97,8 @@ function writeFrame(frame: MuxFrame, to: Uint8Array, at: number): number {
 }
 
 /**
- * The frames of one record; one of a type that only a newer agent knows is passed over. Throws
- * bad-request for a record that is not made of whole frames.
+ * Decodes the frames of one record, and skips frame types that only a newer agent knows. Throws
+ * bad-request if a frame is truncated.
  */
 export function decodeFrames(record: Uint8Array): readonly MuxFrame[] {
   const frames: MuxFrame[] = []

@@ -1,4 +1,5 @@
-// Length-prefixed frames: values one after the other in a file or a stream of bytes.
+// Encodes and parses length-prefixed frames, which delimit consecutive values in a file or a byte
+// stream.
 //
 //   frame   +-----------------+----------------------+
 //           | length, u32 BE  | length bytes         |
@@ -9,7 +10,7 @@ import { CodedError } from '../../core/base/error.ts'
 
 const headerBytes = 4
 
-/** The payload with its length before it. */
+/** Prepends the length prefix to a payload. */
 export function encodeFrame(payload: Uint8Array): Uint8Array {
   const frame = new Uint8Array(headerBytes + payload.length)
   new DataView(frame.buffer).setUint32(0, payload.length)
@@ -17,7 +18,7 @@ export function encodeFrame(payload: Uint8Array): Uint8Array {
   return frame
 }
 
-/** Many frames in one piece of memory. */
+/** Collects many frames in one buffer. */
 export class FrameWriter {
   #bytes = Buffer.alloc(0)
   #sizeBytes = 0
@@ -33,7 +34,7 @@ export class FrameWriter {
     this.#sizeBytes = end
   }
 
-  /** A copy of what was added since the last time. */
+  /** Returns a copy of the frames added since the last call. */
   take(): Uint8Array {
     const taken = new Uint8Array(this.#bytes.subarray(0, this.#sizeBytes))
     this.#sizeBytes = 0
@@ -41,19 +42,22 @@ export class FrameWriter {
   }
 }
 
-/** Cuts a stream of bytes into the payloads of its frames. */
+/** Splits a byte stream into the payloads of its frames. */
 export interface FrameParser {
   /**
-   * The payloads that these bytes complete. They may be views of `bytes`: use them, or copy them,
-   * before that buffer is written again. Throws too-large for a length over the bound, and then
-   * for ever: nobody knows where the next frame begins, and the stream must be closed.
+   * Returns the payloads that these bytes complete. They may be views of `bytes`, so use or copy
+   * them before reusing that buffer. Throws too-large if a length exceeds the limit. All later
+   * calls then throw too, and the caller must close the stream.
    */
   readonly push: (bytes: Uint8Array) => Uint8Array[]
-  /** Bytes of a frame that is not complete. */
+  /** Returns the number of buffered bytes of an incomplete frame. */
   readonly heldBytes: () => number
 }
 
-/** A parser for frames of at most `bytesMax`. It holds at most twice what has really arrived. */
+/**
+ * Creates a parser for frames of at most `bytesMax` bytes. Its buffer is at most twice as large as
+ * the data received.
+ */
 export function createFrameParser(bytesMax: number): FrameParser {
   assert(bytesMax > 0 && bytesMax < 2 ** 32, 'a frame bound is 1 to 2^32 - 1')
   let header = 0
@@ -99,7 +103,10 @@ export function createFrameParser(bytesMax: number): FrameParser {
   return { push, heldBytes: () => headerCount + bodyCount }
 }
 
-/** A buffer for `needed` of `total` bytes: it doubles, so that an announced length costs nothing. */
+/**
+ * Returns a buffer for at least `needed` of `total` bytes. It grows by doubling, so a large
+ * announced length alone allocates little.
+ */
 function grown(
   body: Uint8Array | undefined,
   used: number,

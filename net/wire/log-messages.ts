@@ -46,11 +46,11 @@ export interface LogRequestMessage {
   readonly log: LogSelection
 }
 
-/** One line, or a piece of a long one. */
+/** One log line, or a piece of a long line. */
 export interface LogLine {
   readonly taskId: TaskId
   readonly stream: 'stdout' | 'stderr'
-  /** RFC 3339 with nanoseconds. */
+  /** The timestamp, in RFC 3339 format with nanoseconds. */
   readonly time: string
   readonly data: Uint8Array
   readonly details?: Readonly<Record<string, string>>

@@ -1,21 +1,26 @@
-// Reassembly: a message that does not fit into one record comes in parts, which are kept here until the last
-// one is there.
+// Reassembles messages that do not fit into one record and therefore arrive in several frames.
 
 import { concatBytes } from '../../core/base/bytes.ts'
 import type { MuxFrame } from './frames.ts'
 import { protocolError } from './mux-errors.ts'
 import { viewBytesMin } from './mux-stream.ts'
 
-/** Messages in parts at once: the one-way one, a large request and a large reply, cancelled ones. */
+/**
+ * The maximum number of incomplete messages. It allows for a one-way message, a request, a reply
+ * and some canceled messages.
+ */
 const messagesMax = 8
-/** A smaller part would cost more than it holds; senders make none below 57 bytes. */
+/**
+ * Smaller parts are rejected, because their overhead exceeds their data. A valid sender's parts
+ * have at least 57 bytes.
+ */
 const partBytesMin = 32
 
 export class MessageParts {
   readonly #bytesMax: number
   readonly #byId = new Map<number, { readonly parts: Uint8Array[]; bytes: number }>()
 
-  /** Of one message. */
+  /** `bytesMax` is the size limit of one message. */
   constructor(bytesMax: number) {
     this.#bytesMax = bytesMax
   }
@@ -24,7 +29,10 @@ export class MessageParts {
     return this.#byId.has(id)
   }
 
-  /** The message when its last part is here. Throws bad-request, and before that keeps no more. */
+  /**
+   * Adds a frame, and returns the message once its last part has arrived. Throws bad-request before
+   * buffering a frame that violates a limit.
+   */
   add({ id, isPart, payload }: MuxFrame): Uint8Array | undefined {
     const held = this.#byId.get(id)
     const bytes = (held?.bytes ?? 0) + payload.length
@@ -39,7 +47,7 @@ export class MessageParts {
       throw protocolError('sends parts that are too small')
     }
     const message = held ?? { parts: [], bytes: 0 }
-    // A view would keep its whole record.
+    // A small payload is copied, because a view would keep its whole record in memory.
     message.parts.push(payload.length < viewBytesMin ? payload.slice() : payload)
     message.bytes = bytes
     this.#byId.set(id, message)

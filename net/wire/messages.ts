@@ -63,7 +63,10 @@ export function decodeHello(payload: Uint8Array): Hello {
   return readHello(decode(payload, smallLimits))
 }
 
-/** Throws unavailable, naming both ranges, if the two have no version in common. */
+/**
+ * Negotiates the protocol version and the features. Throws unavailable, naming both ranges, if
+ * there is no common version.
+ */
 export function agree(ours: Hello, peer: Hello): Agreement {
   const version = Math.min(ours.versionMax, peer.versionMax)
   if (version < Math.max(ours.versionMin, peer.versionMin)) {

@@ -2,7 +2,10 @@
 
 import { CodedError } from '../../core/base/error.ts'
 
-/** The peer does not keep to the protocol; `what` begins with a verb. It ends the connection. */
+/**
+ * Returns the error for a protocol violation, which closes the connection. `what` continues the
+ * sentence "the peer".
+ */
 export function protocolError(what: string): CodedError {
   return new CodedError('bad-request', `the peer ${what}`)
 }
@@ -11,7 +14,7 @@ export function limitReached(what: 'requests' | 'streams', count: number): Coded
   return new CodedError('resource-exhausted', `${count} ${what} are open, which is the limit`)
 }
 
-/** Nobody waits for the answer any more. */
+/** Returns the error for a request that was canceled. */
 export function givenUp(kind: string): CodedError {
   return new CodedError('unavailable', `${kind} was cancelled`)
 }

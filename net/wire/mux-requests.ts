@@ -1,7 +1,9 @@
-// Requests with replies over one multiplexer: ours to the peer, and the peer's to our handler.
+// Tracks the outgoing and incoming requests of one multiplexer.
 //
-//   ours     request --> reply | failure | cancel, when its time is up or nobody waits any more
-//   theirs   request --> handler --> reply | failure; its signal aborts with a cancel or the connection
+//   outgoing   request --> reply | failure | cancel (on timeout or abort)
+//   incoming   request --> handler --> reply | failure
+//
+// The handler's signal aborts when the peer cancels the request or the connection closes.
 
 import { assert } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
@@ -16,14 +18,14 @@ export interface MuxRequestsOptions {
   readonly sender: MuxSender
   readonly parts: MessageParts
   readonly timers: Timers
-  /** What the peer may have open here. */
+  /** The maximum number of concurrent requests from the peer. */
   readonly requestsMax: number
-  /** What the peer takes. */
+  /** Returns the limits that the peer has announced. */
   readonly peersLimits: () => Pick<Hello, 'requestsMax' | 'messageBytesMax'>
   readonly takeId: () => number
   readonly onRequest: (kind: string, body: unknown, served: Served) => unknown
   readonly onFault: (error: unknown) => void
-  /** One fewer is open. */
+  /** Called when a request has finished. */
   readonly onSettled: () => void
 }
 
@@ -32,31 +34,34 @@ export interface MuxRequestOptions {
   readonly signal?: AbortSignal | undefined
 }
 
-/** A request of the peer. Its signal, made only for who looks, ends when the answer is wanted no more. */
+/**
+ * The context of an incoming request. Its signal is created lazily, and aborts when the reply is no
+ * longer wanted.
+ */
 export type Served = Pick<AbortController, 'signal'>
 
-/** A request of ours. */
+/** An outgoing request that awaits its reply. */
 interface OwnRequest {
   readonly resolve: (value: unknown) => void
   readonly reject: (error: CodedError) => void
-  /** Cancels its timer. */
+  /** Cancels the request's timer and removes its abort listener. */
   readonly release: () => void
 }
 
-/** A deadline of a request is at most a day. */
+/** The maximum timeout of a request, which is one day. */
 const timeoutMsMax = 86_400_000
 
 export class MuxRequests {
   readonly #options: MuxRequestsOptions
   readonly #own = new Map<number, OwnRequest>()
-  /** The peer's. */
+  /** The incoming requests that are being handled. */
   readonly #served = new Map<number, AbortController>()
 
   constructor(options: MuxRequestsOptions) {
     this.#options = options
   }
 
-  /** Open ones of both sides. */
+  /** The number of open requests in both directions. */
   get size(): number {
     return this.#own.size + this.#served.size
   }
@@ -94,9 +99,10 @@ export class MuxRequests {
     })
   }
 
-  /** The reply has come, whole. Throws bad-request for one that cannot be read. */
+  /** Resolves a request with its complete reply. Throws bad-request if the reply is malformed. */
   replied(id: number, bytes: Uint8Array): void {
-    // While it is read the request is still open: the end of the connection rejects it.
+    // The reply is decoded while the request is still open, so that a decoding error closes the
+    // connection and rejects the request.
     const value = decode(bytes)
     this.#settle(id)?.resolve(value)
   }
@@ -107,7 +113,7 @@ export class MuxRequests {
     this.#settle(id)?.reject(error)
   }
 
-  /** The peer waits for its answer no more. */
+  /** Handles the peer's cancellation of a request. */
   cancelled(id: number): void {
     const { parts, sender } = this.#options
     parts.delete(id)
@@ -117,11 +123,15 @@ export class MuxRequests {
     this.#options.onSettled()
   }
 
-  /** Answers a request of the peer. Throws bad-request for one too many or malformed. */
+  /**
+   * Handles an incoming request. Throws bad-request if it is malformed or the peer far exceeds the
+   * request limit.
+   */
   serve(id: number, bytes: Uint8Array): void {
     const { kind, body, timeoutMs } = decodeEnvelope(bytes, decodeLimits)
     const { requestsMax, sender, timers } = this.#options
-    // Replies that wait to leave count: a peer that asks and does not read gets no more of them.
+    // Unsent replies count toward the limit, so a peer that never reads cannot make them
+    // accumulate.
     if (this.#served.size + sender.waitingCount >= requestsMax * 2) {
       throw protocolError('has too many open requests')
     }
@@ -138,7 +148,8 @@ export class MuxRequests {
       this.#options.onSettled()
       return
     }
-    // The peer cancels when its time is up; this is for one whose cancel is lost with it.
+    // The peer normally cancels a request that times out. This timer covers a peer that has
+    // disappeared.
     const ms = timeoutMs === 0 ? timeoutMsMax : Math.min(timeoutMs, timeoutMsMax)
     let isLate = false
     const cancelTimer = timers.after(ms, () => {
@@ -164,7 +175,9 @@ export class MuxRequests {
     )
   }
 
-  /** The connection has ended. */
+  /**
+   * Rejects the outgoing requests and aborts the incoming requests after the connection has closed.
+   */
   close(error: CodedError): void {
     for (const id of [...this.#own.keys()]) this.#settle(id)?.reject(error)
     for (const controller of this.#served.values()) controller.abort(error)

@@ -1,12 +1,12 @@
-// The sending side of the multiplexer: priority scheduling. What waits is cut into frames, and those are put
-// together into records of 16 KiB. A record is built only when the one before it has left, so that an urgent
-// message waits for one record at most. Into each go, as far as there is room:
+// The sending side of the multiplexer. It splits queued data into frames and packs them by priority
+// into records of 16 KiB. A record is built only after the previous record has been sent, so an
+// urgent message waits for at most one record. Each record is filled in this order:
 //
 //   1 control   hello, pong, reset, cancel, credit
 //   2 urgent    urgent one-way messages
 //   3 small     small requests and replies, up to half of the record
-//   4 messages  one-way (in order) | small | large requests and replies: a frame of each in turn
-//   5 streams   a frame of each in turn, as far as their credit goes; they have a quarter at least
+//   4 messages  one-way messages (in order), small and large requests and replies, round-robin
+//   5 streams   round-robin within their credit; a quarter of the record is reserved for them
 
 import type { Timers } from '../base/clock.ts'
 import { DeltaMemory, deltaFeature } from './delta-encoding.ts'
@@ -23,14 +23,14 @@ import { aesFeature } from './messages.ts'
 import type { MuxStream } from './mux-stream.ts'
 import { createSendQueue, type SendQueue } from './send-queue.ts'
 
-/** Where records go. */
+/** The transport that sends records. */
 export interface RecordWriter {
   /**
-   * `onSent` is called when the record has left, which may be at once, or never. The bytes are the
-   * writer's only until this returns.
+   * Sends a record. `onSent` is called when the record has been sent, which may be immediately or
+   * never. The writer must not use the bytes after this call returns.
    */
   readonly send: (record: Uint8Array, onSent: () => void) => void
-  /** From the next record on, they are encrypted by AES-256-GCM. */
+  /** Encrypts all further records with AES-256-GCM. */
   readonly useAes: (direction: 'send') => void
 }
 
@@ -38,13 +38,16 @@ export interface MuxSenderOptions {
   readonly link: RecordWriter
   readonly recordBytes: number
   readonly timers: Timers
-  /** All has left. */
+  /** Called when nothing is left to send. */
   readonly onIdle: () => void
-  /** Too many control frames wait: the peer asks and does not read. */
+  /**
+   * Called when too many control frames are queued, which means that the peer is sending but not
+   * reading.
+   */
   readonly onOverflow: () => void
 }
 
-/** A message on its way out. */
+/** A message that is queued or partly sent. */
 interface OutgoingMessage {
   readonly type: FrameType
   readonly id: number
@@ -52,9 +55,9 @@ interface OutgoingMessage {
   sentBytes: number
 }
 
-/** Less room than this is not worth a frame. */
+/** No frame is added to a record that has less free space than this. */
 const roomBytesMin = 64
-/** Up to this size a request or reply is small, and an urgent message fits. */
+/** The size limit of a small request or reply. An urgent message also fits within it. */
 const smallBytesMax = recordTargetBytes / 4
 const controlFramesMax = 8_192
 const nothing = new Uint8Array(0)
@@ -64,27 +67,30 @@ export class MuxSender {
   readonly #control: MuxFrame[] = []
   readonly #creditDue = new Set<MuxStream>()
   #sendQueue: SendQueue = createSendQueue()
-  /** The one-way message of which a part has left. */
+  /** The one-way message that has been partly sent. */
   #oneWay: OutgoingMessage | undefined
   readonly #small: OutgoingMessage[] = []
   readonly #large: OutgoingMessage[] = []
-  /** Whose turn it is of one-way messages, small ones and large ones. */
+  /** The round-robin position among one-way, small and large messages. */
   #turn = 0
   readonly #readyStreams = new Set<MuxStream>()
-  /** Urgent messages that have left, for delta encoding; undefined if the peer does not know it. */
+  /**
+   * The recently sent urgent messages, for delta encoding. It is undefined if the peer lacks that
+   * feature.
+   */
   #sentUrgent: DeltaMemory | undefined
-  /** The peer's hello has come. */
+  /** Whether the peer's hello has arrived. */
   #isOpen = false
   #isSending = false
   #isPumping = false
   #isPumpDue = false
-  /** Something waits for a record to leave with. */
+  /** The timer of a delayed message that is waiting to share a record with other data. */
   #wait: { readonly ms: number; readonly cancel: () => void } | undefined
   #isAesDue = false
   #isLeaveDue = false
   #isClosed = false
   #messagesSent = 0
-  /** Wait until no ordinary one-way message is left to be sent. */
+  /** The callbacks to run when all non-urgent one-way messages have been sent. */
   readonly #emptied: (() => void)[] = []
 
   constructor(options: MuxSenderOptions) {
@@ -92,12 +98,12 @@ export class MuxSender {
     this.attachQueue(this.#sendQueue)
   }
 
-  /** Ordinary one-way messages that have left so far. */
+  /** The number of non-urgent one-way messages sent so far. */
   get messagesSent(): number {
     return this.#messagesSent
   }
 
-  /** Requests and replies that have not left. */
+  /** The number of requests and replies that have not been fully sent. */
   get waitingCount(): number {
     return this.#small.length + this.#large.length
   }
@@ -123,14 +129,17 @@ export class MuxSender {
     this.#sendQueue = createSendQueue()
   }
 
-  /** The peer's hello has come: from now on more than control frames may leave. */
+  /**
+   * Allows all frame types to be sent after the peer's hello has arrived. Until then, only control
+   * frames are sent.
+   */
   open(features: ReadonlySet<string>): void {
     this.#isOpen = true
     if (features.has(deltaFeature)) this.#sentUrgent = new DeltaMemory()
     this.#isAesDue = features.has(aesFeature)
   }
 
-  /** A control frame. */
+  /** Queues a control frame. */
   push(type: FrameType, id: number, payload: Uint8Array = nothing): void {
     if (this.#isClosed) return
     this.#control.push(makeFrame(type, id, payload))
@@ -138,12 +147,14 @@ export class MuxSender {
     else this.pump()
   }
 
-  /** One answer to all pings that wait for theirs. */
+  /**
+   * Queues a pong unless one is already queued. A single pong responds to all outstanding pings.
+   */
   pushPong(): void {
     if (!this.#control.some(({ type }) => type === 'pong')) this.push('pong', 0)
   }
 
-  /** A request or reply. */
+  /** Queues a request or a reply. */
   post(type: FrameType, id: number, bytes: Uint8Array): void {
     if (this.#isClosed) return
     const isSmall = bytes.length + frameHeaderBytes <= smallBytesMax
@@ -151,7 +162,7 @@ export class MuxSender {
     this.pump()
   }
 
-  /** Takes back a request or reply. True if nothing of it has left. */
+  /** Removes a request or reply from the queue. Returns true if no part of it has been sent. */
   withdraw(id: number): boolean {
     for (const queue of [this.#small, this.#large]) {
       const at = queue.findIndex((message) => message.id === id)
@@ -161,13 +172,13 @@ export class MuxSender {
     return false
   }
 
-  /** The stream has something to send. */
+  /** Schedules a stream that has data to send. */
   addStream(stream: MuxStream): void {
     this.#readyStreams.add(stream)
     this.pump()
   }
 
-  /** The stream has credit to give. */
+  /** Schedules a credit frame for a stream. */
   addCredit(stream: MuxStream): void {
     this.#creditDue.add(stream)
     this.pump()
@@ -178,23 +189,26 @@ export class MuxSender {
     this.#creditDue.delete(stream)
   }
 
-  /** Says behind all that waits that nothing new will come. */
+  /**
+   * Queues a `leave` frame after the pending requests and replies, to announce that no new ones
+   * will follow.
+   */
   leave(): void {
     this.#isLeaveDue = true
     this.pump()
   }
 
-  /** Whether ordinary one-way messages wait here. */
+  /** Reports whether any non-urgent one-way message is waiting. */
   hasOneWay(): boolean {
     return this.#oneWay !== undefined || this.#sendQueue.hasMessage(false)
   }
 
-  /** Resolves when all ordinary one-way messages have left, or the connection has ended. */
+  /** Resolves when all non-urgent one-way messages have been sent or the connection has closed. */
   emptied(): Promise<void> {
     return new Promise((resolve) => this.#emptied.push(resolve))
   }
 
-  /** Drops all. */
+  /** Stops sending and drops all queued frames. */
   close(): void {
     this.#isClosed = true
     this.#wait?.cancel()
@@ -205,7 +219,10 @@ export class MuxSender {
     this.#oneWay = undefined
   }
 
-  /** Sends when this turn is over: there may be more to send by then. */
+  /**
+   * Schedules sending for the end of this event loop iteration, so that more data can share the
+   * record.
+   */
   pump(): void {
     if (this.#isSending || this.#isPumpDue || this.#isClosed) return
     const { soon } = this.#options.timers
@@ -217,7 +234,7 @@ export class MuxSender {
     })
   }
 
-  /** Sends before that time is over, with the next record if one leaves sooner. */
+  /** Schedules sending within `ms`. The message leaves earlier if another record is sent first. */
   #pumpWithin(ms: number): void {
     if (ms === 0) return this.pump()
     if (this.#isClosed || (this.#wait !== undefined && this.#wait.ms <= ms)) return
@@ -261,7 +278,7 @@ export class MuxSender {
       return true
     }
     while (this.#control.length > 0 && room >= this.#controlBytes()) add(this.#control.shift())
-    // Until the peer's hello nothing else is sent: it might be of no use.
+    // Only control frames are sent before the peer's hello, because the peer may be incompatible.
     if (this.#isOpen) {
       if (this.#isAesDue) add(makeFrame('aes', 0, nothing))
       for (const stream of this.#creditDue) {
@@ -271,18 +288,19 @@ export class MuxSender {
       }
       while (room >= roomBytesMin && add(this.#takeUrgent(room)));
       const share = this.#readyStreams.size > 0 ? recordBytes / 4 : 0
-      // The heartbeats of sessions are small requests, too.
+      // Small requests have priority because they include the heartbeats of worker sessions.
       while (room > recordBytes / 2 && add(takeFrom(this.#small, room - share)));
       while (room - share >= roomBytesMin && add(this.#takeMessage(room - share)));
       while (room >= roomBytesMin && add(this.#takeData(room)));
       if (!this.hasOneWay()) for (const resolve of this.#emptied.splice(0)) resolve()
     }
-    // Behind all that was asked: a peer that reads it and has nothing to do closes the connection.
+    // `leave` must follow all queued requests, because an idle peer closes the connection when it
+    // reads this frame.
     if (this.#isLeaveDue && this.waitingCount === 0 && room >= frameHeaderBytes) {
       this.#isLeaveDue = false
       add(makeFrame('leave', 0, nothing))
     }
-    // The change of the cipher is worth no record of its own.
+    // A cipher change alone is not worth a record, so it waits for other frames.
     return frames.every(({ type }) => type === 'aes') ? undefined : encodeRecord(frames)
   }
 
@@ -291,7 +309,7 @@ export class MuxSender {
   }
 
   #takeUrgent(room: number): MuxFrame | undefined {
-    // One that does not fit any more is the first of the next record.
+    // If an urgent message might not fit, it waits for the start of the next record.
     if (room < smallBytesMax + frameHeaderBytes) return undefined
     const bytes = this.#sendQueue.take(true)
     if (bytes === undefined) return undefined
@@ -301,7 +319,7 @@ export class MuxSender {
     return makeFrame('urgent', 0, bytes)
   }
 
-  /** A frame of a one-way, a small or a large message, in turn. */
+  /** Takes the next frame from the one-way, small and large messages in round-robin order. */
   #takeMessage(room: number): MuxFrame | undefined {
     for (let tries = 0; tries < 3; tries++) {
       const turn = this.#turn++ % 3
@@ -333,7 +351,7 @@ export class MuxSender {
     for (const stream of this.#readyStreams) {
       this.#readyStreams.delete(stream)
       const next = stream.take(room)
-      // Back to the end: it has had its turn.
+      // The stream moves to the end of the set, so that the other streams go first.
       if (stream.hasFrame) this.#readyStreams.add(stream)
       if (next !== undefined) return next
     }
@@ -341,7 +359,7 @@ export class MuxSender {
   }
 }
 
-/** The next part of the first message in the queue. */
+/** Takes the next frame of the first message in the queue. */
 function takeFrom(queue: OutgoingMessage[], room: number): MuxFrame | undefined {
   const [message] = queue
   if (message === undefined) return undefined
@@ -350,7 +368,7 @@ function takeFrom(queue: OutgoingMessage[], room: number): MuxFrame | undefined 
   return part
 }
 
-/** As much of the message as fits into the room. */
+/** Takes a frame with as much of the message as fits into `room` bytes. */
 function takePart(message: OutgoingMessage, room: number): MuxFrame {
   const { type, id, bytes } = message
   const end = Math.min(bytes.length, message.sentBytes + room - frameHeaderBytes)

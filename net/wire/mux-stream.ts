@@ -1,48 +1,55 @@
-// One stream of a multiplexer: bytes both ways, with credit-based flow control each way. Credit is how much the other
-// side is ready to hold: a window at first, and as much again as the reader has used up. So a reader that stops, stops
-// the writer, and no memory grows. A reader that has read all when it gives credit is quicker than the network: the
-// writer may be waiting for it, and the window becomes larger.
+// One bidirectional byte stream of a multiplexer, with credit-based flow control. Credit is the
+// number of bytes that the receiver is willing to buffer. It starts at the window size and is
+// replenished as the reader consumes data, so a stalled reader blocks the writer and memory stays
+// bounded. If the reader has consumed everything when it grants credit, the window may be limiting
+// throughput, so the window grows.
 //
 //   write -> [unsent] --credit, frames--> peer --> [received] -> read
 //                ^                                      |
 //                +------------- credit <----------------+
 //
-//   each way:  open -end-> ended      both ended, or reset by either: closed
+// Each direction is ended separately. The stream closes when both directions have ended or either
+// side resets it.
 
 import { CodedError } from '../../core/base/error.ts'
 import { frameHeaderBytes, type MuxFrame } from './frames.ts'
 import { encodeError } from './messages.ts'
 
-/** What a stream asks of its multiplexer. */
+/** The multiplexer's interface to its streams. */
 export interface StreamHost {
-  /** The stream has something to send. */
+  /** Reports that the stream has data to send. */
   readonly wake: (stream: MuxStream) => void
-  /** The stream has credit to give. */
+  /** Reports that the stream has credit to grant. */
   readonly credit: (stream: MuxStream) => void
-  /** A small frame goes out ahead of data. */
+  /** Sends a control frame ahead of the stream data. */
   readonly control: (frame: MuxFrame) => void
-  /** So many bytes more than now may be held: those, or none. */
+  /**
+   * Asks to grow the stream's window by `bytes`, and reports whether the whole amount was granted.
+   */
   readonly widen: (bytes: number) => boolean
-  /** Both sides are done with it. */
+  /** Reports that the stream has closed. */
   readonly forget: (stream: MuxStream) => void
 }
 
-/** Unsent bytes from which on a writer waits. */
+/** `write` waits while at least this many bytes are unsent. */
 const unsentBytesMax = 64 * 1024
-/** Smaller pieces are put together on arrival: a byte must not cost an object. */
+/** Received chunks below this size are merged, so that tiny frames do not each cost an object. */
 const pieceBytes = 4 * 1024
-/** A view keeps what a socket gave at once, up to 64 KiB: of less than this a copy is kept. */
+/**
+ * Chunks below this size are copied, because a view would keep a whole socket buffer of up to 64
+ * KiB in memory.
+ */
 export const viewBytesMin = 12 * 1024
 const nothing = new Uint8Array(0)
 
 export interface StreamOptions {
   readonly id: number
   readonly kind: string
-  /** Given by the side that has opened it. */
+  /** The header sent by the side that opened the stream. */
   readonly header: unknown
-  /** What we are ready to hold. */
+  /** The number of bytes that this side is willing to buffer. */
   readonly windowBytes: number
-  /** What the peer is ready to hold. */
+  /** The number of bytes that the peer is willing to buffer. */
   readonly creditBytes: number
   readonly host: StreamHost
 }
@@ -61,7 +68,7 @@ export class MuxStream {
   #hasEnded = false
   #hasSentEnd = false
   readonly #received: Uint8Array[] = []
-  /** Bytes in use of the last received piece, if that is a buffer of our own with room. */
+  /** The buffer into which small chunks are being merged, and the number of bytes used in it. */
   #tail: { buffer: Uint8Array; used: number } | undefined
   #receivedBytes = 0
   #owed = 0
@@ -79,14 +86,14 @@ export class MuxStream {
     this.#credit = options.creditBytes
   }
 
-  /** Aborted when the stream is over, with its error as reason if it failed. */
+  /** Aborts when the stream closes. If the stream failed, the reason is its error. */
   get signal(): AbortSignal {
     return this.#gone.signal
   }
 
   /**
-   * Sends bytes; they must not be changed until it resolves. Resolves when there is room for more,
-   * rejects with the error of a reset. After `end` it is a bug.
+   * Sends bytes, which the caller must not modify until the promise resolves. Resolves when more
+   * may be written, and rejects if the stream is reset. Calling it after `end` is a bug.
    */
   async write(bytes: Uint8Array): Promise<void> {
     if (this.#failure !== undefined) throw this.#failure
@@ -100,14 +107,14 @@ export class MuxStream {
     if (this.#failure !== undefined) throw this.#failure
   }
 
-  /** No more bytes from us; what was written still goes out. */
+  /** Ends the sending direction. Data that was already written is still sent. */
   end(): void {
     if (this.#hasEnded || this.#failure !== undefined) return
     this.#hasEnded = true
     this.#host.wake(this)
   }
 
-  /** Drops both directions. The other side's reads and writes fail with this error. */
+  /** Aborts both directions. The peer's reads and writes fail with this error. */
   reset(
     error: CodedError = new CodedError('unavailable', `stream ${this.kind} was cancelled`),
   ): void {
@@ -117,7 +124,10 @@ export class MuxStream {
     this.fail(error)
   }
 
-  /** The next bytes; undefined after the peer's end. Rejects with the error of a reset. */
+  /**
+   * Returns the next chunk, or undefined after the peer has ended the stream. Rejects if the stream
+   * is reset.
+   */
   async read(): Promise<Uint8Array | undefined> {
     while (this.#received.length === 0) {
       if (this.#failure !== undefined) throw this.#failure
@@ -134,7 +144,7 @@ export class MuxStream {
     return bytes
   }
 
-  /** All that comes, to the end. Leaving the loop early resets the stream. */
+  /** Yields all chunks until the peer ends the stream. Leaving the loop early resets the stream. */
   async *[Symbol.asyncIterator](): AsyncGenerator<Uint8Array, void, void> {
     try {
       for (let bytes = await this.read(); bytes !== undefined; bytes = await this.read())
@@ -144,15 +154,15 @@ export class MuxStream {
     }
   }
 
-  // What follows is for the multiplexer.
+  // Only the multiplexer uses the members below.
 
-  /** True if a frame can be taken. */
+  /** Whether the stream has a frame ready to send. */
   get hasFrame(): boolean {
     if (this.#failure !== undefined || this.#hasSentEnd) return false
     return this.#unsentBytes > 0 ? this.#credit > 0 : this.#hasEnded
   }
 
-  /** The next frame of at most so many bytes. */
+  /** Takes the next frame, whose encoded size is at most `roomBytes`. */
   take(roomBytes: number): MuxFrame | undefined {
     if (!this.hasFrame) return undefined
     if (this.#unsentBytes === 0) {
@@ -171,7 +181,9 @@ export class MuxStream {
     return { type: 'data', id: this.id, isPart: false, payload }
   }
 
-  /** The credit to give now. */
+  /**
+   * Returns the credit to grant to the peer, and doubles the window if the reader is keeping up.
+   */
   takeCredit(): number {
     const owed = this.#owed
     this.#owed = 0
@@ -181,12 +193,15 @@ export class MuxStream {
     return owed + more
   }
 
-  /** What it may hold now. */
+  /** The current size of the receive window. */
   get windowBytes(): number {
     return this.#windowBytes
   }
 
-  /** Throws bad-request if the peer sends more than it has credit for, or after its end. */
+  /**
+   * Buffers received data. Throws bad-request if the peer exceeds its credit or has already ended
+   * the stream.
+   */
   receive(payload: Uint8Array): void {
     if (this.#failure !== undefined) return
     if (this.#peerEnded) throw violated(this, 'sends data after its end')
@@ -212,7 +227,7 @@ export class MuxStream {
     if (this.hasFrame) this.#host.wake(this)
   }
 
-  /** The peer's reset, or the end of the connection. */
+  /** Fails the stream because it was reset or its connection has closed. */
   fail(error: CodedError): void {
     if (this.#isClosed) return
     this.#failure = error
@@ -247,7 +262,7 @@ export class MuxStream {
     this.#reader = undefined
   }
 
-  /** Keeps a copy of a small piece, or the view of a large one. */
+  /** Buffers a chunk, as a copy if it is small and as a view if it is large. */
   #keep(payload: Uint8Array): void {
     if (payload.length >= pieceBytes) {
       this.#tail = undefined
@@ -261,7 +276,8 @@ export class MuxStream {
       this.#received[this.#received.length - 1] = tail.buffer.subarray(0, tail.used)
       return
     }
-    // A single small piece keeps its own size; only several in a row get a larger buffer.
+    // A single small chunk gets an exact buffer. A larger buffer is allocated only when several
+    // chunks accumulate.
     const isSeveral = tail !== undefined || this.#received.length > 0
     const buffer = new Uint8Array(isSeveral ? pieceBytes : payload.length)
     buffer.set(payload)

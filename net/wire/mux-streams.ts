@@ -1,5 +1,5 @@
-// The open streams of one multiplexer, of both sides: how many there may be, and by how much the windows of
-// quick readers may grow together.
+// Tracks the open streams of one multiplexer. It limits their number and the combined growth of
+// their windows.
 
 import { CodedError } from '../../core/base/error.ts'
 import { type MuxFrame, recordTargetBytes } from './frames.ts'
@@ -10,18 +10,21 @@ import { MuxStream, type StreamHost } from './mux-stream.ts'
 
 export interface MuxStreamsOptions {
   readonly sender: MuxSender
-  /** The dialer's streams have odd ids. */
+  /** Whether this side dialed the connection. The dialer's streams have odd IDs. */
   readonly isDialer: boolean
-  /** What this side holds of a stream at first. */
+  /** The initial receive window of each stream. */
   readonly windowBytes: number
-  /** What the peer takes. */
+  /** Returns the limits that the peer has announced. */
   readonly peersLimits: () => Pick<Hello, 'streamsMax' | 'streamWindowBytes'>
   readonly takeId: () => number
-  /** One fewer is open. */
+  /** Called when a stream has closed. */
   readonly onClosed: () => void
 }
 
-/** What all windows may grow by together: one alone gets 80 MB/s at 100 ms. */
+/**
+ * The limit on the combined growth of all windows. It lets a single stream reach 80 MB/s at a 100
+ * ms round trip.
+ */
 const growthBytesMax = 8 * 1024 * 1024
 
 export class MuxStreams {
@@ -29,7 +32,7 @@ export class MuxStreams {
   readonly #byId = new Map<number, MuxStream>()
   readonly #host: StreamHost
   #ownCount = 0
-  /** What windows have grown by. */
+  /** The combined growth of all windows so far. */
   #growthBytes = 0
 
   constructor(options: MuxStreamsOptions) {
@@ -54,7 +57,7 @@ export class MuxStreams {
     return this.#byId.size
   }
 
-  /** Those that the peer has opened. */
+  /** The number of open streams that the peer has opened. */
   get peersCount(): number {
     return this.#byId.size - this.#ownCount
   }
@@ -63,7 +66,10 @@ export class MuxStreams {
     return this.#byId.get(id)
   }
 
-  /** Opens one of ours. Throws resource-exhausted, or too-large for its header. */
+  /**
+   * Opens a stream. Throws resource-exhausted if too many are open, or too-large if the header is
+   * too big.
+   */
   open(kind: string, header: unknown): MuxStream {
     const { sender, peersLimits, takeId } = this.#options
     if (this.#ownCount >= peersLimits().streamsMax) throw limitReached('streams', this.#ownCount)
@@ -86,7 +92,7 @@ export class MuxStreams {
     return stream
   }
 
-  /** The connection has ended. */
+  /** Fails all streams after the connection has closed. */
   close(error: CodedError): void {
     for (const stream of [...this.#byId.values()]) stream.fail(error)
   }

@@ -1,15 +1,15 @@
-// The multiplexer: one-way messages, requests with replies, and streams of bytes over one secure stream. All are
-// cut into frames (frames.ts), and these are put together into records.
+// The multiplexer carries one-way messages, requests with replies, and byte streams over one secure
+// stream. It splits them into frames (frames.ts) and packs the frames into records.
 //
-//   out   mux-sender.ts     what leaves first
-//   in    this file         a table with a handler for each type of frame
-//         message-parts.ts  messages larger than a record
-//   both  mux-requests.ts, mux-streams.ts, mux-stream.ts
+//   sending     mux-sender.ts     decides what is sent first
+//   receiving   this file         has a handler for each frame type
+//               message-parts.ts  reassembles messages that are larger than a record
+//   both        mux-requests.ts, mux-streams.ts, mux-stream.ts
 //
-//   open --close()--> leaving: what is open may end --both leave, all has ended--> closed
+//   open --close()--> leaving --both sides have left, all requests and streams are done--> closed
 //
-// Who may send what is left to net/cluster. The connection is a RecordLink, so that nothing here knows sockets
-// or keys.
+// net/cluster handles authorization. The connection is an abstract RecordLink, so this module knows
+// nothing about sockets or keys.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { Timers } from '../base/clock.ts'
@@ -42,69 +42,83 @@ import type { MuxStream } from './mux-stream.ts'
 import { MuxStreams } from './mux-streams.ts'
 import type { SendOptions, SendQueue } from './send-queue.ts'
 
-/** What carries records: encrypted, whole and in order. */
+/** A transport that delivers encrypted records completely and in order. */
 export interface RecordLink extends RecordWriter {
   readonly listen: (listener: {
     readonly onRecord: (record: Uint8Array) => void
     readonly onClose: (error: CodedError | undefined) => void
   }) => void
-  /** From the next record on, this direction is encrypted by AES-256-GCM. */
+  /** Switches one direction to AES-256-GCM, starting with the next record. */
   readonly useAes: (direction: 'send' | 'receive') => void
-  /** Says good-bye after what was sent. */
+  /** Closes the link gracefully, after the records that were already sent. */
   readonly close: () => void
   readonly destroy: (error?: CodedError) => void
 }
 
-/** What comes from the peer, and what happens to the connection. */
+/** The callbacks for incoming traffic and for changes of the connection's state. */
 export interface MuxHandlers {
-  /** The peer's hello has come and a version is agreed; before anything else that it says. */
+  /**
+   * Called when the peer's hello has arrived and a version is agreed, before any other traffic is
+   * handled.
+   */
   readonly onOpen: (agreement: Agreement) => void
-  /** A one-way message. A CodedError is left to the handler's own log. */
+  /** Handles a one-way message. The handler must catch and log its own CodedErrors. */
   readonly onMessage: (kind: string, body: unknown) => void
-  /** One larger than a record is coming in, and holds up others here. */
+  /**
+   * Called when a message that is larger than one record starts to arrive. Such a message delays
+   * other traffic.
+   */
   readonly onLargeMessage?: () => void
-  /** Returns the reply, or a promise of it; a CodedError travels to the requester. */
+  /** Returns the reply or a promise of the reply. A thrown CodedError is sent to the requester. */
   readonly onRequest: (kind: string, body: unknown, served: Served) => unknown
   readonly onStream: (stream: MuxStream) => void
-  /** The peer asks for no new requests here; the connection goes on until it closes. */
+  /**
+   * Called when the peer starts a graceful close. Open requests and streams continue, but no new
+   * ones may start.
+   */
   readonly onLeave: () => void
-  /** Once, last. undefined: closed in good order. */
+  /** Called once, as the last event. `error` is undefined after a graceful close. */
   readonly onClose: (error: CodedError | undefined) => void
-  /** A bug in a handler: an error that is no CodedError. The requester was told `internal`. */
+  /**
+   * Called when a handler throws something other than a CodedError, which is a bug. The requester
+   * gets the error `internal`.
+   */
   readonly onFault: (error: unknown) => void
 }
 
 export interface MuxOptions {
   readonly link: RecordLink
-  /** The dialer's requests and streams have odd ids. */
+  /** Whether this side dialed the connection. The dialer's requests and streams have odd IDs. */
   readonly isDialer: boolean
   readonly hello: Hello
-  /** Size of a record, at most; absent: recordTargetBytes. */
+  /** The maximum size of a record. The default is `recordTargetBytes`. */
   readonly recordBytes?: number
   readonly timers: Timers
   readonly handlers: MuxHandlers
 }
 
 /**
- * The record size of a connection that carries streams alone: half of what a socket gives at once, so that
- * its 64 KiB leave as two records and no rest, with room for credit.
+ * The record size for bulk connections. It is slightly more than half of a 64 KiB socket read, so
+ * that one read fits into two records with space for credit frames.
  */
 export const bulkRecordBytes = 33 * 1024
 const closeGraceMs = 5_000
 
-/** Limits of a connection between members. Newcomers get less: see newcomerLimits. */
+/** The limits of a connection between members. Newcomers get the lower `newcomerLimits`. */
 export const muxLimits = {
-  /** Open requests of the peer. */
+  /** The maximum number of concurrent requests from the peer. */
   requestsMax: 1_024,
-  /** Open streams of the peer. */
+  /** The maximum number of concurrent streams from the peer. */
   streamsMax: 1_024,
-  /** What one stream may have on its way: a little over 2 MB/s at 100 ms. */
+  /** The initial window of a stream, which allows a little over 2 MB/s at a 100 ms round trip. */
   streamWindowBytes: 256 * 1024,
-  /** A message in all its parts; as large as the largest entry of the log, twice. */
+  /**
+   * The maximum size of a reassembled message, which is twice the size of the largest Raft entry.
+   */
   messageBytesMax: 8 * 1024 * 1024,
 } as const
 
-/** For a node that has only a join token: a few small requests. */
+/** The limits for a node that has only a join token. They allow a few small requests. */
 export const newcomerLimits = {
   requestsMax: 4,
   streamsMax: 0,
@@ -120,7 +134,7 @@ export class Mux {
   readonly #streams: MuxStreams
   readonly #parts: MessageParts
   readonly #pings: { resolve: () => void; reject: (error: CodedError) => void }[] = []
-  /** Urgent messages that have come, for delta encoding. */
+  /** The recently received urgent messages, for delta decoding. */
   readonly #receivedUrgent = new DeltaMemory()
   #nextId: number
   #agreement: Agreement | undefined
@@ -148,7 +162,8 @@ export class Mux {
         this.destroy(new CodedError('resource-exhausted', 'the peer asks and does not read')),
     })
     const parts = new MessageParts(hello.messageBytesMax)
-    // Until the peer's hello has come our own limits hold: it has the same program.
+    // Until the peer's hello arrives, its limits are assumed to equal the local limits, because it
+    // runs the same program.
     const peersLimits = (): Hello => this.#agreement?.peer ?? hello
     const takeId = (): number => this.#takeId()
     this.#sender = sender
@@ -176,8 +191,8 @@ export class Mux {
   }
 
   /**
-   * Begins to read what the peer sends; handlers may be called before this returns, for records that
-   * have come already.
+   * Starts reading from the peer. If records have already arrived, handlers may be called before
+   * this method returns.
    */
   start(): void {
     this.#link.listen({
@@ -187,67 +202,72 @@ export class Mux {
   }
 
   /**
-   * Sends the one-way messages of this queue from now on. It outlives the connection: what has not
-   * left then waits for the next one. Before the first call `send` has a queue of its own.
+   * Sends one-way messages from this queue from now on. The queue outlives the connection, so
+   * unsent messages wait for the next connection. Until a queue is attached, `send` uses a private
+   * queue.
    */
   attachQueue(queue: SendQueue): void {
     this.#sender.attachQueue(queue)
   }
 
-  /** Leaves the queue to another connection. */
+  /** Stops sending from the attached queue, so that another connection can use it. */
   detachQueue(): void {
     this.#sender.detachQueue()
   }
 
-  /** Resolves when the peer's hello has come and a version is agreed; rejects if that fails. */
+  /**
+   * Resolves when the peer's hello has arrived and a version is agreed. Rejects if the negotiation
+   * fails.
+   */
   opened(): Promise<Agreement> {
     return this.#opened.promise
   }
 
-  /** What was agreed on; undefined until the peer's hello has come. */
+  /** The negotiated version and features, or undefined until the peer's hello has arrived. */
   get agreement(): Agreement | undefined {
     return this.#agreement
   }
 
-  /** Grows with each record that comes: the peer lives. */
+  /** Returns the number of records received. An increase shows that the peer is alive. */
   recordsReceived(): number {
     return this.#recordsReceived
   }
 
-  /** A large one-way message is coming in, part by part. */
+  /** Whether a large one-way message has been partly received. */
   get isReceiving(): boolean {
     return this.#parts.has(0)
   }
 
-  /** Ordinary one-way messages that have come and left so far. */
+  /** The number of non-urgent one-way messages sent and received so far. */
   get messagesMoved(): number {
     return this.#messagesReceived + this.#sender.messagesSent
   }
 
-  /** Neither side is leaving, and it is not closed. */
+  /** Whether the connection is open and neither side has started to close it. */
   get isUsable(): boolean {
     return !this.#isLeaving && !this.#isPeerLeaving && this.#closed === undefined
   }
 
-  /** Why it is closed; undefined while it is open. */
+  /** The reason why the connection closed, or undefined while it is open. */
   get loss(): CodedError | undefined {
     return this.#closed === undefined ? undefined : this.#lost()
   }
 
-  /** Open requests and streams of both sides. */
+  /** Returns the number of open requests and streams in both directions. */
   openCount(): number {
     return this.#requests.size + this.#streams.size
   }
 
-  /** Sends a one-way message, or drops it under the rules of the send queue. */
+  /** Queues a one-way message. The send queue may drop or replace it. */
   send(kind: string, body: unknown, options: SendOptions = {}): void {
     this.#sender.sendQueue.push(kind, body, options)
   }
 
   /**
-   * Asks, and waits for the reply. Rejects with the peer's CodedError, `timeout` after timeoutMs,
-   * `unavailable` when the connection ends first (it may have been done or not), or at once when
-   * it is leaving, `resource-exhausted` at once when too many are open.
+   * Sends a request and waits for the reply. Rejects with the peer's CodedError, with `timeout`
+   * after `timeoutMs`, or with `resource-exhausted` if too many requests are open. Rejects with
+   * `unavailable` if the connection is closing, or if it closes before the reply arrives, in which
+   * case the request may have been executed.
    */
   request(kind: string, body: unknown, options: MuxRequestOptions): Promise<unknown> {
     const refusal = this.#refusal()
@@ -256,8 +276,8 @@ export class Mux {
   }
 
   /**
-   * Opens a stream; what the peer thinks of it shows in reads and writes. Throws unavailable or
-   * resource-exhausted as `request` does.
+   * Opens a stream without waiting for the peer. If the peer rejects it, later reads and writes
+   * fail. Throws unavailable or resource-exhausted under the same conditions as `request`.
    */
   openStream(kind: string, header: unknown): MuxStream {
     const refusal = this.#refusal()
@@ -265,7 +285,7 @@ export class Mux {
     return this.#streams.open(kind, header)
   }
 
-  /** Resolves with the answer; rejects when the connection ends first. */
+  /** Sends a ping and resolves when the pong arrives. Rejects if the connection closes first. */
   ping(): Promise<void> {
     return new Promise((resolve, reject) => {
       if (this.#closed !== undefined) throw this.#lost()
@@ -275,8 +295,8 @@ export class Mux {
   }
 
   /**
-   * Resolves when all ordinary one-way messages that waited here have come to the peer; rejects
-   * when the connection ends first.
+   * Resolves when the peer has received all queued non-urgent one-way messages. Rejects if the
+   * connection closes first.
    */
   async flushed(): Promise<void> {
     if (this.#sender.hasOneWay()) await this.#sender.emptied()
@@ -284,8 +304,8 @@ export class Mux {
   }
 
   /**
-   * Leaves in good order: nothing new from either side; what was begun, also what is still on its
-   * way here, may end within graceMs. Resolves when closed.
+   * Closes the connection gracefully. Neither side may start anything new, but requests and streams
+   * that are open or in transit have `graceMs` to finish. Resolves when the connection has closed.
    */
   close(graceMs: number = closeGraceMs): Promise<void> {
     if (this.#isLeaving || this.#closed !== undefined) return this.#ended.promise
@@ -297,11 +317,11 @@ export class Mux {
     return this.#ended.promise
   }
 
-  /** Ends at once, telling the peer why if there is a reason. */
+  /** Closes the connection immediately. If an error is given, it is sent to the peer. */
   destroy(error?: CodedError): void {
     if (this.#closed !== undefined) return
     if (error !== undefined) {
-      // One last record, ahead of all that waits.
+      // The error is sent in a final record that bypasses all queued frames.
       this.#link.send(encodeFrame(makeFrame('leave', 0, encodeError(error))), () => {})
       this.#finish(error)
       this.#link.close()
@@ -414,7 +434,7 @@ export class Mux {
     this.#sender.push('reset', id, encodeError(limitReached('streams', hello.streamsMax)))
   }
 
-  /** With an error in it the connection ends at once. */
+  /** Handles a `leave` frame. If the frame carries an error, the connection closes immediately. */
   #peerLeaves(payload: Uint8Array): void {
     if (payload.length > 0) {
       this.#finish(decodeError(payload))
@@ -423,7 +443,7 @@ export class Mux {
     }
     if (this.#isPeerLeaving) return
     this.#isPeerLeaving = true
-    // Our answer says that nothing new of ours is on the way any more.
+    // Responding with `leave` tells the peer that no further requests or streams are in transit.
     if (!this.#isLeaving) {
       this.#sender.leave()
       this.#options.handlers.onLeave()
@@ -439,7 +459,10 @@ export class Mux {
     }
   }
 
-  /** Why nothing new can begin. */
+  /**
+   * Returns the reason why no request or stream can be started, or undefined if the connection is
+   * usable.
+   */
   #refusal(): CodedError | undefined {
     if (this.#closed !== undefined) return this.#lost()
     if (this.#isLeaving) return new CodedError('unavailable', 'this side is closing the connection')

@@ -1,6 +1,7 @@
-// Raft messages on the wire. Each is checked, field by field, before raft sees it: raft asserts what only a bug can
-// break, and a peer's bug must not stop this node. And how each is sent: votes and heartbeats first, and of those that
-// only tell a state, the newest alone.
+// Validates incoming Raft messages and defines how each type is sent. Every field is checked first,
+// because Raft asserts its invariants and a bug in a peer must not crash this node. Votes and
+// heartbeats are sent as urgent messages. For messages that only report a state, the newest
+// replaces any that are still queued.
 
 import type { NodeId } from '../../core/base/id.ts'
 import type {
@@ -38,7 +39,7 @@ const listMax = 4_096
 const chunkBytesMax = 4 * 1024 * 1024
 const commitMayWaitMs = 5
 
-/** How each type is read, and how it is sent. */
+/** The reader and the send options for each message type. */
 const table: {
   readonly [T in Type]: {
     readonly read: (fields: Fields) => Body<T>
@@ -70,7 +71,8 @@ const table: {
     }),
     send: urgent(),
   },
-  // The next append has it too, and who waits for it here is answered by the leader.
+  // A commit message may be delayed, because the next append also carries the commit index and the
+  // leader responds to waiting clients itself.
   commit: {
     read: (f) => ({ commit: count(f, 'commit') }),
     send: { replaces: 'raft.commit', mayWaitMs: commitMayWaitMs },
@@ -82,7 +84,7 @@ const table: {
       sentAtTicks: count(f, 'sentAtTicks'),
       electionTicks: count(f, 'electionTicks'),
       promises: readPromises(f['promises']),
-      // Older managers do not send it, and want each answered.
+      // Older managers do not send this field, and expect a response to every heartbeat.
       isQuiet: readOptional(f, 'isQuiet', () => readFlag(f, 'isQuiet')) ?? false,
     }),
     send: urgent('raft.heartbeat'),
@@ -127,7 +129,7 @@ const table: {
 
 const types = Object.keys(table) as readonly Type[]
 
-/** A message as a peer has sent it. Throws bad-request, naming the field. */
+/** Validates a message from a peer. Throws bad-request with the name of the invalid field. */
 export function readRaftMessage(value: unknown): Message {
   const fields = readFields(value, 'raft message')
   const type = readWord(fields, 'type', types)
@@ -136,11 +138,11 @@ export function readRaftMessage(value: unknown): Message {
     epoch: text(fields, 'epoch'),
     incarnation: readIncarnation(fields['incarnation']),
   }
-  // The body and its type belong together, which the compiler cannot see through the index.
+  // The cast is needed because the compiler cannot tell that the table's reader matches `type`.
   return { type, ...header, ...table[type].read(fields) } as Message
 }
 
-/** How a message is to be sent. */
+/** Returns the send options for a message. */
 export function raftSendOptions(message: Message): SendOptions {
   return table[message.type].send
 }
@@ -211,7 +213,7 @@ function readMembership(value: unknown): Membership {
   return { members, removed }
 }
 
-/** A list, or its bytes (entry-bytes.ts). */
+/** Reads a list of entries, which may be sent as one encoded byte string (entry-bytes.ts). */
 function readEntries(value: unknown): readonly Entry[] {
   const isBytes = value instanceof Uint8Array
   const fields = { entries: isBytes ? decode(value) : value }
@@ -220,7 +222,10 @@ function readEntries(value: unknown): readonly Entry[] {
   return entries
 }
 
-/** The data of a normal entry is the host's; it is checked where it is understood. */
+/**
+ * Reads one entry. The data of a normal entry is not checked here, because the code that applies
+ * the entry validates it.
+ */
 function readEntry(value: unknown): Entry {
   const fields = readFields(value, 'entry')
   const request = readOptional(fields, 'request', () => readText(fields, 'request', 256))
@@ -232,7 +237,7 @@ function readEntry(value: unknown): Entry {
     sizeBytes: count(fields, 'sizeBytes'),
     data: dataReaders[type](fields['data']),
   }
-  // The data and its type belong together, which the compiler cannot see through the index.
+  // The cast is needed because the compiler cannot tell that the data's reader matches `type`.
   return (request === undefined ? entry : { ...entry, request }) as Entry
 }
 

@@ -1,21 +1,31 @@
-// The send queue: one-way messages to one peer that have not left yet. It outlives connections, and it is bounded:
-// what does not fit drops the oldest, for whoever sends one-way must bear a loss (raft and heartbeats do). A message
-// with a newer state of the same thing replaces the older one, so that a slow network gets the latest heartbeat and
-// not a queue of them.
+// The queue of unsent one-way messages for one peer. It outlives connections. When it is full, it
+// drops the oldest message, so senders must tolerate loss, as Raft and heartbeats do. A message
+// with newer state replaces an older message with the same key, so a slow network carries only the
+// latest heartbeat.
 //
-// Urgent messages (heartbeats, votes) leave before others; among each kind the order is kept.
+// Urgent messages, such as heartbeats and votes, are sent before all others. Order is preserved
+// within each priority.
 
 import { CodedError } from '../../core/base/error.ts'
 import { encodeEnvelope } from './messages.ts'
 
 export interface SendOptions {
-  /** Leaves first. Only for small, rare ones: more than 4 KiB is never urgent. */
+  /**
+   * Sends the message ahead of others. Use it only for small, infrequent messages. It is ignored
+   * above 4 KiB.
+   */
   readonly isUrgent?: boolean
-  /** The key of the message's state: an unsent one with the same key is dropped. */
+  /**
+   * A key that identifies the state that the message reports. An unsent message with the same key
+   * is dropped.
+   */
   readonly replaces?: string
-  /** An unsent message with this key is dropped: this one, of another kind, holds its state too. */
+  /**
+   * Drops an unsent message with this `replaces` key, because the new message also carries that
+   * state.
+   */
   readonly includes?: string
-  /** It may wait so long for something else to leave with. */
+  /** How long the message may be delayed in order to share a record with other data. */
   readonly mayWaitMs?: number
 }
 
@@ -24,10 +34,12 @@ export interface SendQueueLimits {
   readonly bytesMax: number
 }
 
-/** For one peer: a few raft appends of the largest kind, or many small messages. */
+/**
+ * The limits for one peer. They allow a few of the largest Raft appends, or many small messages.
+ */
 export const sendQueueLimits: SendQueueLimits = { messagesMax: 1_024, bytesMax: 12 * 1024 * 1024 }
 
-/** An urgent message is not larger, so that nothing waits behind it either. */
+/** The size limit of an urgent message, which keeps it from delaying other messages. */
 export const urgentBytesMax = 4 * 1024
 
 interface Entry {
@@ -35,23 +47,32 @@ interface Entry {
   readonly replaces: string | undefined
 }
 
-/** Messages dropped for want of room, and replaced by newer ones, so far. */
+/**
+ * The numbers of messages that were dropped because the queue was full, and that were replaced by
+ * newer messages.
+ */
 export interface SendQueueCounts {
   readonly dropped: number
   readonly replaced: number
 }
 
 export interface SendQueue {
-  /** Keeps the message until it leaves. Throws invalid-argument or too-large for one that cannot. */
+  /**
+   * Encodes and queues a message. Throws invalid-argument if it cannot be encoded, or too-large if
+   * it exceeds the queue's size.
+   */
   readonly push: (kind: string, body: unknown, options?: SendOptions) => void
-  /** The same for an envelope that is encoded already. */
+  /** Queues an envelope that is already encoded. */
   readonly put: (bytes: Uint8Array, options?: SendOptions) => void
-  /** The next to leave, taken out; `isUrgent` asks for an urgent one only. */
+  /** Removes and returns the oldest urgent or non-urgent message, depending on `isUrgent`. */
   readonly take: (isUrgent: boolean) => Uint8Array | undefined
   readonly hasMessage: (isUrgent: boolean) => boolean
-  /** How much waits that is not urgent. */
+  /** Returns the total size of the queued non-urgent messages. */
   readonly ordinaryBytes: () => number
-  /** Called after each push; set by the connection that sends from it. */
+  /**
+   * Called after each message is queued. The connection that sends from the queue sets this
+   * callback.
+   */
   wake: (mayWaitMs: number) => void
   readonly counts: () => SendQueueCounts
 }
@@ -125,7 +146,7 @@ export function createSendQueue(limits: SendQueueLimits = sendQueueLimits): Send
   return queue
 }
 
-/** The first that was put in: a Set keeps the order. */
+/** Returns the oldest item of a Set, which iterates in insertion order. */
 function firstOf<T>(set: ReadonlySet<T>): T | undefined {
   for (const item of set) return item
   return undefined

@@ -1,16 +1,19 @@
-// Validation of MessagePack before it is decoded: one walk over the bytes, which builds nothing, refuses what is nested
-// too deep, too long, too many, cut off, or of a type that is never sent (extensions, which msgpackr would make records
-// and classes of; keys `__proto__`).
+// Validates MessagePack before it is decoded, in one pass that builds no values. It rejects input
+// that is too deep, too long, truncated or has too many items. It also rejects `__proto__` keys,
+// and extension types, from which msgpackr would construct class instances.
 
 import { isUtf8 } from 'node:buffer'
 import { CodedError } from '../../core/base/error.ts'
 
-/** Bounds on one message, checked before anything of it is allocated. */
+/** The limits of one message. They are checked before anything is allocated for it. */
 export interface DecodeLimits {
   readonly bytesMax: number
-  /** Arrays and maps within each other. */
+  /** The maximum nesting depth of arrays and maps. */
   readonly depthMax: number
-  /** Values of all kinds, keys included. An empty array costs one byte here and 16 in memory. */
+  /**
+   * The maximum number of values, including keys. An empty array takes one byte on the wire but 16
+   * in memory.
+   */
   readonly itemsMax: number
 }
 
@@ -18,13 +21,13 @@ type Kind = 'refused' | 'fixed' | 'bytes' | 'text' | 'array' | 'map'
 
 interface Header {
   readonly kind: Kind
-  /** Bytes behind the first one: of the length, or of the number. */
+  /** The number of bytes after the type byte that hold the length or the number. */
   readonly size: number
-  /** The length, if the first byte holds it. */
+  /** The length, if it is encoded in the type byte. */
   readonly length: number
 }
 
-/** What each first byte announces. */
+/** The meaning of each possible type byte. */
 const headers: readonly Header[] = Array.from({ length: 256 }, (_, first) => headerOf(first))
 
 function headerOf(first: number): Header {
@@ -40,7 +43,7 @@ function headerOf(first: number): Header {
     196: header('bytes', 1),
     197: header('bytes', 2),
     198: header('bytes', 4),
-    // Floating point, then whole numbers without and with sign.
+    // These are the floating-point types, followed by the unsigned and the signed integers.
     202: header('fixed', 4),
     203: header('fixed', 8),
     204: header('fixed', 1),
@@ -62,7 +65,7 @@ function headerOf(first: number): Header {
   return longer[first] ?? header('refused')
 }
 
-/** Throws bad-request, with the offset, unless the bytes are exactly one value in bounds. */
+/** Throws bad-request with the offset unless the bytes are exactly one value within the limits. */
 export function validate(bytes: Uint8Array, limits: DecodeLimits): void {
   const end = bytes.length
   if (end > limits.bytesMax) {
@@ -88,7 +91,7 @@ export function validate(bytes: Uint8Array, limits: DecodeLimits): void {
     at += size
     if (kind === 'array' || kind === 'map') {
       const count = kind === 'map' ? length * 2 : length
-      // Each value still to come has at least a byte: a count beyond the bytes left cannot be true.
+      // Every value takes at least one byte, so a count above the remaining bytes is invalid.
       if (count > end - at) {
         throw malformed(`${count} values are announced, ${end - at} bytes left`, start)
       }
@@ -103,11 +106,11 @@ export function validate(bytes: Uint8Array, limits: DecodeLimits): void {
   if (at !== end) throw malformed(`${end - at} bytes follow the value`, at)
 }
 
-/** Arrays and maps that are not complete, the innermost last. */
+/** A stack of the arrays and maps that are still being read, with the innermost last. */
 class OpenContainers {
   #limits: DecodeLimits = { bytesMax: 0, depthMax: 0, itemsMax: 0 }
   #depth = 0
-  /** At each depth, how many values are still to come; a key counts as one. */
+  /** The number of values that remain at each depth. A key counts as a value. */
   readonly #left: number[] = [0]
   readonly #isMap: boolean[] = [false]
   #count = 0
@@ -118,7 +121,7 @@ class OpenContainers {
     this.#count = 0
   }
 
-  /** Counts the next value. True if it is a key. */
+  /** Counts the next value, and reports whether it is a map key. */
   beginValue(): boolean {
     this.#count++
     const depth = this.#depth
@@ -138,7 +141,7 @@ class OpenContainers {
     this.#isMap[this.#depth] = isMap
   }
 
-  /** Leaves those that are complete. True if a value is still to come. */
+  /** Pops the completed containers, and reports whether another value is expected. */
   hasMore(at: number): boolean {
     while (this.#depth > 0 && this.#left[this.#depth] === 0) this.#depth--
     if (this.#depth === 0) return false
@@ -147,7 +150,10 @@ class OpenContainers {
   }
 }
 
-/** One for all calls: most messages are small, and a new one would cost a fifth of their decoding. */
+/**
+ * All calls share one stack, because allocating a new stack would add a fifth to the time for
+ * decoding a small message.
+ */
 const open = new OpenContainers()
 
 function cutOff(at: number): CodedError {
@@ -160,7 +166,7 @@ function readLength(bytes: Uint8Array, at: number, size: number): number {
   return value
 }
 
-/** A 64-bit whole number must be one that JavaScript holds exactly. */
+/** Rejects a 64-bit integer that JavaScript cannot represent exactly. */
 function checkSafe(bytes: Uint8Array, at: number, isSigned: boolean): void {
   const view = new DataView(bytes.buffer, bytes.byteOffset + at, 8)
   const value = isSigned ? view.getBigInt64(0) : view.getBigUint64(0)

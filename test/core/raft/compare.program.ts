@@ -1,5 +1,6 @@
-// Prints the names of scenarios that print something else than what stands in their files, one a
-// line. scripts/test/mutants.ts runs this in a tree with a planted bug; it needs nothing installed.
+// Prints the name of each scenario whose output differs from its file. scripts/test/mutants.ts runs
+// this program in a copy of the tree with an injected bug, so it must not depend on installed
+// packages.
 
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -12,7 +13,7 @@ for (const name of readdirSync(directory).sort()) {
   try {
     played = playScenario(text)
   } catch {
-    // A failed assertion is a difference too.
+    // A failed assertion also counts as a difference.
   }
   if (played !== text) console.log(name.replace('.txt', ''))
 }

@@ -1,10 +1,10 @@
-// Which storage operations become one.
+// Tests which storage operations are merged.
 
 import t from 'tap'
 import { joinOperations } from '../../../core/raft/join-operations.ts'
 import type { StorageOperation } from '../../../core/raft/types.ts'
 
-/** Entries of 10 bytes each. */
+/** Returns an append operation with entries of 10 bytes each. */
 function append(id: number, ...indexes: readonly number[]): StorageOperation {
   const entry = { type: 'normal', term: 1, sizeBytes: 10, data: 'x' } as const
   return { id, commit: id - 1, entries: indexes.map((index) => ({ ...entry, index })) }
@@ -13,7 +13,7 @@ function append(id: number, ...indexes: readonly number[]): StorageOperation {
 const table: readonly {
   readonly name: string
   readonly given: readonly StorageOperation[]
-  /** Absent: as given. */
+  /** If it is absent, the operations are expected to stay unchanged. */
   readonly want?: readonly StorageOperation[]
 }[] = [
   {

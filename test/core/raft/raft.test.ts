@@ -1,4 +1,4 @@
-// The host's view of one member: what it is handed back for what it hands in.
+// Tests the updates that a single Raft member returns for the host's events.
 
 import t from 'tap'
 import { numberedRandom } from '../../../core/base/random.ts'
@@ -63,7 +63,7 @@ const three = {
   removed: [],
 }
 
-/** A member that is durable as soon as it writes. */
+/** Returns a member whose start has already been persisted. */
 function startedRaft(restored: Restored, id = 'a', limits = raftLimits): Raft {
   const raft = createRaft({ ...config, id, limits, random: numberedRandom(2) }, restored)
   raft.step({ type: 'persisted', operation: idOf(raft.step({ type: 'started' })) })
@@ -188,7 +188,9 @@ t.test('a log that lost committed entries is refused, and says what to do', asyn
   })
 })
 
-/** A disk with a snapshot at `index`, and entries of term 1 from `first` to `last`. */
+/**
+ * Returns a stored state with a snapshot at `index`, and entries of term 1 from `first` to `last`.
+ */
 function diskWith(given: { index: number; first: number; last: number }): Restored {
   const { hardState } = bootstrapState({ membership: three, epoch })
   const { index, first, last } = given
@@ -257,7 +259,7 @@ t.test('limits that contradict each other are a bug', async (t) => {
   t.throws(() => createRaft({ ...config, electionTicks: 5 }, restored), /takes longer/)
 })
 
-/** A follower that hears leader b of term 5; its log ends in a tail that b does not have. */
+/** Returns a follower of leader b in term 5. Its log ends with entries that b does not have. */
 function followerWithTail(): { raft: Raft; append: (append: Partial<Append>) => RaftUpdate } {
   const restored = bootstrapState({ membership: three, epoch })
   const tail = [1, 1, 2, 2, 2].map(

@@ -1,30 +1,31 @@
-// A stage for text scenarios: a few members whose clocks, network and disks move only when told.
+// Runs text scenarios on a small Raft cluster whose clocks, network and disks advance only on
+// command.
 //
-// A scenario is a text file. A line that begins with # is a comment; a block of commands ends with
-// a line of dashes, and what follows up to the next empty line is what the commands printed.
+// In a scenario file, a line that starts with # is a comment. A block of commands ends with a line
+// of dashes, and the lines up to the next empty line are the expected output.
 //
-//   cluster a b c               found a cluster of these voters and start them
-//   member a log=1,1,4 term=7   start one founder of `voters` with a made-up log, by terms
-//   voters a b c                who the founders of `member` lines are
-//   limits entriesKept=0        bounds for members started from here on
+//   cluster a b c               bootstrap a cluster of these voters and start them
+//   member a log=1,1,4 term=7   start one of `voters` with log entries of the given terms
+//   voters a b c                set the initial voters for `member` commands
+//   limits entriesKept=0        set limits for the members that are started afterwards
 //   join d                      start a process that knows only the epoch
-//   tick a 10                   let time pass for one member (election 10-19 ticks, heartbeat 1)
-//   elect a                     let the others forget their leader, then tick a until it campaigns
-//   settle                      deliver all messages and sync all disks until nothing moves
-//   deliver [a->b] [type]       deliver matching messages once, in order
-//   drop, hold [a->b] [type]    lose them, or keep them aside until `release`
-//   cut a->b, heal              lose what is sent on this path from now on (a->* and *->a too)
-//   disk a manual|auto          a manual disk waits for `sync a`
-//   sync a [n]                  the n oldest operations (or all) are durable
-//   crash a, start a            what was not durable is lost
-//   wipe a, backup a, rewind a  an empty disk; a copy of the disk; that copy put back
-//   resume a                    that copy put back under a process that does not start anew
-//   twin a x                    a second process x on a copy of the disk of a, with its id
+//   tick a 10                   advance one member's clock (election 10-19 ticks, heartbeat 1)
+//   elect a                     make the others forget their leader, then tick a until it campaigns
+//   settle                      deliver all messages and sync all disks until the cluster is idle
+//   deliver [a->b] [type]       deliver the matching messages once, in order
+//   drop, hold [a->b] [type]    drop the matching messages, or delay them until `release`
+//   cut a->b, heal              drop all messages in this direction (also a->* and *->a), or stop that
+//   disk a manual|auto          a manual disk completes writes only on `sync a`
+//   sync a [n]                  complete the n oldest storage operations, or all of them
+//   crash a, start a            crash a member, which loses its unsynced writes, or restart it
+//   wipe a, backup a, rewind a  erase the disk, back it up, or restore the backup
+//   resume a                    restore the backup without starting a new incarnation
+//   twin a x                    start a second process x with a copy of the disk and the ID of a
 //   recover a                   crash a, and start it as the only member of a new epoch
 //   propose a text              read a 7        transfer a [b]      snapshot a
 //   change a add|promote|demote|remove|address d
-//   full a, freed a             the disk is full, has space again
-//   state, log, messages        print members, logs, messages on their way
+//   full a, freed a             report that the disk is full, or that it has space again
+//   state, log, messages        print the members, their logs, or the messages in flight
 
 import { numberedRandom } from '../../../core/base/random.ts'
 import { bootstrapState, joinState, recoverState } from '../../../core/raft/bootstrap.ts'
@@ -54,7 +55,7 @@ interface Actor {
   staging: string
   texts: Map<string, string>
   applied: string[]
-  /** Whence its present start draws its random numbers. */
+  /** The random seed of the member's current incarnation. */
   drawnFrom: number
   appliedIndex: number
 }
@@ -79,7 +80,7 @@ interface Stage {
 
 const epoch = { counter: 1, id: 'e1', parent: undefined }
 
-/** Runs a scenario and returns its text with what the commands printed now. */
+/** Runs a scenario and returns its text with the actual output in place of the expected output. */
 export function playScenario(text: string): string {
   const stage: Stage = {
     actors: new Map(),
@@ -193,7 +194,8 @@ const commands: Readonly<Record<string, (stage: Stage, words: readonly string[])
     crash(actor)
     const { backup } = actor.disk
     if (backup === undefined) throw new Error(`${name} has no backup to resume`)
-    // As it was just before that start, which then draws the same number again.
+    // The state is reset to just before that incarnation started, and the same seed then produces
+    // the same nonce.
     const { hardState } = backup
     const [incarnation = joinState(epoch).hardState.incarnation, ...starts] = hardState.starts
     actor.disk.image = { ...backup, hardState: { ...hardState, incarnation, starts } }
@@ -261,7 +263,10 @@ function founding(stage: Stage): Restored {
   return bootstrapState({ membership: { members, removed: [] }, epoch })
 }
 
-/** A founder whose log has entries of the given terms behind the founding configuration. */
+/**
+ * Returns the state of a founding member whose log has entries of the given terms after the initial
+ * configuration.
+ */
 function madeUp(stage: Stage, words: readonly string[]): Restored {
   const given = Object.fromEntries(words.map((word) => word.split('=')))
   const { hardState, entries } = founding(stage)
@@ -391,7 +396,10 @@ function settle(stage: Stage): void {
   throw new Error('the members never come to rest')
 }
 
-/** The others forget their leader without campaigning; then this one campaigns. */
+/**
+ * Makes the other members forget their leader without campaigning, and then makes this member
+ * campaign.
+ */
 function elect(stage: Stage, actor: Actor): void {
   for (const other of stage.actors.values()) {
     if (other !== actor && other.raft?.role !== 'leader') {

@@ -1,5 +1,5 @@
-// Plays every text scenario and compares what it prints with what stands in the file.
-// `REWRITE=1 node test/core/raft/scenarios.test.ts` writes the files anew: read the diff.
+// Runs every text scenario and compares its output with the expected output in the file. `REWRITE=1
+// node test/core/raft/scenarios.test.ts` updates the files. Review the diff afterwards.
 
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -1,10 +1,14 @@
-// Who gets through admission when too many come at once, and how many handshakes are computed in one turn.
+// Tests admission control under a flood of connections, and the limit on handshakes per event loop
+// iteration.
 
 import { setImmediate as turn } from 'node:timers/promises'
 import t from 'tap'
 import { admissionLimits, createAdmission } from '../../../net/cluster/admission.ts'
 
-/** How many of 40 honest handshakes are served while a crowd comes, 2,000 a second. */
+/**
+ * Returns how many of 40 legitimate handshakes are served during a flood of 2,000 connections per
+ * second.
+ */
 async function servedBeside(crowd: (count: number) => string): Promise<number> {
   let nowMs = 0
   const timers = new Set<{ readonly atMs: number; readonly callback: () => void }>()

@@ -1,4 +1,4 @@
-// Which of two connections large messages take, and that none overtakes another.
+// Tests which connection carries large messages, and that messages stay in order.
 
 import { setImmediate as turn } from 'node:timers/promises'
 import t from 'tap'
@@ -11,7 +11,7 @@ import { manualClock, memoryLinks } from '../../support/memory-net.ts'
 const clock = manualClock()
 const large = 'x'.repeat(2 * bulkRoutingBytesMin)
 
-/** A connection, and what has come out at its other end. */
+/** Creates a connection that records in `arrived` the messages that reach its other end. */
 function makeConnection(name: string, arrived: string[]): Mux {
   const links = memoryLinks()
   const muxes = links.map(

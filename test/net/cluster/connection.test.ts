@@ -1,4 +1,4 @@
-// Which role may send what, and what becomes of errors in handlers.
+// Tests which roles may call a handler, and how errors in handlers are reported.
 
 import { Socket } from 'node:net'
 import t, { type Test } from 'tap'
@@ -20,7 +20,7 @@ const cluster = makeClusterKeys()
 const noHandlers: PeerHandlers = { messages: {}, requests: {}, streams: {}, guests: {} }
 const timeoutMs = 1_000
 
-/** The initiator's end of a connection to a manager with these handlers. */
+/** Connects to a manager that has these handlers, and returns both ends of the connection. */
 async function connect(t: Test, as: InitiatorOptions, handlers: Partial<PeerHandlers>) {
   const clock = manualClock()
   const logged: string[] = []

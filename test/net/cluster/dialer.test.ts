@@ -1,4 +1,4 @@
-// Several addresses of one node: which is tried when, and whose answer or error counts.
+// Tests when each of a node's addresses is dialed, and which result or error is returned.
 
 import t from 'tap'
 import { CodedError } from '../../../core/base/error.ts'
@@ -31,7 +31,7 @@ function dialAll(...hosts: readonly string[]) {
     },
   )
   first.catch(() => {})
-  /** Lets time pass, and then promises run. */
+  /** Advances the clock and lets pending promises run. */
   const pass = async (ms: number): Promise<readonly string[]> => {
     clock.advance(ms)
     await new Promise((resolve) => setImmediate(resolve))

@@ -1,4 +1,4 @@
-// Which connections are ended by the keepalive, and when.
+// Tests which connections the keepalive closes, and when.
 
 import t from 'tap'
 import { Keepalive } from '../../../net/cluster/keepalive.ts'
@@ -18,7 +18,10 @@ async function watch(options: Partial<Parameters<typeof connectPeer>[1]> = {}) {
   return { ...peer, clock, keepalive }
 }
 
-/** Seconds until the connection ends; records move after each of them, unless the peer is silent. */
+/**
+ * Returns the number of seconds until the connection closes. Records are delivered every second
+ * unless `isSilent` is set.
+ */
 async function secondsToEnd(
   {
     clock,
@@ -39,7 +42,7 @@ async function secondsToEnd(
 
 t.test('a silent connection ends after 12 s', async (t) => {
   const peer = await watch()
-  // What has come before the first check counts for it.
+  // The hello counts as activity at the first check, which adds 2 s.
   t.equal(await secondsToEnd(peer, { isSilent: true, secondsMax: 60 }), 14)
   t.match(peer.closed, [{ code: 'timeout', message: 'nothing received for 12 s' }])
 })

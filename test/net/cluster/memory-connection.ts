@@ -1,4 +1,5 @@
-// Connections of one peer over links in memory: real multiplexers, whose records move when a test says so.
+// Creates connections with real multiplexers over in-memory links, whose records are delivered only
+// when a test asks.
 
 import { Socket } from 'node:net'
 import type { CodedError } from '../../../core/base/error.ts'
@@ -13,13 +14,13 @@ const cluster = makeClusterKeys()
 
 export interface MemoryConnection {
   readonly connection: Connection
-  /** Moves all records both ways, also those that they cause. */
+  /** Delivers records in both directions until none are left. */
   readonly deliver: () => Promise<void>
-  /** Why it has ended, once it has. */
+  /** Receives the error, or undefined, when the connection closes. */
   readonly closed: (CodedError | undefined)[]
 }
 
-/** Both sides have sent their hello. */
+/** Returns a connection on which both sides have sent their hello. */
 export async function connectPeer(
   clock: ManualClock,
   options: {

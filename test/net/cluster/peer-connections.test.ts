@@ -1,4 +1,4 @@
-// Which of several connections to one peer stays.
+// Tests which of several connections to one peer is kept.
 
 import t from 'tap'
 import { PeerConnections } from '../../../net/cluster/peer-connections.ts'
@@ -6,7 +6,7 @@ import { nodeIdOf } from '../../support/cluster-keys.ts'
 import { manualClock } from '../../support/memory-net.ts'
 import { connectPeer } from './memory-connection.ts'
 
-/** The connections to node 2, as a node with this number has them. */
+/** Creates the set of connections to node 2, as seen by node `ownNumber`. */
 function makePeer(ownNumber: number) {
   const clock = manualClock()
   const connections = new PeerConnections(nodeIdOf(2))

@@ -1,4 +1,4 @@
-// When one peer is dialed: once for all, and after failures with growing pauses.
+// Tests that concurrent callers share one dial, and that failed dials are retried with backoff.
 
 import t from 'tap'
 import { CodedError } from '../../../core/base/error.ts'
@@ -36,7 +36,7 @@ function makeDialer() {
     dialMember: (_address, want) => dialMember(want),
   })
   sendQueue.wake = () => dialer.dialForMessages()
-  /** Lets time pass in small steps, and promises run between them. */
+  /** Advances the clock in small steps, and lets promises run between the steps. */
   const pass = async (ms: number): Promise<void> => {
     for (let passed = 0; passed < ms; passed += 50) {
       clock.advance(50)

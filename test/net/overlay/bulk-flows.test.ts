@@ -1,4 +1,4 @@
-// Which frames go with the bulk of their flow.
+// Tests which frames are classified as belonging to a bulk flow.
 
 import t from 'tap'
 import { BulkFlows, bulkBytes, countMs } from '../../../net/overlay/bulk-flows.ts'
@@ -10,7 +10,7 @@ interface Packet {
   readonly length?: number
 }
 
-/** An Ethernet frame with as much of its headers as tells flows apart. */
+/** Builds an Ethernet frame with only the header fields that identify its flow. */
 function frame({ version = 4, protocol = 6, port = 80, length = 100 }: Packet): {
   readonly view: DataView
   readonly at: number
@@ -33,7 +33,7 @@ const much: Step = { length: bulkBytes }
 const little: Step = { length: 100 }
 const later = (packet: Step, atMs: number): Step => ({ ...packet, atMs })
 
-/** The last frame of each row is the one that is asked about. */
+/** Each row checks the classification of its last frame. */
 const table: readonly { name: string; frames: readonly Step[]; want: boolean }[] = [
   { name: 'a small frame', frames: [little], want: false },
   { name: 'a large frame', frames: [much], want: true },

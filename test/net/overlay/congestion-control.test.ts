@@ -1,9 +1,11 @@
-// When a connection gives up cubic for bbr.
+// Tests when a connection switches from cubic to bbr.
 
 import t from 'tap'
 import { needsBbr, noSamples, samplePath } from '../../../net/overlay/congestion-control.ts'
 
-/** At each sample: the time, and the segments sent, sent again, and arrived twice until then. */
+/**
+ * Each sample holds the time and the total numbers of sent, retransmitted and duplicate segments.
+ */
 const paths = [
   { name: 'a short path that loses nothing', rttMs: 0.2, samples: [[0, 50_000, 0]], want: false },
   { name: 'a long path', rttMs: 20, samples: [[0, 100, 0]], want: true },

@@ -1,4 +1,4 @@
-// What a network's table says of each kind of frame, outbound and inbound.
+// Tests the forwarding table's verdict for each kind of outbound and inbound frame.
 
 import t from 'tap'
 import { ForwardingTable } from '../../../net/overlay/forwarding-table.ts'

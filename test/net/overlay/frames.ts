@@ -28,7 +28,7 @@ export function ip(text: string): readonly number[] {
   )
 }
 
-/** An IPv4 packet without checksum; bytes behind the header as given. */
+/** Builds an IPv4 packet without a checksum, with `rest` as its payload. */
 export function ip4Packet(
   from: string,
   to: string,

@@ -1,4 +1,4 @@
-// Cutting GSO frames into slices and patching what is left of them.
+// Tests how GSO frames are sliced, and how the headers of partial frames are patched.
 
 import t from 'tap'
 import { below, numberedRandom } from '../../../core/base/random.ts'
@@ -38,7 +38,7 @@ function udp4(bytes: number): Case {
   return { type: gsoType.udp, start: 34, bytes: frame({ ...macs, payload: packet }) }
 }
 
-/** The frame behind its vnet header. */
+/** Returns a buffer with a vnet header followed by the frame. */
 function memoryOf({ type, start, bytes }: Case): DataView {
   const memory = new Uint8Array(10 + bytes.length)
   memory.set(bytes, 10)
@@ -97,7 +97,10 @@ t.test(
   },
 )
 
-/** Sums as a receiver does: the kernel adds the bytes to what stands in the field. */
+/**
+ * Reports whether the checksum field holds the pseudo-header sum, to which the kernel adds the
+ * payload.
+ */
 function isTransportSumGood(
   view: DataView,
   shape: { headerLength: number },

@@ -1,4 +1,5 @@
-// Two nodes that know each other's keys agree on a session; others learn nothing.
+// Tests that two nodes that know each other's keys establish a session, and that other nodes get no
+// response.
 
 import t from 'tap'
 import type { NodeId } from '../../../core/base/id.ts'
@@ -18,7 +19,7 @@ interface Side {
 
 let now = 0
 
-/** A clock that its hellos do not show: those of an older agent. */
+/** A clock that produces the timestamp 0, which older agents send. */
 const noClock = (): number => -500
 
 interface SideOptions {
@@ -112,7 +113,7 @@ t.test('forged hellos in masses keep nobody else out', async (t) => {
   b.handshakes.receive(last(a.sent), route)
   t.equal(b.sent.length, 2, 'and that name from its own')
   now += 2_000
-  // Under ever new addresses, with the names of all.
+  // The forged hellos now have a new source address each.
   for (let count = 0; count < 4_000; count++) {
     const forged = { type: 'udp', host: `10.1.${count >> 8}.${count & 255}`, port: 1 } as const
     b.handshakes.receive(last(impostor.sent), forged)

@@ -1,4 +1,4 @@
-// Answers byte for byte, and their checksums.
+// Tests the exact bytes and checksums of ARP replies and neighbor advertisements.
 
 import t from 'tap'
 import { foldSum, sumWords } from '../../../net/overlay/ethernet.ts'

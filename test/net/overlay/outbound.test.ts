@@ -1,5 +1,5 @@
-// Frames from one node to another, through both sides of the data plane and a real socket on loopback: what the
-// second one writes to its TAP, here a file, is what the first one has read.
+// Sends frames through both sides of the data plane over a real loopback socket. The receiver must
+// write the same bytes to its TAP device, which is a file in these tests.
 
 import { closeSync, mkdtempSync, openSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -25,7 +25,10 @@ const macs = { to: '02:42:0a:00:01:09', from: '02:42:0a:00:01:05' }
 const [keyForth, keyBack] = [new Uint8Array(32).fill(1), new Uint8Array(32).fill(2)]
 const vnetBytes = 10
 
-/** Behind its vnet header: TCP from 10.0.1.5 to 10.0.1.9, to be cut into packets if `gsoSize` is given. */
+/**
+ * Builds a TCP frame from 10.0.1.5 to 10.0.1.9 with a vnet header. If `gsoSize` is given, it is a
+ * GSO frame.
+ */
 function tcpFrame(length: number, gsoSize?: number): Uint8Array {
   const payload = Array.from({ length: length - 54 }, (_, index) => index & 255)
   const tcp = [
@@ -48,9 +51,9 @@ function tcpFrame(length: number, gsoSize?: number): Uint8Array {
 
 interface Nodes {
   readonly peer: OverlayPeer
-  /** Sends a frame; false if it was dropped. */
+  /** Sends a frame, and returns false if it was dropped. */
   readonly send: (bytes: Uint8Array) => boolean
-  /** What has come to the other node's TAP. */
+  /** Returns the bytes written to the receiver's TAP device. */
   readonly received: () => Buffer
 }
 

@@ -1,4 +1,4 @@
-// Which path is taken, and when each gets its next ping.
+// Tests which path is chosen, and when each path is pinged next.
 
 import t from 'tap'
 import {

@@ -1,5 +1,5 @@
-// Two nodes' path managers on loopback, with real sockets and without TAPs: how they find each other, and
-// what they do when datagrams do not arrive.
+// Tests the path managers of two nodes over real loopback sockets, without TAP devices. The nodes
+// must find a path, and fall back to TCP when datagrams are lost.
 
 import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
@@ -22,11 +22,13 @@ import { waitFor } from '../../support/wait.ts'
 const host = '127.0.0.1'
 const [keyOfA, keyOfB] = [new Uint8Array(32).fill(1), new Uint8Array(32).fill(2)]
 
-/** Runs faster than time, so that nobody waits for what takes seconds. */
+/**
+ * A simulated clock that runs faster than real time, so that the tests do not wait for timeouts.
+ */
 let nowMs = 1_000_000
 const msPerTurn = 20
 
-/** A data plane without networks: what it sends and receives is about paths only. */
+/** A data plane without networks, which exchanges only pings and handshakes. */
 interface Side {
   readonly paths: PathManager
   /** The other node. */
@@ -94,7 +96,7 @@ async function openSide(t: Test, isFirst: boolean): Promise<Side> {
   let isOpen = true
   const server = createServer((connection) => {
     connection.once('data', (head: Buffer) => {
-      // The other side's last attempt may come when this one is gone.
+      // The other side's last dial may arrive after this side has been torn down.
       if (!isOpen) return void connection.destroy()
       paths.links.adopt(takeDescriptor(connection), head, nowMs)
     })
@@ -181,7 +183,7 @@ t.test('two nodes find each other by UDP, and how long packets may be', async (t
   await serveUntil([a, b], 'a path by UDP, both ways', () =>
     [a, b].every(({ peer }) => peer.path?.type === 'udp'),
   )
-  // Loopback takes the longest that is tried.
+  // Loopback accepts the largest size that is probed.
   await serveUntil([a, b], 'the path MTU', () => a.peer.pathMtu === 8_950)
   const { address, path } = a.paths.statsOf(a.peer)
   t.match({ address, path }, { address: `${host}:${b.socket.port}`, path: 'udp' })

@@ -1,4 +1,4 @@
-// Nonsense for five seconds at most; test/soak goes on for as long as it is told.
+// Fuzzes the data plane for at most five seconds. test/soak runs the same fuzzer for longer.
 
 import t from 'tap'
 import { fuzzPlane } from '../../support/fuzz/plane-fuzz.ts'

@@ -1,4 +1,4 @@
-// What the window takes and what it has seen.
+// Tests which counters the replay window accepts.
 
 import t from 'tap'
 import { below, numberedRandom } from '../../../core/base/random.ts'

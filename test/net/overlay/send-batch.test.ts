@@ -1,4 +1,4 @@
-// What leaves by a send batch, as sockets on loopback receive it.
+// Tests the datagrams that a send batch produces, by receiving them on loopback sockets.
 
 import t, { type Test } from 'tap'
 import { present } from '../../../core/base/assert.ts'
@@ -39,7 +39,7 @@ class Receiver {
   }
 }
 
-/** Counts what is sent by a message header and iovecs. */
+/** A socket that counts the sends that use a message header with iovecs. */
 class CountingSocket extends UdpSocket {
   gathered = 0
 
@@ -84,7 +84,7 @@ function add(
   batch.add({ addressAt, length, stride, count })
 }
 
-/** The group, the piece's index, and how many bytes of the group it has. */
+/** Returns a datagram's group, piece index and payload length. */
 function describe(datagram: Buffer): readonly number[] {
   const bytes = datagram.subarray(headerBytes)
   const fill = datagram.readUInt32LE(8)

@@ -1,4 +1,4 @@
-// Two sessions with one peer: which one is used.
+// Tests which of two sessions with a peer is used.
 
 import t from 'tap'
 import { crossingMs, type SessionCandidate, yieldsTo } from '../../../net/overlay/session-choice.ts'
@@ -30,7 +30,8 @@ t.test(
   'of two calls that crossed both sides take the same, in whatever order they hear',
   async (t) => {
     for (const createdMs of [0, 40]) {
-      // What the smaller id has begun is its own to it, and the peer's to the other.
+      // The winning session is `ours` on the node with the smaller ID, and `theirs` on the other
+      // node.
       t.equal(
         yieldsTo(theirs(createdMs), { rival: ours(20), nowMs: 50, isOwnIdSmaller: true }),
         true,

@@ -1,4 +1,4 @@
-// Certificates: what was signed comes back, and nothing else is taken for one.
+// Tests that a signed certificate can be decoded, and that everything else is rejected.
 
 import t from 'tap'
 import type { ClusterId } from '../../../core/base/id.ts'

@@ -1,4 +1,4 @@
-// A few rounds of each fuzzer of the channel, always the same ones; test/soak goes on with others.
+// Runs each fuzzer of the secure channel with a few fixed seeds. test/soak runs further seeds.
 
 import t from 'tap'
 import { fuzzers } from '../../support/fuzz/channel-fuzz.ts'

@@ -1,4 +1,4 @@
-// Cryptography against the published vectors, and against changed bits.
+// Tests the cryptographic primitives against published vectors and modified input.
 
 import t from 'tap'
 import {

@@ -1,4 +1,4 @@
-// Records that are sealed and opened where they lie: in order, whole, and under keys that change.
+// Tests in-place record encryption, including record order, tampering and key changes.
 
 import t from 'tap'
 import { Memory } from '../../../net/native/memory.ts'
@@ -13,7 +13,7 @@ import {
 const key = new Uint8Array(32).fill(7)
 const perKey = 3
 
-/** Seals the text at the beginning of the memory. */
+/** Encrypts the text as a record at the start of the memory. */
 function seal(sealer: InPlaceSealer, memory: Memory, text: string): void {
   memory.bytes.set(Buffer.from(text), inPlaceHeaderBytes)
   const end = sealer.seal(memory, 0, text.length)

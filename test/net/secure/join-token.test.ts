@@ -1,4 +1,5 @@
-// Join tokens: Swarm's own form, ours with addresses, and Swarm's words for everything else.
+// Tests join tokens in Swarm's format and with addresses, and Swarm's error messages for invalid
+// tokens.
 
 import t from 'tap'
 import { makeRandomBytes, makeSigningKeys, sha256 } from '../../../net/secure/crypto.ts'

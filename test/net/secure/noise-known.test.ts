@@ -1,5 +1,5 @@
-// The handshake of those who know each other's keys (KK), against the published vectors:
-// github.com/mcginty/snow, tests/vectors, cacophony.txt and snow.txt.
+// Tests the Noise KK handshake against the published vectors in cacophony.txt and snow.txt
+// (github.com/mcginty/snow, tests/vectors).
 
 import t from 'tap'
 import { exchangePublicKey, type KeyPair, makeExchangeKeys } from '../../../net/secure/crypto.ts'

@@ -1,18 +1,21 @@
-// The published vectors of Noise_XX_25519_ChaChaPoly_SHA256: the one of cacophony and the one of
-// snow, as they stand in github.com/mcginty/snow under tests/vectors (cacophony.txt, snow.txt).
+// The published test vectors for Noise_XX_25519_ChaChaPoly_SHA256, taken from cacophony.txt and
+// snow.txt in github.com/mcginty/snow, tests/vectors.
 
-/** A conversation with all keys fixed; the initiator writes the first message, then by turns. */
+/**
+ * An exchange with fixed keys. The initiator writes the first message, and then the sides
+ * alternate.
+ */
 export interface NoiseVector {
   readonly source: string
   readonly prologue: string
   readonly initiator: { readonly static: string; readonly ephemeral: string }
   readonly responder: { readonly static: string; readonly ephemeral: string }
-  /** Hash of the handshake, where the source gives it. */
+  /** The handshake hash, if the source provides it. */
   readonly hash?: string
   readonly messages: readonly { readonly payload: string; readonly ciphertext: string }[]
 }
 
-/** All bytes are hex. */
+/** All byte strings are hex-encoded. */
 export const noiseVectors: readonly NoiseVector[] = [
   {
     source: 'snow, tests/vectors/cacophony.txt',

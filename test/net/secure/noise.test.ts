@@ -1,4 +1,4 @@
-// The handshake against the published vectors, and against every changed bit.
+// Tests the Noise XX handshake against published vectors and modified messages.
 
 import t from 'tap'
 import {
@@ -18,7 +18,7 @@ import {
 import { noiseVectors } from './noise-vectors.ts'
 
 const nothing = new Uint8Array(0)
-/** What each message of XX is longer than its payload: keys of 32 bytes, tags of 16. */
+/** The overhead of each XX message, which consists of 32-byte keys and 16-byte tags. */
 const overheadBytes = [32, 32 + 48 + 16, 48 + 16]
 
 function bytes(hex: string): Uint8Array {
@@ -59,7 +59,8 @@ for (const vector of noiseVectors) {
     if (vector.hash !== undefined) t.equal(hex(ours.hash), vector.hash)
     t.equal(hex(ours.peersKey), hex(keys(vector.responder.static).publicKey))
     t.equal(hex(theirs.peersKey), hex(keys(vector.initiator.static).publicKey))
-    // The vectors go on by turns: the responder's is the first, each with a count of its own.
+    // The transport messages alternate, starting with the responder. Each direction has its own
+    // counter.
     for (const [index, message] of transport.entries()) {
       const [writer, reader] = index % 2 === 0 ? [theirs, ours] : [ours, theirs]
       const nonce = noiseNonce(Math.floor(index / 2))

@@ -1,4 +1,4 @@
-// Records: in order, whole, or not at all.
+// Tests that records decrypt only if they are complete and in order.
 
 import t from 'tap'
 import { makeRandomBytes } from '../../../net/secure/crypto.ts'
@@ -12,7 +12,7 @@ import {
 
 const key = makeRandomBytes(32)
 
-/** What is sealed, without the length before it. */
+/** Returns `count` encrypted records without their length prefixes. */
 function sealed(count: number, perKey?: number): readonly Uint8Array[] {
   const seal = createRecordSealer(key, perKey === undefined ? {} : { perKey })
   return Array.from({ length: count }, (_, index) => seal(new Uint8Array([index])).slice(2))

@@ -1,5 +1,5 @@
-// The handshake and the stream behind it: who gets in, who does not and why, and what becomes of
-// bytes that were changed, replayed, reordered or cut on the way.
+// Tests which peers the handshake accepts, and how a secure stream handles modified, replayed,
+// reordered and truncated data.
 
 import type { Duplex } from 'node:stream'
 import t from 'tap'
@@ -47,7 +47,7 @@ interface Meeting {
   readonly accepted: Promise<SecureStream>
 }
 
-/** Both sides begin their handshake over one pipe. */
+/** Starts the handshake on both ends of an in-memory pipe. */
 function meet(initiator: InitiatorOptions, responder: HandshakeResponderOptions): Meeting {
   const clock = manualClock()
   const pipe = memoryPipe()
@@ -162,7 +162,7 @@ const refusals: readonly {
   readonly initiator?: InitiatorOptions
   readonly responder?: HandshakeResponderOptions
   readonly dialed: { readonly code: string; readonly message: RegExp }
-  /** Only if the responder says more than that the other hung up. */
+  /** The responder's expected error. If it is absent, any error is accepted. */
   readonly accepted?: { readonly code: string; readonly message: RegExp }
 }[] = [
   {
@@ -324,7 +324,7 @@ t.test('a recorded handshake cannot be played again', async (t) => {
     return write(chunk, done)
   }) as (typeof pipe)[0]['write']
   await Promise.all([dialed, accepted])
-  // The first message was written before we listened; a fresh one does as well.
+  // The first message was sent before recording began, so a new first message replaces it.
   const first = encodeUnit(createInitiator(dialer).first())
   const [far, near] = memoryPipe()
   const again = acceptSecure(near, host, { timers: manualClock() })

@@ -1,4 +1,4 @@
-// The cluster's key as a certificate: what other programs make of it.
+// Tests that OpenSSL accepts the certificate that represents the cluster's key.
 
 import { X509Certificate } from 'node:crypto'
 import t from 'tap'

@@ -1,4 +1,5 @@
-// Certificates of web sites: what OpenSSL, as a program and inside Node, makes of ours, and what we make of its.
+// Tests website certificates against OpenSSL, both its command-line tool and Node's bindings. Each
+// side parses the other's certificates.
 
 import { execFileSync } from 'node:child_process'
 import { X509Certificate } from 'node:crypto'
@@ -30,7 +31,7 @@ function openssl(words: string, files: Record<string, string | Uint8Array> = {})
   })
 }
 
-/** A certificate by openssl, with its key. */
+/** Creates a certificate and its key with the openssl command. */
 function foreign(newKey: string): { chain: string; key: string } {
   const chain = openssl(
     `req -x509 -newkey ${newKey} -noenc -keyout key.pem -subj /CN=old.example -days 30 -addext subjectAltName=DNS:Shop.Example,email:a@b.example`,
@@ -55,7 +56,7 @@ t.test("a site's certificate passes OpenSSL's strict rules, for its names alone"
   t.end()
 })
 
-// Apple's rules for TLS servers.
+// These are Apple's requirements for TLS server certificates.
 t.test('it is for servers, lives at most 398 days, and has a serial of its own', (t) => {
   const made = new X509Certificate(site.chain)
   t.same(made.keyUsage, ['1.3.6.1.5.5.7.3.1'])

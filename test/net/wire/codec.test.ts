@@ -1,4 +1,4 @@
-// The codec with all values, and with bytes that no agent has encoded.
+// Tests the codec with all kinds of values and with malformed input.
 //
 //   SEEDS=100000 node test/net/wire/codec.test.ts     tries more random bytes
 
@@ -45,8 +45,8 @@ t.test('values become the bytes that the MessagePack specification gives them', 
 })
 
 /**
- * Texts of all lengths of UTF-8. fast-check's own `unit: 'binary'` costs seconds at its first use:
- * it makes a table of all there is in Unicode.
+ * Generates strings with UTF-8 sequences of every length. fast-check's `unit: 'binary'` is not
+ * used, because it takes seconds to build a table of all Unicode characters.
  */
 const text = fc
   .array(
@@ -91,7 +91,7 @@ t.test('every plain value comes back equal, and gives the same bytes again', asy
 
 function isSame(left: unknown, right: unknown): boolean {
   if (left instanceof Uint8Array) {
-    // Not a Buffer, and not a view of the message.
+    // The result must be neither a Buffer nor a view of the message.
     if (!(right instanceof Uint8Array) || right.constructor !== Uint8Array) return false
     return right.buffer.byteLength === left.length && hex(left) === hex(right)
   }

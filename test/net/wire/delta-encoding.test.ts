@@ -1,10 +1,14 @@
-// Delta encoding: every message comes out the same at the other end, and takes less if an earlier one was like it.
+// Tests that delta encoding reproduces every message, and shrinks messages that resemble earlier
+// ones.
 
 import fc from 'fast-check'
 import t from 'tap'
 import { DeltaMemory } from '../../../net/wire/delta-encoding.ts'
 
-/** Sends the message from one memory to the other; returns what came and what it cost. */
+/**
+ * Sends a message from one DeltaMemory to the other, and returns the received message and its size
+ * on the wire.
+ */
 function say(
   said: DeltaMemory,
   heard: DeltaMemory,
@@ -31,7 +35,7 @@ t.test('a heartbeat that counts costs a few bytes', async (t) => {
 t.test('any sequence of messages comes out as it went in', async (t) => {
   const message = fc.oneof(
     fc.uint8Array({ minLength: 0, maxLength: 40 }),
-    // Alike, as echoes want them.
+    // These messages are similar enough to be sent as deltas.
     fc.uint8Array({ minLength: 3, maxLength: 3 }).map((bytes) => {
       const long = new Uint8Array(300).fill(1)
       long.set(bytes, (bytes[0] ?? 0) % 290)
@@ -45,7 +49,7 @@ t.test('any sequence of messages comes out as it went in', async (t) => {
       for (const each of messages) {
         const { came } = say(said, heard, each)
         if (Buffer.compare(came, each) !== 0) return false
-        // Who has read it may scribble on it.
+        // The receiver may modify the message without corrupting later messages.
         came.fill(0xee)
       }
       return true

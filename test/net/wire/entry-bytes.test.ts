@@ -1,4 +1,5 @@
-// Entries as bytes: the same as the codec's, and made once.
+// Tests that cached entry encodings equal the codec's output, and that entries are encoded only
+// once.
 
 import t from 'tap'
 import { realDisk } from '../../../agent/storage/disk.ts'
@@ -10,7 +11,7 @@ import { encodeEntries } from '../../../net/wire/entry-bytes.ts'
 import { readRaftMessage } from '../../../net/wire/raft-messages.ts'
 import { scratchDirectory } from '../../support/scratch.ts'
 
-/** Indexes of the entries whose data was looked at. */
+/** The indexes of the entries whose data was accessed. */
 const looked = new Set<number>()
 
 function entriesOf(count: number, data: unknown = 'x'): Entry[] {
@@ -26,7 +27,7 @@ function entriesOf(count: number, data: unknown = 'x'): Entry[] {
   }))
 }
 
-/** Which of them had to be encoded. */
+/** Encodes the entries, and returns the indexes of those that were not cached. */
 function encodedOf(entries: readonly Entry[]): number[] {
   const want = encode(entries)
   looked.clear()

@@ -1,4 +1,4 @@
-// Frames out of a stream that is cut anywhere, and frames that announce too much.
+// Tests parsing frames from arbitrary chunks, and rejecting oversized frames.
 
 import t from 'tap'
 import { below, numberedRandom } from '../../../core/base/random.ts'

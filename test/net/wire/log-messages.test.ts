@@ -1,4 +1,4 @@
-// Lines of logs on the wire: as they were, whatever their length, and in few frames.
+// Tests that log lines of any length survive encoding and decoding.
 
 import t from 'tap'
 import { asId, type TaskId } from '../../../core/base/id.ts'

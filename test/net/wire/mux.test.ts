@@ -1,4 +1,5 @@
-// The multiplexer over links whose records move one by one: what overtakes what is counted, not timed.
+// Tests the multiplexer over links that deliver one record at a time, so that priorities are
+// checked by counting records instead of by timing.
 
 import t, { type Test } from 'tap'
 import { CodedError } from '../../../core/base/error.ts'
@@ -78,7 +79,7 @@ function connect(left: SideOptions = {}, right: SideOptions = {}) {
   return { one, two, clock }
 }
 
-/** Moves records both ways, and lets promises run, until nothing moves any more. */
+/** Delivers records in both directions and lets promises run until both sides are idle. */
 async function settle(...sides: readonly Side[]): Promise<void> {
   for (let idle = 0; idle < 3; ) {
     const moved = sides.map(({ link }) => link.deliver()).some((has) => has)
@@ -210,7 +211,7 @@ t.test('quick readers are sent more at once, within one bound for all', async (t
   t.ok(Math.max(...widths) > window, `windows of ${widths} bytes`)
   const grown = widths.reduce((sum, width) => sum + width - window, 0)
   t.ok(grown <= 8 * 1024 * 1024, `${grown} bytes more`)
-  // The next ones find room again.
+  // Resetting the streams releases them.
   for (const stream of streams) stream.reset()
   await settle(one, two)
   t.equal(one.mux.openCount(), 0)
@@ -483,7 +484,7 @@ t.test('a ping is answered', async (t) => {
   t.ok(one.mux.recordsReceived() > before)
 })
 
-/** A frame as a peer without manners would write it. */
+/** Encodes an arbitrary frame, as a misbehaving peer might send it. */
 function raw(type: FrameType, id: number, payload: Uint8Array = new Uint8Array(0), isPart = false) {
   return encodeFrame({ type, id, isPart, payload })
 }
@@ -579,7 +580,7 @@ for (const { name, records, message } of violations) {
   })
 }
 
-/** A multiplexer that speaks with nobody but the test; its hello is behind it. */
+/** Creates a multiplexer whose peer is the test itself, and sends it a hello. */
 async function rude(_t: Test) {
   const clock = manualClock()
   const [link, far] = memoryLinks()

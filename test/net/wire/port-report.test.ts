@@ -1,4 +1,5 @@
-// A node's report on its published ports comes back as it was sent, or is refused by its field.
+// Tests that a node's report on its published ports round-trips, and that invalid fields are
+// rejected by name.
 
 import t from 'tap'
 import type { PortReport } from '../../../core/object/port-report.ts'

@@ -1,4 +1,5 @@
-// Raft messages: what is sent arrives as it was, and what raft could not bear does not arrive.
+// Tests that valid Raft messages round-trip, and that invalid messages are rejected before they
+// reach Raft.
 
 import t from 'tap'
 import { raftLimits } from '../../../core/raft/limits.ts'

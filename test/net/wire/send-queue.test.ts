@@ -1,4 +1,4 @@
-// The send queue: what waits, what is dropped, what is replaced.
+// Tests how the send queue orders, drops and replaces messages.
 
 import t from 'tap'
 import { decodeLimits } from '../../../net/wire/codec.ts'

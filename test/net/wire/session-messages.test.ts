@@ -1,5 +1,5 @@
-// Messages of a worker's session are checked before core sees them: what was sent comes back, the rest is refused
-// by the name of its field.
+// Tests the validation of a worker's session messages. Valid messages round-trip, and invalid
+// messages are rejected with the name of the field.
 
 import t from 'tap'
 import { noMeshChange } from '../../../core/dispatch/mesh.ts'

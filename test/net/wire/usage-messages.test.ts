@@ -1,4 +1,5 @@
-// Figures between nodes: what is written is read, changes are small, and what is wrong is refused by its name.
+// Tests that metrics messages round-trip, that differences are small, and that invalid fields are
+// rejected by name.
 
 import fc from 'fast-check'
 import t from 'tap'
