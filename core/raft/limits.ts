@@ -68,8 +68,11 @@ export function assertLimits(limits: RaftLimits): void {
     assert(Number.isSafeInteger(value) && value >= 0, `limit ${name} is a whole number: ${value}`)
   }
   assert(limits.messageEntriesMax >= 1, 'an append carries at least 1 entry')
-  assert(limits.inflightMessagesMax >= 1, 'at least 1 append is on its way')
+  assert(limits.inflightMessagesMax >= 1, 'at least 1 append may be in flight')
   assert(limits.chunkBytesMax >= 1, 'a chunk has at least 1 byte')
   assert(limits.membersMax >= 1, 'a cluster has at least 1 member')
-  assert(limits.uncommittedBytesMax >= limits.entryBytesMax, 'one largest entry can be uncommitted')
+  assert(
+    limits.uncommittedBytesMax >= limits.entryBytesMax,
+    'the limit on uncommitted bytes fits the largest entry',
+  )
 }

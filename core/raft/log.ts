@@ -19,7 +19,10 @@ export interface RaftLog {
 /** Creates a log whose entries directly follow `base`. */
 export function makeLog(base: { index: number; term: number }, entries: readonly Entry[]): RaftLog {
   entries.forEach((entry, at) => {
-    assert(entry.index === base.index + 1 + at, `entry ${entry.index} stands without a gap`)
+    assert(
+      entry.index === base.index + 1 + at,
+      `entry ${entry.index} directly follows the previous entry`,
+    )
   })
   return { baseIndex: base.index, baseTerm: base.term, entries: [...entries] }
 }

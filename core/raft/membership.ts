@@ -63,7 +63,10 @@ export function changeMembership(
   if (verdict !== undefined) return verdict
   const next = applyChange(now, change, view.removedKept)
   if (voterCount(next) === 0) {
-    return { reason: 'last-voter', text: `${change.id} is the last voter: promote another first` }
+    return {
+      reason: 'last-voter',
+      text: `${change.id} is the last voter: promote another member first`,
+    }
   }
   const changesVoters = change.type !== 'addLearner' && change.type !== 'changeAddress'
   if (changesVoters && isVoter(now, change.id) !== isVoter(next, change.id)) {
@@ -87,29 +90,29 @@ function judgeMember(
   const member = memberOf(now, change.id)
   const { id } = change
   if (change.type === 'addLearner') {
-    if (member !== undefined) return { reason: 'already-member', text: `${id} is a member already` }
+    if (member !== undefined) return { reason: 'already-member', text: `${id} is already a member` }
     if (now.removed.includes(id)) {
       return { reason: 'removed-before', text: `${id} was removed: join under a new member id` }
     }
     if (now.members.length >= view.membersMax) {
       return {
         reason: 'too-many-members',
-        text: `${now.members.length} members, at most ${view.membersMax}: remove one first`,
+        text: `the cluster has ${now.members.length} members, and the limit is ${view.membersMax}: remove a member first`,
       }
     }
     return undefined
   }
   if (member === undefined) return { reason: 'unknown-member', text: `${id} is not a member` }
   if (change.type === 'demote' && !member.isVoter) {
-    return { reason: 'not-a-voter', text: `${id} is a learner already` }
+    return { reason: 'not-a-voter', text: `${id} is already a learner` }
   }
   if (change.type !== 'promote') return undefined
-  if (member.isVoter) return { reason: 'not-a-learner', text: `${id} is a voter already` }
+  if (member.isVoter) return { reason: 'not-a-learner', text: `${id} is already a voter` }
   const behind = view.entriesBehind(id)
   if (behind > view.entriesBehindMax || !view.isReachable(id)) {
     return {
       reason: 'learner-behind',
-      text: `${id} is ${behind} entries behind, at most ${view.entriesBehindMax}, or is not reachable: try again later`,
+      text: `${id} is unreachable or too far behind the leader (${behind} entries, the limit is ${view.entriesBehindMax}): try again later`,
     }
   }
   return undefined

@@ -116,7 +116,7 @@ export function becomeSnapshot(progress: FollowerProgress, snapshot: Snapshot, n
  * acknowledgement.
  */
 export function sentAhead(progress: FollowerProgress, index: number, sizeBytes: number): void {
-  assert(progress.state === 'replicate', 'only a replicating follower is sent to ahead')
+  assert(progress.state === 'replicate', 'appends are pipelined only in the replicate state')
   assert(index >= progress.next, `entries up to ${index} are new to ${progress.id}`)
   progress.next = index + 1
   progress.inflight.push({ index, sizeBytes })

@@ -15,10 +15,13 @@ function judgeAppend(state: RaftState): RefusalCause | undefined {
   }
   if (state.leader.transfer !== undefined) {
     const { to } = state.leader.transfer
-    return { reason: 'transferring', text: `leadership is being handed to ${to}: ask there` }
+    return {
+      reason: 'transferring',
+      text: `leadership is being transferred to ${to}: send the request to that member`,
+    }
   }
   if (state.isDiskFull) {
-    return { reason: 'disk-full', text: `the disk of ${state.id} is full: free space` }
+    return { reason: 'disk-full', text: `the disk of ${state.id} is full: free some disk space` }
   }
   return undefined
 }
@@ -38,13 +41,13 @@ function judgeSize(state: RaftState, proposals: readonly Proposal[]): RefusalCau
   let sizeBytes = leaderOf(state).uncommittedBytes
   for (const proposal of proposals) {
     if (proposal.sizeBytes > entryBytesMax) {
-      const text = `an entry of ${proposal.sizeBytes} bytes, at most ${entryBytesMax}: split it`
+      const text = `an entry has ${proposal.sizeBytes} bytes, and the limit is ${entryBytesMax}: split it into smaller changes`
       return { reason: 'too-large', text }
     }
     sizeBytes += proposal.sizeBytes
   }
   if (sizeBytes <= uncommittedBytesMax) return undefined
-  const text = `${sizeBytes} bytes would wait for a majority, at most ${uncommittedBytesMax}: ask again later`
+  const text = `${sizeBytes} bytes would be uncommitted, and the limit is ${uncommittedBytesMax}: try again later`
   return { reason: 'too-many-uncommitted', text }
 }
 
@@ -96,13 +99,13 @@ export function proposeMembership(state: RaftState, change: MembershipChange): v
 function judgeChange(state: RaftState): RefusalCause | undefined {
   const newest = present(state.memberships.at(-1), 'a configuration')
   if (newest.index > state.commit) {
-    const text = `the change at entry ${newest.index} is not committed yet (${state.commit}): wait for it`
+    const text = `the membership change at entry ${newest.index} is not committed yet (the commit index is ${state.commit}): try again later`
     return { reason: 'change-in-flight', text }
   }
   // Without this check, the new change could overlap an uncommitted change of a deposed leader
   // (raft-dev list, July 2015).
   if (state.commit < leaderOf(state).firstIndex) {
-    const text = `nothing of term ${state.term} is committed yet: wait for it`
+    const text = `the leader has not committed an entry in term ${state.term} yet: try again later`
     return { reason: 'no-entry-of-own-term', text }
   }
   return undefined
@@ -116,7 +119,7 @@ export function refuseEverything(
 ): void {
   const isStopped = state.role === 'stopped'
   const cause = isStopped
-    ? ({ reason: 'stopped', text: `${state.id} is no member any more` } as const)
-    : ({ reason: 'not-started', text: `${state.id} is starting: ask again` } as const)
+    ? ({ reason: 'stopped', text: `${state.id} is no longer a member` } as const)
+    : ({ reason: 'not-started', text: `${state.id} is starting: try again later` } as const)
   refuse(state, context === undefined ? { what, ...cause } : { what, ...cause, context })
 }

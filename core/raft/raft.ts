@@ -187,12 +187,12 @@ function restoreLog(restored: Restored): RaftLog {
   if (Math.max(last, snapshot?.index ?? 0) < hardState.commit) {
     const text =
       `the log ends at entry ${last}, but entry ${hardState.commit} was committed: the disk has ` +
-      'lost entries. Remove this member and join it anew'
+      'lost entries; remove this member and join it again'
     throw new CodedError('damaged-data', text, { detail: { last, commit: hardState.commit } })
   }
   if (snapshot !== undefined && isLogStale(restored)) return makeLog(snapshot, [])
   if (first === undefined || first.index === 1) return makeLog(zero, entries)
-  assert(snapshot !== undefined, `entry 1 is there, or a snapshot, before entry ${first.index}`)
+  assert(snapshot !== undefined, `a log that starts at entry ${first.index} has a snapshot`)
   if (first.index > snapshot.index) return makeLog(snapshot, entries)
   // The term before the first stored entry is unknown, so the first entry becomes the base of the
   // log.
@@ -223,7 +223,10 @@ function readLog(state: RaftState, restored: Restored): void {
   }
   // This reads the in-memory log, because the stored entries may be stale and were then discarded.
   for (const entry of state.log.entries) {
-    assert(entry.term <= state.term, `entry ${entry.index} is of no later term than the state`)
+    assert(
+      entry.term <= state.term,
+      `the term of entry ${entry.index} does not exceed the current term`,
+    )
     if (snapshot !== undefined && entry.index <= snapshot.index) continue
     if (entry.type === 'config') {
       state.memberships.push({ index: entry.index, membership: entry.data })

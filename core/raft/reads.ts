@@ -21,7 +21,7 @@ export function requestRead(state: RaftState, context: number): void {
   }
   const { readsMax } = state.config.limits
   if (leader.reads.length >= readsMax) {
-    const text = `${leader.reads.length} reads wait, at most ${readsMax}: ask again later`
+    const text = `${leader.reads.length} reads are pending, and the limit is ${readsMax}: try again later`
     refuse(state, { what: 'read', reason: 'too-many-reads', text, context })
     return
   }

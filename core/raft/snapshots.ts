@@ -90,10 +90,13 @@ export function sendSnapshot(state: RaftState, progress: FollowerProgress): void
 }
 
 function sendChunk(state: RaftState, progress: FollowerProgress): void {
-  const transfer = present(progress.transfer, 'a snapshot on its way')
+  const transfer = present(progress.transfer, 'a snapshot transfer in progress')
   const { snapshot, offset } = transfer
   const sizeBytes = Math.min(snapshot.sizeBytes - offset, state.config.limits.chunkBytesMax)
-  assert(sizeBytes >= 1, `piece at ${offset} of ${snapshot.sizeBytes} bytes is not empty`)
+  assert(
+    sizeBytes >= 1,
+    `the chunk at offset ${offset} of ${snapshot.sizeBytes} bytes is not empty`,
+  )
   transfer.sentAt = state.now
   send(state, progress.id, {
     type: 'snapshotChunk',
@@ -148,7 +151,7 @@ export function onSnapshotChunk(state: RaftState, from: MemberId, message: Snaps
       promise(state, from, { type: 'appendReply', match: Math.max(snapshot.index, state.commit) })
       return
     }
-    assert(offset === 0, 'the head travels with offset 0')
+    assert(offset === 0, 'the snapshot metadata is sent with offset 0')
     state.staging = { snapshot, offset: 0 }
   }
   const { staging } = state
@@ -158,7 +161,7 @@ export function onSnapshotChunk(state: RaftState, from: MemberId, message: Snaps
     return
   }
   const { sizeBytes, data } = message
-  assert(offset + sizeBytes <= staging.snapshot.sizeBytes, 'a piece ends within its snapshot')
+  assert(offset + sizeBytes <= staging.snapshot.sizeBytes, 'a chunk ends within its snapshot')
   state.out.chunk = { snapshotId, offset, sizeBytes, data }
   staging.offset += sizeBytes
   if (staging.offset < staging.snapshot.sizeBytes) {

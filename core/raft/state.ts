@@ -243,7 +243,10 @@ export function appendEntry(state: RaftState, entry: Entry): void {
 
 /** Removes the entries starting at `from`, and rolls back the configurations among them. */
 export function truncateLog(state: RaftState, from: number): void {
-  assert(from > state.commit, `entry ${from} is committed (${state.commit}) and cannot be cut`)
+  assert(
+    from > state.commit,
+    `entry ${from} is committed (${state.commit}) and cannot be truncated`,
+  )
   logEvent(state, 'raft.truncated', { from, last: lastIndex(state.log) })
   truncate(state.log, from)
   while ((state.memberships.at(-1)?.index ?? 0) >= from) {
@@ -426,7 +429,7 @@ export function becomeFollower(
   leaderId: MemberId | undefined,
 ): void {
   assert(term >= state.term, `term ${term} is not below ${state.term}`)
-  assert(state.role !== 'stopped', 'a stopped member follows nobody')
+  assert(state.role !== 'stopped', 'a stopped member does not become a follower')
   // This must happen before the term changes, because the followers' acknowledgements belong to the
   // old term.
   if (state.leader !== undefined) leaveLeadership(state)
@@ -450,7 +453,7 @@ function leaveLeadership(state: RaftState): void {
   const leader = present(state.leader, 'the leader state')
   for (const id of leader.progress.keys()) recordAcknowledged(state, id)
   for (const { context } of leader.reads) {
-    const text = 'leadership was lost: ask the new leader'
+    const text = 'leadership was lost: send the request to the new leader'
     refuse(state, { what: 'read', reason: 'leadership-lost', text, context })
   }
   state.leader = undefined

@@ -21,13 +21,13 @@ export function startTransfer(state: RaftState, to: MemberId | undefined): void 
   }
   if (to !== undefined && !isVoter(membershipOf(state), to)) {
     const reason = memberOf(membershipOf(state), to) ? 'not-a-voter' : 'unknown-member'
-    refuseIt({ reason, text: `${to} cannot lead: name a voter` })
+    refuseIt({ reason, text: `${to} cannot become the leader: choose a voting member` })
     return
   }
   if (to === state.id) return
   const target = to ?? bestSuccessor(state)
   if (target === undefined || !isAnswering(state, target)) {
-    const text = `of ${voterCount(membershipOf(state))} voters (majority ${quorumOf(membershipOf(state))}) none that answers can take over`
+    const text = `no other reachable voter can take over leadership (there are ${voterCount(membershipOf(state))} voters, and the quorum is ${quorumOf(membershipOf(state))})`
     refuseIt({ reason: 'nobody-to-take-over', text })
     return
   }

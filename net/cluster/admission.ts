@@ -110,7 +110,9 @@ export function createAdmission(clock: SteadyClock, limits = admissionLimits): A
         turn: () =>
           new Promise((resolve, reject) => {
             const ended = (): void =>
-              reject(new CodedError('unavailable', 'the connection ended during the handshake'))
+              reject(
+                new CodedError('unavailable', 'the connection was closed during the handshake'),
+              )
             waiting.set(pending, { resolve, reject: ended })
             serve()
           }),

@@ -222,7 +222,7 @@ function permitted(
   if (handler === undefined || member === undefined) {
     throw new CodedError(
       'unimplemented',
-      `this agent does not serve ${kind} now: it has just started, is no manager, or needs an upgrade`,
+      `this agent does not serve ${kind} now: it has just started, is not a manager, or needs an upgrade`,
     )
   }
   if (handler.from.includes(member.role)) return member

@@ -107,7 +107,7 @@ export async function probeAddress(
       socket.destroy()
     } catch (error) {
       if (!deadline.aborted || !(error instanceof CodedError)) throw error
-      const text = `${formatAddress(address)} does not answer within ${timeoutMs / 1_000} s`
+      const text = `${formatAddress(address)} did not respond within ${timeoutMs / 1_000} s`
       throw new CodedError('timeout', text)
     }
   })

@@ -179,7 +179,7 @@ function listen(server: Server, address: Address): Promise<void> {
 function explain(error: NodeJS.ErrnoException, address: Address): string {
   if (error.code === 'EADDRINUSE') return explainTaken(address)
   if (error.code !== 'EADDRNOTAVAIL') return shortReasonOf(error)
-  return `this machine has no such address; 0.0.0.0:${address.port} listens on all that it has`
+  return `this machine has no such address; use 0.0.0.0:${address.port} to listen on all of its addresses`
 }
 
 /**
@@ -190,9 +190,9 @@ function explainTaken({ host, port }: Address): string {
   const holder = findPortHolder(port)
   const by = holder === undefined ? '' : ` by ${holder.name} (process ${holder.pid})`
   const other = formatAddress({ host, port: port === 65_535 ? port - 1 : port + 1 })
-  const remedy = `--listen-addr ${other} takes another port`
+  const remedy = `choose another port with --listen-addr ${other}`
   if (holder?.name !== 'dockerd') return `the address is in use${by}: ${remedy}`
-  return `the address is in use${by}, which is in a Docker Swarm: ${remedy} and leaves that one alone`
+  return `the address is in use${by}, which is in a Docker Swarm: ${remedy} to run alongside it`
 }
 
 /** Returns a function that reports whether another log record is allowed in the current minute. */

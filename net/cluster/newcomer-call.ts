@@ -67,7 +67,7 @@ export async function callAsNewcomer(call: CallOptions, context: CallContext): P
     } catch (error) {
       if (!deadline.aborted || !(error instanceof CodedError)) throw error
       const all = addresses.map(formatAddress).join(', ')
-      throw new CodedError('timeout', `no answer from ${all} within ${timeoutMs / 1_000} s`)
+      throw new CodedError('timeout', `no response from ${all} within ${timeoutMs / 1_000} s`)
     }
   })
 }

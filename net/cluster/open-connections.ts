@@ -98,7 +98,12 @@ export class OpenConnections {
     this.#all.add(connection)
     this.#keepalive.add(connection)
     const cancel = clock.after(helloTimeoutMs, () =>
-      mux.destroy(new CodedError('timeout', 'the peer has shaken hands and says nothing')),
+      mux.destroy(
+        new CodedError(
+          'timeout',
+          'timed out waiting for the hello message of the peer after the handshake',
+        ),
+      ),
     )
     const opened = mux.opened().then(() => connection)
     // The member table may have changed since the handshake checked it, and `recheck` did not know

@@ -78,8 +78,8 @@ export class PeerConnections {
     if (!this.#formerIncarnations.has(incarnation) || this.#byClass.size === 0) return undefined
     return new CodedError(
       'permission-denied',
-      `node ${this.#nodeId} runs twice: a later start with the same key is connected; ` +
-        'if its state folder was copied, remove one of the two and let it join afresh',
+      `node ${this.#nodeId} runs twice: a more recently started agent with the same key is connected; ` +
+        'if its state directory was copied, remove one of the two nodes and join it again',
       { detail: { isExpelled: true } },
     )
   }
@@ -97,7 +97,7 @@ export class PeerConnections {
     const former = this.#formerIncarnations
     if (this.#incarnation !== undefined) former.add(this.#incarnation)
     for (const first of former) if (former.size > formerIncarnationsMax) former.delete(first)
-    const restarted = new CodedError('unavailable', `node ${this.#nodeId} has started again`)
+    const restarted = new CodedError('unavailable', `node ${this.#nodeId} has restarted`)
     for (const { mux } of this.all()) mux.destroy(restarted)
     this.#incarnation = undefined
   }

@@ -45,7 +45,7 @@ function readHead(socket: Socket, other: OtherProtocol, timers: Timers): Promise
     }
     const ended = (): void => {
       stop()
-      reject(new CodedError('unavailable', 'the connection ended before its first word'))
+      reject(new CodedError('unavailable', 'the connection was closed before it sent any data'))
     }
     const read = (): void => {
       const piece: Buffer | null = socket.read()

@@ -43,9 +43,9 @@ export function dial(
       socket.destroy()
       settle(() => reject(error))
     }
-    const abort = (): void => fail(refused(address, 'given up'))
+    const abort = (): void => fail(refused(address, 'the attempt was cancelled'))
     const cancel = timers.after(connectTimeoutMs, () => {
-      const text = `${formatAddress(address)} does not answer within ${connectTimeoutMs / 1_000} s`
+      const text = `${formatAddress(address)} did not respond within ${connectTimeoutMs / 1_000} s`
       fail(new CodedError('timeout', text))
     })
     const settle = (run: () => void): void => {

@@ -116,7 +116,7 @@ class WorkerDataPlane implements DataPlane {
   #onExit(): void {
     this.#isClosed = true
     if (this.#isOpen && !this.#isClosing) {
-      this.#options.onFatal(new CodedError('internal', 'the thread of the data plane has ended'))
+      this.#options.onFatal(new CodedError('internal', 'the data plane thread exited unexpectedly'))
     }
     process.off('exit', this.#wake)
     closeEventFd(this.#wakeFd)
@@ -192,7 +192,7 @@ class WorkerDataPlane implements DataPlane {
     return await new Promise((resolve, reject) => {
       const timer = setTimeout(() => {
         this.#statsWaiters.delete(number)
-        reject(new CodedError('timeout', `the data plane does not answer within ${statsMsMax} ms`))
+        reject(new CodedError('timeout', `the data plane did not respond within ${statsMsMax} ms`))
       }, statsMsMax)
       this.#statsWaiters.set(number, (stats) => {
         clearTimeout(timer)
@@ -235,6 +235,8 @@ function opened(worker: Worker, ended: Promise<void>): Promise<number> {
         )
     })
     worker.once('error', reject)
-    void ended.then(() => reject(new CodedError('unavailable', 'the data plane ended at once')))
+    void ended.then(() =>
+      reject(new CodedError('unavailable', 'the data plane thread exited during startup')),
+    )
   })
 }

@@ -69,7 +69,11 @@ export class PeerTable {
     if (known !== undefined) return known
     const free = this.byIndex.indexOf(undefined, 1)
     const index = free === -1 ? this.byIndex.length : free
-    if (index >= peersMax) throw new CodedError('resource-exhausted', `over ${peersMax} peers`)
+    if (index >= peersMax)
+      throw new CodedError(
+        'resource-exhausted',
+        `the data plane supports at most ${peersMax} peers`,
+      )
     const addressAt = this.#addressesAt + index * addressBytes
     const peer = new OverlayPeer({ index, id, addressAt })
     this.byIndex[index] = peer

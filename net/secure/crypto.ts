@@ -91,7 +91,7 @@ function freshNonce(): Uint8Array {
  * everything that a manager stores is encrypted here.
  */
 export function seal(key: Uint8Array, plain: Uint8Array): Uint8Array {
-  assert(key.length === keyBytes, 'a key to seal with has 32 bytes')
+  assert(key.length === keyBytes, 'an encryption key has 32 bytes')
   const nonce = freshNonce()
   // The first 32 bytes of the key stream are the MAC key. They are written where the nonce and the
   // MAC are stored afterwards.

@@ -272,10 +272,16 @@ function checkResponder(
   const peer = checkMember(responder, { ...options, refusal: 'permission-denied' })
   const { nodeId, role } = peer.certificate
   if (options.nodeId !== undefined && nodeId !== options.nodeId) {
-    throw new CodedError('unavailable', `node ${nodeId} answers there, not ${options.nodeId}`)
+    throw new CodedError(
+      'unavailable',
+      `the address belongs to node ${nodeId}, not ${options.nodeId}`,
+    )
   }
   if (options.nodeId === undefined && peer.role !== 'manager') {
-    throw new CodedError('unavailable', `node ${nodeId} answers there, a ${role}, not a manager`)
+    throw new CodedError(
+      'unavailable',
+      `the address belongs to node ${nodeId}, which is a ${role}, not a manager`,
+    )
   }
   return peer
 }
@@ -294,7 +300,7 @@ function checkByToken(
   if (certificate.role !== 'manager') {
     throw new CodedError(
       'not-a-manager',
-      `node ${certificate.nodeId} answers there, a worker; join at the address of a manager`,
+      `the address belongs to node ${certificate.nodeId}, which is a worker; join at the address of a manager`,
     )
   }
   return { certificate, role: 'manager', clusterKey, successions }
@@ -351,7 +357,7 @@ function checkMember(
     throw new CodedError(
       options.refusal,
       `node ${certificate.nodeId} is not a member of this cluster with that key; ` +
-        'if it was removed, let it leave and join again',
+        'if it was removed, make it leave and join again',
     )
   }
   return { certificate, role, clusterKey: newest, successions: introduction.successions }

@@ -52,7 +52,7 @@ export function parseJoinToken(text: string): JoinToken {
   const isLong = text.length > tokenCharactersMax || addresses.length > joinAddressesMax
   if (digest === undefined || !isKnown || isLong) {
     const text =
-      'invalid join token: it begins with SWMTKN-1-, and "agent token worker" on a manager prints it whole'
+      'invalid join token: a token begins with SWMTKN-1-; run "agent token worker" on a manager to print the complete token'
     throw new CodedError('bad-request', text)
   }
   return { digest, secret, addresses }

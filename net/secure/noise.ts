@@ -163,7 +163,7 @@ class HandshakeState implements Noise {
   #read(message: Uint8Array): Uint8Array {
     let at = 0
     const take = (count: number): Uint8Array => {
-      if (message.length - at < count) throw refused(`message ${this.#turn} is cut off`)
+      if (message.length - at < count) throw refused(`message ${this.#turn} is truncated`)
       at += count
       return message.slice(at - count, at)
     }

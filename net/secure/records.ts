@@ -187,7 +187,7 @@ export function createRecordOpener(
     isDead = true
     throw new CodedError(
       'bad-request',
-      'a record does not decrypt: it was changed or is not the next',
+      'a record does not decrypt: it was modified or is out of order',
     )
   }
 }

@@ -262,7 +262,7 @@ export class SecureStream {
 }
 
 function cut(): CodedError {
-  return new CodedError('unavailable', 'the connection was cut: the peer did not announce its end')
+  return new CodedError('unavailable', 'the connection was closed unexpectedly')
 }
 
 interface UnitListener {

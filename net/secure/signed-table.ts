@@ -212,12 +212,13 @@ function checkSignature(
   { isOld }: { readonly isOld: boolean },
 ): Uint8Array {
   const [first] = known
-  if (first === undefined) throw new CodedError('internal', 'a node knows a key of its cluster')
+  if (first === undefined)
+    throw new CodedError('internal', 'no cluster key is known to verify the member table')
   const clusterKey = followSuccessions(first, chain)
   const clusterKeys = isOld ? [clusterKey, ...known] : [clusterKey]
   const message = signedPart(body)
   if (clusterKeys.some((key) => verify(key, { message, signature }))) return clusterKey
-  throw new CodedError('permission-denied', 'the table of members is signed by another cluster')
+  throw new CodedError('permission-denied', 'the member table is signed by another cluster')
 }
 
 /** The body and the signature are views of the input. The chain is copied, because callers keep it. */

@@ -79,7 +79,9 @@ function certificatesIn(text: string): readonly Uint8Array[] {
     throw invalid('has no certificate: PEM is expected, with "-----BEGIN CERTIFICATE-----"')
   }
   if (blocks.length > certificatesMax) {
-    throw invalid(`has ${blocks.length} certificates, and a chain at most ${certificatesMax}`)
+    throw invalid(
+      `has ${blocks.length} certificates, but a chain may have at most ${certificatesMax}`,
+    )
   }
   return blocks.map(({ bytes }, at) => {
     if (bytes !== undefined && readDer(bytes).length === 1 && isCertificate(bytes)) return bytes
@@ -93,14 +95,16 @@ function keyIn(text: string): string {
   if (block === undefined) {
     throw invalid('has no private key: put chain and key into one file (cat chain.pem key.pem)')
   }
-  if (blocks.length > 1) throw invalid(`has ${blocks.length} private keys: keep the site's alone`)
+  if (blocks.length > 1)
+    throw invalid(`has ${blocks.length} private keys: keep only the site's key`)
   if (block.label.startsWith('ENCRYPTED') || block.body.includes('Proc-Type: 4,ENCRYPTED')) {
-    throw invalid('has an encrypted key: take the password off (openssl pkey -in key.pem)')
+    throw invalid('has an encrypted key: remove the passphrase (openssl pkey -in key.pem)')
   }
   const key = block.bytes && readPrivateKey(formatPem(block.label, block.bytes))
-  if (key === undefined) throw invalid('has a private key that is damaged, or not one for TLS')
+  if (key === undefined)
+    throw invalid('has a private key that is damaged or cannot be used for TLS')
   if (!keyTypes.includes(key.type)) {
-    throw invalid(`has a key of the kind ${key.type}: clients take RSA or ECDSA`)
+    throw invalid(`has a key of type ${key.type}: clients require RSA or ECDSA`)
   }
   if (key.bits !== undefined && key.bits < rsaBitsMin) {
     throw invalid(`has an RSA key of ${key.bits} bits: at least ${rsaBitsMin} are needed`)

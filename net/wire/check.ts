@@ -139,7 +139,7 @@ const idText = text(idLength)
 /** The ID of an object, such as a node or a task. */
 export function id<Id extends string>(value: unknown, name: string): Id {
   const found = idText(value, name)
-  if (!isId(found)) throw invalid(name, 'is no id')
+  if (!isId(found)) throw invalid(name, 'is not an ID')
   return asId<Id>(found)
 }
 

@@ -84,7 +84,7 @@ export function decodeViews(bytes: Uint8Array, limits: DecodeLimits): unknown {
  */
 function checkPlain(value: unknown, depth: number): boolean {
   if (typeof value === 'string') {
-    if (!value.isWellFormed()) throw unfit('a text has half a surrogate pair', value)
+    if (!value.isWellFormed()) throw unfit('a string contains an unpaired surrogate', value)
     return false
   }
   if (typeof value === 'number' || typeof value === 'boolean' || value === null) return false
@@ -103,7 +103,7 @@ function checkPlain(value: unknown, depth: number): boolean {
   const record = value as Readonly<Record<string, unknown>>
   for (const key in record) {
     if (key === '__proto__') throw unfit('the key is not allowed', key)
-    if (!key.isWellFormed()) throw unfit('a key has half a surrogate pair', key)
+    if (!key.isWellFormed()) throw unfit('a key contains an unpaired surrogate', key)
     const item = record[key]
     if (item === undefined || checkPlain(item, depth + 1)) hasAbsent = true
   }

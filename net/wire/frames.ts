@@ -108,7 +108,7 @@ export function decodeFrames(record: Uint8Array): readonly MuxFrame[] {
     const isWhole = record.length - at >= frameHeaderBytes
     const end = isWhole ? at + frameHeaderBytes + view.getUint16(at + 5) : Number.POSITIVE_INFINITY
     if (end > record.length) {
-      throw new CodedError('bad-request', `malformed record: a frame is cut off (at byte ${at})`)
+      throw new CodedError('bad-request', `malformed record: a frame is truncated (at byte ${at})`)
     }
     const first = view.getUint8(at)
     const type = frameTypes[first & ~partBit]

@@ -92,7 +92,7 @@ function finiteNumber(value: unknown, name: string): number {
 
 function readTaskId(value: unknown): TaskId {
   if (typeof value === 'string' && isId(value)) return value as TaskId
-  throw new CodedError('bad-request', 'a list of tasks holds something that is no id')
+  throw new CodedError('bad-request', 'a list of tasks contains an invalid ID')
 }
 
 /** Encodes lines as frames of about 16 KiB each. */
@@ -137,7 +137,8 @@ export async function* decodeLogLines(
       yield entries.map(readLine)
     }
   }
-  if (parser.heldBytes() > 0) throw new CodedError('bad-request', 'the logs end within a line')
+  if (parser.heldBytes() > 0)
+    throw new CodedError('bad-request', 'the log stream ended in the middle of a line')
 }
 
 function readLine(value: unknown): LogLine {
@@ -158,5 +159,5 @@ function readLine(value: unknown): LogLine {
 }
 
 function noLine(): CodedError {
-  return new CodedError('bad-request', 'the logs hold something that is no line')
+  return new CodedError('bad-request', 'the log stream contains an invalid entry')
 }

@@ -74,7 +74,7 @@ export function agree(ours: Hello, peer: Hello): Agreement {
       `agent ${hello.agentVersion} speaks protocol versions ${hello.versionMin} to ${hello.versionMax}`
     throw new CodedError(
       'unavailable',
-      `no common protocol version: here ${range(ours)}, there ${range(peer)}; upgrade the older`,
+      `no common protocol version: the local ${range(ours)}, and the remote ${range(peer)}; upgrade the older agent`,
     )
   }
   const features = new Set(ours.features.filter((feature) => peer.features.includes(feature)))

@@ -85,7 +85,7 @@ export class MuxRequests {
       const bytes = this.#fit(kind, encodeEnvelope(kind, body, Math.ceil(timeoutMs)))
       const id = takeId()
       const cancelTimer = timers.after(timeoutMs, () => {
-        const text = `no answer to ${kind} within ${timeoutMs / 1_000} s`
+        const text = `no response to ${kind} within ${timeoutMs / 1_000} s`
         this.#giveUp(id, new CodedError('timeout', text))
       })
       const abort = (): void => this.#giveUp(id, givenUp(kind))
@@ -118,7 +118,7 @@ export class MuxRequests {
     const { parts, sender } = this.#options
     parts.delete(id)
     sender.withdraw(id)
-    this.#served.get(id)?.abort(givenUp('the peer'))
+    this.#served.get(id)?.abort(givenUp('the request from the peer'))
     this.#served.delete(id)
     this.#options.onSettled()
   }
@@ -204,7 +204,9 @@ export class MuxRequests {
   #failureOf(kind: string, error: unknown): Uint8Array {
     if (error instanceof CodedError) return encodeError(error)
     this.#options.onFault(error)
-    return encodeError(new CodedError('internal', `${kind} failed there: a bug`))
+    return encodeError(
+      new CodedError('internal', `${kind} failed on the remote node because of a bug`),
+    )
   }
 
   #giveUp(id: number, error: CodedError): void {
@@ -230,7 +232,7 @@ export class MuxRequests {
     if (bytes.length <= messageBytesMax) return bytes
     throw new CodedError(
       'too-large',
-      `message ${kind} has ${bytes.length} bytes, the peer takes at most ${messageBytesMax}`,
+      `message ${kind} has ${bytes.length} bytes, but the peer accepts at most ${messageBytesMax}`,
     )
   }
 }

@@ -215,7 +215,7 @@ export class MuxStream {
   }
 
   receiveEnd(): void {
-    if (this.#peerEnded) throw violated(this, 'ends twice')
+    if (this.#peerEnded) throw violated(this, 'ends the stream twice')
     this.#peerEnded = true
     this.#wakeReader()
     this.#closeIfDone()

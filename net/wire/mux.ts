@@ -159,7 +159,12 @@ export class Mux {
       timers,
       onIdle: () => this.#closeIfIdle(),
       onOverflow: () =>
-        this.destroy(new CodedError('resource-exhausted', 'the peer asks and does not read')),
+        this.destroy(
+          new CodedError(
+            'resource-exhausted',
+            'the peer sends requests but does not read the responses',
+          ),
+        ),
     })
     const parts = new MessageParts(hello.messageBytesMax)
     // Until the peer's hello arrives, its limits are assumed to equal the local limits, because it
@@ -393,13 +398,13 @@ export class Mux {
     end: ({ id }) => this.#streams.get(id)?.receiveEnd(),
     reset: ({ id, payload }) => this.#streams.get(id)?.fail(decodeError(payload)),
     credit: ({ id, payload }) => {
-      if (payload.length !== 4) throw protocolError('sends a credit that is no number')
+      if (payload.length !== 4) throw protocolError('sends a malformed credit frame')
       const bytes = new DataView(payload.buffer, payload.byteOffset, 4).getUint32(0)
       this.#streams.get(id)?.receiveCredit(bytes)
     },
     aes: () => {
       const isAgreed = this.#agreement?.features.has(aesFeature) === true
-      if (!isAgreed || this.#isReceivingAes) throw protocolError('switches to AES unasked')
+      if (!isAgreed || this.#isReceivingAes) throw protocolError('switches to AES unexpectedly')
       this.#isReceivingAes = true
       this.#link.useAes('receive')
     },

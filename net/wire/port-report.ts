@@ -80,6 +80,6 @@ function parseJson(text: string): unknown {
   try {
     return JSON.parse(text)
   } catch (error) {
-    throw new CodedError('bad-request', 'the reports of ports are no JSON', { cause: error })
+    throw new CodedError('bad-request', 'the port reports are not valid JSON', { cause: error })
   }
 }

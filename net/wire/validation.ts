@@ -81,7 +81,7 @@ export function validate(bytes: Uint8Array, limits: DecodeLimits): void {
     if (kind === 'refused') throw malformed(`type 0x${first.toString(16)} is not allowed`, start)
     if (end - at < size) throw cutOff(at)
     const isKey = open.beginValue()
-    if (isKey && kind !== 'text') throw malformed('a key is not a text', start)
+    if (isKey && kind !== 'text') throw malformed('a key is not a string', start)
     if (kind === 'fixed') {
       if (first === 0xcf || first === 0xd3) checkSafe(bytes, at, first === 0xd3)
       at += size
@@ -157,7 +157,7 @@ class OpenContainers {
 const open = new OpenContainers()
 
 function cutOff(at: number): CodedError {
-  return malformed('the message is cut off', at)
+  return malformed('the message is truncated', at)
 }
 
 function readLength(bytes: Uint8Array, at: number, size: number): number {
@@ -179,7 +179,7 @@ function checkText(bytes: Uint8Array, at: number, length: number): void {
     for (let index = at; index < at + length; index++) seen |= bytes[index] ?? 0
     if (seen < 0x80) return
   }
-  if (!isUtf8(bytes.subarray(at, at + length))) throw malformed('a text is not UTF-8', at)
+  if (!isUtf8(bytes.subarray(at, at + length))) throw malformed('a string is not UTF-8', at)
 }
 
 const proto = [0x5f, 0x5f, 0x70, 0x72, 0x6f, 0x74, 0x6f, 0x5f, 0x5f] as const

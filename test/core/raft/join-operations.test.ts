@@ -17,26 +17,26 @@ const table: readonly {
   readonly want?: readonly StorageOperation[]
 }[] = [
   {
-    name: 'appends in a row are one, with id and commit index of the last',
+    name: 'consecutive appends are merged and get the ID and commit index of the last',
     given: [append(1, 5), append(2, 6, 7), append(3, 8)],
     want: [append(3, 5, 6, 7, 8)],
   },
   {
-    name: 'one that replaces entries begins anew',
+    name: 'an append that overwrites entries starts a new operation',
     given: [append(1, 5, 6), append(2, 6), append(3, 7)],
     want: [append(1, 5, 6), append(3, 6, 7)],
   },
   {
-    name: 'none grows beyond the bound',
+    name: 'merging never exceeds the size limit',
     given: [append(1, 1, 2, 3), append(2, 4, 5), append(3, 6), append(4, 7, 8, 9, 10, 11)],
     want: [append(1, 1, 2, 3), append(3, 4, 5, 6), append(4, 7, 8, 9, 10, 11)],
   },
   ...['hardState', 'chunk', 'install', 'compactTo'].map((field) => ({
-    name: `one with ${field} stays by itself, and parts those around it`,
+    name: `an operation with ${field} is not merged, and separates its neighbors`,
     given: [append(1, 5), { ...append(2, 6), [field]: 0 }, append(3, 7)],
   })),
   {
-    name: 'nothing passes one without entries',
+    name: 'appends are not merged across an operation without entries',
     given: [append(1, 5), { id: 2, commit: 1, compactTo: 3 }, append(3, 6)],
   },
 ]
@@ -45,6 +45,6 @@ for (const { name, given, want } of table) {
   t.test(name, async (t) => {
     const before = structuredClone(given)
     t.strictSame(joinOperations(given, 40), want ?? before)
-    t.strictSame(given, before, 'what was given stays as it is')
+    t.strictSame(given, before, 'the input is not modified')
   })
 }

@@ -46,7 +46,7 @@ t.test('the only voter elects itself at its first tick and commits what is durab
   t.same(done.reads, [{ context: 7, index: 3 }])
 })
 
-t.test('a leader that is alone is not woken for heartbeats, until it has a follower', async (t) => {
+t.test('a leader does not wake for heartbeats until it has a follower', async (t) => {
   const membership = { members: [{ id: 'a', address: 'a:1', isVoter: true }], removed: [] }
   const raft = startedRaft(bootstrapState({ membership, epoch }))
   const voted = raft.step({ type: 'ticked', ticks: 1 })
@@ -80,7 +80,7 @@ const requests: readonly { readonly event: RaftEvent; readonly what: string }[] 
   { event: { type: 'transferRequested' }, what: 'transfer' },
 ]
 
-t.test('a member refuses every request before its start is durable', async (t) => {
+t.test('a member rejects every request before its start is durable', async (t) => {
   const raft = createRaft(config, bootstrapState({ membership: three, epoch }))
   raft.step({ type: 'started' })
   for (const { event, what } of requests) {
@@ -92,7 +92,7 @@ t.test('a member refuses every request before its start is durable', async (t) =
   t.throws(() => raft.step({ type: 'started' }), /starts once/)
 })
 
-t.test('a follower refuses every request and names the leader it knows', async (t) => {
+t.test('a follower rejects every request with not-leader', async (t) => {
   const raft = startedRaft(bootstrapState({ membership: three, epoch }))
   for (const { event, what } of requests) {
     const { refused } = raft.step(event)
@@ -100,7 +100,7 @@ t.test('a follower refuses every request and names the leader it knows', async (
   }
 })
 
-t.test('a removed member stops for good and says so', async (t) => {
+t.test('a removed member stops permanently and reports the reason', async (t) => {
   const raft = startedRaft(bootstrapState({ membership: three, epoch }))
   const header = {
     term: 5,
@@ -126,7 +126,7 @@ t.test('a removed member stops for good and says so', async (t) => {
   t.equal(raft.step({ type: 'received', from: 'b', message: old }).stopReason, undefined)
 })
 
-t.test('a refusal of an earlier start does not stop this one', async (t) => {
+t.test('a rejection of another incarnation does not stop the member', async (t) => {
   const raft = startedRaft(bootstrapState({ membership: three, epoch }))
   const header = {
     term: 5,
@@ -145,7 +145,7 @@ t.test('a refusal of an earlier start does not stop this one', async (t) => {
   t.equal(raft.role, 'follower')
 })
 
-t.test('messages of a new member are read after its start is written down', async (t) => {
+t.test('messages from a new member are handled after its incarnation is persisted', async (t) => {
   const raft = startedRaft(bootstrapState({ membership: three, epoch }))
   const header = {
     term: 4,
@@ -179,7 +179,7 @@ t.test('messages of a new member are read after its start is written down', asyn
   t.equal(raft.leaderId, 'b')
 })
 
-t.test('a log that lost committed entries is refused, and says what to do', async (t) => {
+t.test('a log that lost committed entries causes a damaged-data error', async (t) => {
   const restored = bootstrapState({ membership: three, epoch })
   const hardState = { ...restored.hardState, commit: 7 }
   t.throws(() => createRaft(config, { ...restored, hardState }), {
@@ -209,23 +209,35 @@ function diskWith(given: { index: number; first: number; last: number }): Restor
   return { hardState, snapshot: { ...head, id: 's', sizeBytes: 1 }, entries }
 }
 
-t.test('a restart finds its log wherever the compaction left it', async (t) => {
+t.test('the log is restored correctly for every position relative to the snapshot', async (t) => {
   const cases = [
     {
-      name: 'entries right behind the snapshot',
+      name: 'entries directly after the snapshot',
       given: { index: 5, first: 6, last: 9 },
       want: [6, 9],
     },
-    { name: 'entries from before it', given: { index: 5, first: 3, last: 9 }, want: [4, 9] },
+    {
+      name: 'entries that start before the snapshot',
+      given: { index: 5, first: 3, last: 9 },
+      want: [4, 9],
+    },
     { name: 'nothing but the snapshot', given: { index: 5, first: 6, last: 5 }, want: [6, 5] },
-    { name: 'a log that ends before it', given: { index: 5, first: 2, last: 4 }, want: [6, 5] },
+    {
+      name: 'a log that ends before the snapshot',
+      given: { index: 5, first: 2, last: 4 },
+      want: [6, 5],
+    },
   ]
   for (const { name, given, want } of cases) {
     const raft = createRaft(config, diskWith(given))
     const started = raft.step({ type: 'started' })
     t.same([raft.firstIndex, raft.lastIndex], want, name)
     const isStale = given.last <= given.index
-    t.equal(started.save?.install?.id, isStale ? 's' : undefined, `${name}: the stored log goes`)
+    t.equal(
+      started.save?.install?.id,
+      isStale ? 's' : undefined,
+      `${name}: only a stale log is discarded`,
+    )
     t.equal(raft.commit, 5)
     t.equal(raft.snapshot?.id, 's')
     t.same(raft.membership, three)
@@ -237,7 +249,7 @@ t.test('a restart finds its log wherever the compaction left it', async (t) => {
   }
 })
 
-t.test('a leader hands over to nobody who cannot lead', async (t) => {
+t.test('a leadership transfer is rejected if the target cannot become leader', async (t) => {
   const alone = { members: [{ id: 'a', address: 'a:1', isVoter: true }], removed: [] }
   const raft = startedRaft(bootstrapState({ membership: alone, epoch }))
   const voted = raft.step({ type: 'ticked', ticks: 1 })
@@ -249,13 +261,13 @@ t.test('a leader hands over to nobody who cannot lead', async (t) => {
   }
   t.same(reasons(), ['nobody-to-take-over'])
   t.same(reasons('x'), ['unknown-member'])
-  t.same(reasons('a'), [], 'it leads already')
+  t.same(reasons('a'), [], 'it is already the leader')
 })
 
-t.test('limits that contradict each other are a bug', async (t) => {
+t.test('inconsistent limits fail an assertion', async (t) => {
   const restored = bootstrapState({ membership: three, epoch })
   const broken = { ...raftLimits, uncommittedBytesMax: 1 }
-  t.throws(() => createRaft({ ...config, limits: broken }, restored), /can be uncommitted/)
+  t.throws(() => createRaft({ ...config, limits: broken }, restored), /fits the largest entry/)
   t.throws(() => createRaft({ ...config, electionTicks: 5 }, restored), /takes longer/)
 })
 
@@ -283,11 +295,11 @@ function followerWithTail(): { raft: Raft; append: (append: Partial<Append>) => 
   return { raft, append }
 }
 
-t.test('a follower acknowledges what the append covers, not what else it has', async (t) => {
+t.test('a follower acknowledges only the entries that the append covers', async (t) => {
   const { raft, append } = followerWithTail()
   const entry = { type: 'normal', index: 2, term: 1, sizeBytes: 1, data: 0 } as const
   t.match(append({ entries: [entry] }).send, [{ message: { type: 'appendReply', match: 2 } }])
-  t.equal(raft.lastIndex, 6, 'nothing conflicts: the tail stays until it does')
+  t.equal(raft.lastIndex, 6, 'the remaining entries are kept until they conflict')
 })
 
 t.test('a follower commits no more than the append covers', async (t) => {
@@ -297,7 +309,7 @@ t.test('a follower commits no more than the append covers', async (t) => {
   t.equal(raft.commit, 2)
 })
 
-t.test('as many entries stay behind a snapshot as asked for, the usual few at least', async (t) => {
+t.test('compaction keeps the requested number of entries, and at least the default', async (t) => {
   const membership = { members: [{ id: 'a', address: 'a:1', isVoter: true }], removed: [] }
   const limits = { ...raftLimits, entriesKept: 2 }
   for (const [entriesKept, compactTo] of [

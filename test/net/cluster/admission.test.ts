@@ -46,7 +46,7 @@ async function servedBeside(crowd: (count: number) => string): Promise<number> {
   return served
 }
 
-t.test('a crowd from one source keeps nobody else out', async (t) => {
+t.test('a flood from one source does not lock out other sources', async (t) => {
   const hex = (count: number): string => (count & 0xffff).toString(16)
   const crowds = {
     'one IPv4 address': () => '203.0.113.7',
@@ -60,7 +60,7 @@ t.test('a crowd from one source keeps nobody else out', async (t) => {
 })
 
 t.test(
-  'a slow machine computes some handshakes in a turn, and does other things between',
+  'a slow machine computes at most one burst of handshakes per event loop iteration',
   async (t) => {
     let nowMs = 0
     const timers: (() => void)[] = []
@@ -88,6 +88,6 @@ t.test(
       for (const callback of timers.splice(0)) callback()
     }
     t.same(seen, [handshakesBurst, 2 * handshakesBurst, 100, 100])
-    t.equal(timers.length, 0, 'and when all are through, nothing wakes it')
+    t.equal(timers.length, 0, 'no timer remains after all handshakes are served')
   },
 )

@@ -77,19 +77,19 @@ t.test('a large message waits for the connection that is being dialed for it', a
   routing.put(encodeEnvelope('first', large))
   routing.put(encodeEnvelope('second', ''))
   routing.put(encodeEnvelope('beat', ''), { isUrgent: true })
-  t.same(await arrive(1), ['beat by control'], 'a heartbeat waits for nobody')
+  t.same(await arrive(1), ['beat by control'], 'a heartbeat does not wait')
   open(dialed)
   t.same(await arrive(3), ['beat by control', 'first by bulk', 'second by bulk'])
 })
 
-t.test('if none comes, all take the one connection that there is, in their order', async (t) => {
+t.test('if the bulk dial fails, all messages use the control connection in order', async (t) => {
   const { routing, arrive } = makeRouting(async () => undefined)
   routing.put(encodeEnvelope('first', large))
   routing.put(encodeEnvelope('second', ''))
   t.same(await arrive(2), ['first by control', 'second by control'])
 })
 
-t.test('where none can be had, nothing waits', async (t) => {
+t.test('if no bulk connection is possible, a large message is sent immediately', async (t) => {
   const { routing, arrive } = makeRouting(() => undefined)
   routing.put(encodeEnvelope('first', large))
   t.same(await arrive(1), ['first by control'])

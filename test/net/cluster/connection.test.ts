@@ -67,7 +67,7 @@ const worker: InitiatorOptions = {
   nodeId: nodeIdOf(1),
 }
 
-t.test('a handler is for the roles that it names', async (t) => {
+t.test('a handler accepts only the roles that it lists', async (t) => {
   const { mux, there } = await connect(t, worker, {
     requests: {
       whoami: { from: ['worker'], handle: async ({ nodeId, host }) => `${nodeId} ${host}` },
@@ -80,13 +80,13 @@ t.test('a handler is for the roles that it names', async (t) => {
     message: `command is for manager; node ${nodeIdOf(2)} is a worker`,
   })
   there.setRole('manager')
-  t.equal(await mux.request('command', 0, { timeoutMs }), 'done', 'the table of members counts')
+  t.equal(await mux.request('command', 0, { timeoutMs }), 'done', 'a role change takes effect')
   for (const unknown of ['other', 'toString', '__proto__']) {
     await t.rejects(mux.request(unknown, 0, { timeoutMs }), { code: 'unimplemented' }, unknown)
   }
 })
 
-t.test('a newcomer may send what is for newcomers, and nothing else', async (t) => {
+t.test('a newcomer can call only the handlers for newcomers', async (t) => {
   const digest = clusterDigest(cluster.key.publicKey)
   const token = { digest, secret: 's'.repeat(25), addresses: [] }
   const keys = makeExchangeKeys()
@@ -102,7 +102,7 @@ t.test('a newcomer may send what is for newcomers, and nothing else', async (t) 
   await t.rejects(mux.request('whoami', 0, { timeoutMs }), { code: 'unimplemented' })
 })
 
-t.test('a refused message is logged once for each kind; a bug is reported', async (t) => {
+t.test('a rejected message is logged once per kind, and a bug is reported', async (t) => {
   const { mux, logged, faults } = await connect(t, worker, {
     messages: {
       refused: {

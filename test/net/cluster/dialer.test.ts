@@ -42,20 +42,20 @@ function dialAll(...hosts: readonly string[]) {
 
 const silent = new CodedError('timeout', 'no answer')
 
-t.test('each address is tried 300 ms after the one before, the first answer wins', async (t) => {
+t.test('addresses are dialed 300 ms apart, and the first success wins', async (t) => {
   const { first, attempts, disposed, pass } = dialAll('a', 'b', 'c')
   t.same(await pass(0), ['a'])
   t.same(await pass(299), ['a'])
   t.same(await pass(1), ['a', 'b'])
   attempts[1]?.succeed()
   t.equal(await first, 'b')
-  t.ok(attempts[0]?.signal.aborted, 'the other attempt is given up')
+  t.ok(attempts[0]?.signal.aborted, 'the other attempt is canceled')
   attempts[0]?.succeed()
-  t.same(await pass(1_000), ['a', 'b'], 'and no further one begins')
-  t.same(disposed, ['a'], 'what comes late all the same is ended')
+  t.same(await pass(1_000), ['a', 'b'], 'no further attempt starts')
+  t.same(disposed, ['a'], 'a late success is closed')
 })
 
-t.test('the answer of a node says more than the silence of others', async (t) => {
+t.test('an error from a node is preferred to timeouts on other addresses', async (t) => {
   const { first, attempts, pass } = dialAll('a', 'b', 'c')
   await pass(600)
   attempts[0]?.fail(silent)
@@ -64,7 +64,7 @@ t.test('the answer of a node says more than the silence of others', async (t) =>
   await t.rejects(first, { code: 'permission-denied', message: 'another cluster' })
 })
 
-t.test('a dial that is given up ends at once', async (t) => {
+t.test('a canceled dial starts no further attempts', async (t) => {
   const { first, attempts, giveUp, pass } = dialAll('a', 'b')
   await pass(0)
   giveUp.abort()

@@ -40,37 +40,37 @@ async function secondsToEnd(
   return undefined
 }
 
-t.test('a silent connection ends after 12 s', async (t) => {
+t.test('a connection that receives nothing is closed after 12 s', async (t) => {
   const peer = await watch()
   // The hello counts as activity at the first check, which adds 2 s.
   t.equal(await secondsToEnd(peer, { isSilent: true, secondsMax: 60 }), 14)
   t.match(peer.closed, [{ code: 'timeout', message: 'nothing received for 12 s' }])
 })
 
-t.test('an idle one answers pings and stays', async (t) => {
+t.test('an idle connection that responds to pings stays open', async (t) => {
   t.equal(await secondsToEnd(await watch(), { secondsMax: 300 }), undefined)
 })
 
-t.test('an idle bulk connection ends after a minute, by the side that dialed it', async (t) => {
+t.test('the dialer closes an idle bulk connection after a minute', async (t) => {
   const connectionClass = 'bulk'
   const dialed = await watch({ connectionClass })
   t.equal(await secondsToEnd(dialed, { secondsMax: 300 }), 60)
-  t.same(dialed.closed, [undefined], 'in good order')
+  t.same(dialed.closed, [undefined], 'it is closed gracefully')
   const accepted = await watch({ connectionClass, isDialer: false })
   t.equal(await secondsToEnd(accepted, { secondsMax: 300 }), undefined)
 })
 
-t.test('a connection under a former key ends a few seconds later', async (t) => {
+t.test('a connection with a superseded key is closed after a few seconds', async (t) => {
   const peer = await watch()
   peer.keepalive.setSuperseded(peer.connection, true)
   t.equal(await secondsToEnd(peer, { secondsMax: 60 }), 6)
   const other = await watch()
   other.keepalive.setSuperseded(other.connection, true)
   other.keepalive.setSuperseded(other.connection, false)
-  t.equal(await secondsToEnd(other, { secondsMax: 60 }), undefined, 'unless it is good again')
+  t.equal(await secondsToEnd(other, { secondsMax: 60 }), undefined, 'unless the key is valid again')
 })
 
-t.test('if this process itself was stopped, nobody is blamed', async (t) => {
+t.test('no connection is closed because this process was suspended', async (t) => {
   const clock = manualClock()
   const late: (() => void)[] = []
   const keepalive = new Keepalive({

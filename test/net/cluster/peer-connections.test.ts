@@ -23,23 +23,26 @@ function makePeer(ownNumber: number) {
   return { clock, connections, open }
 }
 
-t.test('of two dials that cross, that of the smaller id stays on both nodes', async (t) => {
-  for (const ownNumber of [1, 3]) {
-    const isOwnKept = ownNumber === 1
-    for (const isOwnFirst of [true, false]) {
-      const { connections, open } = makePeer(ownNumber)
-      const first = await open({ isDialer: isOwnFirst })
-      const second = await open({ isDialer: !isOwnFirst })
-      const own = isOwnFirst ? first : second
-      const name = `node ${ownNumber}, its own ${isOwnFirst ? 'first' : 'second'}`
-      t.equal(connections.get('control') === own.connection, isOwnKept, name)
-      t.ok(first.isKept, 'the first stands until there is another')
-      t.equal(second.isKept, isOwnFirst !== isOwnKept, name)
+t.test(
+  'after simultaneous dials, both nodes keep the connection that the smaller ID dialed',
+  async (t) => {
+    for (const ownNumber of [1, 3]) {
+      const isOwnKept = ownNumber === 1
+      for (const isOwnFirst of [true, false]) {
+        const { connections, open } = makePeer(ownNumber)
+        const first = await open({ isDialer: isOwnFirst })
+        const second = await open({ isDialer: !isOwnFirst })
+        const own = isOwnFirst ? first : second
+        const name = `node ${ownNumber}, its own ${isOwnFirst ? 'first' : 'second'}`
+        t.equal(connections.get('control') === own.connection, isOwnKept, name)
+        t.ok(first.isKept, 'the first connection is always accepted')
+        t.equal(second.isKept, isOwnFirst !== isOwnKept, name)
+      }
     }
-  }
-})
+  },
+)
 
-t.test('a dial much later means that the peer has lost the earlier connection', async (t) => {
+t.test('a much later dial replaces the earlier connection', async (t) => {
   const { clock, connections, open } = makePeer(1)
   await open({ isDialer: true })
   clock.advance(11_000)
@@ -48,16 +51,19 @@ t.test('a dial much later means that the peer has lost the earlier connection', 
   t.equal(connections.get('control'), connection)
 })
 
-t.test('after a restart the earlier start is refused, as long as the later is here', async (t) => {
+t.test('an earlier incarnation is rejected while a later incarnation is connected', async (t) => {
   const { connections, open } = makePeer(1)
   const before = await open({ isDialer: false })
   const after = await open({ isDialer: false, start: 2 })
-  t.match(before.closed, [{ message: `node ${nodeIdOf(2)} has started again` }])
+  t.match(before.closed, [{ message: `node ${nodeIdOf(2)} has restarted` }])
   t.equal(connections.get('control'), after.connection)
   const copy = await open({ isDialer: false })
   t.notOk(copy.isKept)
   t.match(copy.closed, [{ code: 'permission-denied', message: /runs twice/ }])
   t.equal(connections.get('control'), after.connection)
   after.connection.mux.destroy()
-  t.ok((await open({ isDialer: false })).isKept, 'when that is gone, it is let in')
+  t.ok(
+    (await open({ isDialer: false })).isKept,
+    'it is accepted after the later one has disconnected',
+  )
 })

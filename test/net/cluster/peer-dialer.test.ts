@@ -46,7 +46,7 @@ function makeDialer() {
   return { clock, connections, dialer, dials, pass, peer, sendQueue }
 }
 
-t.test('all who wait share one dial and its connection', async (t) => {
+t.test('concurrent callers share one dial and its connection', async (t) => {
   const { dialer, dials, peer } = makeDialer()
   peer.isReachable = true
   await t.rejects(dialer.connect('control'), { message: /its address is not known/ })
@@ -58,11 +58,11 @@ t.test('all who wait share one dial and its connection', async (t) => {
   t.not(await dialer.connect('bulk'), one, 'each class has its own')
 })
 
-t.test('while messages wait, the pauses between dials grow to 5 s', async (t) => {
+t.test('while messages are queued, the delay between dials grows to 5 s', async (t) => {
   const { dialer, dials, pass, peer, sendQueue } = makeDialer()
   dialer.setAddresses([address])
   await pass(10_000)
-  t.same(dials, [], 'nobody is dialed for nothing')
+  t.same(dials, [], 'nothing is dialed while the queue is empty')
   sendQueue.push('note', 1)
   await pass(60_000)
   const pauses = dials.slice(1).map((atMs, index) => atMs - (dials[index] ?? 0))
@@ -71,7 +71,7 @@ t.test('while messages wait, the pauses between dials grow to 5 s', async (t) =>
     pauses,
     pauses.toSorted((left, right) => left - right),
   )
-  t.equal(pauses.at(-1), 2_500, 'half of it is chance')
+  t.equal(pauses.at(-1), 2_500, 'the jitter halves the delay')
   await t.rejects(dialer.connect('control'), {
     code: 'unavailable',
     message: `node ${nodeIdOf(2)}: connection refused`,
@@ -84,7 +84,7 @@ t.test('while messages wait, the pauses between dials grow to 5 s', async (t) =>
   t.equal(dials.length, before + 1, 'a new address is tried at once')
 })
 
-t.test('a connection that ends at once counts as a failed dial', async (t) => {
+t.test('a connection that fails immediately counts as a failed dial', async (t) => {
   const { clock, connections, dialer, dials, peer } = makeDialer()
   peer.isReachable = true
   dialer.setAddresses([address])
@@ -99,5 +99,5 @@ t.test('a connection that ends at once counts as a failed dial', async (t) => {
   connections.delete(second)
   dialer.disconnected(second, lost)
   await dialer.connect('control')
-  t.equal(dials.length, 3, 'one that has stood for a while does not')
+  t.equal(dials.length, 3, 'a long-lived connection does not count as a failed dial')
 })

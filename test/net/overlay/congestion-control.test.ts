@@ -10,7 +10,7 @@ const paths = [
   { name: 'a short path that loses nothing', rttMs: 0.2, samples: [[0, 50_000, 0]], want: false },
   { name: 'a long path', rttMs: 20, samples: [[0, 100, 0]], want: true },
   {
-    name: 'an answer that came late, and no other yet',
+    name: 'a single delayed acknowledgement',
     rttMs: 20,
     samples: [[0, 2, 0]],
     want: false,
@@ -26,7 +26,7 @@ const paths = [
     want: false,
   },
   {
-    name: 'one burst of loss, looked at often',
+    name: 'one burst of loss, sampled frequently',
     rttMs: 0.2,
     samples: [
       [0, 900, 9],
@@ -37,7 +37,7 @@ const paths = [
     want: false,
   },
   {
-    name: 'loss that goes on',
+    name: 'sustained loss',
     rttMs: 0.2,
     samples: [
       [0, 900, 9],
@@ -47,7 +47,7 @@ const paths = [
     want: true,
   },
   {
-    name: 'segments that overtake each other',
+    name: 'reordered segments',
     rttMs: 0.2,
     samples: [
       [0, 900, 9, 9],
@@ -57,7 +57,7 @@ const paths = [
     want: false,
   },
   {
-    name: 'loss beside that',
+    name: 'loss in addition to reordering',
     rttMs: 0.2,
     samples: [
       [0, 900, 9, 4],
@@ -67,7 +67,7 @@ const paths = [
     want: true,
   },
   {
-    name: 'loss that is hardly any',
+    name: 'negligible loss',
     rttMs: 0.2,
     samples: [
       [0, 50_000, 9],

@@ -46,15 +46,15 @@ const icmp6 = (type: number): Uint8Array =>
   })
 
 const outbound = [
-  { name: 'to a container elsewhere', given: to(far, own, '10.0.1.5'), want: 'forward' },
-  { name: 'to a container elsewhere, IPv6', given: to6(far, own, 'fd01::5'), want: 'forward' },
+  { name: 'to a remote container', given: to(far, own, '10.0.1.5'), want: 'forward' },
+  { name: 'to a remote container over IPv6', given: to6(far, own, 'fd01::5'), want: 'forward' },
   {
     name: 'from a link-local address of its own',
     given: to6(far, own, 'fe80::42:aff:fe00:105'),
     want: 'forward',
   },
   {
-    name: 'from a link-local address it has made up',
+    name: 'from a self-assigned link-local address',
     given: to6(far, own, 'fe80::1234'),
     want: 'forward',
   },
@@ -70,7 +70,7 @@ const outbound = [
     want: 'flood',
   },
   {
-    name: 'to nobody we know',
+    name: 'to an unknown MAC',
     given: to('02:42:0a:00:01:63', own, '10.0.1.5'),
     want: 'unknown-destination',
   },
@@ -80,7 +80,7 @@ const outbound = [
     want: 'unknown-destination',
   },
   {
-    name: 'to a gateway by a MAC elsewhere',
+    name: 'to a gateway address with a remote MAC',
     given: to(far, own, '10.0.1.5', '10.0.1.1'),
     want: 'guarded',
   },
@@ -88,27 +88,27 @@ const outbound = [
   { name: "with another's IPv6 address", given: to6(far, own, 'fd01::9'), want: 'spoofed-address' },
   { name: "with another's MAC", given: to(far, other, '10.0.1.10'), want: 'spoofed-mac' },
   {
-    name: 'with a MAC nobody has',
+    name: 'with an unknown source MAC',
     given: to(far, '02:00:00:00:00:01', '10.0.1.5'),
     want: 'spoofed-mac',
   },
   {
-    name: 'a question for a container elsewhere',
+    name: 'an ARP request for a remote container',
     given: ask(own, '10.0.1.5', '10.0.1.9'),
     want: 'answer',
   },
   {
-    name: 'a question for nobody',
+    name: 'an ARP request for an unknown address',
     given: ask(own, '10.0.1.5', '10.0.1.77'),
     want: 'unknown-destination',
   },
   {
-    name: 'a question for the gateway',
+    name: 'an ARP request for the gateway',
     given: ask(own, '10.0.1.5', '10.0.1.1'),
     want: 'unknown-destination',
   },
   {
-    name: 'a question for a container here',
+    name: 'an ARP request for a local container',
     given: ask(own, '10.0.1.5', '10.0.1.6'),
     want: 'not-forwarded',
   },
@@ -118,17 +118,17 @@ const outbound = [
     want: 'not-forwarded',
   },
   {
-    name: "a question in another's name",
+    name: 'an ARP request with a spoofed sender address',
     given: ask(own, '10.0.1.6', '10.0.1.9'),
     want: 'spoofed-address',
   },
   {
-    name: "a question with another's MAC inside",
+    name: 'an ARP request with a spoofed sender MAC',
     given: ask(far, '10.0.1.5', '10.0.1.9'),
     want: 'spoofed-address',
   },
   {
-    name: 'an ARP answer',
+    name: 'an ARP reply',
     given: frame({
       to: broadcast,
       from: own,
@@ -161,7 +161,7 @@ const outbound = [
     want: 'not-forwarded',
   },
   {
-    name: 'something that is no IP',
+    name: 'a protocol other than IP',
     given: frame({ to: far, from: own, type: 0x88b5, payload: [1, 2, 3] }),
     want: 'forward',
   },
@@ -183,19 +183,23 @@ for (const { name, given, want } of outbound) {
 }
 
 const inbound = [
-  { name: 'to a container here', given: to(own, far, '10.0.1.9', '10.0.1.5'), want: 'deliver' },
+  { name: 'to a local container', given: to(own, far, '10.0.1.9', '10.0.1.5'), want: 'deliver' },
   { name: 'a broadcast', given: to(broadcast, far, '10.0.1.9', '10.0.1.255'), want: 'deliver' },
   {
-    name: 'to a container elsewhere',
+    name: 'to a remote container',
     given: to(other, far, '10.0.1.9'),
     want: 'unknown-destination',
   },
   {
-    name: "with a MAC of another node's",
+    name: 'with a source MAC of a third node',
     given: to(own, other, '10.0.1.10', '10.0.1.5'),
     want: 'spoofed-mac',
   },
-  { name: 'with a MAC of ours', given: to(own, twin, '10.0.1.6', '10.0.1.5'), want: 'spoofed-mac' },
+  {
+    name: 'with a local source MAC',
+    given: to(own, twin, '10.0.1.6', '10.0.1.5'),
+    want: 'spoofed-mac',
+  },
   {
     name: "with another's address",
     given: to(own, far, '10.0.1.10', '10.0.1.5'),
@@ -224,7 +228,7 @@ for (const { name, given, want } of inbound) {
   })
 }
 
-t.test('an endpoint that moves is found at its new place only', async (t) => {
+t.test('an endpoint that moves is found only on its new node', async (t) => {
   const made = table()
   made.set({ mac: far, addresses: ['10.0.1.9'], owner: 4 })
   t.same([...made.owners()].sort(), [0, 4])
@@ -233,7 +237,7 @@ t.test('an endpoint that moves is found at its new place only', async (t) => {
   t.equal(made.target, 4)
 })
 
-t.test('an address that moved to another MAC stays when the old one goes', async (t) => {
+t.test('an address that moved to another MAC survives the removal of the old MAC', async (t) => {
   const made = table()
   made.set({ mac: other, addresses: ['10.0.1.9'], owner: 4 })
   made.remove(far)
@@ -242,7 +246,7 @@ t.test('an address that moved to another MAC stays when the old one goes', async
   t.equal(made.asked?.owner, 4)
 })
 
-t.test('an empty table knows nobody', async (t) => {
+t.test('a cleared table has no endpoints', async (t) => {
   const made = table()
   made.clear()
   const given = to(far, own, '10.0.1.5')

@@ -56,9 +56,9 @@ const shapes = [
   { name: 'TCP over IPv6', given: tcp6(100), want: { headerLength: 74, gsoSize, isTcp: true } },
   { name: 'UDP', given: udp4(5_000), want: { headerLength: 42, gsoSize, isTcp: false } },
   { name: 'an ordinary frame', given: { ...tcp4(500), type: gsoType.none }, want: undefined },
-  { name: 'another kind', given: { ...tcp4(500), type: 3 }, want: undefined },
+  { name: 'an unsupported GSO type', given: { ...tcp4(500), type: 3 }, want: undefined },
   { name: 'a header beyond its end', given: { ...tcp4(0), start: 60 }, want: undefined },
-  { name: 'a header that begins nowhere', given: { ...tcp4(0), start: 3 }, want: undefined },
+  { name: 'an invalid header offset', given: { ...tcp4(0), start: 3 }, want: undefined },
 ]
 
 for (const { name, given, want } of shapes) {
@@ -68,7 +68,7 @@ for (const { name, given, want } of shapes) {
 }
 
 t.test(
-  'slices cover a frame: those of TCP fill the room, datagrams are cut between packets',
+  'TCP slices fill the available space, and UDP slices end at packet boundaries',
   async (t) => {
     const random = numberedRandom(5)
     for (let turn = 0; turn < 5_000; turn++) {

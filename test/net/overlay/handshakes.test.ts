@@ -68,7 +68,7 @@ for (const { hasAes, cipher } of [
   { hasAes: true, cipher: 'aes-256-gcm' },
   { hasAes: false, cipher: 'chacha20-poly1305' },
 ]) {
-  t.test(`two agree on ${cipher}`, async (t) => {
+  t.test(`two nodes agree on ${cipher}`, async (t) => {
     const [a, b] = pair({ hasAes })
     a.handshakes.request('b')
     b.handshakes.receive(last(a.sent), route)
@@ -84,7 +84,7 @@ for (const { hasAes, cipher } of [
   })
 }
 
-t.test('who is not in the table gets no answer', async (t) => {
+t.test('a node that is not in the table gets no response', async (t) => {
   const [a, b] = pair()
   const unknown = side('c')
   unknown.handshakes.setNodes([b.node])
@@ -94,10 +94,10 @@ t.test('who is not in the table gets no answer', async (t) => {
   b.handshakes.setNodes([])
   a.handshakes.request('b')
   b.handshakes.receive(last(a.sent), route)
-  t.same([b.sent.length, b.keys.length], [0, 0], 'nor who was removed')
+  t.same([b.sent.length, b.keys.length], [0, 0], 'a removed node gets no response')
 })
 
-t.test('forged hellos in masses keep nobody else out', async (t) => {
+t.test('a flood of forged hellos does not lock out other nodes', async (t) => {
   const [a, b, c] = [side('a'), side('b'), side('c')]
   for (const one of [a, b, c]) one.handshakes.setNodes([a.node, b.node, c.node])
   const impostor = side('a')
@@ -108,10 +108,10 @@ t.test('forged hellos in masses keep nobody else out', async (t) => {
   t.equal(b.sent.length, 0)
   c.handshakes.request('b')
   b.handshakes.receive(last(c.sent), elsewhere)
-  t.equal(b.sent.length, 1, 'another name is answered, also from the same address')
+  t.equal(b.sent.length, 1, 'another node at the same address gets a response')
   a.handshakes.request('b')
   b.handshakes.receive(last(a.sent), route)
-  t.equal(b.sent.length, 2, 'and that name from its own')
+  t.equal(b.sent.length, 2, 'the real node at its own address gets a response')
   now += 2_000
   // The forged hellos now have a new source address each.
   for (let count = 0; count < 4_000; count++) {
@@ -120,12 +120,12 @@ t.test('forged hellos in masses keep nobody else out', async (t) => {
   }
   c.handshakes.request('b')
   b.handshakes.receive(last(c.sent), route)
-  t.equal(b.sent.length, 2, 'no datagram is believed any more')
+  t.equal(b.sent.length, 2, 'the UDP budget is exhausted')
   b.handshakes.receive(last(c.sent), { type: 'tcp', link: 1, host: '10.0.0.3' })
-  t.equal(b.sent.length, 3, 'but a connection is')
+  t.equal(b.sent.length, 3, 'a hello over TCP still gets a response')
 })
 
-t.test('a hello that is sent again makes no new keys', async (t) => {
+t.test('a replayed hello creates no new keys', async (t) => {
   for (const nowMs of [() => now, noClock]) {
     now += 60_000
     const [a, b] = [side('a', { nowMs }), side('b')]
@@ -134,24 +134,24 @@ t.test('a hello that is sent again makes no new keys', async (t) => {
     const hello = last(a.sent)
     for (let count = 0; count < 10; count++) b.handshakes.receive(hello, route)
     t.equal(b.keys.length, 1)
-    t.same([...new Set(b.sent.map(String))].length, 1, 'the same answer, by whichever path it came')
+    t.same([...new Set(b.sent.map(String))].length, 1, 'every copy gets the same response')
     for (const answer of b.sent) a.handshakes.receive(answer, route)
     t.equal(a.keys.length, 1)
     now += 60_000
     a.handshakes.request('b')
     const newer = last(a.sent)
     b.handshakes.receive(newer, route)
-    t.equal(b.keys.length, 2, 'a new one does')
+    t.equal(b.keys.length, 2, 'a new hello creates new keys')
     for (let count = 0; count < 50; count++) {
       now += 100
       b.handshakes.receive(hello, route)
       b.handshakes.receive(newer, route)
     }
-    t.ok(b.keys.length < 10, `an old one now and then: ${b.keys.length - 2} in 5 s`)
+    t.ok(b.keys.length < 10, `old hellos are rate-limited: ${b.keys.length - 2} in 5 s`)
   }
 })
 
-t.test('a node whose clock was set back is answered', async (t) => {
+t.test('a node whose clock was set back gets a response', async (t) => {
   let date = 1_800_000_000_000
   const [a, b] = [side('a', { nowMs: () => date }), side('b')]
   for (const one of [a, b]) one.handshakes.setNodes([a.node, b.node])
@@ -165,7 +165,7 @@ t.test('a node whose clock was set back is answered', async (t) => {
   }
 })
 
-t.test('who has another key than the table says gets no answer', async (t) => {
+t.test('a node whose key differs from the table gets no response', async (t) => {
   const [a, b] = pair()
   const impostor = side('a')
   impostor.handshakes.setNodes([b.node])
@@ -175,7 +175,7 @@ t.test('who has another key than the table says gets no answer', async (t) => {
   void a
 })
 
-t.test('no bit of either message can be changed', async (t) => {
+t.test('a modified hello or welcome is rejected', async (t) => {
   now += 60_000
   const [a, b] = pair()
   a.handshakes.request('b')
@@ -194,7 +194,7 @@ t.test('no bit of either message can be changed', async (t) => {
   t.equal(a.keys.length, 0)
 })
 
-t.test('a message that is cut, long or of another version is passed over', async (t) => {
+t.test('a message with the wrong length or version is ignored', async (t) => {
   const [a, b] = pair()
   a.handshakes.request('b')
   const hello = last(a.sent)
@@ -211,7 +211,7 @@ t.test('a message that is cut, long or of another version is passed over', async
   t.equal(b.sent.length, 0)
 })
 
-t.test('one that is silent is asked less and less often', async (t) => {
+t.test('hellos to an unreachable peer are retried with backoff', async (t) => {
   const [a] = pair()
   const start = now
   for (; now < start + 120_000; now += 100) a.handshakes.request('b')

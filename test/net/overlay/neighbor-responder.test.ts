@@ -15,7 +15,7 @@ function answer(question: Uint8Array): Uint8Array {
   return memory.slice(14, 14 + writeNeighborAnswer(memory, 14, farNumber))
 }
 
-t.test('an ARP answer', async (t) => {
+t.test('an ARP request gets the correct reply', async (t) => {
   const payload = arp({ operation: 1, fromMac: own, from: '10.0.1.5', to: '10.0.1.9' })
   const got = answer(frame({ to: broadcast, from: own, type: 0x0806, payload }))
   const head = [...mac(own), ...mac(far), 8, 6, 0, 1, 8, 0, 6, 4, 0, 2]
@@ -30,9 +30,9 @@ function solicit(from: string): Uint8Array {
 }
 
 const advertisements = [
-  { name: 'a neighbour who asks', from: 'fd01::5', toMac: own, to: 'fd01::5', flags: 0x60 },
+  { name: 'an address query', from: 'fd01::5', toMac: own, to: 'fd01::5', flags: 0x60 },
   {
-    name: 'one who checks an address',
+    name: 'duplicate address detection',
     from: '::',
     toMac: '33:33:00:00:00:01',
     to: 'ff02::1',
@@ -41,7 +41,7 @@ const advertisements = [
 ]
 
 for (const { name, from, toMac, to, flags } of advertisements) {
-  t.test(`an advertisement for ${name}`, async (t) => {
+  t.test(`the advertisement for ${name} is correct`, async (t) => {
     const got = answer(solicit(from))
     t.equal(got.length, 86)
     t.same([...got.slice(0, 14)], [...mac(toMac), ...mac(far), 0x86, 0xdd])

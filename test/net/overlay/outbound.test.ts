@@ -155,7 +155,7 @@ function takeAll(
 
 const table = [
   { name: 'a short frame', given: tcpFrame(60) },
-  { name: 'one that takes two datagrams', given: tcpFrame(1_394) },
+  { name: 'a frame that needs two datagrams', given: tcpFrame(1_394) },
   { name: 'a jumbo frame', given: tcpFrame(9_014) },
   { name: 'a GSO frame, in slices', given: tcpFrame(60_000, 1_326) },
 ]
@@ -172,9 +172,9 @@ for (const { name, given } of table) {
   })
 }
 
-t.test('what cannot be sent is dropped and counted', async (t) => {
+t.test('a frame that cannot be sent is dropped and counted', async (t) => {
   const { peer, send } = openNodes(t)
-  t.notOk(send(tcpFrame(30_000)), 'more than a group holds, and nothing that can be cut')
+  t.notOk(send(tcpFrame(30_000)), 'a frame that exceeds a group and is not GSO is dropped')
   peer.current = undefined
   t.notOk(send(tcpFrame(60)))
   t.same(peer.tally.dropped, { 'too-long': 1, 'no-session': 1 })

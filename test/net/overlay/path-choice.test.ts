@@ -23,23 +23,25 @@ const down = (kind: PathState['kind']): PathState => {
 }
 
 const choices = [
-  { name: 'nothing answers', given: [silentPath('udp'), silentPath('tcp')], want: undefined },
-  { name: 'all answer', given: [up('relay'), up('tcp'), up('udp')], want: 'udp' },
-  { name: 'UDP has gone silent', given: [down('udp'), up('tcp'), up('relay')], want: 'tcp' },
+  { name: 'no path responds', given: [silentPath('udp'), silentPath('tcp')], want: undefined },
+  { name: 'all paths respond', given: [up('relay'), up('tcp'), up('udp')], want: 'udp' },
+  { name: 'UDP has stopped responding', given: [down('udp'), up('tcp'), up('relay')], want: 'tcp' },
   {
     name: 'the connection broke',
     given: [down('udp'), broken(up('tcp')), up('relay')],
     want: 'relay',
   },
   { name: 'UDP is back', given: [ponged(down('udp'), 9), up('tcp')], want: 'udp' },
-  { name: 'one ping is out', given: [pinged(up('udp'), 1), up('tcp')], want: 'udp' },
+  { name: 'one ping is outstanding', given: [pinged(up('udp'), 1), up('tcp')], want: 'udp' },
 ]
 
 for (const { name, given, want } of choices) {
-  t.test(`chosen where ${name}`, async (t) => t.equal(choosePath(given), want))
+  t.test(`the best working path is chosen when ${name}`, async (t) =>
+    t.equal(choosePath(given), want),
+  )
 }
 
-t.test('three unanswered pings are borne, the fourth is not', async (t) => {
+t.test('a path is down after four unanswered pings, but not after three', async (t) => {
   let path = up('udp')
   for (let time = 1; time <= 3; time++) path = pinged(path, time)
   t.ok(isUp(path))
@@ -71,7 +73,7 @@ const due = [
     want: Infinity,
   },
   {
-    name: 'silent, and none in use',
+    name: 'down, with no current path',
     path: down('udp'),
     current: undefined,
     isBusy: false,
@@ -80,17 +82,17 @@ const due = [
 ] as const
 
 for (const { name, path, current, isBusy, want } of due) {
-  t.test(`asked again: ${name}`, async (t) => {
+  t.test(`time of the next ping: ${name}`, async (t) => {
     const at = { ...path, pingMs: 0 }
     t.equal(nextPingMs(at, { current, isBusy }), want)
   })
 }
 
-t.test('groups shrink with the loss', async (t) => {
+t.test('groups shrink as loss increases', async (t) => {
   t.same([0, 0.001, 0.004, 0.01, 0.3].map(groupPiecesAt), [16, 16, 8, 4, 2])
 })
 
-t.test('one lost piece of a few says little, a steady loss is seen', async (t) => {
+t.test('the loss estimate follows sustained loss and discounts small samples', async (t) => {
   t.ok(nextLoss(0, { sent: 4, received: 3 }) < 0.002)
   let loss = 0
   for (let look = 0; look < 40; look++) loss = nextLoss(loss, { sent: 1_000, received: 990 })
@@ -98,9 +100,13 @@ t.test('one lost piece of a few says little, a steady loss is seen', async (t) =
   for (let look = 0; look < 40; look++) loss = nextLoss(loss, { sent: 1_000, received: 1_000 })
   t.ok(loss < 0.001)
   t.equal(nextLoss(0.5, { sent: 0, received: 0 }), 0.5)
-  t.equal(nextLoss(0, { sent: 100, received: 120 }), 0, 'late ones of the last look')
+  t.equal(
+    nextLoss(0, { sent: 100, received: 120 }),
+    0,
+    'late pieces from the previous sample do not give a negative loss',
+  )
 })
 
-t.test('a size that does not pass is followed by the next shorter one', async (t) => {
+t.test('shorterMtu returns the next smaller size, down to the minimum', async (t) => {
   t.same([1_500, 1_492, 1_280, 1_000].map(shorterMtu), [1_492, 1_472, 1_280, 1_280])
 })

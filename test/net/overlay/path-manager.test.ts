@@ -178,7 +178,7 @@ async function serveUntil(
   })
 }
 
-t.test('two nodes find each other by UDP, and how long packets may be', async (t) => {
+t.test('two nodes find a UDP path and its MTU', async (t) => {
   const [a, b] = await openPair(t)
   await serveUntil([a, b], 'a path by UDP, both ways', () =>
     [a, b].every(({ peer }) => peer.path?.type === 'udp'),
@@ -190,7 +190,7 @@ t.test('two nodes find each other by UDP, and how long packets may be', async (t
   t.ok((a.peer.rttMs ?? -1) >= 0)
 })
 
-t.test('where no datagram arrives they go by TCP', async (t) => {
+t.test('nodes use TCP while datagrams do not arrive', async (t) => {
   const [a, b] = await openPair(t)
   a.isDeaf = true
   b.isDeaf = true
@@ -202,7 +202,7 @@ t.test('where no datagram arrives they go by TCP', async (t) => {
   await serveUntil([a, b], 'the way back to UDP', () => a.peer.path?.type === 'udp')
 })
 
-t.test('a handshake message goes to the main thread if somebody waits for it', async (t) => {
+t.test('a handshake message reaches the main thread only if it is expected', async (t) => {
   const [a, b] = await openPair(t)
   const message = (type: number, index: number): Uint8Array => {
     const bytes = new Uint8Array(handshakeBytes)
@@ -221,5 +221,5 @@ t.test('a handshake message goes to the main thread if somebody waits for it', a
     b.paths.sendHandshake(b.peer, { bytes: message(datagramType.welcome, index), route }, 0)
   }
   await serveUntil([a], 'the answer', () => received(a).length > 0)
-  t.equal(received(a).length, 1, 'not the one to a hello that was never sent')
+  t.equal(received(a).length, 1, 'a response to a hello that was never sent is dropped')
 })

@@ -3,7 +3,7 @@
 import t from 'tap'
 import { fuzzPlane } from '../../support/fuzz/plane-fuzz.ts'
 
-t.test('nothing that was not sealed is delivered, whatever comes', async (t) => {
+t.test('unauthenticated data is never delivered', async (t) => {
   let delivered = 0
   let refused = 0
   for (let seed = 1; seed <= 4; seed++) {

@@ -5,20 +5,35 @@ import { below, numberedRandom } from '../../../core/base/random.ts'
 import { ReplayWindow, replayWindowSize } from '../../../net/overlay/replay-window.ts'
 
 const table = [
-  { name: 'the first', given: [0], ask: 1, want: true },
-  { name: 'one again', given: [0, 1], ask: 1, want: false },
-  { name: 'one that was overtaken', given: [0, 2], ask: 1, want: true },
+  { name: 'the next counter is fresh', given: [0], ask: 1, want: true },
+  { name: 'a repeated counter is rejected', given: [0, 1], ask: 1, want: false },
+  { name: 'a reordered counter is fresh', given: [0, 2], ask: 1, want: true },
   {
-    name: 'the oldest that still counts',
+    name: 'the oldest counter in the window is fresh',
     given: [5_000],
     ask: 5_001 - replayWindowSize,
     want: true,
   },
-  { name: 'one that is too old', given: [5_000], ask: 5_000 - replayWindowSize, want: false },
-  { name: 'a great leap', given: [1, 2 ** 40], ask: 2 ** 40 + 1, want: true },
-  { name: 'before a great leap', given: [1, 2 ** 40], ask: 2, want: false },
   {
-    name: 'old bits after a leap of the ring',
+    name: 'a counter below the window is rejected',
+    given: [5_000],
+    ask: 5_000 - replayWindowSize,
+    want: false,
+  },
+  {
+    name: 'a counter after a large jump is fresh',
+    given: [1, 2 ** 40],
+    ask: 2 ** 40 + 1,
+    want: true,
+  },
+  {
+    name: 'a counter from before a large jump is rejected',
+    given: [1, 2 ** 40],
+    ask: 2,
+    want: false,
+  },
+  {
+    name: 'old bits are cleared when the ring wraps',
     given: [31, 31 + 65 * 32],
     ask: 32 + 64 * 32,
     want: true,

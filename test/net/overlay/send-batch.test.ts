@@ -95,7 +95,7 @@ function describe(datagram: Buffer): readonly number[] {
   ]
 }
 
-t.test('groups arrive in pieces, in order, each behind a header of its own', async (t) => {
+t.test('groups arrive as ordered pieces, each with its own header', async (t) => {
   const sender = openSender(t)
   const receiver = new Receiver(t)
   const to = addressOf(sender.memory, receiver)
@@ -112,7 +112,7 @@ t.test('groups arrive in pieces, in order, each behind a header of its own', asy
   t.same(sender.faults, [])
 })
 
-t.test('a lone datagram leaves without iovecs, and its fault is told', async (t) => {
+t.test('a single datagram is sent without iovecs, and its error is reported', async (t) => {
   const sender = openSender(t)
   const receiver = new Receiver(t)
   const to = addressOf(sender.memory, receiver)
@@ -125,7 +125,7 @@ t.test('a lone datagram leaves without iovecs, and its fault is told', async (t)
   t.equal(sender.socket.gathered, 0)
 })
 
-t.test('a last piece that leaves alone has its header', async (t) => {
+t.test('a last piece that is sent in a separate batch has its header', async (t) => {
   const sender = openSender(t)
   const receiver = new Receiver(t)
   const to = addressOf(sender.memory, receiver)
@@ -136,7 +136,7 @@ t.test('a last piece that leaves alone has its header', async (t) => {
   t.same((await receiver.take(65)).map(describe).at(-1), [63, 1, 50])
 })
 
-t.test('each address gets its own, and many more than one batch holds arrive', async (t) => {
+t.test('datagrams reach the right addresses across many batches', async (t) => {
   const sender = openSender(t)
   const receivers = [new Receiver(t), new Receiver(t)]
   const addresses = receivers.map((receiver) => addressOf(sender.memory, receiver))

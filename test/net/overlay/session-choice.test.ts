@@ -8,10 +8,20 @@ const theirs = (createdMs: number): SessionCandidate => ({ createdMs, isInitiato
 const late = 3 * crossingMs
 
 const table = [
-  { name: 'a younger one is taken', session: theirs(late), rival: ours(0), want: false },
-  { name: 'an older one is not taken back', session: theirs(0), rival: ours(late), want: true },
   {
-    name: 'the same side twice: the newer is taken',
+    name: 'a newer session replaces the current session',
+    session: theirs(late),
+    rival: ours(0),
+    want: false,
+  },
+  {
+    name: 'an older session does not replace the current session',
+    session: theirs(0),
+    rival: ours(late),
+    want: true,
+  },
+  {
+    name: 'the newer of two sessions with the same initiator is used',
     session: ours(100),
     rival: ours(0),
     want: false,
@@ -27,7 +37,7 @@ for (const { name, session, rival, want } of table) {
 }
 
 t.test(
-  'of two calls that crossed both sides take the same, in whatever order they hear',
+  'after simultaneous handshakes, both sides choose the same session in any order',
   async (t) => {
     for (const createdMs of [0, 40]) {
       // The winning session is `ours` on the node with the smaller ID, and `theirs` on the other
@@ -52,7 +62,7 @@ t.test(
   },
 )
 
-t.test('a peer that goes on with the other one is followed', async (t) => {
+t.test('a node switches to the other session if the peer keeps using it', async (t) => {
   const nowMs = 100 + crossingMs
   t.equal(yieldsTo(theirs(20), { rival: ours(0), nowMs, isOwnIdSmaller: true }), false)
 })

@@ -26,20 +26,20 @@ const certificate: Certificate = {
 }
 const encoded = encodeCertificate(certificate, cluster.privateKey)
 
-t.test('what was signed comes back', async (t) => {
+t.test('a signed certificate decodes to the original', async (t) => {
   t.same(decodeCertificate(encoded, [cluster.publicKey]), certificate)
   t.same(decodeCertificate(encoded, [makeSigningKeys().publicKey, cluster.publicKey]), certificate)
   t.ok(encoded.length < certificateBytesMax / 2, `${encoded.length} bytes`)
 })
 
-t.test('the signature of another cluster is refused', async (t) => {
+t.test('the signature of another cluster is rejected', async (t) => {
   t.throws(() => decodeCertificate(encoded, [makeSigningKeys().publicKey]), {
     code: 'permission-denied',
   })
   t.throws(() => decodeCertificate(encoded, []), { code: 'permission-denied' })
 })
 
-t.test('a changed byte, a cut and an addition are refused', async (t) => {
+t.test('a modified, truncated or extended certificate is rejected', async (t) => {
   for (let at = 0; at < encoded.length; at++) {
     const changed = encoded.with(at, (encoded[at] ?? 0) ^ 1)
     t.throws(() => decodeCertificate(changed, [cluster.publicKey]), `byte ${at}`)
@@ -51,7 +51,7 @@ t.test('a changed byte, a cut and an addition are refused', async (t) => {
   })
 })
 
-t.test('what the cluster key signs elsewhere is no certificate', async (t) => {
+t.test('a signature without the certificate prefix is rejected', async (t) => {
   const body = encode({ version: 1, ...certificate })
   const bare = encode([body, sign(cluster.privateKey, body)])
   t.throws(() => decodeCertificate(bare, [cluster.publicKey]), { code: 'permission-denied' })
@@ -59,13 +59,13 @@ t.test('what the cluster key signs elsewhere is no certificate', async (t) => {
 
 const wrongBodies = [
   { name: 'another version', body: { version: 2 }, message: /version/ },
-  { name: 'a role that is none', body: { role: 'king' }, message: /role/ },
+  { name: 'an unknown role', body: { role: 'king' }, message: /role/ },
   { name: 'a short key', body: { key: new Uint8Array(31) }, message: /key has 31 bytes/ },
-  { name: 'an id that is none', body: { nodeId: '../../etc' }, message: /nodeId is no id/ },
+  { name: 'an invalid ID', body: { nodeId: '../../etc' }, message: /nodeId is not an ID/ },
   { name: 'a generation below zero', body: { generation: -1 }, message: /generation/ },
 ]
 for (const { name, body, message } of wrongBodies) {
-  t.test(`${name} is refused, though signed`, async (t) => {
+  t.test(`${name} is rejected despite a valid signature`, async (t) => {
     const wrong = encodeCertificate({ ...certificate, ...body } as Certificate, cluster.privateKey)
     t.throws(() => decodeCertificate(wrong, [cluster.publicKey]), { code: 'bad-request', message })
   })

@@ -28,7 +28,7 @@ function hex(value: Uint8Array | undefined): string {
   return value === undefined ? 'undefined' : Buffer.from(value).toString('hex')
 }
 
-t.test('what is sealed opens with its key only, and not with a changed bit', async (t) => {
+t.test('encrypted data decrypts only with the right key and only if unmodified', async (t) => {
   const key = makeRandomBytes(32)
   for (const size of [0, 1, 31, 32, 33, 96, 5_000, 70_000]) {
     const plain = makeRandomBytes(size)
@@ -44,7 +44,7 @@ t.test('what is sealed opens with its key only, and not with a changed bit', asy
     }
     t.equal(open(key, sealed.subarray(0, 39)), undefined)
   }
-  t.not(hex(seal(key, new Uint8Array(9))), hex(seal(key, new Uint8Array(9))), 'a nonce each')
+  t.not(hex(seal(key, new Uint8Array(9))), hex(seal(key, new Uint8Array(9))), 'nonces differ')
 })
 
 t.test('SHA-256 and HKDF give the published values (FIPS 180-4, RFC 5869 case 1)', async (t) => {
@@ -75,7 +75,7 @@ t.test('Ed25519 gives the published values (RFC 8032, 7.1, test 2)', async (t) =
   t.notOk(verify(makeSigningKeys().publicKey, { message, signature }))
 })
 
-t.test('X25519 gives the published values (RFC 7748, 5.2), and both sides the same', async (t) => {
+t.test('X25519 gives the published values (RFC 7748, 5.2) and one shared secret', async (t) => {
   const scalar = bytes('a546e36bf0527c9d3b16154b82465edd62144c0ac1fc5a18506a2244ba449ac4')
   const point = bytes('e6db6867583030db3594c1a424b15f7c726624ec26b3353b10a903a6d0ab1c4c')
   const want = 'c3da55379de9c6908e94ea4df28d084f32eccf03491c71f754b4075577a28552'
@@ -103,7 +103,7 @@ t.test('ChaCha20-Poly1305 gives the published values (RFC 8439, 2.8.2)', async (
   t.equal(openFrame({ key, nonce, sealed: new Uint8Array(3), context }), undefined)
 })
 
-t.test('keys are compared whole', async (t) => {
+t.test('isEqual compares both the contents and the length', async (t) => {
   t.ok(isEqual(bytes('0102'), bytes('0102')))
   t.notOk(isEqual(bytes('0102'), bytes('0103')))
   t.notOk(isEqual(bytes('0102'), bytes('01')))

@@ -25,7 +25,7 @@ function textOf(memory: Memory): string {
   return Buffer.from(memory.bytes.subarray(inPlaceHeaderBytes, end)).toString()
 }
 
-t.test('records open in their order, beyond changes of key and cipher', async (t) => {
+t.test('records decrypt in order across changes of key and cipher', async (t) => {
   const [sealer, opener] = [new InPlaceSealer(key, perKey), new InPlaceOpener(key, perKey)]
   const memory = new Memory(256)
   for (let count = 0; count < 4 * perKey; count++) {
@@ -39,7 +39,7 @@ t.test('records open in their order, beyond changes of key and cipher', async (t
   opener.free()
 })
 
-t.test('a record that was changed, left out or sent again does not open', async (t) => {
+t.test('a modified, skipped or replayed record cannot be decrypted', async (t) => {
   const memory = new Memory(256)
   const spoils: Readonly<Record<string, (sealer: InPlaceSealer, opener: InPlaceOpener) => void>> = {
     'a bit of the text': () => {

@@ -16,7 +16,7 @@ import {
 const swarmToken =
   'SWMTKN-1-0ylieng8i6egc0gbhqfprvuf66xfybwofsh4vqqi1ouiox6xe9-1byhgnbnny5zlyk215nhft0fk'
 
-t.test("a token of Swarm's is read and written as it was", async (t) => {
+t.test('a Swarm token is unchanged by parsing and formatting', async (t) => {
   const token = parseJoinToken(swarmToken)
   t.same(token.addresses, [])
   t.equal(token.secret, '1byhgnbnny5zlyk215nhft0fk')
@@ -33,7 +33,7 @@ t.test('the digest in the error is the one that Swarm shows for the same token',
   })
 })
 
-t.test('the cluster of the token is accepted', async (t) => {
+t.test('the cluster key that a token was made for is accepted', async (t) => {
   const { publicKey } = makeSigningKeys()
   const token = { digest: clusterDigest(publicKey), secret: makeJoinSecret(), addresses: [] }
   t.doesNotThrow(() => checkFingerprint(parseJoinToken(formatJoinToken(token)), publicKey))
@@ -55,7 +55,7 @@ const addresses: readonly { readonly text: string; readonly want: readonly JoinA
   },
 ]
 for (const { text, want } of addresses) {
-  t.test(`addresses ${text} travel in a token that no shell changes`, async (t) => {
+  t.test(`a token with the addresses ${text} round-trips and needs no shell quoting`, async (t) => {
     const token = { digest: sha256(makeRandomBytes(4)), secret: makeJoinSecret(), addresses: want }
     const formatted = formatJoinToken(token)
     t.ok(formatted.endsWith(`-${text}`))
@@ -64,7 +64,7 @@ for (const { text, want } of addresses) {
   })
 }
 
-t.test('digests with zeros in front keep their length', async (t) => {
+t.test('digests with leading zeros keep their length', async (t) => {
   for (const digest of [new Uint8Array(32), new Uint8Array(32).fill(1, 31), makeRandomBytes(32)]) {
     const text = formatJoinToken({ digest, secret: makeJoinSecret(), addresses: [] })
     t.equal(text.length, 'SWMTKN-1-'.length + 50 + 1 + 25)
@@ -90,12 +90,12 @@ const wrong = [
   `SWMTKN-1-${'z'.repeat(50)}-1byhgnbnny5zlyk215nhft0fk`,
 ]
 for (const text of wrong) {
-  t.test(`no token: ${text.slice(0, 20)}...${text.slice(-20)}`, async (t) => {
+  t.test(`an invalid token is rejected: ${text.slice(0, 20)}...${text.slice(-20)}`, async (t) => {
     t.throws(() => parseJoinToken(text), { code: 'bad-request', message: 'invalid join token' })
   })
 }
 
-t.test('secrets are 25 characters, never twice the same, and compared whole', async (t) => {
+t.test('secrets have 25 random characters and are compared in full', async (t) => {
   const [one, two] = [makeJoinSecret(), makeJoinSecret()]
   t.match(one, /^[0-9a-z]{25}$/)
   t.not(one, two)

@@ -67,7 +67,7 @@ function keys(privateKey: string): KeyPair {
 }
 
 for (const vector of vectors) {
-  t.test(`the vector of ${vector.source} comes out byte for byte`, async (t) => {
+  t.test(`the handshake reproduces the vector of ${vector.source}`, async (t) => {
     const side = (own: 'initiator' | 'responder', other: 'initiator' | 'responder'): Noise =>
       createNoise({
         side: own,
@@ -91,7 +91,7 @@ for (const vector of vectors) {
   })
 }
 
-t.test('a side that expects another key refuses the first message', async (t) => {
+t.test('a responder that expects another key rejects the first message', async (t) => {
   const [a, b, c] = [makeExchangeKeys(), makeExchangeKeys(), makeExchangeKeys()]
   const prologue = new Uint8Array(0)
   const first = createNoise({

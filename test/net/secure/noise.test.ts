@@ -34,7 +34,7 @@ function keys(privateKey: string): KeyPair {
 }
 
 for (const vector of noiseVectors) {
-  t.test(`the vector of ${vector.source} comes out byte for byte`, async (t) => {
+  t.test(`the handshake reproduces the vector of ${vector.source}`, async (t) => {
     const side = (side: NoiseSide): Noise =>
       createNoise({
         side,
@@ -97,14 +97,14 @@ t.test('messages are longer than their payloads by their keys and tags', async (
   t.same([first.length, second.length, third.length], overheadBytes)
 })
 
-t.test('two sides with different prologues refuse each other', async (t) => {
+t.test('two sides with different prologues reject each other', async (t) => {
   const [initiator, responder] = pair(['skep 1', 'skep 2'])
   responder.read(initiator.write(nothing))
   const second = responder.write(nothing)
   t.throws(() => initiator.read(second), { code: 'bad-request' })
 })
 
-t.test('a changed bit anywhere, a cut and an addition are refused', async (t) => {
+t.test('a modified, truncated or extended message is rejected', async (t) => {
   const run = (turn: number, change: (message: Uint8Array) => Uint8Array): void => {
     const [initiator, responder] = pair()
     let message = initiator.write(nothing)
@@ -131,13 +131,13 @@ t.test('a changed bit anywhere, a cut and an addition are refused', async (t) =>
   }
 })
 
-t.test('a key of low order, that would give zeros to everybody, is refused', async (t) => {
+t.test('a low-order key is rejected', async (t) => {
   const [, responder] = pair()
   responder.read(new Uint8Array(32))
   t.throws(() => responder.write(nothing), { code: 'bad-request', message: /low order/ })
 })
 
-t.test('the next key is another and does not lead back', async (t) => {
+t.test('rekeying deterministically gives a different key', async (t) => {
   const key = bytes('11'.repeat(32))
   t.not(hex(nextKey(key)), hex(key))
   t.equal(hex(nextKey(key)), hex(nextKey(key)))

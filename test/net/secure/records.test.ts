@@ -18,18 +18,18 @@ function sealed(count: number, perKey?: number): readonly Uint8Array[] {
   return Array.from({ length: count }, (_, index) => seal(new Uint8Array([index])).slice(2))
 }
 
-t.test('records open in their order', async (t) => {
+t.test('records decrypt in order', async (t) => {
   const open = createRecordOpener(key)
   for (const [index, record] of sealed(5).entries()) t.same(open(record), new Uint8Array([index]))
 })
 
 const wrongs: readonly { readonly name: string; readonly order: readonly number[] }[] = [
   { name: 'replayed', order: [0, 1, 1] },
-  { name: 'out of its place', order: [0, 2] },
-  { name: 'left out', order: [1] },
+  { name: 'out of order', order: [0, 2] },
+  { name: 'skipped', order: [1] },
 ]
 for (const { name, order } of wrongs) {
-  t.test(`a record that is ${name} does not open, nor any after it`, async (t) => {
+  t.test(`decryption fails permanently after a record is ${name}`, async (t) => {
     const records = sealed(5)
     const open = createRecordOpener(key)
     const record = (at: number): Uint8Array => records[at] ?? new Uint8Array(0)
@@ -40,21 +40,18 @@ for (const { name, order } of wrongs) {
   })
 }
 
-t.test(
-  'both sides go on to the next key together, and the old one opens nothing new',
-  async (t) => {
-    const records = sealed(10, 3)
-    const open = createRecordOpener(key, { perKey: 3 })
-    for (const [index, record] of records.entries()) {
-      t.same(open(record.slice()), new Uint8Array([index]))
-    }
-    const without = createRecordOpener(key)
-    for (const record of records.slice(0, 3)) without(record)
-    t.throws(() => without(records[3] ?? new Uint8Array(0)), { code: 'bad-request' })
-  },
-)
+t.test('both sides rekey together, and the old key cannot decrypt new records', async (t) => {
+  const records = sealed(10, 3)
+  const open = createRecordOpener(key, { perKey: 3 })
+  for (const [index, record] of records.entries()) {
+    t.same(open(record.slice()), new Uint8Array([index]))
+  }
+  const without = createRecordOpener(key)
+  for (const record of records.slice(0, 3)) without(record)
+  t.throws(() => without(records[3] ?? new Uint8Array(0)), { code: 'bad-request' })
+})
 
-t.test('units are cut the same, however the bytes arrive', async (t) => {
+t.test('units are parsed identically for every chunk size', async (t) => {
   const bodies = [0, 1, 2, 300, 65_535, 7].map((length) => makeRandomBytes(length))
   const bytes = Buffer.concat(bodies.map(encodeUnit))
   for (const size of [1, 2, 3, 1_000, 64 * 1024, bytes.length]) {
@@ -75,7 +72,7 @@ t.test('units are cut the same, however the bytes arrive', async (t) => {
   }
 })
 
-t.test('a unit that announces too much is refused before it comes, and for ever', async (t) => {
+t.test('an oversized unit is rejected permanently as soon as its length arrives', async (t) => {
   const parser = createUnitParser()
   parser.push(new Uint8Array([1, 0]))
   t.throws(() => parser.next(255), {
@@ -85,7 +82,7 @@ t.test('a unit that announces too much is refused before it comes, and for ever'
   t.throws(() => parser.next(255), { code: 'bad-request' })
 })
 
-t.test('the largest record fits, one more byte is a bug', async (t) => {
+t.test('the largest record fits, and one more byte fails an assertion', async (t) => {
   const seal = createRecordSealer(key)
   t.equal(seal(new Uint8Array(recordBytesMax)).length, 65_537)
   t.throws(() => seal(new Uint8Array(recordBytesMax + 1)), { name: 'AssertionError' })

@@ -76,7 +76,7 @@ function hear(stream: SecureStream): Heard {
 const say = (stream: SecureStream, text: string): void =>
   stream.send(new TextEncoder().encode(text), () => {})
 
-t.test('two members know each other and speak', async (t) => {
+t.test('two members authenticate each other and exchange records', async (t) => {
   const { dialed, accepted } = meet(dialer, host)
   const [there, here] = [await dialed, await accepted]
   t.match(there.peer, { type: 'member', role: 'manager', incarnation: '1.1' })
@@ -92,8 +92,8 @@ t.test('two members know each other and speak', async (t) => {
 })
 
 for (const features of [[aesFeature], []]) {
-  const name = features.length > 0 ? 'go on to AES together' : 'stay with ChaCha20 for an older one'
-  t.test(`two that speak ${name}, and nothing is lost`, async (t) => {
+  const name = features.length > 0 ? 'switch to AES' : 'keep ChaCha20 if one of them lacks AES'
+  t.test(`two agents ${name} without losing data`, async (t) => {
     const { clock, dialed, accepted } = meet(dialer, host)
     const streams = [await dialed, await accepted] as const
     const turns: string[] = []
@@ -139,7 +139,7 @@ for (const features of [[aesFeature], []]) {
   })
 }
 
-t.test('a newcomer comes in with its token, and its key is known', async (t) => {
+t.test('a newcomer is accepted with its token, and the responder learns its key', async (t) => {
   const { dialed, accepted } = meet(guest, host)
   t.match((await dialed).peer, { type: 'member', role: 'manager' })
   t.same((await accepted).peer, {
@@ -166,13 +166,13 @@ const refusals: readonly {
   readonly accepted?: { readonly code: string; readonly message: RegExp }
 }[] = [
   {
-    name: 'a member of another cluster, which does not get to see a certificate',
+    name: 'a member of another cluster, which disconnects before sending its certificate',
     initiator: { ...dialer, identity: stranger.identity(2), trust: stranger.trust },
     dialed: { code: 'permission-denied', message: /signed by another cluster/ },
     accepted: { code: 'unavailable', message: /closed the connection/ },
   },
   {
-    name: 'a certificate of another cluster shown by one who trusts ours',
+    name: 'an initiator that trusts this cluster but has a certificate of another cluster',
     initiator: { ...dialer, identity: stranger.identity(2) },
     dialed: { code: 'permission-denied', message: /belongs to cluster 0+c, not to 0+d/ },
   },
@@ -183,7 +183,7 @@ const refusals: readonly {
     accepted: { code: 'not-a-member', message: /not a member/ },
   },
   {
-    name: 'a host that was removed',
+    name: 'a responder that was removed',
     initiator: { ...dialer, trust: withoutThree },
     dialed: { code: 'permission-denied', message: /node 0+1 is not a member/ },
     accepted: { code: 'unavailable', message: /closed the connection/ },
@@ -195,19 +195,19 @@ const refusals: readonly {
     accepted: { code: 'permission-denied', message: /not for the peer's key/ },
   },
   {
-    name: "a host with another's certificate",
+    name: "a responder with another node's certificate",
     responder: { ...host, identity: impostor },
     dialed: { code: 'permission-denied', message: /not for the peer's key/ },
   },
   {
-    name: 'a node that is not the one that was called',
+    name: 'a responder with an unexpected node ID',
     initiator: { ...dialer, nodeId: nodeIdOf(9) },
-    dialed: { code: 'unavailable', message: /node 0+1 answers there, not 0+9/ },
+    dialed: { code: 'unavailable', message: /belongs to node 0+1, not 0+9/ },
   },
   {
     name: 'a worker where a manager was expected',
     responder: { ...host, identity: worker },
-    dialed: { code: 'unavailable', message: /answers there, a worker, not a manager/ },
+    dialed: { code: 'unavailable', message: /which is a worker, not a manager/ },
   },
   {
     name: 'a newcomer at the address of a worker',
@@ -216,7 +216,7 @@ const refusals: readonly {
     dialed: { code: 'not-a-manager', message: /join at the address of a manager/ },
   },
   {
-    name: 'a token of another cluster: the secret is not said',
+    name: 'a token of another cluster, whose secret is never sent',
     initiator: { ...guest, token: { ...token, digest: new Uint8Array(32) } } as InitiatorOptions,
     dialed: {
       code: 'bad-request',
@@ -242,7 +242,7 @@ for (const { name, initiator = dialer, responder = host, ...want } of refusals) 
   })
 }
 
-t.test('a node that was away follows the chain to the new cluster key', async (t) => {
+t.test('a node that was offline follows the chain to the new cluster key', async (t) => {
   const next = makeClusterKeys('c')
   const successions = [signSuccession(cluster.key.privateKey, next.key.publicKey)]
   const renewed = { ...next.identity(1), successions }
@@ -254,30 +254,27 @@ t.test('a node that was away follows the chain to the new cluster key', async (t
   await t.rejects(meet(dialer, compromised).dialed, { code: 'permission-denied' })
 })
 
-t.test(
-  'a cluster key that was replaced speaks for known members, and makes no new ones',
-  async (t) => {
-    const next = makeClusterKeys('c')
-    const successions = [signSuccession(cluster.key.privateKey, next.key.publicKey)]
-    const identity = { ...next.identity(1), successions }
-    const clusterKeys = () => [next.key.publicKey, cluster.key.publicKey]
-    const hostWho = (role: 'worker' | 'newcomer'): HandshakeResponderOptions => ({
-      ...host,
-      identity,
-      trust: { clusterKeys, roleOf: () => role },
-    })
-    const known = await meet(dialer, hostWho('worker')).accepted
-    t.match(known.peer, { type: 'member', role: 'worker' })
-    const { dialed } = meet(dialer, hostWho('newcomer'))
-    await t.rejects(dialed, { code: 'not-a-member' })
-    const identityAnew = { ...next.identity(2), successions }
-    const trust = { ...next.trust, clusterKeys }
-    const anew = meet({ ...dialer, identity: identityAnew, trust }, hostWho('newcomer'))
-    t.match((await anew.accepted).peer, { type: 'member', role: 'newcomer' })
-  },
-)
+t.test('a replaced cluster key is valid for known members but not for newcomers', async (t) => {
+  const next = makeClusterKeys('c')
+  const successions = [signSuccession(cluster.key.privateKey, next.key.publicKey)]
+  const identity = { ...next.identity(1), successions }
+  const clusterKeys = () => [next.key.publicKey, cluster.key.publicKey]
+  const hostWho = (role: 'worker' | 'newcomer'): HandshakeResponderOptions => ({
+    ...host,
+    identity,
+    trust: { clusterKeys, roleOf: () => role },
+  })
+  const known = await meet(dialer, hostWho('worker')).accepted
+  t.match(known.peer, { type: 'member', role: 'worker' })
+  const { dialed } = meet(dialer, hostWho('newcomer'))
+  await t.rejects(dialed, { code: 'not-a-member' })
+  const identityAnew = { ...next.identity(2), successions }
+  const trust = { ...next.trust, clusterKeys }
+  const anew = meet({ ...dialer, identity: identityAnew, trust }, hostWho('newcomer'))
+  t.match((await anew.accepted).peer, { type: 'member', role: 'newcomer' })
+})
 
-t.test('a side that sends nothing, or stops in the middle, is given up after 5 s', async (t) => {
+t.test('a handshake with a silent or stalled peer times out after 5 s', async (t) => {
   const clock = manualClock()
   const [silent, ours] = memoryPipe()
   const accepted = acceptSecure(ours, host, { timers: clock })
@@ -303,7 +300,7 @@ const garbage: readonly { readonly name: string; readonly bytes: Uint8Array }[] 
   { name: 'a message of 64 KiB', bytes: encodeUnit(new Uint8Array(65_535)) },
 ]
 for (const { name, bytes } of garbage) {
-  t.test(`${name} gets no answer`, async (t) => {
+  t.test(`${name} gets no response`, async (t) => {
     const [far, near] = memoryPipe()
     const answer: Uint8Array[] = []
     far.on('data', (chunk: Uint8Array) => answer.push(chunk))
@@ -315,7 +312,7 @@ for (const { name, bytes } of garbage) {
   })
 }
 
-t.test('a recorded handshake cannot be played again', async (t) => {
+t.test('a recorded handshake cannot be replayed', async (t) => {
   const { dialed, accepted, pipe } = meet(dialer, host)
   const recorded: Buffer[] = []
   const write = pipe[0].write.bind(pipe[0])
@@ -353,25 +350,25 @@ const tampers: readonly {
     name: 'replayed',
     change: ([zero, ...rest]) => (zero === undefined ? [] : [zero, zero, ...rest]),
     heard: ['zero'],
-    error: { code: 'bad-request', message: /is not the next/ },
+    error: { code: 'bad-request', message: /is out of order/ },
   },
   {
     name: 'reordered',
     change: (units) => units.toReversed(),
     heard: [],
-    error: { code: 'bad-request', message: /is not the next/ },
+    error: { code: 'bad-request', message: /is out of order/ },
   },
   {
-    name: 'left out',
+    name: 'dropped',
     change: (units) => units.slice(1),
     heard: [],
-    error: { code: 'bad-request', message: /is not the next/ },
+    error: { code: 'bad-request', message: /is out of order/ },
   },
   {
-    name: 'cut within',
+    name: 'truncated',
     change: (units) => units.map((unit, at) => (at === 2 ? unit.subarray(0, 5) : unit)),
     heard: ['zero', 'one'],
-    error: { code: 'unavailable', message: /cut: the peer did not announce its end/ },
+    error: { code: 'unavailable', message: /the connection was closed unexpectedly/ },
   },
 ]
 for (const { name, change, heard: wantHeard, error } of tampers) {
@@ -392,19 +389,19 @@ for (const { name, change, heard: wantHeard, error } of tampers) {
   })
 }
 
-t.test('nothing is read before somebody listens', async (t) => {
+t.test('the socket is not read until a listener is attached', async (t) => {
   const { dialed, accepted, pipe } = meet(dialer, host)
   const [there, here] = [await dialed, await accepted]
   for (let count = 0; count < 100; count++) there.send(new Uint8Array(60_000), () => {})
   await new Promise((resolve) => setImmediate(resolve))
-  t.ok(pipe[0].writableLength > 5_000_000, 'the writer keeps what nobody reads')
+  t.ok(pipe[0].writableLength > 5_000_000, 'unread data stays buffered at the writer')
   const heard = hear(here)
   there.close()
   t.equal(await heard.closed, undefined)
   t.equal(heard.records.length, 100)
 })
 
-t.test('a good-bye that is not answered ends after 2 s', async (t) => {
+t.test('a graceful close completes after 2 s if the peer does not respond', async (t) => {
   const { dialed, accepted, clock, pipe } = meet(dialer, host)
   const there = await dialed
   await accepted

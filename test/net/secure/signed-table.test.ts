@@ -37,7 +37,7 @@ const table: MemberTable = {
 }
 const signed = encodeTable(table, cluster.privateKey)
 
-t.test('what was signed comes back', async (t) => {
+t.test('a signed table decodes to the original', async (t) => {
   t.same(decodeTable(signed, [cluster.publicKey]).table, table)
   const known = [makeSigningKeys().publicKey, cluster.publicKey]
   t.same(decodeTable(signed, known, { isOld: true }).table, table)
@@ -50,7 +50,7 @@ t.test('what was signed comes back', async (t) => {
 })
 
 t.test(
-  'the bytes that are signed are those of the plain table, at each size of list',
+  'the signed body equals the plain encoding of the table for any number of rows',
   async (t) => {
     for (const count of [0, 2, 15, 16, 300]) {
       const rows = Array.from({ length: count }, (_, at) => ({
@@ -69,7 +69,7 @@ t.test(
   },
 )
 
-t.test('a row is encoded once, however many tables have it', async (t) => {
+t.test('a row that several tables share is encoded only once', async (t) => {
   let reads = 0
   const keys = {
     get worker() {
@@ -82,7 +82,7 @@ t.test('a row is encoded once, however many tables have it', async (t) => {
   t.equal(reads, 1)
 })
 
-t.test('any other byte is refused', async (t) => {
+t.test('a modified table or an unknown signing key is rejected', async (t) => {
   for (let at = 0; at < signed.length; at += 7) {
     const changed = signed.slice()
     changed[at] = (changed[at] ?? 0) ^ 1
@@ -91,7 +91,7 @@ t.test('any other byte is refused', async (t) => {
   t.throws(() => decodeTable(signed, [makeSigningKeys().publicKey]), { code: 'permission-denied' })
 })
 
-t.test('what is signed but no table is refused, and named', async (t) => {
+t.test('a signed but malformed table is rejected with the name of the field', async (t) => {
   const forge = (change: object): Uint8Array => {
     const body = encode({ version: 1, ...table, ...change })
     const message = Buffer.concat([Buffer.from('skep members\n'), body])
@@ -114,7 +114,7 @@ t.test('what is signed but no table is refused, and named', async (t) => {
   t.throws(() => decodeTable(encode([body]), [cluster.publicKey]), { code: 'bad-request' })
 })
 
-t.test('a change makes the newer table of the older, byte for byte', async (t) => {
+t.test('applying a change to the older table reproduces the newer table exactly', async (t) => {
   const [first, second] = table.rows
   if (first === undefined || second === undefined) throw new Error('two rows are needed')
   const key = new Uint8Array(32).fill(9)

@@ -5,7 +5,7 @@ import t from 'tap'
 import { makeSigningKeys } from '../../../net/secure/crypto.ts'
 import { trustRootOf } from '../../../net/secure/trust-root.ts'
 
-t.test('a trust root is a certificate that its own key has signed', (t) => {
+t.test('a trust root is a self-signed CA certificate', (t) => {
   const key = makeSigningKeys()
   const root = trustRootOf(key)
   const certificate = new X509Certificate(root.certificate)

@@ -39,7 +39,7 @@ function foreign(newKey: string): { chain: string; key: string } {
   return { chain, key: readFileSync(join(directory, 'key.pem'), 'utf8') }
 }
 
-t.test("a site's certificate passes OpenSSL's strict rules, for its names alone", (t) => {
+t.test("a site's certificate passes OpenSSL's strict verification only for its names", (t) => {
   const files = { 'root.pem': root.certificate, 'site.pem': site.chain }
   const verify = (check: string, atMs = nowMs): string =>
     openssl(
@@ -50,24 +50,34 @@ t.test("a site's certificate passes OpenSSL's strict rules, for its names alone"
   t.match(verify('-verify_hostname www.shop.example'), 'OK')
   t.match(verify('-verify_ip 203.0.113.7'), 'OK')
   t.match(verify('-verify_ip 2001:db8::9'), 'OK')
-  t.match(verify('-verify_hostname shop.example', nowMs - 29 * dayMs), 'OK', 'a clock behind')
+  t.match(
+    verify('-verify_hostname shop.example', nowMs - 29 * dayMs),
+    'OK',
+    'a clock that is 29 days slow is tolerated',
+  )
   t.throws(() => verify('-verify_hostname other.example'), /hostname mismatch/)
   t.throws(() => verify('-verify_hostname shop.example', nowMs + 366 * dayMs), /expired/)
   t.end()
 })
 
 // These are Apple's requirements for TLS server certificates.
-t.test('it is for servers, lives at most 398 days, and has a serial of its own', (t) => {
-  const made = new X509Certificate(site.chain)
-  t.same(made.keyUsage, ['1.3.6.1.5.5.7.3.1'])
-  t.ok(made.validToDate.getTime() - made.validFromDate.getTime() <= 398 * dayMs)
-  t.notOk(made.ca)
-  t.ok(made.checkIssued(new X509Certificate(root.certificate)))
-  t.not(new X509Certificate(makeSite({ root, names, nowMs }).chain).serialNumber, made.serialNumber)
-  t.end()
-})
+t.test(
+  "a site's certificate is for servers, lasts at most 398 days, and has a unique serial",
+  (t) => {
+    const made = new X509Certificate(site.chain)
+    t.same(made.keyUsage, ['1.3.6.1.5.5.7.3.1'])
+    t.ok(made.validToDate.getTime() - made.validFromDate.getTime() <= 398 * dayMs)
+    t.notOk(made.ca)
+    t.ok(made.checkIssued(new X509Certificate(root.certificate)))
+    t.not(
+      new X509Certificate(makeSite({ root, names, nowMs }).chain).serialNumber,
+      made.serialNumber,
+    )
+    t.end()
+  },
+)
 
-t.test('dates are written and read on both sides of 2050, and without a clock', (t) => {
+t.test('validity dates round-trip in 1970, and before and after 2050', (t) => {
   for (const atMs of [0, Date.UTC(2049, 5, 1), Date.UTC(2070, 0, 1)]) {
     const { chain } = makeSite({ root, names, nowMs: atMs })
     const judge = new X509Certificate(chain)
@@ -80,7 +90,7 @@ t.test('dates are written and read on both sides of 2050, and without a clock', 
   t.end()
 })
 
-t.test('a request is signed by its key, names nobody, and asks for names and addresses', (t) => {
+t.test('a signing request has a valid signature, an empty subject and all the names', (t) => {
   const key = makeP256Key()
   const files = { 'request.der': makeRequest({ key, names }), 'key.pem': key }
   const text = openssl('req -inform der -in request.der -noout -text -pubkey', files)
@@ -96,7 +106,7 @@ t.test('a request is signed by its key, names nobody, and asks for names and add
   t.end()
 })
 
-t.test('a chain tells its names, and whether a key fits', (t) => {
+t.test('readChain returns the names, and fitsKey detects a matching key', (t) => {
   t.same(readChain(site.chain + root.certificate).names, names)
   t.ok(fitsKey(site))
   t.notOk(fitsKey({ chain: site.chain, key: root.key }))
@@ -104,7 +114,7 @@ t.test('a chain tells its names, and whether a key fits', (t) => {
   t.end()
 })
 
-t.test('the id for renewal is that of the example in RFC 9773, 4.1', (t) => {
+t.test('the renewal ID matches the example in RFC 9773, 4.1', (t) => {
   const keyId = '69:88:5B:6B:87:46:40:41:E1:B3:7B:84:7B:A0:AE:2C:DE:01:C8:D4'
   const chain = openssl(
     `req -x509 -key key.pem -subj /CN=a -set_serial 0x87654321 -addext subjectKeyIdentifier=${keyId} -addext authorityKeyIdentifier=keyid:always`,
@@ -120,7 +130,7 @@ const ec = foreign('ec -pkeyopt ec_paramgen_curve:P-384')
 const converted = (key: string, how: string): string =>
   openssl(`pkey -in key.pem ${how}`, { 'key.pem': key })
 
-t.test('chain and key are read as people bring them', (t) => {
+t.test('a chain and its key are accepted in all common file layouts', (t) => {
   const parameters = openssl('ecparam -name secp384r1')
   const cases = [
     ['key last', rsa, rsa.chain + root.certificate + rsa.key],
@@ -144,7 +154,7 @@ t.test('chain and key are read as people bring them', (t) => {
   t.end()
 })
 
-t.test('what cannot be served is refused with what helps', (t) => {
+t.test('an unusable chain or key is rejected with a specific message', (t) => {
   const weak = foreign('rsa:1024')
   const locked = '-aes128 -passout pass:secret'
   const cases = [
@@ -153,13 +163,13 @@ t.test('what cannot be served is refused with what helps', (t) => {
     [ec.chain, /has no private key/],
     [ec.chain + ec.key + rsa.key, /has 2 private keys/],
     [ec.chain + rsa.key, /belongs to none of its certificates/],
-    [ec.chain + converted(ec.key, locked), /encrypted key: take the password off/],
+    [ec.chain + converted(ec.key, locked), /encrypted key: remove the passphrase/],
     [rsa.chain + converted(rsa.key, `${locked} -traditional`), /encrypted key/],
     [weak.chain + weak.key, /1024 bits: at least 2048/],
-    [ec.chain + openssl('genpkey -algorithm x25519'), /of the kind x25519/],
+    [ec.chain + openssl('genpkey -algorithm x25519'), /of type x25519/],
     [ec.chain + ec.key.replace(/\n.{64}/, ''), /private key that is damaged/],
     [ec.chain + rsa.chain.slice(0, 300) + ec.key, /damaged \(number 2\)/],
-    [ec.chain.repeat(11) + ec.key, /11 certificates, and a chain at most 10/],
+    [ec.chain.repeat(11) + ec.key, /11 certificates, but a chain may have at most 10/],
   ] as const
   for (const [text, message] of cases) {
     t.throws(() => readKeyedChain(text), { code: 'invalid-argument', message })
@@ -167,7 +177,7 @@ t.test('what cannot be served is refused with what helps', (t) => {
   t.end()
 })
 
-t.test('a certificate with any one byte changed is read or refused, never more', (t) => {
+t.test('a certificate with one modified byte is parsed or rejected without a crash', (t) => {
   const bytes = parsePem(site.chain)[0]?.bytes ?? new Uint8Array()
   const outcomes = new Set<unknown>()
   for (const [at, byte] of bytes.entries()) {

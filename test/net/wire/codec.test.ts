@@ -16,7 +16,7 @@ function hex(value: Uint8Array): string {
   return Buffer.from(value).toString('hex')
 }
 
-t.test('values become the bytes that the MessagePack specification gives them', async (t) => {
+t.test('values are encoded as the MessagePack specification requires', async (t) => {
   const table: readonly (readonly [value: unknown, want: string])[] = [
     [null, 'c0'],
     [true, 'c3'],
@@ -78,7 +78,7 @@ const plain = fc.letrec((tie) => ({
   ),
 })).value
 
-t.test('every plain value comes back equal, and gives the same bytes again', async () => {
+t.test('every plain value round-trips and encodes to the same bytes again', async () => {
   fc.assert(
     fc.property(plain, (value) => {
       const packed = encode(value)
@@ -106,7 +106,7 @@ function isSame(left: unknown, right: unknown): boolean {
   )
 }
 
-t.test('long texts and byte strings of any size are encoded one after the other', async (t) => {
+t.test('strings and byte strings of varying sizes round-trip in consecutive calls', async (t) => {
   const random = numberedRandom(9)
   for (let round = 0; round < 60; round++) {
     const size = below(random, [100, 20_000, 2_000_000][round % 3] ?? 1)
@@ -119,7 +119,7 @@ t.test('long texts and byte strings of any size are encoded one after the other'
   }
 })
 
-t.test('what a peer would refuse is refused before it is sent', async (t) => {
+t.test('encode rejects values that a peer would reject', async (t) => {
   const refused = { code: 'invalid-argument' }
   t.throws(() => encode(JSON.parse('{"labels":{"__proto__":"x"}}')), refused)
   t.throws(() => encode({ text: 'half \ud800 a pair' }), refused)
@@ -132,14 +132,14 @@ t.test('what a peer would refuse is refused before it is sent', async (t) => {
   }
 })
 
-t.test('foreign bytes are refused, with the reason and the place', async (t) => {
+t.test('malformed input is rejected with the reason', async (t) => {
   const small = { bytesMax: 64, depthMax: 3, itemsMax: 10 }
   const table: readonly (readonly [hex: string, why: RegExp])[] = [
-    ['', /cut off/],
-    ['a3 61', /cut off/],
-    ['c4 05 01', /cut off/],
-    ['c6 ff ff ff ff', /cut off/],
-    ['ce 00 00', /cut off/],
+    ['', /truncated/],
+    ['a3 61', /truncated/],
+    ['c4 05 01', /truncated/],
+    ['c6 ff ff ff ff', /truncated/],
+    ['ce 00 00', /truncated/],
     ['92 01', /2 values are announced, 1 bytes left/],
     ['dd ff ff ff ff 00', /4294967295 values are announced/],
     ['df ff ff ff ff 00', /values are announced/],
@@ -148,8 +148,8 @@ t.test('foreign bytes are refused, with the reason and the place', async (t) => 
     ['c7 01 72 00', /type 0xc7/],
     ['d4 72 40', /type 0xd4/],
     ['d6 ff 00 00 00 00', /type 0xd6/],
-    ['81 01 02', /a key is not a text/],
-    ['81 91 01 02', /a key is not a text/],
+    ['81 01 02', /a key is not a string/],
+    ['81 91 01 02', /a key is not a string/],
     ['81 a9 5f5f70726f746f5f5f 80', /__proto__/],
     ['81 d9 09 5f5f70726f746f5f5f 80', /__proto__/],
     ['a1 ff', /not UTF-8/],
@@ -171,7 +171,7 @@ t.test('foreign bytes are refused, with the reason and the place', async (t) => 
   t.equal(decode(bytes('ca 3f 80 00 00')), 1)
 })
 
-t.test('random and mutated bytes are decoded or refused, and nothing else happens', async (t) => {
+t.test('random and mutated bytes are either decoded or rejected with bad-request', async (t) => {
   const seed = Math.floor(performance.timeOrigin % 1e6)
   const random = numberedRandom(seed)
   const sample = encode({
@@ -200,7 +200,7 @@ t.test('random and mutated bytes are decoded or refused, and nothing else happen
   t.ok(refusals > 0 && refusals < count, `${refusals} of ${count} refused`)
 })
 
-t.test('an absent key is left out however deep it lies, also after a large value', async (t) => {
+t.test('an undefined value is omitted at any depth, even after a large message', async (t) => {
   for (const before of [null, 'x'.repeat(300_000)]) {
     encode(before)
     const bytes = encode([{ a: [{ b: undefined, c: 1 }] }, { d: 2 }])

@@ -21,7 +21,7 @@ function say(
   return { came: message, bytes: message.length }
 }
 
-t.test('a heartbeat that counts costs a few bytes', async (t) => {
+t.test('a heartbeat in which only a counter changes takes a few bytes', async (t) => {
   const [said, heard] = [new DeltaMemory(), new DeltaMemory()]
   const beat = new Uint8Array(195).fill(7)
   for (let count = 0; count < 300; count++) {
@@ -32,7 +32,7 @@ t.test('a heartbeat that counts costs a few bytes', async (t) => {
   }
 })
 
-t.test('any sequence of messages comes out as it went in', async (t) => {
+t.test('any sequence of messages round-trips', async (t) => {
   const message = fc.oneof(
     fc.uint8Array({ minLength: 0, maxLength: 40 }),
     // These messages are similar enough to be sent as deltas.
@@ -55,10 +55,10 @@ t.test('any sequence of messages comes out as it went in', async (t) => {
       return true
     }),
   )
-  t.pass('300 bytes, 600 bytes, nothing')
+  t.pass('similar, oversized and empty messages round-trip')
 })
 
-t.test('what cannot be a delta is refused', async (t) => {
+t.test('an invalid delta is rejected', async (t) => {
   const heard = new DeltaMemory()
   heard.remember(new Uint8Array(10))
   for (const bytes of [[], [3], [0, 0], [0, 0, 9, 2, 1], [0, 0, 9, 2, 1, 1], [0, 1, 0, 1, 5]]) {

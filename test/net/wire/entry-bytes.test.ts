@@ -44,28 +44,31 @@ function readAppend(entries: unknown): readonly Entry[] {
   return message.type === 'append' ? message.entries : []
 }
 
-t.test('lists of every form of length have the bytes of the codec', async (t) => {
-  for (const count of [0, 1, 15, 16, 65_535, 65_536]) {
-    t.equal(encodedOf(entriesOf(count)).length, count)
-  }
-})
+t.test(
+  'lists with every size of length header are encoded as the codec encodes them',
+  async (t) => {
+    for (const count of [0, 1, 15, 16, 65_535, 65_536]) {
+      t.equal(encodedOf(entriesOf(count)).length, count)
+    }
+  },
+)
 
-t.test('what was encoded for the disk is not encoded for a follower', async (t) => {
+t.test('entries that were encoded for the disk are not encoded again for a follower', async (t) => {
   const all = entriesOf(8)
   encodeOperation({ entries: all.slice(1, 3) })
   encodeOperation({ entries: all.slice(3, 6) })
   t.same(encodedOf(all.slice(1, 6)), [])
-  t.same(encodedOf(all), [0, 6, 7], 'but for what lies around it')
-  t.same(encodedOf(all.slice(3, 5)), [3, 4], 'a part of a run is encoded anew')
+  t.same(encodedOf(all), [0, 6, 7], 'only the uncached entries are encoded')
+  t.same(encodedOf(all.slice(3, 5)), [3, 4], 'a partial run is encoded again')
 })
 
-t.test('an entry in the place of another has its own bytes', async (t) => {
+t.test('an entry that replaces another at the same index does not reuse its bytes', async (t) => {
   const [old, other] = [entriesOf(3, 'old'), entriesOf(3, 'other')]
   encodeEntries(old)
   t.same(encodedOf([...old.slice(0, 2), ...other.slice(2)]), [0, 1, 2])
 })
 
-t.test('few runs are remembered, and few bytes', async (t) => {
+t.test('the cache is limited in both runs and bytes', async (t) => {
   const [first, large] = [entriesOf(1), entriesOf(1, new Uint8Array(200 * 1024))]
   encodeEntries(first)
   for (const entry of entriesOf(32)) encodeEntries([entry])
@@ -76,7 +79,7 @@ t.test('few runs are remembered, and few bytes', async (t) => {
   t.same(encodedOf(large), [0])
 })
 
-t.test('none is remembered when the log is closed', async (t) => {
+t.test('the cache is cleared when the log is closed', async (t) => {
   const log = await openWal({
     disk: realDisk,
     directory: scratchDirectory(t),
@@ -95,11 +98,11 @@ t.test('none is remembered when the log is closed', async (t) => {
 t.test('a follower stores the bytes that it was sent', async (t) => {
   const sent = entriesOf(20).map((entry) => ({ ...entry, unknownHere: true }))
   const entries = readAppend(encode(sent))
-  t.strictSame(entries, readAppend(sent), 'they are read as a list is')
+  t.strictSame(entries, readAppend(sent), 'bytes and a list give the same entries')
   t.same(decode(encodeOperation({ entries, commit: 3 })), { entries: sent, commit: 3 })
 })
 
-t.test('bytes that are no list of entries are refused', async (t) => {
+t.test('bytes that are not a list of entries are rejected', async (t) => {
   const whole = encode(entriesOf(2))
   for (const bytes of [encode({}), encode([1]), whole.subarray(0, -1), new Uint8Array(0)]) {
     t.throws(() => readAppend(bytes), { code: 'bad-request' })

@@ -8,7 +8,7 @@ function hex(value: Uint8Array): string {
   return Buffer.from(value).toString('hex')
 }
 
-t.test('frames come out whole, however the stream is cut', async (t) => {
+t.test('frames are parsed completely for every chunk size', async (t) => {
   const random = numberedRandom(5)
   const payloads = [0, 1, 3, 100, 5_000, 70_000].map((size) =>
     new Uint8Array(size).fill(size % 251),
@@ -32,7 +32,7 @@ t.test('frames come out whole, however the stream is cut', async (t) => {
 })
 
 t.test(
-  'a frame that announces too much is refused for good, and costs nothing before',
+  'an oversized frame is rejected permanently, and a large length allocates little',
   async (t) => {
     const parser = createFrameParser(1_000)
     t.throws(() => parser.push(Uint8Array.of(0, 0, 3, 0xe9)), {
@@ -48,7 +48,7 @@ t.test(
   },
 )
 
-t.test('a writer gives the frames of all payloads since it was last asked', async (t) => {
+t.test('a writer returns the frames added since the last take', async (t) => {
   const writer = new FrameWriter()
   for (const sizes of [[3, 0, 70_000, 1], [], [5]]) {
     const payloads = sizes.map((size) => new Uint8Array(size).fill(size))

@@ -29,7 +29,7 @@ async function linesOf(stream: AsyncIterable<Uint8Array>): Promise<readonly LogL
   return lines
 }
 
-t.test('lines come as they were', async (t) => {
+t.test('log lines round-trip', async (t) => {
   const lines = [
     line('one\n'),
     line('', { stream: 'stderr' }),
@@ -43,14 +43,14 @@ t.test('lines come as they were', async (t) => {
   )
 })
 
-t.test('a line larger than a frame comes in pieces that are the whole', async (t) => {
+t.test('a line that is larger than a frame is split without losing data', async (t) => {
   const text = 'honey'.repeat(200_000)
   const seen = await carried([line('before\n'), line(text), line('after\n')])
   t.ok(seen.length > 3)
   t.ok(seen.map(({ data }) => textOf(data)).join('') === `before\n${text}after\n`)
 })
 
-t.test('what is no line is refused', async (t) => {
+t.test('a malformed log entry is rejected', async (t) => {
   const bytes = encodeLogLines([line('x')])
   bytes[bytes.length - 1] = 0xc1
   async function* broken(): AsyncIterable<Uint8Array> {

@@ -94,7 +94,7 @@ async function established(left: SideOptions = {}, right: SideOptions = {}) {
   return both
 }
 
-t.test('messages arrive in order, requests are answered, both ways', async (t) => {
+t.test('messages arrive in order, and requests get replies in both directions', async (t) => {
   const { one, two } = await established()
   for (const text of ['a', 'b', 'c']) one.mux.send('note', text)
   const asked = [
@@ -106,7 +106,7 @@ t.test('messages arrive in order, requests are answered, both ways', async (t) =
   t.same(await Promise.all(asked), [{ n: 1 }, 'two'])
 })
 
-t.test('messages of all sizes come whole', async (t) => {
+t.test('messages of all sizes arrive complete', async (t) => {
   const { one, two } = await established()
   const sizes = [0, 1, 4_000, 16_360, 16_384, 16_400, 100_000, 3_000_000]
   for (const size of sizes) one.mux.send('note', new Uint8Array(size).fill(size % 251))
@@ -124,7 +124,7 @@ t.test('messages of all sizes come whole', async (t) => {
   )
 })
 
-t.test('an urgent message waits for one record of bulk at most', async (t) => {
+t.test('an urgent message waits for at most one record of bulk data', async (t) => {
   const { one, two } = await established()
   const bulk = Array.from({ length: 8 }, () => one.mux.openStream('bulk', null))
   for (const stream of bulk) void stream.write(new Uint8Array(200_000))
@@ -135,14 +135,14 @@ t.test('an urgent message waits for one record of bulk at most', async (t) => {
   for (const name of ['first', 'second']) {
     one.mux.send('heartbeat', name, { isUrgent: true })
     one.link.deliver()
-    t.not(two.messages.at(-1), name, 'the record under way was there before')
+    t.not(two.messages.at(-1), name, 'the record in flight arrives first')
     one.link.deliver()
     t.equal(two.messages.at(-1), name)
   }
   t.ok(one.link.waiting.every(({ length }) => length <= recordTargetBytes))
 })
 
-t.test('a small request waits for one record, and streams get their share, in turn', async (t) => {
+t.test('a small request waits for one record, and streams get a fair share', async (t) => {
   const { one, two } = await established()
   const bulk = Array.from({ length: 3 }, () => one.mux.openStream('bulk', null))
   await settle(one, two)
@@ -169,7 +169,7 @@ t.test('a small request waits for one record, and streams get their share, in tu
   }
 })
 
-t.test('a reader that stops, stops the writer: nobody holds more than the window', async (t) => {
+t.test('a stalled reader blocks the writer once the window is full', async (t) => {
   const window = 64 * 1024
   const { one, two } = await established({}, { hello: { streamWindowBytes: window } })
   const stream = one.mux.openStream('bulk', { name: 'log' })
@@ -194,7 +194,7 @@ t.test('a reader that stops, stops the writer: nobody holds more than the window
   t.same([one.mux.openCount(), two.mux.openCount()], [0, 0])
 })
 
-t.test('quick readers are sent more at once, within one bound for all', async (t) => {
+t.test('the windows of fast readers grow, up to a combined limit', async (t) => {
   const window = muxLimits.streamWindowBytes
   const { one, two } = await established()
   const streams = Array.from({ length: 12 }, () => one.mux.openStream('bulk', null))
@@ -217,7 +217,7 @@ t.test('quick readers are sent more at once, within one bound for all', async (t
   t.equal(one.mux.openCount(), 0)
 })
 
-t.test('small pieces of a stream cost no more than their bytes', async (t) => {
+t.test('tiny writes to a stream are merged into a few chunks', async (t) => {
   const { one, two } = await established()
   const stream = one.mux.openStream('drip', null)
   for (let count = 0; count < 5_000; count++) void stream.write(new Uint8Array([count % 256]))
@@ -232,7 +232,7 @@ t.test('small pieces of a stream cost no more than their bytes', async (t) => {
   t.ok(chunks.length < 10, `${chunks.length} chunks`)
 })
 
-t.test('a reset reaches the other side with its error, and leaving a loop resets', async (t) => {
+t.test('a reset delivers its error, and leaving a read loop resets the stream', async (t) => {
   const { one, two } = await established()
   const [first, second] = [one.mux.openStream('a', 0), one.mux.openStream('b', 0)]
   void second.write(new Uint8Array(10))
@@ -252,29 +252,32 @@ t.test('a reset reaches the other side with its error, and leaving a loop resets
   t.same([one.mux.openCount(), two.mux.openCount()], [0, 0])
 })
 
-t.test('an error of the handler travels; a bug is reported as one', async (t) => {
-  const errors = [
-    new CodedError('conflict', 'update out of sequence', { detail: { version: 7 } }),
-    new CodedError('engine', 'x', { detail: { odd: () => 0 } }),
-  ]
-  const { one, two } = await established({}, { onRequest: () => Promise.reject(errors.shift()) })
-  const [first, second] = [
-    one.mux.request('a', 0, { timeoutMs: 1_000 }),
-    one.mux.request('a', 0, { timeoutMs: 1_000 }),
-  ]
-  const checks = [
-    t.rejects(first, {
-      code: 'conflict',
-      message: 'update out of sequence',
-      detail: { version: 7 },
-    }),
-    t.rejects(second, { code: 'engine', message: 'x', detail: {} }),
-  ]
-  await settle(one, two)
-  await Promise.all(checks)
-})
+t.test(
+  "a handler's error reaches the requester, with its detail if that is plain data",
+  async (t) => {
+    const errors = [
+      new CodedError('conflict', 'update out of sequence', { detail: { version: 7 } }),
+      new CodedError('engine', 'x', { detail: { odd: () => 0 } }),
+    ]
+    const { one, two } = await established({}, { onRequest: () => Promise.reject(errors.shift()) })
+    const [first, second] = [
+      one.mux.request('a', 0, { timeoutMs: 1_000 }),
+      one.mux.request('a', 0, { timeoutMs: 1_000 }),
+    ]
+    const checks = [
+      t.rejects(first, {
+        code: 'conflict',
+        message: 'update out of sequence',
+        detail: { version: 7 },
+      }),
+      t.rejects(second, { code: 'engine', message: 'x', detail: {} }),
+    ]
+    await settle(one, two)
+    await Promise.all(checks)
+  },
+)
 
-t.test('a request that is late or given up is cancelled on the other side', async (t) => {
+t.test('a request that times out or is aborted is canceled on the other side', async (t) => {
   const signals: AbortSignal[] = []
   const never = (_kind: string, _body: unknown, { signal }: Served): Promise<unknown> => {
     signals.push(signal)
@@ -284,7 +287,7 @@ t.test('a request that is late or given up is cancelled on the other side', asyn
   const giveUp = new AbortController()
   const late = t.rejects(one.mux.request('slow', 0, { timeoutMs: 100 }), {
     code: 'timeout',
-    message: 'no answer to slow within 0.1 s',
+    message: 'no response to slow within 0.1 s',
   })
   const dropped = t.rejects(
     one.mux.request('slow', 0, { timeoutMs: 5_000, signal: giveUp.signal }),
@@ -305,7 +308,7 @@ t.test('a request that is late or given up is cancelled on the other side', asyn
   t.same([one.mux.openCount(), two.mux.openCount()], [0, 0])
 })
 
-t.test('a request given up before it left is never seen', async (t) => {
+t.test('a request that is aborted before it is sent never reaches the handler', async (t) => {
   let seen = 0
   const { one, two } = await established({}, { onRequest: async () => ++seen })
   const giveUp = new AbortController()
@@ -320,7 +323,7 @@ t.test('a request given up before it left is never seen', async (t) => {
   t.equal(seen, 1)
 })
 
-t.test('a request cut off half way through its parts leaves nothing behind', async (t) => {
+t.test('a request that is aborted while partly sent leaves no state behind', async (t) => {
   let seen = 0
   const { one, two } = await established({}, { onRequest: async () => ++seen })
   const giveUp = new AbortController()
@@ -350,7 +353,7 @@ t.test('a request cut off half way through its parts leaves nothing behind', asy
   t.equal(await last, 1)
 })
 
-t.test('the limits of the other side are kept, and its answers say so', async (t) => {
+t.test("the peer's limits on requests and streams are enforced", async (t) => {
   const small = { requestsMax: 2, streamsMax: 1, messageBytesMax: 1_000 }
   const never = (): Promise<unknown> => new Promise(() => {})
   const { one, two } = await established({}, { hello: small, onRequest: never })
@@ -367,7 +370,7 @@ t.test('the limits of the other side are kept, and its answers say so', async (t
   t.equal(two.streams.length, 1)
 })
 
-t.test('versions: the highest common one, and only common features', async (t) => {
+t.test('both sides agree on the highest common version and the common features', async (t) => {
   const { one, two } = await established(
     { hello: { versionMin: 1, versionMax: 3, features: ['a', 'zip'] } },
     { hello: { versionMin: 2, versionMax: 4, features: ['zip', 'b'] } },
@@ -390,7 +393,7 @@ t.test('without a common version both sides get the reason', async (t) => {
   await Promise.all(opened)
 })
 
-t.test('close waits for what is open and takes nothing new', async (t) => {
+t.test('close waits for open requests and rejects new requests', async (t) => {
   const answer = Promise.withResolvers<string>()
   const { one, two } = await established({}, { onRequest: () => answer.promise })
   const open = one.mux.request('slow', 0, { timeoutMs: 10_000 })
@@ -410,7 +413,7 @@ t.test('close waits for what is open and takes nothing new', async (t) => {
   t.same([one.closed, two.closed], [[undefined], [undefined]])
 })
 
-t.test('what was asked before both sides leave is answered', async (t) => {
+t.test('requests sent before both sides close still get their replies', async (t) => {
   const { one, two } = await established()
   one.mux.send('note', 'under way, so that what follows waits')
   const replies = ['small', 'l'.repeat(100_000)].map((text) =>
@@ -426,7 +429,7 @@ t.test('what was asked before both sides leave is answered', async (t) => {
   t.same([one.closed, two.closed], [[undefined], [undefined]])
 })
 
-t.test('close does not wait for ever', async (t) => {
+t.test('close stops waiting after the grace period', async (t) => {
   const { one, two, clock } = await established({}, { onRequest: () => new Promise(() => {}) })
   const lost = t.rejects(one.mux.request('slow', 0, { timeoutMs: 10_000 }), {
     code: 'unavailable',
@@ -439,7 +442,7 @@ t.test('close does not wait for ever', async (t) => {
   t.same(two.closed, [undefined])
 })
 
-t.test('a cut fails everything that is open, on both sides', async (t) => {
+t.test('a lost connection fails all open requests and streams on both sides', async (t) => {
   const signals: AbortSignal[] = []
   const { one, two } = await established(
     {},
@@ -463,7 +466,7 @@ t.test('a cut fails everything that is open, on both sides', async (t) => {
   t.same([one.closed.length, two.closed.length], [1, 1])
 })
 
-t.test('an answer that cannot be read fails its request, and the connection', async (t) => {
+t.test('a malformed reply fails its request and closes the connection', async (t) => {
   for (const type of ['reply', 'failure'] as const) {
     const { one, two } = await established()
     const asked = one.mux.request('ask', null, { timeoutMs: 1_000 })
@@ -496,20 +499,24 @@ const violations: readonly {
   readonly records: readonly Uint8Array[]
   readonly message: RegExp
 }[] = [
-  { name: 'half a frame', records: [new Uint8Array(3)], message: /a frame is cut off/ },
+  { name: 'half a frame', records: [new Uint8Array(3)], message: /a frame is truncated/ },
   {
     name: 'a second hello',
     records: [raw('hello', 0, encodeHello(hello))],
     message: /hello twice/,
   },
   {
-    name: 'garbage for MessagePack',
+    name: 'invalid MessagePack',
     records: [raw('message', 0, part.fill(0xc1))],
     message: /0xc1/,
   },
-  { name: 'a message that is no list', records: [raw('message', 0, encode(5))], message: /list/ },
   {
-    name: 'a request with our id',
+    name: 'a message that is not a list',
+    records: [raw('message', 0, encode(5))],
+    message: /list/,
+  },
+  {
+    name: "a request with one of the receiver's IDs",
     records: [raw('request', 2, envelope)],
     message: /not one of its/,
   },
@@ -537,7 +544,7 @@ const violations: readonly {
     message: /data after its end/,
   },
   {
-    name: 'two ends',
+    name: 'two end frames',
     records: [raw('open', 1, envelope), raw('end', 1), raw('end', 1)],
     message: /twice/,
   },
@@ -552,7 +559,7 @@ const violations: readonly {
   {
     name: 'a credit of one byte',
     records: [raw('credit', 1, part.slice(99))],
-    message: /no number/,
+    message: /malformed credit frame/,
   },
   {
     name: 'a message without end',
@@ -560,7 +567,7 @@ const violations: readonly {
     message: /more than 8388608 bytes/,
   },
   {
-    name: 'many messages in parts at once',
+    name: 'too many incomplete messages',
     records: Array.from({ length: 9 }, (_, at) => raw('request', at * 2 + 1, part, true)),
     message: /too many parts/,
   },
@@ -571,7 +578,7 @@ const violations: readonly {
   },
 ]
 for (const { name, records, message } of violations) {
-  t.test(`a peer that sends ${name} gets the reason, and the connection ends`, async (t) => {
+  t.test(`a peer that sends ${name} gets the reason and is disconnected`, async (t) => {
     const { two, lastSent } = await rude(t)
     for (const record of records) two.listener(record)
     await new Promise((resolve) => setImmediate(resolve))
@@ -597,7 +604,7 @@ async function rude(_t: Test) {
   return { two: Object.assign(side, { listener }), lastSent, link }
 }
 
-t.test('a peer that sends anything before its hello is refused', async (t) => {
+t.test('a peer that sends anything before its hello is rejected', async (t) => {
   const [link, far] = memoryLinks()
   const side = makeSide(link, { isDialer: false, clock: manualClock() })
   far.listen({ onRecord: () => {}, onClose: () => {} })
@@ -606,7 +613,7 @@ t.test('a peer that sends anything before its hello is refused', async (t) => {
   await t.rejects(side.mux.opened(), { code: 'bad-request', message: /ping before its hello/ })
 })
 
-t.test('a frame of a type that only a newer agent knows is passed over', async (t) => {
+t.test('a frame of a type that only a newer agent knows is ignored', async (t) => {
   const { two } = await rude(t)
   const unknown = raw('ping', 0)
   unknown[0] = 99
@@ -615,26 +622,23 @@ t.test('a frame of a type that only a newer agent knows is passed over', async (
   t.same(two.closed, [])
 })
 
-t.test(
-  'a peer that asks and does not read loses its connection, before memory runs out',
-  async (t) => {
-    const { two } = await rude(t)
-    for (let id = 1; id < 20_000 && two.closed.length === 0; id += 2) {
-      two.listener(raw('request', id, encodeEnvelope('echo', 'x'.repeat(1_000))))
-      if (id % 100 === 1) await new Promise((resolve) => setImmediate(resolve))
-    }
-    t.match(two.closed[0], { code: 'bad-request', message: /has too many open requests/ })
-  },
-)
+t.test('a peer that sends requests without reading replies is disconnected', async (t) => {
+  const { two } = await rude(t)
+  for (let id = 1; id < 20_000 && two.closed.length === 0; id += 2) {
+    two.listener(raw('request', id, encodeEnvelope('echo', 'x'.repeat(1_000))))
+    if (id % 100 === 1) await new Promise((resolve) => setImmediate(resolve))
+  }
+  t.match(two.closed[0], { code: 'bad-request', message: /has too many open requests/ })
+})
 
-t.test('pings in masses cost one pong at a time', async (t) => {
+t.test('a flood of pings queues only one pong at a time', async (t) => {
   const { two, link } = await rude(t)
   for (let count = 0; count < 100_000; count++) two.listener(raw('ping', 0))
   t.same(two.closed, [])
   t.ok(link.waiting.length <= 1)
 })
 
-t.test('what may wait leaves with the next, or when its time is over', async (t) => {
+t.test('a delayed message is sent with the next record or when its delay expires', async (t) => {
   const { one, two, clock } = await established()
   one.mux.send('note', 'patient', { mayWaitMs: 50 })
   await settle(one, two)
@@ -650,7 +654,7 @@ t.test('what may wait leaves with the next, or when its time is over', async (t)
   t.equal(two.messages.at(-1), 'alone')
 })
 
-t.test('a handler that answers at once costs no timer; what it throws is the answer', async (t) => {
+t.test('a synchronous handler needs no timer, and its error reaches the requester', async (t) => {
   const onRequest = (kind: string, body: unknown): unknown => {
     if (kind === 'wrong') throw new CodedError('conflict', 'not so')
     return body

@@ -30,23 +30,23 @@ const report = {
 const read = (...reports: readonly unknown[]): readonly PortReport[] =>
   readPortReports(JSON.stringify(reports))
 
-t.test('what was sent comes back, without what is not known', async (t) => {
+t.test('a report round-trips, and unknown fields are dropped', async (t) => {
   t.same(read({ ...report, color: 'red' }), [report])
   t.same(read(), [])
 })
 
-t.test('nonsense is refused by its field', async (t) => {
+t.test('an invalid report is rejected with the name of the field', async (t) => {
   for (const [sent, message] of [
     [{ ...report, totals: { ...report.totals, bytesIn: 'x' } }, /field bytesIn must be a whole/],
     [{ ...report, totals: undefined }, /totals must be a record/],
     [{ ...report, state: 'dancing' }, /field state/],
     [{ ...report, backends: [null] }, /backend must be a record/],
-    [{ ...report, backends: [{ ...backend, taskId: '__proto__' }] }, /taskId is no id/],
+    [{ ...report, backends: [{ ...backend, taskId: '__proto__' }] }, /taskId is not an ID/],
     [{ ...report, backends: [{ ...backend, hidden: { x: -1 } }] }, /field x is -1/],
     [7, /report must be a record/],
   ] as const) {
     t.throws(() => read(sent), { code: 'bad-request', message })
   }
-  t.throws(() => readPortReports('{'), { code: 'bad-request', message: /no JSON/ })
+  t.throws(() => readPortReports('{'), { code: 'bad-request', message: /not valid JSON/ })
   t.throws(() => readPortReports('{}'), { code: 'bad-request', message: /reports must be a list/ })
 })

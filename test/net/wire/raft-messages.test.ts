@@ -73,7 +73,7 @@ const messages: readonly Message[] = [
   },
 ]
 for (const message of messages) {
-  t.test(`${message.type} arrives as it was`, async (t) => {
+  t.test(`${message.type} round-trips`, async (t) => {
     t.same(readRaftMessage(decode(encode(message))), message)
   })
 }
@@ -82,25 +82,45 @@ const vote = { ...header, type: 'vote', lastIndex: 7, lastTerm: 3, isTransfer: f
 const append = { ...header, type: 'append', prevIndex: 4, prevTerm: 2, commit: 4 }
 const wrongs: readonly { readonly name: string; readonly value: unknown; readonly why: RegExp }[] =
   [
-    { name: 'no record', value: [1], why: /raft message must be a record/ },
+    { name: 'a message that is not a record', value: [1], why: /raft message must be a record/ },
     {
       name: 'an unknown type',
       value: { ...vote, type: 'coup' },
       why: /type must be one of preVote/,
     },
     {
-      name: 'a type of the prototype',
+      name: 'a type that names a prototype property',
       value: { ...vote, type: 'constructor' },
       why: /type must be/,
     },
     { name: 'a term below zero', value: { ...vote, term: -1 }, why: /term is -1/ },
-    { name: 'half a term', value: { ...vote, term: 1.5 }, why: /term must be a whole number/ },
-    { name: 'no incarnation', value: { ...vote, incarnation: null }, why: /incarnation must be/ },
-    { name: 'a word for a flag', value: { ...vote, isTransfer: 'no' }, why: /isTransfer must be/ },
-    { name: 'no entries', value: append, why: /entries must be a list, is undefined/ },
-    { name: 'an entry that is none', value: { ...append, entries: [5] }, why: /entry must be/ },
     {
-      name: 'members without addresses',
+      name: 'a fractional term',
+      value: { ...vote, term: 1.5 },
+      why: /term must be a whole number/,
+    },
+    {
+      name: 'a message without an incarnation',
+      value: { ...vote, incarnation: null },
+      why: /incarnation must be/,
+    },
+    {
+      name: 'a string in a boolean field',
+      value: { ...vote, isTransfer: 'no' },
+      why: /isTransfer must be/,
+    },
+    {
+      name: 'an append without entries',
+      value: append,
+      why: /entries must be a list, is undefined/,
+    },
+    {
+      name: 'an entry that is not a record',
+      value: { ...append, entries: [5] },
+      why: /entry must be/,
+    },
+    {
+      name: 'a member without an address',
       value: {
         ...append,
         entries: [{ ...entries[1], data: { members: [{ id: 'a' }], removed: [] } }],
@@ -108,27 +128,27 @@ const wrongs: readonly { readonly name: string; readonly value: unknown; readonl
       why: /address must be a text/,
     },
     {
-      name: 'more entries than a message may have',
+      name: 'an append with too many entries',
       value: { ...append, entries: Array(4_097).fill(entries[0]) },
       why: /entries has 4097 items, at most 4096/,
     },
   ]
 for (const { name, value, why } of wrongs) {
-  t.test(`${name} is refused`, async (t) => {
+  t.test(`${name} is rejected`, async (t) => {
     t.throws(() => readRaftMessage(value), { code: 'bad-request', message: why })
   })
 }
 
-t.test('heartbeats and votes go first; of heartbeats only the newest waits', async (t) => {
+t.test('heartbeats and votes are urgent, and only the newest heartbeat is queued', async (t) => {
   const optionsOf = (type: string) =>
     messages.filter((message) => message.type === type).map(raftSendOptions)[0]
   t.same(optionsOf('heartbeat'), { isUrgent: true, replaces: 'raft.heartbeat' })
   t.same(optionsOf('vote'), { isUrgent: true })
   t.same(optionsOf('commit'), { replaces: 'raft.commit', mayWaitMs: 5 })
-  t.same(optionsOf('append'), { includes: 'raft.commit' }, 'the news of a commit travels along')
+  t.same(optionsOf('append'), { includes: 'raft.commit' }, 'an append replaces a queued commit')
 })
 
-t.test('an introduction with all the starts that are kept goes first', async (t) => {
+t.test('the largest introduction is small enough to be urgent', async (t) => {
   const start = { counter: 65_000, nonce: 2 ** 32 - 1, foundTerm: 2 ** 31, foundIndex: 2 ** 33 }
   const starts = Array.from({ length: raftLimits.startsKept }, () => start)
   const bytes = encode({ ...header, type: 'introduction', starts })

@@ -15,7 +15,7 @@ function drain(queue: SendQueue): readonly unknown[] {
   return bodies
 }
 
-t.test('urgent messages leave first, each kind in its order', async (t) => {
+t.test('urgent messages are sent first, and each priority keeps its order', async (t) => {
   const queue = createSendQueue()
   queue.push('append', 1)
   queue.push('vote', 2, { isUrgent: true })
@@ -24,14 +24,14 @@ t.test('urgent messages leave first, each kind in its order', async (t) => {
   t.same(drain(queue), [2, 4, 1, 3])
 })
 
-t.test('a large message is not urgent, whatever it says', async (t) => {
+t.test('a large message is never treated as urgent', async (t) => {
   const queue = createSendQueue()
   queue.push('vote', 'x'.repeat(urgentBytesMax), { isUrgent: true })
   t.equal(queue.take(true), undefined)
   t.ok(queue.hasMessage(false))
 })
 
-t.test('the oldest is dropped when there are too many, or too many bytes', async (t) => {
+t.test('the oldest message is dropped when the count or size limit is exceeded', async (t) => {
   const few = createSendQueue({ messagesMax: 3, bytesMax: 1_000 })
   for (const body of [1, 2, 3, 4, 5]) few.push('a', body)
   t.same(few.counts(), { dropped: 2, replaced: 0 })
@@ -52,7 +52,7 @@ t.test('ordinary messages are dropped before urgent ones', async (t) => {
   t.same(drain(queue), [1, 3])
 })
 
-t.test('a newer state takes the place of an unsent older one', async (t) => {
+t.test('a message with newer state replaces an unsent older message', async (t) => {
   const queue = createSendQueue()
   for (const body of [1, 2, 3]) {
     queue.push('heartbeat', body, { isUrgent: true, replaces: 'heartbeat' })
@@ -61,7 +61,7 @@ t.test('a newer state takes the place of an unsent older one', async (t) => {
   t.same(queue.counts(), { dropped: 0, replaced: 2 })
   t.same(drain(queue), [3, 10, 20, 30])
   queue.push('heartbeat', 4, { replaces: 'heartbeat' })
-  t.same(drain(queue), [4], 'what has left is not replaced')
+  t.same(drain(queue), [4], 'a message that was already sent is not replaced')
   queue.push('commit', 5, { replaces: 'commit' })
   queue.push('append', 6, { includes: 'commit' })
   queue.push('append', 7, { includes: 'commit' })

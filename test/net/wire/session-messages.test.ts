@@ -61,7 +61,7 @@ const open = {
   manager: { key: new Uint8Array(32), address: '10.0.0.1:2377' },
 }
 
-t.test('what was sent comes back', async (t) => {
+t.test('a valid session.open message round-trips', async (t) => {
   t.same(readSessionOpen(decode(encode(open))), open)
   const { manager: _manager, ...worker } = open
   t.same(readSessionOpen(decode(encode(worker))), worker)
@@ -134,12 +134,12 @@ function withDescription(sent: Record<string, unknown>, more: object): Record<st
 }
 
 for (const [what, change, message] of wrong) {
-  t.test(`${what} is refused`, async (t) => {
+  t.test(`${what} is rejected`, async (t) => {
     t.throws(() => readSessionOpen(change(open)), { code: 'bad-request', message })
   })
 }
 
-t.test('what an honest node might send is cut, cleaned or left out', async (t) => {
+t.test('odd values that an honest node might send are truncated, cleaned or omitted', async (t) => {
   const network = { routes: [], port: 2377, hasAes: false, missing: ['no\x1b[2Jtun\n'] }
   const sent = withDescription(open, {
     hostname: 'w1\r\x1b[31mred',
@@ -168,15 +168,15 @@ t.test('what an honest node might send is cut, cleaned or left out', async (t) =
     }),
   )
   const status = reports[0]?.status
-  t.equal(status?.message.length, 8_192, 'no half a character at its end')
+  t.equal(status?.message.length, 8_192, 'truncation does not split a character')
   t.ok(status?.message.isWellFormed())
   t.equal(status?.error, 'a b\ufffdc')
-  t.equal(status?.container, undefined, 'the name of a container is no id')
+  t.equal(status?.container, undefined, 'a container name is not accepted as an ID')
   t.same(status?.addresses, ['172.17.0.2'])
   t.same(status?.endpoints, [{ networkId: nodeIdOf(4), mac: '02:42:0a:00:01:05', addresses: [] }])
 })
 
-t.test('what managers answer is read alike', async (t) => {
+t.test("the managers' responses are validated too", async (t) => {
   const lists = { tasks: [], removed: [], files: [], removedFiles: [] }
   const assignments = { isComplete: true, ...lists, overlay: noOverlayChange, mesh: noMeshChange }
   const assign = { session: 's', seq: 3, assignments }
@@ -197,7 +197,7 @@ t.test('what managers answer is read alike', async (t) => {
 const opened: SessionOpen = readSessionOpen(open)
 t.equal(opened.reports.length, 1)
 
-t.test('what a container listens on is a few ports', async (t) => {
+t.test("a container's listening ports are validated and limited", async (t) => {
   const read = (listening: unknown): unknown => {
     const reports = open.reports.map(({ id, status }) => ({ id, status: { ...status, listening } }))
     return readSessionOpen({ ...open, reports }).reports[0]?.status.listening

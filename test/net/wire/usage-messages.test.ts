@@ -30,7 +30,7 @@ const capacity = { cpus: 4, memoryBytes: 8e9, diskBytes: 1e11 }
 const idOf = (number: number): TaskId => asId<TaskId>(String(number).padStart(25, 'a'))
 const sent = (message: unknown): unknown => decode(encode(message))
 
-t.test('reports that go as changes arrive as they were, to 16 bits', async (t) => {
+t.test('reports that are sent as differences round-trip with 16-bit precision', async (t) => {
   const amount = fc.constantFrom(0, 1_000, 5e6)
   const usage = fc.record(Object.fromEntries(measures.map((one) => [one, amount])), {
     requiredKeys: [],
@@ -55,35 +55,35 @@ t.test('reports that go as changes arrive as they were, to 16 bits', async (t) =
   }
 })
 
-t.test('20 tasks of which all figures change take 350 bytes, idle ones 40', async (t) => {
-  const write = createUsageWriter()
-  const bytesOf = (amount: number): number => {
-    const usage = amountsBy((measure) => (measure === 'Disk' ? undefined : amount))
-    const tasks = Array.from({ length: 20 }, (_, at) => ({ id: idOf(at), usage }))
-    return encode(write({ capacity, node: usage, tasks })).length
-  }
-  bytesOf(1_000)
-  t.ok(bytesOf(2_000) <= 350)
-  t.ok(bytesOf(2_000) <= 40)
-})
-
 t.test(
-  'a history, trends and the most totals that a node may have arrive as they were',
+  'a report on 20 tasks takes 350 bytes if all metrics change, and 40 if none do',
   async (t) => {
-    const ring = new Ring()
-    ring.record({ atMs: 60_000, minutes: 1, node: { Cpu: 3, Disk: 1e9 }, services: new Map() })
-    t.same(readExcerpt(sent(writeExcerpt(ring.excerpt(61_000)))), ring.excerpt(61_000))
-    t.equal(readExcerpt(sent(writeExcerpt(undefined))), undefined)
-    const trends = [
-      { service: 'web', codes: Uint16Array.from({ length: 48 }, (_, at) => at * 1_000) },
-    ]
-    t.same(readTrends(sent(writeTrends(trends))), trends)
-    const slot = { service: 's'.repeat(63), slot: 99_999, totals: amountsBy(() => 1e12 + 0.5) }
-    const totals = { capacity, node: {}, slots: Array(limits.measuredTasksMax).fill(slot) }
-    t.ok(encode(totals).length < usageFrameBytesMax / 2)
-    t.same(readTotals(sent(totals)).slots.at(-1), slot)
+    const write = createUsageWriter()
+    const bytesOf = (amount: number): number => {
+      const usage = amountsBy((measure) => (measure === 'Disk' ? undefined : amount))
+      const tasks = Array.from({ length: 20 }, (_, at) => ({ id: idOf(at), usage }))
+      return encode(write({ capacity, node: usage, tasks })).length
+    }
+    bytesOf(1_000)
+    t.ok(bytesOf(2_000) <= 350)
+    t.ok(bytesOf(2_000) <= 40)
   },
 )
+
+t.test('a history, trends and the maximum number of totals round-trip', async (t) => {
+  const ring = new Ring()
+  ring.record({ atMs: 60_000, minutes: 1, node: { Cpu: 3, Disk: 1e9 }, services: new Map() })
+  t.same(readExcerpt(sent(writeExcerpt(ring.excerpt(61_000)))), ring.excerpt(61_000))
+  t.equal(readExcerpt(sent(writeExcerpt(undefined))), undefined)
+  const trends = [
+    { service: 'web', codes: Uint16Array.from({ length: 48 }, (_, at) => at * 1_000) },
+  ]
+  t.same(readTrends(sent(writeTrends(trends))), trends)
+  const slot = { service: 's'.repeat(63), slot: 99_999, totals: amountsBy(() => 1e12 + 0.5) }
+  const totals = { capacity, node: {}, slots: Array(limits.measuredTasksMax).fill(slot) }
+  t.ok(encode(totals).length < usageFrameBytesMax / 2)
+  t.same(readTotals(sent(totals)).slots.at(-1), slot)
+})
 
 const rows = new Uint8Array(1)
 const usage = (message: unknown): unknown => createUsageReader()(message)
@@ -93,7 +93,7 @@ const wrong: readonly [(message: unknown) => unknown, unknown, RegExp][] = [
   [usage, { ids: [], rows }, /capacity must be a record/],
   [usage, { capacity, rows }, /ids must be a list/],
   [usage, { capacity: { ...capacity, cpus: 0 }, ids: [], rows }, /field cpus is 0/],
-  [usage, { capacity, ids: ['<b>'], rows }, /is no id/],
+  [usage, { capacity, ids: ['<b>'], rows }, /is not an ID/],
   [
     usage,
     { capacity, ids: Array(limits.measuredTasksMax + 1).fill(idOf(1)), rows },
