@@ -1,4 +1,4 @@
-// What a leader is asked to do by its host: append entries, change the membership, hand over.
+// Handles the host's proposals on the leader, both for normal entries and for membership changes.
 
 import { present } from '../base/assert.ts'
 import { isAnswering, leaderOf, syncProgress } from './followers.ts'
@@ -7,7 +7,7 @@ import { changeMembership, membershipSizeBytes } from './membership.ts'
 import { appendEntry, membershipOf, type RaftState, refuse } from './state.ts'
 import type { Accepted, MembershipChange, Proposal, RaftRefusal, RefusalCause } from './types.ts'
 
-/** Why nothing may be appended now, or undefined. */
+/** Returns the reason why this member cannot append entries now, or undefined if it can. */
 function judgeAppend(state: RaftState): RefusalCause | undefined {
   if (state.leader === undefined) {
     const whom = state.leaderId ?? 'again, when there is one'
@@ -15,15 +15,18 @@ function judgeAppend(state: RaftState): RefusalCause | undefined {
   }
   if (state.leader.transfer !== undefined) {
     const { to } = state.leader.transfer
-    return { reason: 'transferring', text: `leadership is being handed to ${to}: ask there` }
+    return {
+      reason: 'transferring',
+      text: `leadership is being transferred to ${to}: send the request to that member`,
+    }
   }
   if (state.isDiskFull) {
-    return { reason: 'disk-full', text: `the disk of ${state.id} is full: free space` }
+    return { reason: 'disk-full', text: `the disk of ${state.id} is full: free some disk space` }
   }
   return undefined
 }
 
-/** Appends all of the entries, or refuses all of them. */
+/** Appends all of the proposals, or rejects all of them. */
 export function propose(state: RaftState, proposals: readonly Proposal[]): void {
   const cause = judgeAppend(state) ?? judgeSize(state, proposals)
   if (cause !== undefined) {
@@ -38,13 +41,13 @@ function judgeSize(state: RaftState, proposals: readonly Proposal[]): RefusalCau
   let sizeBytes = leaderOf(state).uncommittedBytes
   for (const proposal of proposals) {
     if (proposal.sizeBytes > entryBytesMax) {
-      const text = `an entry of ${proposal.sizeBytes} bytes, at most ${entryBytesMax}: split it`
+      const text = `an entry has ${proposal.sizeBytes} bytes, and the limit is ${entryBytesMax}: split it into smaller changes`
       return { reason: 'too-large', text }
     }
     sizeBytes += proposal.sizeBytes
   }
   if (sizeBytes <= uncommittedBytesMax) return undefined
-  const text = `${sizeBytes} bytes would wait for a majority, at most ${uncommittedBytesMax}: ask again later`
+  const text = `${sizeBytes} bytes would be uncommitted, and the limit is ${uncommittedBytesMax}: try again later`
   return { reason: 'too-many-uncommitted', text }
 }
 
@@ -57,7 +60,10 @@ function proposeOne(state: RaftState, proposal: Proposal): Accepted {
   return { index, term }
 }
 
-/** Appends a changed configuration, which is in force from here on; one at a time. */
+/**
+ * Appends a new configuration, which takes effect immediately. Only one change may be uncommitted
+ * at a time.
+ */
 export function proposeMembership(state: RaftState, change: MembershipChange): void {
   const cause = judgeAppend(state) ?? judgeChange(state)
   if (cause !== undefined) {
@@ -69,7 +75,8 @@ export function proposeMembership(state: RaftState, change: MembershipChange): v
   const next = changeMembership(membershipOf(state), change, {
     isReachable: (id) => isAnswering(state, id),
     entriesBehind: (id) => {
-      // A learner that has acknowledged nothing may have no log at all, and would never vote.
+      // A learner that has acknowledged nothing may have an empty log, and a member with an empty
+      // log does not vote.
       const match = progress.get(id)?.match ?? 0
       return match === 0 ? Number.POSITIVE_INFINITY : lastIndex(state.log) - match
     },
@@ -92,18 +99,19 @@ export function proposeMembership(state: RaftState, change: MembershipChange): v
 function judgeChange(state: RaftState): RefusalCause | undefined {
   const newest = present(state.memberships.at(-1), 'a configuration')
   if (newest.index > state.commit) {
-    const text = `the change at entry ${newest.index} is not committed yet (${state.commit}): wait for it`
+    const text = `the membership change at entry ${newest.index} is not committed yet (the commit index is ${state.commit}): try again later`
     return { reason: 'change-in-flight', text }
   }
-  // Without this a deposed leader's change and ours could overlap (raft-dev, July 2015).
+  // Without this check, the new change could overlap an uncommitted change of a deposed leader
+  // (raft-dev list, July 2015).
   if (state.commit < leaderOf(state).firstIndex) {
-    const text = `nothing of term ${state.term} is committed yet: wait for it`
+    const text = `the leader has not committed an entry in term ${state.term} yet: try again later`
     return { reason: 'no-entry-of-own-term', text }
   }
   return undefined
 }
 
-/** What a refusal of anything says before the start and after the end. */
+/** Rejects a request that arrives before the member has started or after it has stopped. */
 export function refuseEverything(
   state: RaftState,
   what: RaftRefusal['what'],
@@ -111,7 +119,7 @@ export function refuseEverything(
 ): void {
   const isStopped = state.role === 'stopped'
   const cause = isStopped
-    ? ({ reason: 'stopped', text: `${state.id} is no member any more` } as const)
-    : ({ reason: 'not-started', text: `${state.id} is starting: ask again` } as const)
+    ? ({ reason: 'stopped', text: `${state.id} is no longer a member` } as const)
+    : ({ reason: 'not-started', text: `${state.id} is starting: try again later` } as const)
   refuse(state, context === undefined ? { what, ...cause } : { what, ...cause, context })
 }

@@ -63,7 +63,10 @@ export function decodeHello(payload: Uint8Array): Hello {
   return readHello(decode(payload, smallLimits))
 }
 
-/** Throws unavailable, naming both ranges, if the two have no version in common. */
+/**
+ * Negotiates the protocol version and the features. Throws unavailable, naming both ranges, if
+ * there is no common version.
+ */
 export function agree(ours: Hello, peer: Hello): Agreement {
   const version = Math.min(ours.versionMax, peer.versionMax)
   if (version < Math.max(ours.versionMin, peer.versionMin)) {
@@ -71,7 +74,7 @@ export function agree(ours: Hello, peer: Hello): Agreement {
       `agent ${hello.agentVersion} speaks protocol versions ${hello.versionMin} to ${hello.versionMax}`
     throw new CodedError(
       'unavailable',
-      `no common protocol version: here ${range(ours)}, there ${range(peer)}; upgrade the older`,
+      `no common protocol version: the local ${range(ours)}, and the remote ${range(peer)}; upgrade the older agent`,
     )
   }
   const features = new Set(ours.features.filter((feature) => peer.features.includes(feature)))

@@ -1,10 +1,14 @@
-// Who gets through admission when too many come at once, and how many handshakes are computed in one turn.
+// Tests admission control under a flood of connections, and the limit on handshakes per event loop
+// iteration.
 
 import { setImmediate as turn } from 'node:timers/promises'
 import t from 'tap'
 import { admissionLimits, createAdmission } from '../../../net/cluster/admission.ts'
 
-/** How many of 40 honest handshakes are served while a crowd comes, 2,000 a second. */
+/**
+ * Returns how many of 40 legitimate handshakes are served during a flood of 2,000 connections per
+ * second.
+ */
 async function servedBeside(crowd: (count: number) => string): Promise<number> {
   let nowMs = 0
   const timers = new Set<{ readonly atMs: number; readonly callback: () => void }>()
@@ -42,7 +46,7 @@ async function servedBeside(crowd: (count: number) => string): Promise<number> {
   return served
 }
 
-t.test('a crowd from one source keeps nobody else out', async (t) => {
+t.test('a flood from one source does not lock out other sources', async (t) => {
   const hex = (count: number): string => (count & 0xffff).toString(16)
   const crowds = {
     'one IPv4 address': () => '203.0.113.7',
@@ -56,7 +60,7 @@ t.test('a crowd from one source keeps nobody else out', async (t) => {
 })
 
 t.test(
-  'a slow machine computes some handshakes in a turn, and does other things between',
+  'a slow machine computes at most one burst of handshakes per event loop iteration',
   async (t) => {
     let nowMs = 0
     const timers: (() => void)[] = []
@@ -84,6 +88,6 @@ t.test(
       for (const callback of timers.splice(0)) callback()
     }
     t.same(seen, [handshakesBurst, 2 * handshakesBurst, 100, 100])
-    t.equal(timers.length, 0, 'and when all are through, nothing wakes it')
+    t.equal(timers.length, 0, 'no timer remains after all handshakes are served')
   },
 )

@@ -1,4 +1,4 @@
-// Which frames go with the bulk of their flow.
+// Tests which frames are classified as belonging to a bulk flow.
 
 import t from 'tap'
 import { BulkFlows, bulkBytes, countMs } from '../../../net/overlay/bulk-flows.ts'
@@ -10,7 +10,7 @@ interface Packet {
   readonly length?: number
 }
 
-/** An Ethernet frame with as much of its headers as tells flows apart. */
+/** Builds an Ethernet frame with only the header fields that identify its flow. */
 function frame({ version = 4, protocol = 6, port = 80, length = 100 }: Packet): {
   readonly view: DataView
   readonly at: number
@@ -33,24 +33,28 @@ const much: Step = { length: bulkBytes }
 const little: Step = { length: 100 }
 const later = (packet: Step, atMs: number): Step => ({ ...packet, atMs })
 
-/** The last frame of each row is the one that is asked about. */
+/** Each row checks the classification of its last frame. */
 const table: readonly { name: string; frames: readonly Step[]; want: boolean }[] = [
   { name: 'a small frame', frames: [little], want: false },
   { name: 'a large frame', frames: [much], want: true },
-  { name: 'many small ones', frames: Array(bulkBytes / 64).fill({ length: 64 }), want: true },
+  { name: 'many small frames', frames: Array(bulkBytes / 64).fill({ length: 64 }), want: true },
   {
-    name: 'many, but slowly',
+    name: 'many bytes at a low rate',
     frames: [0, 1, 2, 3].map((n) => later({ length: bulkBytes / 2 }, n * countMs)),
     want: false,
   },
-  { name: 'a small one behind a large one', frames: [much, little], want: true },
-  { name: 'one of the next look', frames: [much, later(little, countMs)], want: true },
+  { name: 'a small frame after a large frame', frames: [much, little], want: true },
   {
-    name: 'one of a quiet flow',
+    name: 'a small frame in the next interval',
+    frames: [much, later(little, countMs)],
+    want: true,
+  },
+  {
+    name: 'a frame of a flow that has become quiet',
     frames: [much, later(little, countMs), later(little, 2 * countMs)],
     want: false,
   },
-  { name: 'one after a pause', frames: [much, later(little, 2 * countMs)], want: false },
+  { name: 'a frame after a pause', frames: [much, later(little, 2 * countMs)], want: false },
   { name: 'another flow', frames: [much, { port: 81 }], want: false },
   { name: 'over IPv6', frames: [{ ...much, version: 6 }, { version: 6 }], want: true },
   { name: 'datagrams', frames: [{ ...much, protocol: 17 }], want: false },

@@ -1,5 +1,5 @@
-// Two nodes' path managers on loopback, with real sockets and without TAPs: how they find each other, and
-// what they do when datagrams do not arrive.
+// Tests the path managers of two nodes over real loopback sockets, without TAP devices. The nodes
+// must find a path, and fall back to TCP when datagrams are lost.
 
 import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
@@ -22,11 +22,13 @@ import { waitFor } from '../../support/wait.ts'
 const host = '127.0.0.1'
 const [keyOfA, keyOfB] = [new Uint8Array(32).fill(1), new Uint8Array(32).fill(2)]
 
-/** Runs faster than time, so that nobody waits for what takes seconds. */
+/**
+ * A simulated clock that runs faster than real time, so that the tests do not wait for timeouts.
+ */
 let nowMs = 1_000_000
 const msPerTurn = 20
 
-/** A data plane without networks: what it sends and receives is about paths only. */
+/** A data plane without networks, which exchanges only pings and handshakes. */
 interface Side {
   readonly paths: PathManager
   /** The other node. */
@@ -94,7 +96,7 @@ async function openSide(t: Test, isFirst: boolean): Promise<Side> {
   let isOpen = true
   const server = createServer((connection) => {
     connection.once('data', (head: Buffer) => {
-      // The other side's last attempt may come when this one is gone.
+      // The other side's last dial may arrive after this side has been torn down.
       if (!isOpen) return void connection.destroy()
       paths.links.adopt(takeDescriptor(connection), head, nowMs)
     })
@@ -176,19 +178,19 @@ async function serveUntil(
   })
 }
 
-t.test('two nodes find each other by UDP, and how long packets may be', async (t) => {
+t.test('two nodes find a UDP path and its MTU', async (t) => {
   const [a, b] = await openPair(t)
   await serveUntil([a, b], 'a path by UDP, both ways', () =>
     [a, b].every(({ peer }) => peer.path?.type === 'udp'),
   )
-  // Loopback takes the longest that is tried.
+  // Loopback accepts the largest size that is probed.
   await serveUntil([a, b], 'the path MTU', () => a.peer.pathMtu === 8_950)
   const { address, path } = a.paths.statsOf(a.peer)
   t.match({ address, path }, { address: `${host}:${b.socket.port}`, path: 'udp' })
   t.ok((a.peer.rttMs ?? -1) >= 0)
 })
 
-t.test('where no datagram arrives they go by TCP', async (t) => {
+t.test('nodes use TCP while datagrams do not arrive', async (t) => {
   const [a, b] = await openPair(t)
   a.isDeaf = true
   b.isDeaf = true
@@ -200,7 +202,7 @@ t.test('where no datagram arrives they go by TCP', async (t) => {
   await serveUntil([a, b], 'the way back to UDP', () => a.peer.path?.type === 'udp')
 })
 
-t.test('a handshake message goes to the main thread if somebody waits for it', async (t) => {
+t.test('a handshake message reaches the main thread only if it is expected', async (t) => {
   const [a, b] = await openPair(t)
   const message = (type: number, index: number): Uint8Array => {
     const bytes = new Uint8Array(handshakeBytes)
@@ -219,5 +221,5 @@ t.test('a handshake message goes to the main thread if somebody waits for it', a
     b.paths.sendHandshake(b.peer, { bytes: message(datagramType.welcome, index), route }, 0)
   }
   await serveUntil([a], 'the answer', () => received(a).length > 0)
-  t.equal(received(a).length, 1, 'not the one to a hello that was never sent')
+  t.equal(received(a).length, 1, 'a response to a hello that was never sent is dropped')
 })

@@ -1,4 +1,4 @@
-// Two sessions with one peer: which one is used.
+// Tests which of two sessions with a peer is used.
 
 import t from 'tap'
 import { crossingMs, type SessionCandidate, yieldsTo } from '../../../net/overlay/session-choice.ts'
@@ -8,10 +8,20 @@ const theirs = (createdMs: number): SessionCandidate => ({ createdMs, isInitiato
 const late = 3 * crossingMs
 
 const table = [
-  { name: 'a younger one is taken', session: theirs(late), rival: ours(0), want: false },
-  { name: 'an older one is not taken back', session: theirs(0), rival: ours(late), want: true },
   {
-    name: 'the same side twice: the newer is taken',
+    name: 'a newer session replaces the current session',
+    session: theirs(late),
+    rival: ours(0),
+    want: false,
+  },
+  {
+    name: 'an older session does not replace the current session',
+    session: theirs(0),
+    rival: ours(late),
+    want: true,
+  },
+  {
+    name: 'the newer of two sessions with the same initiator is used',
     session: ours(100),
     rival: ours(0),
     want: false,
@@ -27,10 +37,11 @@ for (const { name, session, rival, want } of table) {
 }
 
 t.test(
-  'of two calls that crossed both sides take the same, in whatever order they hear',
+  'after simultaneous handshakes, both sides choose the same session in any order',
   async (t) => {
     for (const createdMs of [0, 40]) {
-      // What the smaller id has begun is its own to it, and the peer's to the other.
+      // The winning session is `ours` on the node with the smaller ID, and `theirs` on the other
+      // node.
       t.equal(
         yieldsTo(theirs(createdMs), { rival: ours(20), nowMs: 50, isOwnIdSmaller: true }),
         true,
@@ -51,7 +62,7 @@ t.test(
   },
 )
 
-t.test('a peer that goes on with the other one is followed', async (t) => {
+t.test('a node switches to the other session if the peer keeps using it', async (t) => {
   const nowMs = 100 + crossingMs
   t.equal(yieldsTo(theirs(20), { rival: ours(0), nowMs, isOwnIdSmaller: true }), false)
 })

@@ -1,4 +1,4 @@
-// Records that are sealed and opened where they lie: in order, whole, and under keys that change.
+// Tests in-place record encryption, including record order, tampering and key changes.
 
 import t from 'tap'
 import { Memory } from '../../../net/native/memory.ts'
@@ -13,7 +13,7 @@ import {
 const key = new Uint8Array(32).fill(7)
 const perKey = 3
 
-/** Seals the text at the beginning of the memory. */
+/** Encrypts the text as a record at the start of the memory. */
 function seal(sealer: InPlaceSealer, memory: Memory, text: string): void {
   memory.bytes.set(Buffer.from(text), inPlaceHeaderBytes)
   const end = sealer.seal(memory, 0, text.length)
@@ -25,7 +25,7 @@ function textOf(memory: Memory): string {
   return Buffer.from(memory.bytes.subarray(inPlaceHeaderBytes, end)).toString()
 }
 
-t.test('records open in their order, beyond changes of key and cipher', async (t) => {
+t.test('records decrypt in order across changes of key and cipher', async (t) => {
   const [sealer, opener] = [new InPlaceSealer(key, perKey), new InPlaceOpener(key, perKey)]
   const memory = new Memory(256)
   for (let count = 0; count < 4 * perKey; count++) {
@@ -39,7 +39,7 @@ t.test('records open in their order, beyond changes of key and cipher', async (t
   opener.free()
 })
 
-t.test('a record that was changed, left out or sent again does not open', async (t) => {
+t.test('a modified, skipped or replayed record cannot be decrypted', async (t) => {
   const memory = new Memory(256)
   const spoils: Readonly<Record<string, (sealer: InPlaceSealer, opener: InPlaceOpener) => void>> = {
     'a bit of the text': () => {

@@ -1,5 +1,5 @@
-// The handshake of those who know each other's keys (KK), against the published vectors:
-// github.com/mcginty/snow, tests/vectors, cacophony.txt and snow.txt.
+// Tests the Noise KK handshake against the published vectors in cacophony.txt and snow.txt
+// (github.com/mcginty/snow, tests/vectors).
 
 import t from 'tap'
 import { exchangePublicKey, type KeyPair, makeExchangeKeys } from '../../../net/secure/crypto.ts'
@@ -67,7 +67,7 @@ function keys(privateKey: string): KeyPair {
 }
 
 for (const vector of vectors) {
-  t.test(`the vector of ${vector.source} comes out byte for byte`, async (t) => {
+  t.test(`the handshake reproduces the vector of ${vector.source}`, async (t) => {
     const side = (own: 'initiator' | 'responder', other: 'initiator' | 'responder'): Noise =>
       createNoise({
         side: own,
@@ -91,7 +91,7 @@ for (const vector of vectors) {
   })
 }
 
-t.test('a side that expects another key refuses the first message', async (t) => {
+t.test('a responder that expects another key rejects the first message', async (t) => {
   const [a, b, c] = [makeExchangeKeys(), makeExchangeKeys(), makeExchangeKeys()]
   const prologue = new Uint8Array(0)
   const first = createNoise({

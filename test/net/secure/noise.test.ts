@@ -1,4 +1,4 @@
-// The handshake against the published vectors, and against every changed bit.
+// Tests the Noise XX handshake against published vectors and modified messages.
 
 import t from 'tap'
 import {
@@ -18,7 +18,7 @@ import {
 import { noiseVectors } from './noise-vectors.ts'
 
 const nothing = new Uint8Array(0)
-/** What each message of XX is longer than its payload: keys of 32 bytes, tags of 16. */
+/** The overhead of each XX message, which consists of 32-byte keys and 16-byte tags. */
 const overheadBytes = [32, 32 + 48 + 16, 48 + 16]
 
 function bytes(hex: string): Uint8Array {
@@ -34,7 +34,7 @@ function keys(privateKey: string): KeyPair {
 }
 
 for (const vector of noiseVectors) {
-  t.test(`the vector of ${vector.source} comes out byte for byte`, async (t) => {
+  t.test(`the handshake reproduces the vector of ${vector.source}`, async (t) => {
     const side = (side: NoiseSide): Noise =>
       createNoise({
         side,
@@ -59,7 +59,8 @@ for (const vector of noiseVectors) {
     if (vector.hash !== undefined) t.equal(hex(ours.hash), vector.hash)
     t.equal(hex(ours.peersKey), hex(keys(vector.responder.static).publicKey))
     t.equal(hex(theirs.peersKey), hex(keys(vector.initiator.static).publicKey))
-    // The vectors go on by turns: the responder's is the first, each with a count of its own.
+    // The transport messages alternate, starting with the responder. Each direction has its own
+    // counter.
     for (const [index, message] of transport.entries()) {
       const [writer, reader] = index % 2 === 0 ? [theirs, ours] : [ours, theirs]
       const nonce = noiseNonce(Math.floor(index / 2))
@@ -96,14 +97,14 @@ t.test('messages are longer than their payloads by their keys and tags', async (
   t.same([first.length, second.length, third.length], overheadBytes)
 })
 
-t.test('two sides with different prologues refuse each other', async (t) => {
+t.test('two sides with different prologues reject each other', async (t) => {
   const [initiator, responder] = pair(['skep 1', 'skep 2'])
   responder.read(initiator.write(nothing))
   const second = responder.write(nothing)
   t.throws(() => initiator.read(second), { code: 'bad-request' })
 })
 
-t.test('a changed bit anywhere, a cut and an addition are refused', async (t) => {
+t.test('a modified, truncated or extended message is rejected', async (t) => {
   const run = (turn: number, change: (message: Uint8Array) => Uint8Array): void => {
     const [initiator, responder] = pair()
     let message = initiator.write(nothing)
@@ -130,13 +131,13 @@ t.test('a changed bit anywhere, a cut and an addition are refused', async (t) =>
   }
 })
 
-t.test('a key of low order, that would give zeros to everybody, is refused', async (t) => {
+t.test('a low-order key is rejected', async (t) => {
   const [, responder] = pair()
   responder.read(new Uint8Array(32))
   t.throws(() => responder.write(nothing), { code: 'bad-request', message: /low order/ })
 })
 
-t.test('the next key is another and does not lead back', async (t) => {
+t.test('rekeying deterministically gives a different key', async (t) => {
   const key = bytes('11'.repeat(32))
   t.not(hex(nextKey(key)), hex(key))
   t.equal(hex(nextKey(key)), hex(nextKey(key)))

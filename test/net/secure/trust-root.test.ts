@@ -1,11 +1,11 @@
-// The cluster's key as a certificate: what other programs make of it.
+// Tests that OpenSSL accepts the certificate that represents the cluster's key.
 
 import { X509Certificate } from 'node:crypto'
 import t from 'tap'
 import { makeSigningKeys } from '../../../net/secure/crypto.ts'
 import { trustRootOf } from '../../../net/secure/trust-root.ts'
 
-t.test('a trust root is a certificate that its own key has signed', (t) => {
+t.test('a trust root is a self-signed CA certificate', (t) => {
   const key = makeSigningKeys()
   const root = trustRootOf(key)
   const certificate = new X509Certificate(root.certificate)
