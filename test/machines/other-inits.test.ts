@@ -127,7 +127,7 @@ async function runServices(t: Test, { lab, machine, parts, name }: Scene): Promi
 
 /**
  * Allows executable memory, which Debian's policy denies to every program with a JIT compiler.
- * docs/install.md documents the command.
+ * docs/installation.md documents the command.
  */
 async function allowCompiledCode(t: Test, machine: Machine, program: string): Promise<void> {
   t.match((await machine.run(`${program} version`)).stderr, 'Check failed: 12 == ')

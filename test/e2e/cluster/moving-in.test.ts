@@ -1,4 +1,4 @@
-// Migrates a real Swarm to Skep on the same three machines, following docs/from-swarm.md. The
+// Migrates a real Swarm to Skep on the same three machines, following docs/migrating-from-swarm.md. The
 // agents are installed next to the Swarm. Each stack is deployed on Skep and removed from the
 // Swarm, and finally the machines leave the Swarm.
 
