@@ -1,4 +1,4 @@
-// Types of `createMac`, which the pinned Node has and @types/node does not know yet.
+// Declares `createMac`, which exists in the pinned Node but is missing from @types/node.
 
 declare module 'node:crypto' {
   interface Mac {

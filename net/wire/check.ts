@@ -123,7 +123,7 @@ export function readFields(value: unknown, name: string): Fields {
 /** A string of at most `charactersMax` characters. */
 export function text(charactersMax: number): Schema<string> {
   return (value, name) => {
-    if (typeof value !== 'string') throw wrongType(name, 'a text', value)
+    if (typeof value !== 'string') throw wrongType(name, 'a string', value)
     if (value.length <= charactersMax) return value
     throw invalid(name, `has ${value.length} characters, at most ${charactersMax} are allowed`)
   }

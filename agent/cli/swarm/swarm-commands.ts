@@ -74,12 +74,12 @@ const caCommand: CliCommand = {
     {
       name: 'ca-cert',
       kind: 'pemFile',
-      help: 'Path to the PEM-formatted root CA certificate to use for the new cluster',
+      help: 'Not supported; Skep generates its own CA certificate and rejects this flag',
     },
     {
       name: 'ca-key',
       kind: 'pemFile',
-      help: 'Path to the PEM-formatted root CA key to use for the new cluster',
+      help: 'Not supported; Skep generates its own CA key and rejects this flag',
     },
     {
       name: 'compromised',

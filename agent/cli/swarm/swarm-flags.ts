@@ -26,8 +26,7 @@ export const swarmFlags: readonly Flag[] = [
   {
     name: 'dispatcher-heartbeat',
     kind: 'duration',
-    help: `Dispatcher heartbeat period ${durationUnits}`,
-    default: '5s',
+    help: `Dispatcher heartbeat period ${durationUnits}; initially 1s, or 5s with --link metered`,
   },
   {
     name: 'max-snapshots',

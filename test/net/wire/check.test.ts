@@ -34,8 +34,8 @@ t.test('scalars accept values within their bounds and name the field otherwise',
   const two = new Uint8Array(2)
   const rows: readonly (readonly [Schema<unknown>, unknown, unknown, string])[] = [
     [text(2), 'ab', 'abc', 'has 3 characters, at most 2 are allowed'],
-    [text(2), '', 1, 'must be a text, is number'],
-    [shown(2), 'ab', null, 'must be a text, is null'],
+    [text(2), '', 1, 'must be a string, is number'],
+    [shown(2), 'ab', null, 'must be a string, is null'],
     [id, 'a'.repeat(25), 'a', 'is not an ID'],
     [count(1, 9), 1, 0, 'is 0, must be 1 to 9'],
     [count(1, 9), 9, 10, 'is 10, must be 1 to 9'],

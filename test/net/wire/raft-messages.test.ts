@@ -125,7 +125,7 @@ const wrongs: readonly { readonly name: string; readonly value: unknown; readonl
         ...append,
         entries: [{ ...entries[1], data: { members: [{ id: 'a' }], removed: [] } }],
       },
-      why: /address must be a text/,
+      why: /address must be a string/,
     },
     {
       name: 'an append with too many entries',
