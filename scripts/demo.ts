@@ -1,12 +1,13 @@
-// The main story, told on this machine by the real thing: `make demo`, as root. `make demo CLUSTER=1`
-// tells that of a cluster on five machines.
+// Demonstrates Skep on this machine with the real agent. Run `make demo` as root for one node, or
+// `make demo CLUSTER=1` for a cluster of five nodes.
 //
-// It brings what is missing, builds the agent, opens a stage (scripts/demo/stage.ts), and types the
-// lines of the story (scripts/demo/*story.ts) one after the other, checking each step. It fails
-// loudly at the first step that is not as told. The stage is cleared in any case, on Ctrl-C too.
+// The script installs missing packages, builds the agent and creates isolated machines
+// (scripts/demo/stage.ts). It then runs and checks the steps in scripts/demo/*story.ts, and stops
+// with an error at the first step that fails. The machines are always removed afterwards, even
+// after Ctrl-C.
 //
-// Where a Docker engine is installed each machine of the stage has one; elsewhere none is brought, and
-// the agents run the containers themselves.
+// If Docker is installed, each machine gets its own Docker engine. Otherwise the demo does not
+// install Docker, and the agents use the built-in runtime.
 
 import { styleText } from 'node:util'
 import { freshAgent } from './build/fresh-agent.ts'
@@ -45,7 +46,7 @@ async function demo(): Promise<void> {
   }
 }
 
-/** Types the lines of a step; throws when a line fails or the check is not met. */
+/** Runs the command lines of a step. Throws if a command or the step's check fails. */
 async function perform(stage: Stage, step: Step, number: number): Promise<string> {
   const title = `${number}. ${step.title}`
   console.log(`\n${bold(title)}  ${styleText('dim', `at ${seconds(started)}`)}`)
@@ -75,7 +76,7 @@ async function type(stage: Stage, line: Line): Promise<string> {
   throw new Error(`"${typed}" ${how}`)
 }
 
-/** Progress is a picture that moves; on paper only its last state is worth reading. */
+/** Removes the progress lines, which are useful only while a terminal redraws them. */
 function withoutProgress(output: string): string {
   const moving = /^(overall progress: |\d+\/\d+: |verify: Waiting )/
   return output

@@ -1,9 +1,12 @@
-// Runs a program in a process group of its own, with a time limit, and keeps what it printed.
-// Whatever way it ends, nothing of its group outlives it.
+// Runs a program in its own process group with a time limit, and captures its output. However the
+// program exits, the rest of its process group is killed.
 
 import { spawn } from 'node:child_process'
 
-/** How a program ended. `timedOut` comes with the signal that the limit sent. */
+/**
+ * The result of a program. If `timedOut` is true, `signal` is the signal that was sent at the time
+ * limit.
+ */
 export interface Ended {
   readonly code: number | null
   readonly signal: NodeJS.Signals | null
@@ -17,18 +20,21 @@ export interface RunOptions {
   readonly timeoutMs: number
   readonly cwd?: string
   readonly env?: NodeJS.ProcessEnv
-  /** Standard input: nothing by default. */
+  /** The standard input, which is empty by default. */
   readonly input?: string | Uint8Array
-  /** Pass output on as it comes, besides keeping it. */
+  /** Whether to print the output as it arrives, in addition to capturing it. */
   readonly echo?: boolean
 }
 
-/** After the limit: how long a program may clean up between SIGTERM and SIGKILL. */
+/** The time between SIGTERM and SIGKILL for a program that has exceeded its time limit. */
 const graceMs = 10_000
 
 const groups = new Set<number>()
 
-/** Runs `command` and waits for its end; never rejects for an exit code, only when it cannot start. */
+/**
+ * Runs `command` and waits for it to exit. Rejects only if the command cannot start, never because
+ * of its exit code.
+ */
 export function run(command: string, args: readonly string[], options: RunOptions): Promise<Ended> {
   return new Promise((resolve, reject) => {
     const started = performance.now()
@@ -60,7 +66,7 @@ export function run(command: string, args: readonly string[], options: RunOption
       stderr.push(chunk)
       if (options.echo === true) process.stderr.write(chunk)
     })
-    child.stdin.on('error', () => undefined) // It may end without having read its input.
+    child.stdin.on('error', () => undefined) // The program may exit without reading its input.
     child.stdin.end(options.input)
     const settle = (): void => {
       clearTimeout(limit)
@@ -71,7 +77,8 @@ export function run(command: string, args: readonly string[], options: RunOption
       settle()
       reject(error)
     })
-    // What a program leaves behind in its group would hold our pipes open: end it with its leader.
+    // Leftover processes in the group would keep the pipes open, so they are killed when the
+    // program exits.
     child.on('exit', () => {
       if (pid !== undefined) signalGroup(pid, 'SIGKILL')
     })
@@ -89,7 +96,9 @@ export function run(command: string, args: readonly string[], options: RunOption
   })
 }
 
-/** Ends every group that still runs when this process is told to stop. */
+/**
+ * Installs signal handlers that stop all running process groups when this process is asked to stop.
+ */
 export function endGroupsOnSignal(): void {
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
     process.once(signal, () => {
@@ -106,6 +115,6 @@ function signalGroup(pid: number, signal: NodeJS.Signals): void {
   try {
     process.kill(-pid, signal)
   } catch {
-    // The group is gone already.
+    // The process group has already exited.
   }
 }

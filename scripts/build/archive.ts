@@ -1,10 +1,11 @@
-// dist/agent.tar.zst: the agent for machines that lack what it is linked with, or have another C library
-// altogether. Unpacked at the root of any Linux machine it needs nothing of it but the kernel:
+// Builds dist/agent.tar.zst, a self-contained agent for machines that lack the required shared
+// libraries or use a different C library. When the archive is unpacked at the root of a Linux
+// machine, the agent needs only the kernel:
 //
-//   opt/skep/agent      as dist/agent, but that it looks for its loader and libraries in /opt/skep
-//   opt/skep/ld.so      the loader, and the libraries, of the machine that has built it
-//   opt/skep/lib*.so.N
-//   opt/skep/LICENSE    what all of these may be used for
+//   opt/skep/agent      dist/agent, edited to look for its loader and libraries in /opt/skep
+//   opt/skep/ld.so      the dynamic loader of the build machine
+//   opt/skep/lib*.so.N  the shared libraries of the build machine
+//   opt/skep/LICENSE    the licences of all these files
 
 import {
   copyFileSync,
@@ -24,20 +25,22 @@ import { must } from './node-binary.ts'
 
 const home = '/opt/skep'
 const loader = `${home}/ld.so`
-// A tenth smaller than the fastest, for 5 s of a processor; a twentieth more would take a minute.
+// This level is 10% smaller than the fastest level and takes 5 s of CPU time. Another 5% would take
+// a minute.
 const level = 9
 const threads = 2
 
 /**
- * Packs the executable. `emulator`: the words that run it here, if it is for another architecture, of
- * which the last is the folder of that one's libraries.
+ * Packs the executable with its libraries. For a foreign architecture, `emulator` is the command
+ * line that runs the executable on this machine, and its last argument is the library directory of
+ * that architecture.
  */
 export async function packArchive(plan: {
   readonly agentPath: string
   readonly output: string
   readonly work: string
   readonly emulator: readonly string[]
-  /** The executable's own. */
+  /** The licence text of the executable. */
   readonly license: string
 }): Promise<void> {
   const { agentPath, output, work, emulator, license } = plan
@@ -57,13 +60,16 @@ export async function packArchive(plan: {
     [constants.ZSTD_c_compressionLevel]: level,
     [constants.ZSTD_c_nbWorkers]: threads,
   }
-  // Whole: this Node's stream cannot do it with threads.
+  // The file is compressed in one call, because the zstd stream of this Node version does not
+  // support threads.
   writeFileSync(output, zstdCompressSync(readFileSync(tar), { params }))
   const megabytes = (statSync(output).size / 1e6).toFixed(1)
   console.log(`build: ${output}, ${megabytes} MB, with ${libraries.length} libraries`)
 }
 
-/** Where its loader finds each library that it wants, and the loader itself. */
+/**
+ * Returns the paths of the dynamic loader and of every shared library that the executable needs.
+ */
 async function librariesOf(
   agentPath: string,
   emulator: readonly string[],
@@ -81,7 +87,7 @@ async function librariesOf(
   })
 }
 
-/** Of the Debian packages that the libraries come from. */
+/** Returns the licences of the Debian packages that contain the libraries. */
 async function licensesOf(libraries: readonly string[]): Promise<readonly string[]> {
   const packages = new Set(await Promise.all(libraries.map(packageOf)))
   return [...packages].sort().map((name) => {
@@ -89,7 +95,10 @@ async function licensesOf(libraries: readonly string[]): Promise<readonly string
   })
 }
 
-/** dpkg knows a file by the name that it was packed with: in /lib, where that is a link to /usr/lib by now. */
+/**
+ * Returns the Debian package that contains a library. dpkg knows a file by its packaged path, which
+ * may be in /lib even though /lib is now a link to /usr/lib.
+ */
 async function packageOf(library: string): Promise<string> {
   const real = realpathSync(library)
   for (const path of [real, real.replace(/^\/usr/, ''), library]) {
@@ -101,8 +110,8 @@ async function packageOf(library: string): Promise<string> {
 }
 
 /**
- * Lets the executable look for its loader and its libraries in `home`. Both names take the place of the
- * loader's; the row that says where they are, that of debuggers.
+ * Edits the executable so that it looks for its loader and libraries in `home`. Both paths are
+ * written over the old interpreter path, and a DT_RUNPATH entry replaces the DT_DEBUG entry.
  */
 function settle(elf: Buffer): void {
   const image = new Image(elf)

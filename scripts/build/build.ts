@@ -1,12 +1,12 @@
-// Builds dist/agent: one executable with Node, our code and its assets inside.
+// Builds dist/agent, a single executable that contains Node, the agent's code and its assets.
 //
 //   the agent's code (bundle.ts) -------------------+
 //   a code cache of its commands (code-cache.ts) ---+--node --build-sea--> dist/agent
 //   node-linux-ARCH --strip-------------------------+
 //
-// For the other architecture the cache must be made by that architecture's Node: under qemu where it is
-// there, else the executable goes without. With --archive it is packed together with its libraries, too
-// (archive.ts).
+// A code cache for a foreign architecture must be created by that architecture's Node, which runs
+// under qemu. If qemu is not installed, the executable has no code cache. With --archive, the
+// executable is also packed together with its libraries (archive.ts).
 
 import { mkdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -76,7 +76,8 @@ async function makeExecutable(plan: {
   const partial = join(plan.work, 'agent.partial')
   const config = join(plan.work, 'sea.json')
   const canCache = !isForeign || emulator !== undefined
-  // With the flags of the finished executable: V8 refuses a code cache made under other ones.
+  // Node runs with the flags of the finished executable, because V8 rejects a code cache that was
+  // created with other flags.
   const [command = node, ...prefix] = emulator === undefined ? [] : [...emulator, node]
   const runNode = (...args: readonly string[]) => must(command, [...prefix, ...nodeFlags, ...args])
   const caches: Record<string, string> = {}
@@ -93,7 +94,8 @@ async function makeExecutable(plan: {
     executable: node,
     disableExperimentalSEAWarning: true,
     useCodeCache: canCache,
-    // What follows is the agent's, also what looks like a flag of Node's (--env-file).
+    // The "--" passes all later arguments to the agent, even those that look like Node flags
+    // (--env-file).
     execArgv: [...nodeFlags, '--'],
     execArgvExtension: 'none',
     assets: { ...plan.built.assets, ...caches },
@@ -106,12 +108,16 @@ async function makeExecutable(plan: {
   keepWrites(elf)
   writeFileSync(partial, elf)
   rmSync(plan.output, { force: true })
-  // A copy, not a rename: the page cache keeps a file just written in large pieces, each of which
-  // would count as resident memory of every process that touches a byte of it.
+  // The file is copied instead of renamed, because the page cache keeps a newly written file in
+  // large chunks. A whole chunk would count as resident memory of every process that touches one
+  // byte of it.
   await must('cp', [partial, plan.output])
 }
 
-/** The command line that runs programs of `arch` here, if there is one. */
+/**
+ * Returns the command line that runs programs of `arch` on this machine, or undefined if no
+ * emulator is installed.
+ */
 export async function emulatorOf(arch: Architecture): Promise<string[] | undefined> {
   const machine = arch === 'arm64' ? 'aarch64' : 'x86_64'
   const program = `qemu-${machine}-static`

@@ -1,6 +1,6 @@
-// Runs dist/agent-arm64 on this machine under qemu's user emulation: `version`, and as root on a
-// host of its own beside a real engine `daemon`, `init` and `node ls`. Emulation is ten times
-// slower than the machine, so the limits here are generous; figures are not taken from it.
+// Runs dist/agent-arm64 on this machine under qemu's user-mode emulation. The check runs `version`,
+// and then `daemon`, `init` and `node ls` as root on a lab host with a real engine. Emulation is
+// ten times slower than native execution, so the timeouts are generous and nothing is benchmarked.
 
 import { join } from 'node:path'
 import { Agent } from '../../test/support/agent.ts'
@@ -12,14 +12,16 @@ import { emulatorOf } from './build.ts'
 const timeoutMs = 120_000
 const verbs = ['daemon', 'init', 'node'] as const
 
-/** What ran, in words; `absent` are verbs that this build does not have. */
+/** The output of the check. `absent` lists the commands that this build does not have. */
 export interface Arm64Check {
   readonly version: string
   readonly absent: readonly string[]
   readonly nodes: string | undefined
 }
 
-/** Throws with the output of the first step that fails, and when there is no emulator. */
+/**
+ * Runs the check. Throws if there is no emulator, or with the output of the first step that fails.
+ */
 export async function checkArm64(): Promise<Arm64Check> {
   const emulator = await emulatorOf('arm64')
   if (emulator === undefined) {

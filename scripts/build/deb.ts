@@ -1,8 +1,10 @@
-// dist/skep_VERSION_ARCH.deb: the executable as a Debian package, with its unit, completions, manual pages
-// and licences. `apt install ./skep_*.deb` brings it, `agent init` or `agent join` starts it.
+// Builds dist/skep_VERSION_ARCH.deb, a Debian package with the executable, its systemd unit, shell
+// completions, man pages and licences. `apt install ./skep_*.deb` installs the agent, and `agent
+// init` or `agent join` starts it.
 //
-// An upgrade restarts the agent, and containers run on. A removal ends them and keeps the state, so that
-// the node is back with the next installation; a purge takes the state, but for volumes.
+// Upgrading the package restarts the agent while the containers keep running. Removing the package
+// stops the containers but keeps the state, so the node returns after the next installation.
+// Purging the package deletes all state except volumes.
 
 import { copyFileSync, mkdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -18,21 +20,24 @@ const dist = join(root, 'dist')
 const program = '/usr/bin/agent'
 const debianNames: Readonly<Record<Architecture, string>> = { x64: 'amd64', arm64: 'arm64' }
 
-/** Where each shell looks for completions. */
+/** The path at which each shell looks for completions. */
 const completions = {
   bash: '/usr/share/bash-completion/completions/agent',
   zsh: '/usr/share/zsh/vendor-completions/_agent',
   fish: '/usr/share/fish/vendor_completions.d/agent.fish',
 } as const
 
-/** Written by `agent init` where no systemd runs (agent/daemon/init-script.ts). */
+/** `agent init` writes this script on machines without systemd (agent/daemon/init-script.ts). */
 const initScript = '/etc/init.d/skep'
-/** Written by `agent init` with flags for the daemon, and by its `systemctl enable` (agent/daemon/service-unit.ts). */
+/**
+ * `agent init` writes this unit when it is given daemon flags, and creates the link with `systemctl
+ * enable` (agent/daemon/service-unit.ts).
+ */
 const ownUnit = '/etc/systemd/system/skep.service'
 const unitLink = '/etc/systemd/system/multi-user.target.wants/skep.service'
 const hasSystemd = '[ -d /run/systemd/system ]'
 
-/** Run by dpkg, with what it does as the first word. */
+/** dpkg runs these scripts with the current action as the first argument. */
 const maintainerScripts: Readonly<Record<string, string>> = {
   postinst: `#!/bin/sh
 set -e
@@ -101,7 +106,7 @@ async function pack(arch: Architecture): Promise<void> {
     add('/DEBIAN/control', control({ version, arch, bytes }))
     for (const [name, text] of Object.entries(maintainerScripts))
       add(`/DEBIAN/${name}`, text, 0o755)
-    // More effort would take a minute for a tenth.
+    // Stronger compression would take a minute and save only 10%.
     await must('dpkg-deb', ['--root-owner-group', '-Zxz', '-z1', '--build', work, output])
     console.log(`package: ${output}, ${(statSync(output).size / 1e6).toFixed(1)} MB`)
   } finally {

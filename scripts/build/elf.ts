@@ -1,5 +1,5 @@
-// Executables of 64 bits, little-endian, read and edited in place: where their parts lie in the file.
-// Words as in elf(5).
+// Reads 64-bit little-endian ELF executables and edits them in place. The terms are those of
+// elf(5).
 
 export const segmentTypes = { load: 1, dynamic: 2, interpreter: 3 } as const
 
@@ -21,7 +21,7 @@ export interface Segment {
   readonly flags: number
   readonly offset: number
   readonly address: number
-  /** In the file. */
+  /** The size of the segment in the file. */
   readonly size: number
 }
 
@@ -57,7 +57,7 @@ export class Image {
     return this.dynamicSegment.size
   }
 
-  /** Where the row of the tag lies in the file. */
+  /** Returns the file offset of the dynamic section's entry for the tag. */
   rowOf(tag: number): number {
     const index = this.dynamic.findIndex((row) => row.tag === tag)
     if (index < 0) throw new Error(`build: the dynamic section has no tag 0x${tag.toString(16)}`)
@@ -79,12 +79,12 @@ export class Image {
     return address - segment.address + segment.offset
   }
 
-  /** The libraries that it wants to be there, in order. */
+  /** The shared libraries that the executable needs, in order. */
   get needed(): readonly string[] {
     return this.dynamic.filter((row) => row.tag === tags.needed).map((row) => this.text(row.value))
   }
 
-  /** A name in the table of names. */
+  /** Returns the string at an index of the string table. */
   text(index: number): string {
     const at = this.offsetOf(this.valueOf(tags.strtab)) + index
     return this.elf.toString('latin1', at, this.elf.indexOf(0, at))
@@ -92,12 +92,13 @@ export class Image {
 }
 
 const canWrite = 2
-/** Of e_machine. */
+/** The value of e_machine for arm64. */
 const arm64 = 183
 
 /**
- * Read-only segments that begin on the last page of a writable one, where pages are large. The kernel would map them
- * over it, and the first write to the end of .bss would end the program.
+ * Returns the read-only segments that start on the last page of a writable segment when pages are
+ * large. The kernel would map such a segment over the writable page, and the first write to the end
+ * of .bss would crash the program.
  */
 export function hiddenWrites({ elf, segments }: Image): readonly Segment[] {
   const pageBytes = (elf.readUInt16LE(18) === arm64 ? 64 : 4) * 1024
@@ -115,7 +116,10 @@ export function hiddenWrites({ elf, segments }: Image): readonly Segment[] {
   )
 }
 
-/** Makes such segments writable, too: in the file they go on where the other ends, so the page is the same. */
+/**
+ * Makes the segments found by hiddenWrites writable. In the file, each of them directly follows the
+ * writable segment, so the shared page has the same content in both mappings.
+ */
 export function keepWrites(elf: Buffer): void {
   for (const { headerAt, flags } of hiddenWrites(new Image(elf))) {
     elf.writeUInt32LE(flags | canWrite, headerAt + 4)

@@ -1,4 +1,4 @@
-// The built agent, up to date: built anew when a source is younger than the executable.
+// Provides an up-to-date agent executable, and rebuilds it when a source file is newer.
 
 import { existsSync, readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
@@ -8,7 +8,10 @@ const root = join(import.meta.dirname, '../..')
 const sources = ['core', 'net', 'agent', 'package-lock.json', 'scripts/build']
 const timeoutMs = 15 * 60_000
 
-/** Path of the executable in dist, after building it where needed. Throws when the build fails. */
+/**
+ * Returns the path of the executable in dist, after building it if necessary. Throws if the build
+ * fails.
+ */
 export async function freshAgent(arch: string = process.arch): Promise<string> {
   const path = join(root, arch === process.arch ? 'dist/agent' : `dist/agent-${arch}`)
   if (existsSync(path) && statSync(path).mtimeMs > youngestMs()) return path

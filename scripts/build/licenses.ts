@@ -1,15 +1,16 @@
-// The licences of all that the executable carries: ours, Node's with those of its own parts, and those of
-// the packages that were bundled. The file takes the place of LICENSE, which `agent licenses` prints.
+// Collects the licences of everything in the executable: Skep, Node with its components, and the
+// bundled packages. In the executable, the combined text replaces the LICENSE file that `agent
+// licenses` prints.
 
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 
 const root = join(import.meta.dirname, '../..')
 
-/** Its name at the root, and among the assets. */
+/** The name of the licence file, both in the repository's root and among the assets. */
 export const licenseFile = 'LICENSE'
 
-/** The whole text. Throws for a package without a licence file. */
+/** Returns the combined licence text. Throws if a package has no licence file. */
 export function licenseText(packages: readonly string[]): string {
   const node = `node-linux-${process.arch}`
   const parts = [...packages, node].map((name) => {
@@ -22,7 +23,7 @@ export function licenseText(packages: readonly string[]): string {
   return [readFileSync(join(root, licenseFile), 'utf8').trim(), ...parts].join('\n\n')
 }
 
-/** One more licence of the list. */
+/** Formats one licence with a heading. */
 export function part(title: string, text: string): string {
   return `${'='.repeat(80)}\n${title}\n${'='.repeat(80)}\n\n${text.trim()}\n`
 }

@@ -1,10 +1,11 @@
-// Completes package-lock.json after `npm install --package-lock-only`: run it after each change of
-// a dependency.
+// Completes package-lock.json after `npm install --package-lock-only`. Run this script whenever a
+// dependency changes.
 //
-// Packages with programs (biome, msgpackr's extractor) name one optional package for each platform.
-// A registry mirror may lack those of platforms that Skep does not run on; npm then leaves them out
-// of the lock, and `npm ci` refuses the lock as incomplete. What it needs is only their version and
-// platform, which tell it to skip them; both stand in the name and in the dependent's own entry.
+// Packages with native code (biome, msgpackr's extractor) list one optional package for each
+// platform. A registry mirror may lack the packages for platforms that Skep does not support. npm
+// then omits them from the lock file, and `npm ci` rejects the lock file as incomplete. To skip
+// such a package, npm needs only its platform and version, which this script takes from the
+// package's name and from the entry that depends on it.
 
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -25,7 +26,10 @@ interface Lock {
 const path = join(import.meta.dirname, '../../package-lock.json')
 const platformPattern = /-(android|darwin|freebsd|linux|openbsd|netbsd|sunos|win32)-(\w+?)(-musl)?$/
 
-/** The entries that are named as optional dependencies and have none, by their place in the lock. */
+/**
+ * Returns entries for the optional dependencies that are missing from the lock file, keyed by their
+ * path.
+ */
 function missingEntries(lock: Lock): Map<string, Entry> {
   const missing = new Map<string, Entry>()
   for (const entry of Object.values(lock.packages)) {
@@ -43,7 +47,8 @@ function missingEntries(lock: Lock): Map<string, Entry> {
 
 const lock = JSON.parse(readFileSync(path, 'utf8')) as Lock
 const missing = missingEntries(lock)
-// npm keeps the root first and the rest in the order of localeCompare; so do we, for small diffs.
+// The entries are sorted as npm sorts them (the root first, then by localeCompare), which keeps
+// diffs small.
 const packages = Object.entries({ ...lock.packages, ...Object.fromEntries(missing) })
 packages.sort(([a], [b]) => a.localeCompare(b, 'en'))
 writeFileSync(

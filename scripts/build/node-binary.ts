@@ -1,8 +1,11 @@
-// The Node that becomes the executable: the pinned version for either architecture, stripped.
+// Prepares the Node binary on which the executable is based: the pinned version for either
+// architecture, stripped.
 //
-// For this machine's architecture it lies in node_modules. The other one is fetched with npm and
-// checked against the lock file. Symbols are a fifth of the file; they go before the program is
-// put in, since its note comes after; so does libatomic. The result is kept, named after its source.
+// The binary for this machine's architecture is in node_modules. The binary for the other
+// architecture is fetched with npm and checked against the lock file. Symbols make up a fifth of
+// the file. They and the dependency on libatomic are removed before the agent's code is added,
+// because the ELF note that holds the code is appended last. The result is cached under a name
+// derived from its source.
 
 import { createHash } from 'node:crypto'
 import {
@@ -21,14 +24,17 @@ import { freeOfLibatomic } from './own-atomics.ts'
 export const architectures = ['x64', 'arm64'] as const
 export type Architecture = (typeof architectures)[number]
 
-/** What it runs the agent with. None may be V8's: see net/native/garbage.ts. */
+/**
+ * The Node flags with which the agent runs. They must not include V8 flags (see
+ * net/native/garbage.ts).
+ */
 export const nodeFlags = ['--disable-warning=ExperimentalWarning', '--disable-warning=DEP0111']
 
 const root = join(import.meta.dirname, '../..')
 const cache = join(root, 'node_modules/.cache/skep')
 const timeoutMs = 10 * 60_000
 
-/** GNU's strip works on one architecture; Debian has one for each. */
+/** GNU strip supports only one architecture, so Debian has a separate package for each. */
 const strips: Readonly<Record<Architecture, { program: string; debianPackage: string }>> = {
   x64: { program: 'x86_64-linux-gnu-strip', debianPackage: 'binutils-x86-64-linux-gnu' },
   arm64: { program: 'aarch64-linux-gnu-strip', debianPackage: 'binutils-aarch64-linux-gnu' },
@@ -40,7 +46,10 @@ interface Pinned {
   readonly integrity: string
 }
 
-/** Path of the stripped Node of `arch`; makes it if it is not there. Throws with what is missing. */
+/**
+ * Returns the path of the stripped Node for `arch`, and creates it if necessary. Throws if a
+ * prerequisite is missing.
+ */
 export async function strippedNode(arch: Architecture): Promise<string> {
   const pinned = pinnedNode(arch)
   const digest = createHash('sha256').update(pinned.integrity).digest('hex').slice(0, 12)
@@ -81,7 +90,7 @@ async function nodeBinary(arch: Architecture, pinned: Pinned): Promise<string> {
   mkdirSync(partial, { recursive: true })
   console.log(`build: fetching ${pinned.name} ${pinned.version}`)
   const spec = `${pinned.name}@${pinned.version}`
-  // npm belongs to the machine's own Node, not to the one that runs this.
+  // npm must run on the machine's own Node, not on the pinned Node that runs this script.
   const ownDirectory = dirname(process.execPath)
   const searchPath = (process.env['PATH'] ?? '')
     .split(':')
@@ -115,7 +124,7 @@ async function stripProgram(arch: Architecture): Promise<string> {
   throw new Error(`build: ${program} is missing; install the package ${debianPackage}`)
 }
 
-/** Whether a program can be found and started. */
+/** Reports whether a program can be found and started. */
 export async function isThere(name: string): Promise<boolean> {
   return run(name, ['--version'], { timeoutMs }).then(
     (ended) => ended.code === 0,
@@ -123,7 +132,10 @@ export async function isThere(name: string): Promise<boolean> {
   )
 }
 
-/** Runs a program that has to succeed; the error carries what it printed. */
+/**
+ * Runs a program and returns its stdout. If the program fails, throws an error that contains its
+ * output.
+ */
 export async function must(
   command: string,
   args: readonly string[],

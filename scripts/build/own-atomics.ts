@@ -1,14 +1,17 @@
-// Frees the Node that becomes the executable of libatomic.so.1, which a bare Debian does not have.
+// Removes the Node binary's dependency on libatomic.so.1, which a minimal Debian installation does
+// not have.
 //
-// The official Node wants one function of that library, at eight places, each time for eight bytes.
-// So the function is put in, and what names the library is taken out; the rest stays as it was:
+// The official Node calls one function of that library, in eight places and always for an 8-byte
+// value. This file inserts a replacement function and removes the references to the library.
+// Nothing else changes:
 //
-//   code segment      | .text .fini | 0 0 0 ... |     the function goes where its last page is empty
+//   code segment      | .text .fini | 0 0 0 ... |     the function goes into the padding of the last page
 //   .rela.plt         JUMP_SLOT __atomic_compare_exchange   ->   RELATIVE, address of the function
 //   .gnu.version_r    libatomic.so.1: LIBATOMIC_1.0         ->   skipped
-//   .dynamic          NEEDED libatomic.so.1                 ->   gone, those after it move up
+//   .dynamic          NEEDED libatomic.so.1                 ->   removed, later entries move up
 //
-// Words as in elf(5). A Node that wants something else of it is refused, not half mended.
+// The terms are those of elf(5). The build fails if a Node binary uses any other symbol of the
+// library.
 
 import { Image, segmentTypes, tags } from './elf.ts'
 
@@ -38,7 +41,10 @@ export const machines: Readonly<Record<'x64' | 'arm64', Machine>> = {
   },
 }
 
-/** Edits the executable in place; throws, with nothing promised of it, where it is not as known. */
+/**
+ * Edits the executable in place. Throws if its layout is unexpected, and the buffer must then be
+ * discarded.
+ */
 export function freeOfLibatomic(elf: Buffer, arch: keyof typeof machines): void {
   const image = new Image(elf)
   const position = image.dynamic.findIndex(
@@ -53,7 +59,10 @@ export function freeOfLibatomic(elf: Buffer, arch: keyof typeof machines): void 
   elf.copyWithin(offset + position * 16, offset + (position + 1) * 16, offset + image.dynamicSize)
 }
 
-/** Takes the library out of the chain of wanted versions; returns the numbers they had. */
+/**
+ * Removes the library from the list of required symbol versions, and returns the indexes of its
+ * versions.
+ */
 function skipVersions(image: Image): ReadonlySet<number> {
   const { elf } = image
   const countAt = image.rowOf(versionTags.count)
@@ -85,7 +94,7 @@ function versionsAt(elf: Buffer, at: number): ReadonlySet<number> {
   return found
 }
 
-/** Lets the code segment end with these bytes; returns their address. */
+/** Appends the bytes to the code segment and returns their address. */
 function putIn(image: Image, code: Buffer): number {
   const { elf } = image
   const segment = image.segments.find(
@@ -105,7 +114,10 @@ function putIn(image: Image, code: Buffer): number {
   return segment.address + size - code.length
 }
 
-/** Points all slots for symbols of these versions to the address; returns how many there were. */
+/**
+ * Points all relocations for symbols of these versions at the address, and returns the number of
+ * relocations.
+ */
 function redirect(
   image: Image,
   plan: {

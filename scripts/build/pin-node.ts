@@ -1,13 +1,15 @@
-// Pins another Node, and with it another OpenSSL and nghttp2: `make node VERSION=26.11.0`, then `make test`.
+// Pins a different Node version, which also updates OpenSSL and nghttp2. Run `make node
+// VERSION=26.11.0`, then `make test`.
 //
-// npm wants the version three times in package.json (one package for each architecture, and `engines`) and again in
-// the lock, with the digests. Only these lines change: no other package is looked at anew.
+// The version appears three times in package.json (one package for each architecture, and
+// `engines`), and again with its digests in the lock file. Only these lines change, and no other
+// package is resolved again.
 
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type Architecture, architectures, must } from './node-binary.ts'
 
-/** package.json, or an entry of the lock. */
+/** The content of package.json, or one entry of the lock file. */
 interface Manifest {
   readonly version?: string
   readonly integrity?: string
@@ -22,7 +24,7 @@ export interface PackageFiles {
 
 export interface NodePin {
   readonly version: string
-  /** As the registry states it: "sha512-...". */
+  /** Returns the digest in the registry's format, "sha512-...". */
   readonly integrity: (arch: Architecture) => string
 }
 
@@ -34,7 +36,7 @@ export function readPackageFiles(): PackageFiles {
   return { manifest: read(paths.manifest), lock: read(paths.lock) }
 }
 
-/** Both files with that Node in every place that names one. */
+/** Returns both files with every Node version replaced by the pinned version. */
 export function withNode({ manifest, lock }: PackageFiles, pin: NodePin): PackageFiles {
   const { version } = pin
   const named = (entry: Manifest = {}): Manifest => ({
@@ -57,7 +59,10 @@ export function withNode({ manifest, lock }: PackageFiles, pin: NodePin): Packag
   return { manifest: named(manifest), lock: { ...lock, packages } }
 }
 
-/** Throws, and has changed nothing, unless the registry has that version for all architectures. */
+/**
+ * Pins the version. Throws without changing anything unless the registry has the version for all
+ * architectures.
+ */
 async function pinNode(version: string): Promise<void> {
   if (!/^\d+\.\d+\.\d+$/.test(version)) {
     throw new Error(`${JSON.stringify(version)} is no version: make node VERSION=26.11.0`)

@@ -1,5 +1,6 @@
-// The story of a cluster: five machines on two subnets, of which three are managers. A leader is
-// killed and a worker loses its power while visitors ask for the page and get it.
+// The steps of the cluster demo, which uses five machines on two subnets, three of them managers.
+// The leader is killed and a worker loses power while clients keep requesting the page without
+// errors.
 
 import { nameStep, visitStep } from './host-steps.ts'
 import { count, expect, expectCount, type Line, type Story } from './step.ts'
@@ -15,13 +16,16 @@ function join(number: number, role: 'manager' | 'worker'): Line {
   return { on: number, text: (stage) => `agent join --no-service ${stage.notes.get(role) ?? ''}` }
 }
 
-/** A shell in a task of the service on that machine. */
+/** Returns a command line that runs a shell command in a task of the service on the given node. */
 function execOn(node: string, name: string, command: string): string {
   const tasks = `agent service ps --quiet --filter node=${node} ${name}`
   return `agent exec $(${tasks} | head -1) sh -c '${command}'`
 }
 
-/** Pings every task of a service by the addresses that its name gives. */
+/**
+ * Returns a command line that resolves the addresses of all tasks of a service and pings each
+ * address.
+ */
 function pingAll(name: string): string {
   const addresses = `nslookup -type=a tasks.${name} | sed -n "s/^Address: //p"`
   return `for address in $(${addresses}); do ping -c 1 -w 5 -q $address | grep received; done`

@@ -1,5 +1,6 @@
-// What both stories tell of host names: one label, and the page answers by name and by HTTPS. The name is a private
-// one, so the cluster's own root signs for it; curl is told where it leads, as DNS would.
+// The steps about domains that both demos share. One label makes the service available under a
+// domain name over HTTPS. The name is private, so the cluster's internal CA signs the certificate.
+// curl is given the node's address directly, because the name is not in DNS.
 
 import type { Stage } from './stage.ts'
 import { expect, expectCount, type Step } from './step.ts'
@@ -25,7 +26,10 @@ export function nameStep(service: string): Step {
   }
 }
 
-/** Opens the page on the machines of these numbers: by HTTP, which leads on to HTTPS. */
+/**
+ * Returns a step that requests the page from the given machines over HTTP and follows the redirect
+ * to HTTPS.
+ */
 export function visitStep(options: {
   readonly title: string
   readonly machines: readonly number[]

@@ -1,15 +1,15 @@
-// The stage of the demo: machines of its own in namespaces, each with the built agent in its PATH, and
-// an engine that has the two images; where no engine is installed, the first has them as files. Nothing
-// of it touches the user's network, engine, or files, and all of it goes when the demo ends, in
-// whatever way.
+// Creates the machines of the demo (the "stage") in namespaces. Each machine has the built agent in
+// its PATH and a Docker engine that holds the two sample images. If Docker is not installed, the
+// first machine has the images as files instead. The demo does not touch the user's network, engine
+// or files, and the machines are removed however the demo exits.
 //
-//   this machine ---- namespaces ---- n1   10.99.0.11      (n2, n3, ...: far ones behind a router)
-//                                     /run            its own: docker.sock, skep/agent.sock
-//                                     /var/lib        its own: skep/
-//                                     /srv            its own: the images as files
-//                                     PATH            dist/agent before all else
+//   this machine ---- namespaces ---- n1   10.99.0.11      (n2, n3, ...: far hosts are behind a router)
+//                                     /run            private: docker.sock, skep/agent.sock
+//                                     /var/lib        private: skep/
+//                                     /srv            private: the image files
+//                                     PATH            dist/agent comes first
 //
-// Hence the commands need no flags that say where things are: they are what a user would type.
+// The commands therefore need no flags for paths, and look exactly as a user would type them.
 
 import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -26,16 +26,16 @@ import { begun, type Visits } from './visitors.ts'
 const lineTimeoutMs = 120_000
 const versions = ['1.0', '2.0']
 
-/** Whether the machines of the stage have a Docker engine each, or only the agent. */
+/** Whether each demo machine runs a Docker engine in addition to the agent. */
 export const hasEngine = isInPath('dockerd')
 
-/** How many machines, and how many of them, the last ones, stand in another subnet. */
+/** The number of machines. The last `farHosts` of them are in a second subnet. */
 export interface StagePlan {
   readonly hosts: number
   readonly farHosts: number
 }
 
-/** Opens the stage; no agent runs yet. Needs root. */
+/** Creates the machines without starting an agent. Requires root. */
 export async function openStage(agentPath: string, plan: StagePlan): Promise<Stage> {
   const lab = await openLab(plan)
   try {
@@ -58,7 +58,7 @@ async function furnish(host: Host): Promise<void> {
   for (const version of versions) await importImage(engine, webImage(version))
 }
 
-/** The images as `docker save` writes them. */
+/** Writes the images to files in the format of `docker save`. */
 async function writeImages(host: Host): Promise<void> {
   const directory = join(host.directory, 'srv')
   mkdirSync(directory)
@@ -74,7 +74,7 @@ async function writeImages(host: Host): Promise<void> {
 
 export class Stage {
   readonly hosts: readonly Host[]
-  /** What one step has learned and a later one types. */
+  /** Values that one step saves for the commands of a later step. */
   readonly notes = new Map<string, string>()
   readonly #lab: Lab
   readonly #agentPath: string
@@ -90,24 +90,26 @@ export class Stage {
     }
   }
 
-  /** The machine of this number, from 1. */
+  /** Returns the machine with this number, counting from 1. */
   host(number = 1): Host {
     return this.#lab.host(number - 1)
   }
 
-  /** Runs a line of shell on a machine; stdout has both outputs, as a terminal would. */
+  /**
+   * Runs a shell command line on a machine. The result's stdout includes stderr, as on a terminal.
+   */
   shell(line: string, number = 1): Promise<Ended> {
     const host = this.host(number)
     const [program = '', ...args] = [...host.enter, 'bash', '-c', `exec 2>&1\n${line}`]
     return run(program, args, { timeoutMs: lineTimeoutMs, env: envOf(host), cwd: '/' })
   }
 
-  /** Starts the agent on a machine where it was killed, as its service unit would. */
+  /** Restarts a killed agent on a machine, as its systemd unit would. */
   startAgent(number: number): void {
     this.host(number).start('agent', [this.#agentPath, 'daemon'])
   }
 
-  /** Runs the line until what it prints passes the check; returns that output. */
+  /** Repeats a command line until its output passes the check, and returns that output. */
   shellUntil(
     what: string,
     line: string,
@@ -122,7 +124,10 @@ export class Stage {
     })
   }
 
-  /** Lets visitors ask for the page until the returned function ends their visit; they have one. */
+  /**
+   * Starts clients that request the page repeatedly, and waits for the first response. Returns a
+   * function that stops the clients.
+   */
   async visit(url: string, number = 1): Promise<() => Promise<Visits>> {
     const program = join(import.meta.dirname, 'visitors.ts')
     const node = [process.execPath, '--disable-warning=ExperimentalWarning']
@@ -140,7 +145,8 @@ export class Stage {
 function envOf(host: Host): NodeJS.ProcessEnv {
   const systemPath = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
   return {
-    // The story looks for programs in this process's PATH, which includes those that the tests unpack.
+    // The demo looks for programs in this process's PATH, which includes the programs that the
+    // tests unpack.
     PATH: `${join(host.directory, 'bin')}:${systemPath}:${process.env['PATH']}`,
     HOME: join(host.directory, 'home'),
     LANG: 'C.UTF-8',

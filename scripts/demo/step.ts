@@ -1,9 +1,13 @@
-// A step of a story that the demo tells: lines that are typed as they stand, and a check of what they
-// print; what a check returns is what the step has proved. And the ways to look at output.
+// Defines a step of the demo, and helpers that check output. A step consists of command lines and a
+// check of their output. The check returns a phrase for the final summary that says what the step
+// has verified.
 
 import type { Stage } from './stage.ts'
 
-/** A line for the first machine, or one for another, which may need what was learned before. */
+/**
+ * A command line. A string runs on the first machine. An object names the machine, and can use
+ * values from earlier steps.
+ */
 export type Line =
   | string
   | { readonly on: number; readonly text: string | ((stage: Stage) => string) }
@@ -15,30 +19,38 @@ export interface Story {
 
 export interface Step {
   readonly title: string
-  /** Told before the lines, where they do not speak for themselves. */
+  /** An explanation that is printed before the command lines. */
   readonly told?: string
   readonly lines: readonly Line[]
-  /** Runs after the lines, with what each of them printed; throws when the step has failed. */
+  /**
+   * Runs after the command lines and receives the output of each. Throws if the step has failed.
+   */
   readonly check?: (outputs: readonly string[], stage: Stage) => string | Promise<string>
-  /** Goes on beside the lines, from before the first until after the last. */
+  /**
+   * Starts background work before the first command line, and returns a function that is called
+   * after the last.
+   */
   readonly beside?: (stage: Stage) => Promise<() => Promise<string>>
-  /** Where false, the step is left out. */
+  /** The step is skipped if this function returns false. */
   readonly isPossible?: () => boolean
 }
 
-/** Throws unless the output has this. */
+/** Throws unless the output matches the pattern. */
 export function expect(output: string, pattern: RegExp, what: string): void {
   if (!pattern.test(output))
     throw new Error(`not so: ${what} (looked for ${pattern} in the output)`)
 }
 
-/** Throws unless it is there so many times. */
+/** Throws unless the pattern matches exactly `want` times. */
 export function expectCount(output: string, pattern: RegExp, want: number, what: string): void {
   const found = count(output, pattern)
   if (found !== want) throw new Error(`${found} ${what} where ${want} were expected`)
 }
 
-/** Checks the lines of `uniq --count`: how many requests, by how many containers, all of a version. */
+/**
+ * Checks the output of `uniq --count` for the number of requests, the number of containers and a
+ * single version.
+ */
 export function expectAnswers(
   answers: string,
   want: { readonly requests: number; readonly containers: number; readonly version: string },
@@ -57,7 +69,7 @@ export function expectAnswers(
   }
 }
 
-/** How many times it is there. */
+/** Returns the number of matches of the pattern in the output. */
 export function count(output: string, pattern: RegExp): number {
   return [...output.matchAll(pattern)].length
 }

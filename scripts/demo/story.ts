@@ -1,4 +1,4 @@
-// The story that the demo tells: one machine, from nothing to a rolling update.
+// The steps of the single-node demo, from creating a cluster to a rolling update.
 
 import { isInPath } from '../lab/packages.ts'
 import { nameStep, visitStep } from './host-steps.ts'
@@ -12,7 +12,10 @@ const socket = 'unix:///run/skep/agent.sock'
 const askTwenty = `for i in $(seq 20); do curl --silent ${page}; done | sort | uniq --count`
 const listServices = 'agent service ls'
 
-/** Only on machines without an engine, where no registry is in reach either. */
+/**
+ * Loads the images from files. This step runs only on machines without Docker, which cannot reach a
+ * registry either.
+ */
 export const loadImages: Step = {
   title: 'No Docker here, and no registry: the images come out of files',
   isPossible: () => !hasEngine,

@@ -1,21 +1,25 @@
-// Visitors of a page while it is updated: some clients that ask again and again, each time over a
-// new connection, and count what they get. `node visitors.ts URL`; it says so when the
-// first page is there. SIGTERM ends the visit and prints the count as a line of JSON.
+// Simulates the visitors of a web page during an update. Several clients request the page
+// repeatedly, each time on a new connection, and count the results. Run it with `node visitors.ts
+// URL`. The program prints a line when the first page arrives. On SIGTERM, it prints the counts as
+// one line of JSON and exits.
 
 import { get } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
 
-/** What all visitors together have seen. */
+/** The combined results of all clients. */
 export interface Visits {
   readonly requests: number
-  /** Requests without a whole page as their answer, and the first of the reasons. */
+  /**
+   * The number of requests that did not receive a complete page. `reasons` holds the first few
+   * errors.
+   */
   readonly lost: number
   readonly reasons: readonly string[]
-  /** Version that a page named -> pages. */
+  /** The number of pages received for each version. */
   readonly versions: Readonly<Record<string, number>>
 }
 
-/** What is printed when the first page is there. */
+/** The line that is printed when the first page arrives. */
 export const begun = 'the first page is there'
 const visitors = 4
 const pauseMs = 10

@@ -1,9 +1,10 @@
-// API schema: takes from Docker's API document what tests need to check answers: the routes that are
-// ours, the definitions that these lead to, and of each only what a checker can check.
+// Extracts from Docker's API specification the parts that tests need to validate responses: the
+// routes that Skep implements and the definitions that they refer to. Descriptions and examples are
+// dropped.
 //
 //   node scripts/lab/api-schema.ts docker-engine-api-v1.41.yaml
 //
-// The document is moby's (docs/api/v1.41.yaml, Apache License 2.0).
+// The specification comes from moby (docs/api/v1.41.yaml, Apache License 2.0).
 
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -13,7 +14,7 @@ const target = join(import.meta.dirname, '../../test/support/api-schema.json')
 const ours =
   /^\/(swarm|nodes|services|tasks|secrets|configs|networks|events|info|_ping|version|distribution)\b/
 const verbs = new Set(['get', 'head', 'post', 'delete'])
-/** Words of a schema that say nothing about what is right. */
+/** Schema keywords that do not affect validation. */
 const prose = new Set(['description', 'example', 'title', 'default', 'x-go-name', 'externalDocs'])
 
 interface Document {
@@ -54,13 +55,16 @@ writeFileSync(
 }\n`,
 )
 
-/** Status -> schema of the answer, null for one without a body. */
+/** Maps each status code to the schema of its response, or to null if the response has no body. */
 function answersOf(operation: Operation): unknown {
   const answers = Object.entries(operation.responses)
   return Object.fromEntries(answers.map(([status, { schema }]) => [status, bare(schema) ?? null]))
 }
 
-/** The schema without its prose. A property may be called like a word of prose. */
+/**
+ * Returns the schema without its documentation keywords. A property that has the same name as such
+ * a keyword is kept.
+ */
 function bare(schema: unknown, isNames = false): unknown {
   if (Array.isArray(schema)) return schema.map((each) => bare(each))
   if (typeof schema !== 'object' || schema === null) return schema

@@ -1,10 +1,11 @@
-// Archive fixtures: the same two images as each tool writes them that people have, for
-// test/e2e/containers/image-archives.test.ts, which loads them all.
+// Saves the same two images with each common container tool.
+// test/e2e/containers/image-archives.test.ts loads all the resulting archives.
 //
 //   node scripts/lab/archive-fixtures.ts      ->  test/e2e/fixtures/image-archives.tar.gz
 //
-// shop/web:1 has etc/one in its only layer, shop/web:2 has etc/two in another one above it. As root; what the tools
-// need comes as root folders of Debian, which takes minutes at first.
+// shop/web:1 has etc/one in its only layer, and shop/web:2 adds etc/two in a second layer. Run the
+// script as root. The tools run in Debian root directories, which take minutes to build the first
+// time.
 
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -26,7 +27,10 @@ const one = tarOf([
 ])
 const two = tarOf([{ path: 'etc/two', content: 'two' }])
 
-/** What podman and its relatives are given, and what they write, in the folder $1. */
+/**
+ * A script for podman, buildah and skopeo. It reads the layers from the directory $1 and writes the
+ * archives there.
+ */
 const tools = `
 set -e
 export HOME=/root PODMAN_IGNORE_CGROUPSV1_WARNING=1

@@ -1,5 +1,5 @@
-// The Docker engines that the product is tried with, each as its Debian release has it. Another one
-// is another line.
+// Lists the Docker engines that Skep is tested with, each as packaged in a Debian release. To test
+// another engine, add a row to the table.
 //
 //   const lab = await openLab({ hosts: 1, root: await engineRoot('trixie') })    // test/support/lab.ts
 //   const engine = await startEngine(lab.host(0))                                // engine 26.1
@@ -11,9 +11,12 @@ import { isInPath, newerPrograms } from './packages.ts'
 import { rootDirectory } from './root-directory.ts'
 
 export interface EngineRelease {
-  /** Debian's name of the release. */
+  /** The Debian code name of the release. */
   readonly release: string
-  /** How the engine's version begins; absent for a release in the making, which has the newest of the day. */
+  /**
+   * The prefix of the engine's version. It is absent for a release under development, whose version
+   * keeps changing.
+   */
   readonly version?: string
 }
 
@@ -23,35 +26,45 @@ export const engines = [
   { release: 'forky' },
 ] as const satisfies readonly EngineRelease[]
 
-/** With what hosts of a lab and their tests call there. */
+/** The engine's packages, and the programs that lab hosts and tests run. */
 const packages = [
   ...['docker.io', 'docker-cli', 'iptables', 'nftables', 'iproute2', 'procps', 'curl'],
-  'libatomic1', // For the pinned Node, which runs the agent from source.
+  'libatomic1', // The pinned Node needs this library to run the agent from source.
 ]
 
 /**
- * The root folder with that engine, for `openLab`; built if need be, which takes minutes. Undefined
- * where this machine is of that release and has the engine itself.
+ * Returns the root directory that contains the engine, for `openLab`. Building the directory takes
+ * minutes the first time. Returns undefined if this machine runs that release and has the engine
+ * installed.
  */
 export async function engineRoot(
   release: (typeof engines)[number]['release'],
 ): Promise<string | undefined> {
   if (isInPath('dockerd') && releaseHere() === release) return undefined
-  // Up to Debian 12 the client is in the engine's package.
+  // Up to Debian 12, the client is part of the engine's package.
   const own = packages.filter((name) => name !== 'docker-cli' || release !== 'bookworm')
   return rootDirectory({ release, packages: own })
 }
 
-/** Our commands speak as docker's client does from this version on, and tests compare the two. */
+/**
+ * Skep's commands match the output of the Docker client from this version on, and tests compare the
+ * two.
+ */
 const clientMajorMin = 28
 
-/** False also for one that is missing, or does not run here. */
+/**
+ * Reports whether the Docker client is recent enough. Returns false if the client is missing or
+ * cannot run.
+ */
 export function isRecentClient(program = 'docker'): boolean {
   const { stdout } = spawnSync(program, ['--version'], { encoding: 'utf8' })
   return Number(/version (\d+)\./.exec(stdout ?? '')?.[1]) >= clientMajorMin
 }
 
-/** Where this machine's client is older (Debian 12 and 13), tests get that of the newest engine. */
+/**
+ * Gives the tests the client of the newest engine if this machine's client is too old (Debian 12
+ * and 13).
+ */
 export async function bringRecentClient(): Promise<void> {
   if (isRecentClient()) return
   const client = join((await engineRoot('forky')) ?? '/', 'usr/bin/docker')

@@ -1,5 +1,6 @@
-// first-boot.ts FOLDER ROOT KIND: makes a machine of a root folder, boots it, types what its kind is set up with,
-// and keeps its disk and memory in FOLDER. scripts/lab/machines.ts calls it, under a lock.
+// Usage: first-boot.ts DIRECTORY ROOT KIND. Creates a virtual machine from a root directory, boots
+// it, runs the setup command of its kind, and saves its disk and memory in DIRECTORY.
+// scripts/lab/machines.ts calls this script while it holds a lock.
 
 import { existsSync, mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -19,7 +20,8 @@ const timeoutMs = 10 * 60_000
 const [directory = '', root = '', name = ''] = process.argv.slice(2)
 const kindName = name as MachineName
 const kind: MachineKind = machineKinds[kindName]
-if (!existsSync(directory)) await build() // Else another process has built it while we waited for the lock.
+// Another process may have built it during the wait for the lock.
+if (!existsSync(directory)) await build()
 
 async function build(): Promise<void> {
   const part = `${directory}.part`

@@ -1,12 +1,13 @@
-// The real machines that the product is tried with: whole systems with a kernel and an init of their own,
-// under qemu. Another one is another line.
+// Lists the kinds of virtual machine that Skep is tested on. Each is a complete system under qemu,
+// with its own kernel and init. To test another kind, add a row to the table.
 //
 //   const parts = await machineParts('debian')                         // minutes, once
 //   const machine = await startMachine(lab, { number: 1, parts })      // test/support/machines/machine.ts: seconds
 //
-// A kind is a root folder of a Debian release (root-directory.ts) with a kernel, made a disk (machine-disk.sh)
-// and booted once, when `setup` is typed on it. Its disk and its memory of then are kept beside the root
-// folders, as long as those; each machine of that kind goes on from there.
+// A kind starts as the root directory of a Debian release (root-directory.ts) with a kernel. The
+// directory is converted to a disk (machine-disk.sh), which is booted once to run `setup`. The disk
+// and memory are then cached next to the root directories and expire with them. Every machine of
+// that kind resumes from this snapshot.
 
 import { createHash } from 'node:crypto'
 import { existsSync, readFileSync, utimesSync } from 'node:fs'
@@ -18,17 +19,20 @@ import { prepareDirectory, rootDirectory } from './root-directory.ts'
 
 export interface MachineKind {
   readonly about: string
-  /** x64 if absent. An arm64 one has packages and an init of its own: arm64-disk.sh. */
+  /** The default is x64. An arm64 machine has its own packages and init (see arm64-disk.sh). */
   readonly architecture?: Architecture
-  /** Debian's name of its release. */
+  /** The Debian code name of the release. */
   readonly release: string
-  /** Besides those that every machine has, as words for `apt-get install`. */
+  /** Arguments for `apt-get install`, in addition to the packages that every machine has. */
   readonly packages?: readonly string[]
-  /** In place of those that every machine has. */
+  /** Packages that replace the common packages. */
   readonly base?: readonly string[]
-  /** Typed as root at the first boot. */
+  /** A command that runs as root during the first boot. */
   readonly setup?: string
-  /** Typed later, as its owner does now and then: takes away what others have written into its kernel. */
+  /**
+   * Routine administration commands that erase kernel settings made by other programs. Tests run
+   * them after the agent has started.
+   */
   readonly upsets?: readonly string[]
 }
 
@@ -90,7 +94,7 @@ export const machineKinds = {
 
 export type MachineName = keyof typeof machineKinds
 
-/** These have a story of their own: test/machines/other-inits.test.ts. */
+/** These kinds are tested separately, in test/machines/other-inits.test.ts. */
 export const otherInits = ['sysvinit', 'selinux', 'arm64'] as const satisfies readonly MachineName[]
 export type UsualMachine = Exclude<MachineName, (typeof otherInits)[number]>
 
@@ -98,22 +102,28 @@ export function isUsualMachine(name: MachineName): name is UsualMachine {
   return !otherInits.some((other) => other === name)
 }
 
-/** What qemu starts a machine of. */
+/** The files and options from which qemu starts a machine. */
 export interface MachineParts {
-  /** qemu's name, and its words for all but disks and network cards. */
+  /** The qemu program, and its arguments for everything except disks and network cards. */
   readonly hardware: readonly string[]
   readonly disk: string
   readonly kernel: string
   readonly initrd: string
-  /** Opens it by ssh, as root. */
+  /** The SSH key for logging in as root. */
   readonly key: string
-  /** Its memory after the first boot, packed; without it machines of this kind boot. */
+  /**
+   * The compressed memory snapshot from the first boot. Without a snapshot, machines of this kind
+   * boot normally.
+   */
   readonly memory?: string
-  /** More of the kernel's command line. */
+  /** Additional kernel command-line parameters. */
   readonly words: string
 }
 
-/** Netplan's file in place of networkd's own (machine-disk.sh): for each card the address that goes with it. */
+/**
+ * Returns a command that replaces the networkd files of machine-disk.sh with a Netplan file, which
+ * assigns each network card its address.
+ */
 function netplan(): string {
   const cards = Array.from({ length: 9 }, (_, index) => {
     const match = `match: { macaddress: "52:54:00:00:00:0${index + 1}" }`
@@ -126,14 +136,14 @@ function netplan(): string {
     && rm /etc/systemd/network/10-card-*.network && netplan apply`
 }
 
-/** What Debian's installer and its cloud images bring, as far as the agent could tell. */
+/** The packages of a default Debian installation or cloud image that can affect the agent. */
 const common = [
   ...['linux-image-cloud-amd64', 'systemd-sysv', 'libpam-systemd', 'dbus', 'udev', 'kmod'],
   ...['apparmor', 'iproute2', 'nftables', 'openssh-server', 'procps'],
 ]
 
 const directory = join(cacheDirectory, 'machines')
-/** What makes a root folder a disk. */
+/** The scripts that convert a root directory to a disk. */
 export const diskScripts: Readonly<Record<Architecture, string>> = {
   x64: join(import.meta.dirname, 'machine-disk.sh'),
   arm64: join(import.meta.dirname, 'arm64-disk.sh'),
@@ -142,10 +152,12 @@ const bootProgram = join(import.meta.dirname, 'first-boot.ts')
 const timeoutMs = 15 * 60_000
 
 /**
- * Emulated whole, for few machines of continuous integration have KVM: some ten times slower than this one, as a
- * small board is. One processor: with two, qemu may run code that the other is just changing, and Linux ends
- * ("Oops: int3"). A saved state fits only what it was saved on. The processors are those of small boxes: one without
- * AVX and AES, and that of a Raspberry Pi 5. What newer ones can do besides is slow to emulate.
+ * The machines are fully emulated, because few CI runners have KVM. They are about ten times slower
+ * than the host, like a single-board computer. Each has one CPU, because with two, qemu may execute
+ * code that the other CPU is modifying, and Linux crashes ("Oops: int3"). A snapshot can be
+ * restored only on the same virtual hardware. The CPU models are those of small computers: an x86
+ * CPU without AVX and AES, and the CPU of a Raspberry Pi 5. The features of newer CPUs are slow to
+ * emulate.
  */
 const processors: Readonly<Record<Architecture, readonly string[]>> = {
   x64: ['qemu-system-x86_64', '-machine', 'pc', '-accel', 'tcg', '-cpu', 'Nehalem'],
@@ -155,7 +167,7 @@ const board = [
   ...['-smp', '1', '-m', '1024', '-nodefaults', '-display', 'none', '-device', 'virtio-rng-pci'],
 ]
 
-/** Why no such machine can run here; undefined if it can. */
+/** Returns the reason why virtual machines cannot run here, or undefined if they can. */
 export function machineLack(): string | undefined {
   if (process.getuid?.() !== 0) return 'needs root, for the network and the disks of its machines'
   return process.arch === 'x64' ? undefined : 'its machines are x86-64, and emulated only there'
@@ -175,7 +187,10 @@ export function partsIn(path: string, name: MachineName): MachineParts {
   }
 }
 
-/** Builds a machine of that kind if need be. Throws with what went wrong; then nothing is kept. */
+/**
+ * Returns the parts of a kind of machine, and builds them if necessary. If the build fails, throws
+ * and caches nothing.
+ */
 export async function machineParts(
   name: MachineName,
   say: (line: string) => void = console.error,
@@ -204,6 +219,6 @@ export async function machineParts(
     }
   }
   const now = new Date()
-  utimesSync(path, now, now) // Tells prepareDirectory when it was asked for last.
+  utimesSync(path, now, now) // prepareDirectory reads this as the time of last use.
   return partsIn(path, name)
 }

@@ -1,24 +1,30 @@
-// Debian packages that tests, the demo and the figures need: found by the programs they bring, and
-// installed only where one is missing. None of their services is started. The engine and the registry are not even
-// installed: their files go into a folder of the cache, which `make clean` removes.
+// Installs the Debian packages that the tests, the demo and the benchmarks need. A package is
+// installed only if its program is missing, and its services are not started. The engine and the
+// registry are only unpacked into a cache directory, which `make clean` removes.
 
 import { accessSync, constants, existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { run } from '../process.ts'
 
-/** A program, or the whole path of a file, and the package that has it. */
+/** A program name or absolute file path, and the package that provides it. */
 export interface Need {
   readonly program: string
   readonly debianPackage: string
 }
 
-/** Outside the checkout, so that all checkouts share it. The Makefile knows the name, too. */
+/**
+ * The cache is outside the checkout, so that all checkouts share it. The Makefile uses the same
+ * path.
+ */
 export const cacheDirectory = process.env['SKEP_CACHE'] ?? '/var/cache/skep'
 const ownDirectory = join(cacheDirectory, 'programs')
-/** Programs that go before the machine's own. */
+/** The directory of programs that take precedence over the machine's own versions. */
 export const newerPrograms = join(ownDirectory, 'newer')
 
-/** Packages that go into that folder, each with those whose programs it starts. */
+/**
+ * The packages that are unpacked into the cache instead of installed, each with the packages whose
+ * programs it runs.
+ */
 const unpacked: Readonly<Record<string, readonly string[]>> = {
   'docker.io': ['containerd', 'runc', 'tini'],
   'docker-cli': [],
@@ -28,13 +34,13 @@ const unpacked: Readonly<Record<string, readonly string[]>> = {
   promtool: [],
 }
 
-/** What real engines need besides. */
+/** The additional programs that a Docker engine needs. */
 export const engineNeeds: readonly Need[] = [
   { program: 'dockerd', debianPackage: 'docker.io' },
   { program: 'iptables', debianPackage: 'iptables' },
 ]
 
-/** Machines in network namespaces, with an engine or without. */
+/** The programs that every lab of network namespaces needs. */
 const labNeeds: readonly Need[] = [
   { program: 'ip', debianPackage: 'iproute2' },
   { program: 'nsenter', debianPackage: 'util-linux' },
@@ -42,7 +48,7 @@ const labNeeds: readonly Need[] = [
   { program: 'pgrep', debianPackage: 'procps' },
 ]
 
-/** Real machines, with a kernel of their own. */
+/** The programs that virtual machines need. */
 export const machineNeeds: readonly Need[] = [
   { program: 'qemu-system-x86_64', debianPackage: 'qemu-system-x86' },
   { program: 'qemu-img', debianPackage: 'qemu-utils' },
@@ -64,7 +70,7 @@ export const shortNeeds: readonly Need[] = [
   { program: 'strip', debianPackage: 'binutils' },
   { program: 'docker-registry', debianPackage: 'docker-registry' },
   { program: 'zstd', debianPackage: 'zstd' },
-  // Checks the certificates that Skep creates.
+  // openssl checks the certificates that Skep creates.
   { program: 'openssl', debianPackage: 'openssl' },
   { program: 'script', debianPackage: 'bsdutils' },
   { program: '/usr/share/zoneinfo/Europe/Berlin', debianPackage: 'tzdata' },
@@ -75,33 +81,33 @@ export const testNeeds: readonly Need[] = [
   ...shortNeeds,
   ...machineNeeds,
   { program: 'git', debianPackage: 'git' },
-  // Archives of images come packed by these, too.
+  // Image archives can also be compressed with xz and bzip2.
   { program: 'xz', debianPackage: 'xz-utils' },
   { program: 'bzip2', debianPackage: 'bzip2' },
-  // Its listing is compared with what we made without it.
+  // Tests use nft to list the rules that Skep creates without it.
   { program: 'nft', debianPackage: 'nftables' },
-  // Opens a page through every node.
+  // Tests open a page in Chromium through every node.
   { program: 'chromium', debianPackage: 'chromium' },
-  // Makes it trust the root of an authority.
+  // certutil makes Chromium trust the root certificate of a CA.
   { program: 'certutil', debianPackage: 'libnss3-tools' },
-  // A client of HTTP/2 that keeps many streams busy.
+  // h2load is an HTTP/2 client that keeps many streams busy.
   { program: 'h2load', debianPackage: 'nghttp2-client' },
-  // An ACME server with its own DNS server.
+  // Pebble is an ACME server with its own DNS server.
   { program: 'pebble', debianPackage: 'pebble' },
-  // Scrapes the metrics; its promtool judges their text.
+  // Prometheus scrapes the metrics, and its promtool validates their format.
   { program: 'prometheus', debianPackage: 'prometheus' },
-  // Answers --host ssh://...
+  // sshd is the server for --host ssh://.
   { program: 'sshd', debianPackage: 'openssh-server' },
-  // These two read the completions that we print for them.
+  // zsh and fish load the completions that the agent prints.
   { program: 'zsh', debianPackage: 'zsh' },
   { program: 'fish', debianPackage: 'fish' },
-  // Says what a terminal shows of agent top.
+  // tmux captures the screen of `agent top`.
   { program: 'tmux', debianPackage: 'tmux' },
-  // Gives the agent wrong answers of the kernel.
+  // strace injects system call failures into the agent.
   { program: 'strace', debianPackage: 'strace' },
-  // Builds the root folders of other releases, with their engines.
+  // debootstrap builds the root directories of other Debian releases, which contain their engines.
   { program: 'debootstrap', debianPackage: 'debootstrap' },
-  // The build for arm64 is run, too, under an emulator.
+  // The arm64 build is tested under an emulator.
   ...(process.arch === 'x64'
     ? [
         { program: 'qemu-aarch64-static', debianPackage: 'qemu-user-static' },
@@ -112,18 +118,22 @@ export const testNeeds: readonly Need[] = [
     : []),
 ]
 
-// The images are made of this very file; Debian's other busybox is not static.
+// The test images are built from /bin/busybox, and Debian's other busybox package is not statically
+// linked.
 const staticBusybox = 'busybox-static'
 const timeoutMs = 20 * 60_000
 
-/** Lets this process and its children find the programs of our folder. */
+/** Adds the cached programs to the PATH of this process and its children. */
 export function useOwnPrograms(): void {
   const own = ['usr/sbin', 'usr/bin'].map((path) => join(ownDirectory, path))
   const before = (process.env['PATH'] ?? '').split(':')
   process.env['PATH'] = [...new Set([newerPrograms, ...before, ...own])].join(':')
 }
 
-/** Debian's names of the packages that are missing for machines in namespaces and of `more`. */
+/**
+ * Returns the names of the Debian packages that are missing for a lab or for the programs in
+ * `more`.
+ */
 export async function missingPackages(more: readonly Need[] = []): Promise<readonly string[]> {
   useOwnPrograms()
   const missing = [...labNeeds, ...more]
@@ -134,8 +144,8 @@ export async function missingPackages(more: readonly Need[] = []): Promise<reado
 }
 
 /**
- * Installs what is missing for machines in namespaces and of `more`, as root on Debian. Throws with
- * the packages and what to do where it cannot.
+ * Installs the packages that are missing for a lab or for the programs in `more`. Requires root on
+ * Debian. If the installation is not possible, throws an error that names the packages.
  */
 export async function installMissing(
   say: (line: string) => void,
@@ -148,15 +158,15 @@ export async function installMissing(
   }
   say(`installing ${missing.join(', ')}`)
   await install(missing)
-  // From Debian 13 on the client is a package of its own, and nothing here fails without it.
+  // Since Debian 13, the client is a separate package. A failure to install it is not fatal.
   if (missing.includes('docker.io') && !isInPath('docker')) {
     await install(['docker-cli']).catch(() => undefined)
   }
-  // Where it is not a part of the package prometheus, it is one of its own.
+  // In some releases, promtool is a separate package instead of a part of prometheus.
   if (missing.includes('prometheus') && !isInPath('promtool')) await install(['promtool'])
 }
 
-/** Whether a program is in PATH, or where root's programs are. */
+/** Reports whether a program is in PATH, /usr/sbin or /sbin. */
 export function isInPath(program: string): boolean {
   if (program.startsWith('/')) return existsSync(program)
   const directories = [...(process.env['PATH'] ?? '').split(':'), '/usr/sbin', '/sbin']
@@ -175,7 +185,7 @@ function isExecutable(path: string): boolean {
 async function isStaticBusybox(): Promise<boolean> {
   if (!existsSync('/bin/busybox')) return false
   const ended = await run('dpkg', ['-s', staticBusybox], { timeoutMs }).catch(() => undefined)
-  // Where there is no dpkg, a busybox that is there has to do.
+  // Without dpkg, any installed busybox is accepted.
   return ended === undefined || ended.code === 0
 }
 

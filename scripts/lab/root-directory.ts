@@ -1,13 +1,13 @@
-// Root folders of Debian releases, built with debootstrap and kept for the next run:
+// Builds root directories of Debian releases with debootstrap, and caches them for later runs:
 //
 //   const root = await rootDirectory({ release: 'trixie', packages: ['docker.io', 'curl'] })
 //   const lab = await openLab({ hosts: 2, root })     // test/support/lab.ts: machines of that release
 //   const engine = await startEngine(lab.host(0))     // its dockerd, on this machine's kernel
-//   lab.close()                                       // ends and removes all but the folder
+//   lab.close()                                       // removes everything except the root directory
 //
-// Hosts of a lab write to a layer of their own; whoever else uses a folder must not change it.
-// Other packages make another folder. One is built anew after two weeks, for releases move on, and
-// removed when nobody has asked for it for as long. `make clean` removes them all.
+// Each lab host writes to its own overlay, and other users of a root directory must not modify it.
+// Each set of packages has a separate directory. A directory is rebuilt after two weeks to pick up
+// package updates, and is removed after two weeks without use. `make clean` removes all of them.
 
 import { createHash } from 'node:crypto'
 import {
@@ -25,23 +25,30 @@ import { run } from '../process.ts'
 import { cacheDirectory, installMissing } from './packages.ts'
 
 export interface RootDirectoryPlan {
-  /** Debian's name of it, as trixie. */
+  /** The Debian code name of the release, such as trixie. */
   readonly release: string
   readonly packages: readonly string[]
-  /** Path of another one of that release, which has other packages already: a copy is built on. */
+  /**
+   * The path of an existing root directory of the same release. The packages are installed into a
+   * copy of it.
+   */
   readonly base?: string
 }
 
 const rootDirectories = join(cacheDirectory, 'root-folders')
 const buildScript = join(import.meta.dirname, 'root-directory.sh')
 const buildTimeoutMs = 20 * 60_000
-/** The largest one, twice: it may be built on a copy of another. */
+/**
+ * This is twice the size of the largest root directory, because one directory may be built from a
+ * copy of another.
+ */
 const freeBytesMin = 3e9
 const ageMsMax = 14 * 24 * 3_600_000
 
 /**
- * Path of the root folder, after some minutes if it has to be built. Needs root. Throws with what
- * debootstrap or apt said; then nothing is kept.
+ * Returns the path of the root directory, and builds it if necessary, which takes minutes. Requires
+ * root. If the build fails, throws an error with the output of debootstrap or apt, and caches
+ * nothing.
  */
 export async function rootDirectory(
   plan: RootDirectoryPlan,
@@ -74,16 +81,19 @@ export async function rootDirectory(
     }
   }
   const now = new Date()
-  utimesSync(path, now, now) // Tells prepareDirectory when it was asked for last.
+  utimesSync(path, now, now) // prepareDirectory reads this as the time of last use.
   return path
 }
 
-/** A folder of the cache in which something is built: without what nobody has asked for lately, and with room. */
+/**
+ * Prepares a cache directory for a build: removes the entries that were not used recently, and
+ * checks the free space.
+ */
 export function prepareDirectory(directory: string): void {
   mkdirSync(directory, { recursive: true, mode: 0o700 })
   for (const name of readdirSync(directory)) {
     const path = join(directory, name)
-    // Another process may have removed it by now.
+    // Another process may have removed the entry in the meantime.
     const usedAtMs = statSync(path, { throwIfNoEntry: false })?.mtimeMs ?? Date.now()
     if (Date.now() - usedAtMs > ageMsMax) rmSync(path, { recursive: true, force: true })
   }

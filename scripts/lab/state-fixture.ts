@@ -1,11 +1,13 @@
-// State fixture: the state folder of a manager as the released agent has written it, and beside it all
-// that this agent said of it, for test/e2e/cluster/mixed-versions.test.ts, which opens it with today's agent.
+// Records a manager's state directory as the released agent wrote it, together with that agent's
+// API responses. test/e2e/cluster/mixed-versions.test.ts opens the directory with the current
+// agent.
 //
 //   node scripts/lab/state-fixture.ts      ->  test/e2e/fixtures/state-521d9f5.tar.gz
 //
-// It runs the sources of that commit (git archive), as root, on a host of the lab without Docker. In
-// the archive: state/, answers.json, unlock-key. What is large and on every test machine is left out:
-// busybox in the images' layers, which the test puts back, and the reserve of the image store.
+// The script must run as root. It runs the sources of the released commit (git archive) on a lab
+// host without Docker. The archive contains state/, answers.json and unlock-key. Two large items
+// are omitted: the busybox in the image layers, which the test restores, and the reserve file of
+// the image store.
 
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -112,7 +114,8 @@ try {
   await docker('create', '--name', 'old-created', '--publish', '7070:8080', web)
   await docker('run', '--detach', '--name', 'old-attached', '--network', 'old-overlay', shell)
 
-  // Once all have run, at rest: what the agent then says is what a later one has to say.
+  // Wait until all tasks have run and the state is stable. Later agents must give the same
+  // responses for this state.
   const tasksThat = async (isSo: (task: Task) => boolean): Promise<number> =>
     ((await agent.json({ path: '/tasks' })) as Task[]).filter(isSo).length
   const describe = (): Promise<string> => docker('node', 'ps', 'n1', '--no-trunc')

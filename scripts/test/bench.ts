@@ -1,7 +1,8 @@
-// Runs the benchmarks in test/bench one after the other, so that none disturbs another, and shows
-// what they print: `node scripts/test/bench.ts [FILE...]`. They measure dist/agent, which is built
-// first when a source is younger. A figure over its budget is named again at the end; it fails
-// nothing, for a busy machine makes every time longer. Only a benchmark that breaks fails.
+// Runs the benchmarks in test/bench one at a time, so that they do not disturb each other, and
+// prints their output: `node scripts/test/bench.ts [FILE...]`. They measure dist/agent, which is
+// rebuilt first if a source file is newer. Results that exceed their budget are listed again at the
+// end, but do not fail the run, because a busy machine slows everything down. The run fails only if
+// a benchmark exits with an error.
 
 import { existsSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'

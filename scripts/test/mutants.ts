@@ -1,10 +1,12 @@
-// Plants each bug of test/sim/mutants.ts in a copy of the tree and lets the simulator hunt it.
+// Applies each bug of test/sim/mutants.ts to a copy of the source tree, and checks that the
+// simulator detects it.
 //
 //   node scripts/test/mutants.ts [--only NAME,NAME] [--seeds N] [--first SEED]
 //
-// A kill counts only if the unchanged tree passes the seed that killed. The table names the seed,
-// how many seeds it took, and the rule that was broken. What survives the seeds is tried on the
-// text scenarios. Exits 1 if a bug survives both, and it is not said why it does no harm.
+// A mutant counts as killed only if the unmodified tree passes the same seed. The output shows the
+// seed, the number of seeds tried and the violated invariant. A mutant that survives all seeds is
+// run against the text scenarios. The script exits with 1 if a mutant survives both and is not
+// marked as harmless.
 
 import { spawnSync } from 'node:child_process'
 import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -24,7 +26,10 @@ const { values } = parseArgs({
 const root = join(import.meta.dirname, '../..')
 const workspace = mkdtempSync(join(tmpdir(), 'skep-mutants-'))
 
-/** Copies what the simulator needs, with the edits of the mutant. */
+/**
+ * Copies the files that the simulator needs, applies the mutant's edits, and returns the path of
+ * the copy.
+ */
 function plant(mutant: Mutant): string {
   const tree = join(workspace, mutant.name)
   for (const directory of ['core', 'test/sim', 'test/core/machine', 'test/core/raft', 'scripts']) {
@@ -54,7 +59,7 @@ interface Outcome {
   readonly failure: string
 }
 
-/** The first seed that fails, or undefined. */
+/** Returns the first seed that fails, or undefined if all seeds pass. */
 function hunt(tree: string, seeds: { first: number; count: number }): Outcome | undefined {
   const script = join(tree, 'scripts/test/sim.ts')
   const args = [script, '--seed', `${seeds.first}`, '--count', `${seeds.count}`]
@@ -67,7 +72,7 @@ function hunt(tree: string, seeds: { first: number; count: number }): Outcome | 
   return { seed: Number(match[1]), failure: match[2] ?? '' }
 }
 
-/** The first scenario that tells the mutant from the sound tree. */
+/** Returns the first scenario in which the mutant behaves differently from the unmodified tree. */
 function findScenario(tree: string): string | undefined {
   const script = join(tree, 'test/core/raft/compare.program.ts')
   const { stdout } = spawnSync(process.execPath, [script], { encoding: 'utf8' })

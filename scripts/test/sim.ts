@@ -1,15 +1,16 @@
 // Runs the simulator.
 //
-//   node scripts/test/sim.ts --seed N [--trace]         repeat one seed
-//   node scripts/test/sim.ts --seed N --shrink          make it small, print its plan and its trace
-//   node scripts/test/sim.ts [--seed N] --minutes M     run fresh seeds for so long, or --count C of them
-//   ... --table                                    print in how many seeds each event occurred
-//   ... --keep-going                               do not stop at the first seed that fails
-//   ... --log FILE                                 append a line for every 500 seeds, and what failed;
-//                                                  begun again, goes on after the last line
-//   node scripts/test/sim.ts --sum FILE                 add up the lines of such a file
+//   node scripts/test/sim.ts --seed N [--trace]       repeat one seed
+//   node scripts/test/sim.ts --seed N --shrink        minimize a failing seed, and print its plan and trace
+//   node scripts/test/sim.ts [--seed N] --minutes M   run new seeds for M minutes (or C seeds with --count C)
+//   ... --table                                       print the number of seeds in which each event occurred
+//   ... --keep-going                                  do not stop at the first seed that fails
+//   ... --log FILE                                    append the failures and a line for every 500 seeds;
+//                                                     a later run resumes after the last line
+//   node scripts/test/sim.ts --sum FILE               add up the lines of a log file
 //
-// A failing seed is printed with the command that repeats it. Exits 1 if one failed.
+// A failing seed is printed with the command that reproduces it. The script exits with 1 if any
+// seed fails.
 
 import { appendFileSync, existsSync, readFileSync } from 'node:fs'
 import { parseArgs } from 'node:util'
@@ -93,7 +94,9 @@ function readRows(path: string): TableRow[] {
   return lines.filter((line) => line.startsWith('{')).map((line) => JSON.parse(line) as TableRow)
 }
 
-/** Where a log ends that was begun earlier, or the seed asked for. */
+/**
+ * Returns the seed at which to resume an existing log, or the requested seed if there is no log.
+ */
 function firstSeed(asked: number): number {
   if (values.log === undefined || !existsSync(values.log)) return asked
   return readRows(values.log).reduce((next, row) => Math.max(next, row.first + row.seeds), asked)

@@ -1,8 +1,9 @@
-// Long runs: the simulator with new seeds, and every file of test/soak, for a given time in all.
+// Runs the simulator with new seeds, and then every file of test/soak, for a given total time:
+// `node scripts/test/soak.ts --seconds 3600`.
 //
-// `node scripts/test/soak.ts --seconds 3600`. The time is shared out evenly; a file of test/soak finds
-// its share in SOAK_SECONDS, uses it up, and exits with 1 after it has printed how to repeat what it
-// found. The simulator prints its seed when it fails.
+// The time is divided evenly. Each file of test/soak reads its share from SOAK_SECONDS and runs for
+// that long. If it finds a failure, it prints how to reproduce the failure and exits with 1. The
+// simulator prints the seed that failed.
 
 import { existsSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
@@ -12,7 +13,7 @@ import { endGroupsOnSignal, run } from '../process.ts'
 const root = join(import.meta.dirname, '../..')
 const directory = 'test/soak'
 const simulator = 'scripts/test/sim.ts'
-/** On top of its share: to start, and to end what it is in the middle of. */
+/** The extra time that a program gets for starting up and finishing its last iteration. */
 const slackMs = 5 * 60_000
 
 async function main(seconds: number): Promise<void> {

@@ -1,29 +1,33 @@
-// TypeScript read as text: which characters are code, and which only look like it.
+// Separates the code of a TypeScript file from text that only looks like code.
 //
-// A rule such as "core names no Date" must not trip over a comment, a message or a pattern. So we
-// walk the file once and blank out comments, strings, template texts and patterns, character by
-// character; lines and columns stay where they were. No parser: it relies on formatted code.
+// A rule such as "core must not use Date" must not match a comment, a message or a regular
+// expression. This file therefore scans the source once and replaces comments, strings, template
+// text and regular expressions with spaces, which preserves lines and columns. It does not use a
+// parser, and relies on the code being formatted.
 
-/** An import or re-export of a file, wherever in it. */
+/** An import or re-export, at any position in a file. */
 export interface Import {
   readonly line: number
   readonly path: string
-  /** What it names of the file; nothing for one that is taken whole. */
+  /** The imported names. The list is empty if the module is imported as a whole. */
   readonly names: readonly string[]
-  /** `import type` or `export type`: gone when the program runs. */
+  /** True for `import type` and `export type`, which are erased at run time. */
   readonly isType: boolean
-  /** `import('...')`: only loaded when the program comes by. */
+  /** True for `import('...')`, which loads the module only when the expression is evaluated. */
   readonly isLazy: boolean
 }
 
 export interface SourceText {
   readonly lines: readonly string[]
-  /** The same lines with everything but code blanked. */
+  /** The same lines, with everything except code replaced by spaces. */
   readonly code: readonly string[]
   readonly imports: readonly Import[]
 }
 
-/** After these a slash begins a pattern; after a name, a number or a bracket it divides. */
+/**
+ * After these tokens, a slash starts a regular expression. After a name, a number or a closing
+ * bracket, it is a division.
+ */
 const beforePattern = /(^|[(,=:[!&|?{};+\-*%<>~^]|\b(return|typeof|case|in|of|do|else|void|yield))$/
 
 export function readSourceText(text: string): SourceText {
@@ -36,7 +40,8 @@ function mask(text: string): string {
   const blank = (from: number, to: number): void => {
     for (let at = from; at < to; at++) if (out[at] !== '\n') out[at] = ' '
   }
-  // Depth of braces for each template expression that we are in, innermost last.
+  // This stack holds the brace depth of each enclosing template expression, with the innermost
+  // last.
   const templates: number[] = []
   let at = 0
   let significant = ''
@@ -93,7 +98,7 @@ function endOfQuoted(text: string, from: number, quote: string): number {
   return Math.min(text.length, at + 1)
 }
 
-/** Just behind the closing backquote, or behind the `${` that opens an expression. */
+/** Returns the index after the closing backquote, or after the `${` that opens an expression. */
 function endOfTemplateText(text: string, from: number): number {
   for (let at = from; at < text.length; at++) {
     if (text[at] === '\\') at += 1
@@ -126,7 +131,7 @@ function importsOf(text: string, masked: string): Import[] {
     const quote = match[3] ?? match[5] ?? "'"
     const path = text.slice(start, text.indexOf(quote, start))
     const line = text.slice(0, match.index).split('\n').length
-    // Between "import" and "from".
+    // The names are the words between "import" and "from".
     const names = match[0].match(/[\w$*]+/g)?.slice(1, -1) ?? []
     found.push({
       line,

@@ -95,7 +95,10 @@ export const unitTestsWithPrograms: readonly string[] = [
   'test/net/web/http2/proxied.test.ts', // h2load
 ]
 
-/** The files of the slow phases that belong to the short suite. They cover the README's story. */
+/**
+ * The files of the slow phases that belong to the short suite. They cover the main features that
+ * the README describes.
+ */
 export const coreTests: readonly string[] = [
   'test/sim/history.test.ts',
   'test/sim/sim.test.ts',

@@ -1,13 +1,13 @@
-// Reads the Test Anything Protocol, as much of it as decides whether a file of tests passed, and
-// what to say when it did not.
+// Parses enough of the Test Anything Protocol (TAP) to decide whether a test file passed and to
+// summarize its failures.
 //
 //   TAP version 14
-//       ok 1 - inside a subtest        indented: looked at for SKIP and TODO only
+//       ok 1 - inside a subtest        indented: checked only for SKIP and TODO
 //   ok 1 - a test # time=3ms           counted
 //   not ok 2 - another                 counted
-//   1..2                               the plan: without it the file ended before its end
+//   1..2                               the plan; if it is missing, the file exited early
 
-/** What a file's output says. `problem` is set where the output itself cannot be trusted. */
+/** The result of a test file. `problem` is set if the output is incomplete or inconsistent. */
 export interface TapResult {
   readonly passed: number
   readonly failed: number
@@ -20,8 +20,8 @@ const directivePattern = /[^\\]# *(skip|todo)\b/i
 const planPattern = /^1\.\.(\d+)\s*(?:#\s*(.*))?$/
 
 /**
- * Counts the test points of the outermost level. A skipped or unfinished (TODO) point counts as
- * skipped on every level, for a test that hides a skip inside itself has not passed either.
+ * Counts the top-level test points. A SKIP or TODO point counts as skipped at any depth, because a
+ * test that contains a skipped subtest has not fully passed.
  */
 export function readTap(output: string): TapResult {
   let passed = 0
@@ -54,7 +54,7 @@ export function readTap(output: string): TapResult {
   return { passed, failed, skipped: skipped + skippedInside, problem }
 }
 
-/** One file of a batch (scripts/test/test-batch.ts): what it printed, and how long it took. */
+/** The output, duration and result of one file in a batch (scripts/test/test-batch.ts). */
 export interface BatchedFile {
   readonly output: string
   readonly ms: number
@@ -64,8 +64,7 @@ export interface BatchedFile {
 const batchedPattern = /^(not )?ok \d+ - (\S+) # (?:time=([\d.]+)ms|(skip|todo).*)$/i
 
 /**
- * Takes the output of a batch apart: file -> what it printed by itself. A file that did not come to
- * its end is not in it.
+ * Splits the output of a batch into the output of each file. Files that did not finish are omitted.
  */
 export function readBatch(output: string): ReadonlyMap<string, BatchedFile> {
   const files = new Map<string, BatchedFile>()
@@ -88,20 +87,23 @@ export function readBatch(output: string): ReadonlyMap<string, BatchedFile> {
   return files
 }
 
-/** A failed point that no failed point inside it explains. */
+/** A failed test point that contains no other failed test point. */
 export interface Failure {
-  /** Names of the subtests around it and its own. */
+  /** The names of the enclosing subtests, followed by the name of the test point. */
   readonly path: readonly string[]
-  /** FILE:LINE, where it is known. */
+  /** The location as FILE:LINE, if it is known. */
   readonly at: string | undefined
-  /** Its diagnostics (diff, error, ...) but for the place, the stack and the source. */
+  /**
+   * The diagnostics (such as the diff or the error), without the location, the stack and the source
+   * excerpt.
+   */
   readonly details: readonly string[]
 }
 
 const subtestPattern = /^( *)# Subtest: (.*)$/
 const dullKeys = new Set(['at', 'stack', 'source', 'compare', 'tapCaught'])
 
-/** The innermost failures of a file's output, in order. */
+/** Returns the innermost failures in a file's output, in order. */
 export function readFailures(output: string): readonly Failure[] {
   const lines = output.split('\n')
   const failures: Failure[] = []
@@ -128,7 +130,10 @@ export function readFailures(output: string): readonly Failure[] {
   return failures
 }
 
-/** The lines between `---` and `...` that follow a point, without their indentation or blanks. */
+/**
+ * Returns the lines between `---` and `...` that follow a test point, without indentation or blank
+ * lines.
+ */
 function diagnosticsAfter(lines: readonly string[], index: number, indent: number): string[] {
   const margin = ' '.repeat(indent)
   if (lines[index + 1] !== `${margin}---`) return []

@@ -1,16 +1,16 @@
-// Runs several test files in one process: `node scripts/test/test-batch.ts FILE...`. Loading tap costs
-// more than most files' tests do, and is paid here once.
+// Runs several test files in one process: `node scripts/test/test-batch.ts FILE...`. Loading tap
+// takes longer than the tests of most files, so a batch loads it only once.
 //
-// Each file becomes a subtest of its own. What it imports as 'tap' is that subtest, so its
-// teardowns, hooks and time limit end with it, and it cannot tell that others share the process:
+// Each file becomes a subtest, and receives that subtest when it imports 'tap'. The file's
+// teardowns, hooks and time limit therefore apply only to that file, as if it had its own process:
 //
 //   # Subtest: test/core/base/id.test.ts
-//       ok 1 - an id is ...               what the file printed by itself, indented
+//       ok 1 - an id is ...               the file's own output, indented
 //       1..1
 //   ok 1 - test/core/base/id.test.ts # time=12ms
 //
-// readBatch in tap.ts takes that apart again. A file that ends the process takes the rest with it:
-// the runner then gives each of those a process of its own.
+// readBatch in tap.ts splits this output by file. If a file exits the process, the runner starts
+// each unfinished file again in a separate process.
 
 import { registerHooks } from 'node:module'
 import { join } from 'node:path'
@@ -21,7 +21,10 @@ const scheme = 'skep-tap:'
 const own = import.meta.url
 const tests = new Map<string, Test>()
 
-/** What the module 'tap' is for the test file of that URL, also if its time was up while it was loaded. */
+/**
+ * Returns the subtest that the file at this URL imports as 'tap', even if the file timed out while
+ * it was loading.
+ */
 export function testOf(file: string): Test {
   const test = tests.get(file)
   if (test === undefined) throw new Error(`${file} is none of the files of this batch`)
@@ -43,9 +46,9 @@ registerHooks({
 })
 
 const files = process.argv.slice(2)
-/** For each file, loading it included: a busy machine takes its time for that. */
+/** The time limit for each file. It includes loading the file, which is slow on a busy machine. */
 const timeoutMs = 300_000
-root.setTimeout(0) // The runner's limit holds for the whole.
+root.setTimeout(0) // The runner enforces the time limit for the whole batch.
 for (const file of files) {
   void root.test(file, { timeout: timeoutMs }, async (test) => {
     const { href } = pathToFileURL(join(import.meta.dirname, '../..', file))

@@ -45,7 +45,10 @@ interface Job {
   readonly name: string
   readonly command: string
   readonly args: readonly string[]
-  /** Printed TAP decides; otherwise the exit code alone, as one test. */
+  /**
+   * Whether the job's TAP output decides the result. Otherwise the job counts as one test, decided
+   * by its exit code.
+   */
   readonly isTap: boolean
   readonly timeoutMs: number
 }
@@ -64,16 +67,16 @@ interface Outcome {
   readonly skipped: number
 }
 
-/** What a file that failed says in the last lines. */
+/** The details of a failed file for the summary at the end of the log. */
 interface FailedFile {
   readonly name: string
   readonly problem: string | undefined
   readonly failures: readonly Failure[]
-  /** Its last lines, for the case that nothing in its output is a failed test. */
+  /** The last lines of output, which are shown if the output contains no failed test. */
   readonly tail: readonly string[]
 }
 
-/** How a file or program ended, alone or in a batch. */
+/** The result of a file or tool, whether it ran alone or in a batch. */
 interface JobEnd {
   readonly ms: number
   readonly output: string
@@ -87,10 +90,10 @@ const minuteMs = 60 * secondMs
 const failuresMax = 20
 const detailLinesMax = 25
 const failedFiles: FailedFile[] = []
-/** Failed, and passed when they were run again. */
+/** The files that failed once and passed when they were run again. */
 const shakyFiles: FailedFile[] = []
 
-/** Node keeps here what it has made of sources: types stripped, code compiled. */
+/** Node caches the type-stripped and compiled sources in this directory. */
 const compileCache = join(root, 'node_modules/.cache/skep/compile')
 
 function toolJob({ name, command: [script, ...args] }: Tool, timeoutMs: number): Job {
@@ -123,7 +126,10 @@ async function runStep({ name, phase, files, tools }: Step): Promise<Outcome> {
   return total([...(inBatches?.outcomes ?? []), await runJobs(jobs, phase)])
 }
 
-/** Deals the files to the batches and runs these at once; returns what did not end in its batch. */
+/**
+ * Distributes the files among batches and runs the batches concurrently. Also returns the files
+ * that did not finish.
+ */
 async function runBatches(
   files: readonly string[],
   phase: Phase,
@@ -135,7 +141,7 @@ async function runBatches(
     const args = ['--disable-warning=ExperimentalWarning', 'scripts/test/test-batch.ts', ...own]
     const ended = await runNode({ command: process.execPath, args, timeoutMs: phase.timeoutMs })
     const ends = readBatch(ended.stdout)
-    // What is in the output of no file: a crash, or warnings.
+    // Crashes and warnings appear on stderr, outside the output of any file.
     if (ends.size < own.length || ended.stderr !== '') console.log(indent(ended.stderr))
     for (const file of own) {
       const end = ends.get(file)
@@ -207,7 +213,8 @@ function report(name: string, end: JobEnd): Outcome {
     text: formatCounts({ passed, failed, skipped }),
     name: problem === undefined ? name : `${name}: ${problem}`,
   })
-  // Fresh ones each time: who reads the log of a machine that is gone can still repeat them.
+  // The seeds differ on every run, so they are printed to make a failure reproducible from the log
+  // alone.
   for (const [, seeds] of output.matchAll(/^\s*# (seeds \d.*)$/gm)) console.log(`     ${seeds}`)
   if (hasFailed) {
     console.log(indent(output))
@@ -217,7 +224,7 @@ function report(name: string, end: JobEnd): Outcome {
   return { passed, failed, skipped }
 }
 
-/** The failures once more, in short: the end of a long log is what is read first, or at all. */
+/** Prints a summary of the failures, because readers often look only at the end of a long log. */
 function printFiles(mark: string, files: readonly FailedFile[]): void {
   for (const { name, problem, failures, tail } of files) {
     console.log(`${mark} ${problem === undefined ? name : `${name}: ${problem}`}`)
@@ -323,7 +330,7 @@ async function runSteps(steps: readonly Step[]): Promise<void> {
     outcomes.push(await runStep(step))
   }
   printFiles('FAILED', failedFiles)
-  // Last, where one looks first, for nothing else tells of them where the second run decides.
+  // Flaky files are printed last so that they stand out, because in CI they do not fail the run.
   printFiles('FAILED ONCE, AND PASSED WHEN RUN AGAIN:', shakyFiles)
   const sum = total(outcomes)
   if (isCi && sum.skipped > 0) console.log('CI=true: skipped tests count as failures')

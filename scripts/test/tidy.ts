@@ -1,18 +1,21 @@
-// The shape of the house, as rules over the sources: who may import whom, which file is the door to
-// which outside thing, what the pure part may not name. test/tidy.test.ts runs them.
+// Checks the architecture rules of the source tree: which directories may import each other, which
+// files may use each external dependency, and which globals the pure code in core must not use.
+// test/tidy.test.ts runs these checks.
 //
-// The sizes of files are not among them: split where a reader looks for a second noun, not at a line count.
+// There is no rule for file size. Split a file when it covers a second topic, not when it reaches a
+// line count.
 
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { dirname, join, normalize } from 'node:path'
 import { type Import, readSourceText, type SourceText } from './source-text.ts'
 
-/** Path from the root of the repository -> what the file holds. */
+/** Maps each path, relative to the repository's root, to the file's content. */
 export type Sources = ReadonlyMap<string, string>
 
 /**
- * Folder -> folders it may import besides itself; `x/*` means all folders of x. Folders inside a
- * listed one belong to it. A folder that is not here has no place in the house yet: give it one.
+ * Maps each directory to the other directories that it may import. `x/*` means all directories in
+ * x. A subdirectory follows the rule of its listed parent. Every new directory needs a row in this
+ * table.
  */
 export const mayImport: Readonly<Record<string, readonly string[]>> = {
   'core/base': [],
@@ -219,7 +222,10 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
   agent: ['core/*', 'net/*', 'agent/*'],
 }
 
-/** Npm package or built-in module -> the files that may import it. Packages need a door. */
+/**
+ * Maps an npm package or built-in module to the files that may import it. Every npm package must be
+ * listed.
+ */
 const moduleDoors: Readonly<Record<string, readonly string[]>> = {
   bcryptjs: ['net/web/password-match.ts'],
   msgpackr: ['net/wire/codec.ts'],
@@ -228,7 +234,8 @@ const moduleDoors: Readonly<Record<string, readonly string[]>> = {
   yaml: ['agent/cli/stacks/yaml.ts'],
   'node:ffi': ['net/native/ffi.ts'],
   'node:dgram': ['net/linux/sockets/datagram-socket.ts'],
-  // An error that nobody listens for ends the process: these see to it that somebody does.
+  // An unhandled 'error' event crashes the process, and these files make sure that a listener is
+  // attached.
   'node:net': ['net/linux/sockets/tcp-socket.ts'],
   'node:http': [
     'agent/api/http/http-listener.ts',
@@ -257,13 +264,13 @@ const moduleDoors: Readonly<Record<string, readonly string[]>> = {
 interface NameDoor {
   readonly pattern: RegExp
   readonly what: string
-  /** Files, or folders ending in a slash, that may name it. */
+  /** The files that may use the name. An entry that ends in a slash is a directory. */
   readonly doors: readonly string[]
 }
 
 const clock = 'agent/base/clock.ts'
 
-/** Outside things that need no import. */
+/** Restrictions on external facilities that are recognized by name instead of by an import. */
 const nameDoors: readonly NameDoor[] = [
   {
     pattern: /\bDate\.now\b|\bnew Date\(\)|\bDate\(\)/,
@@ -276,8 +283,9 @@ const nameDoors: readonly NameDoor[] = [
     doors: [clock, 'net/linux/clock.ts', 'agent/ui/follow.ts'],
   },
   {
-    // The deadline of a socket or a process stands beside it. What drives the machines, keeps
-    // state or joins the parts is given a Clock, so that a test decides what time it is.
+    // Code that owns a socket or process may set its timeout directly. Code that drives state
+    // machines, keeps state or connects components must use an injected Clock, so that tests
+    // control the time.
     pattern: /(?<![.\w])set(Timeout|Interval|Immediate)\b/,
     what: 'a timer',
     doors: [clock, 'net/', 'agent/api/', 'agent/containers/', 'agent/cli/', 'agent/ui/'],
@@ -289,45 +297,50 @@ const nameDoors: readonly NameDoor[] = [
   },
   { pattern: /(?<![.\w])console\.\w+/, what: 'the console', doors: [] },
   {
-    // Those of Node and the kernel are for programmers: reasonOf tells them as people talk. An error that ends the
-    // process is shown as it is.
+    // Error messages from Node and the kernel are written for programmers, so reasonOf translates
+    // them for users. Only an error that terminates the process is printed unchanged.
     pattern: /instanceof Error \? \w+\.message : |(?<![.\w])String\((error|cause)\)/,
     what: 'what an error says',
     doors: ['core/base/error.ts', 'agent/main.ts'],
   },
   {
-    // What must outlive the power is written by agent/storage (DurableFiles, saveState, replaceFile): whole or
-    // not at all, and waited for. The others write what is none of that.
+    // Data that must survive a power failure is written atomically and synced by agent/storage
+    // (DurableFiles, saveState, replaceFile). The other files in this list write data that does not
+    // need this guarantee.
     pattern:
       /\b(writeFileSync|appendFileSync|renameSync|copyFileSync|createWriteStream|writeSync|f?truncateSync)\b|(?<![.\w])(writeFile|appendFile|rename)\((?!rows\b|\w+: )/,
     what: 'writing files',
     doors: [
       'agent/storage/',
-      // The kernel's own: /proc, /sys, cgroups.
+      // These files write to the kernel's interfaces: /proc, /sys and cgroups.
       ...['agent/daemon/run-daemon.ts', 'net/linux/sysctl.ts', 'net/linux/selinux.ts'],
       ...['agent/containers/runtime/cgroup.ts', 'agent/containers/runtime/network/network.ts'],
-      // What is worth nothing after the next boot.
+      // This file writes data that is irrelevant after a reboot.
       'agent/base/volatile-file.ts',
-      // Made anew at each start of a container; secrets, which are in memory only.
+      // These files write data that is recreated at each container start, and secrets, which stay
+      // in memory.
       ...[
         'agent/containers/runtime/launcher/launcher.ts',
         'agent/containers/runtime/plan.ts',
         'agent/containers/runtime/network/hosts-entries.ts',
       ],
       'agent/worker/task-files.ts',
-      // Layers: their whole file system is synced before the index names them.
+      // These files write image layers. The whole file system is synced before a layer is added to
+      // the index.
       ...['agent/containers/images/layer-record.ts', 'agent/containers/images/layer-writer.ts'],
       ...['agent/containers/images/spool.ts', 'agent/containers/images/unpack.worker.ts'],
-      // A volume's first files, synced before the volume counts as filled.
+      // The initial files of a volume are synced before the volume is marked as populated.
       'agent/containers/runtime/volume-fill.ts',
       'agent/daemon/log-file.ts',
-      // What people ask for: their own files, what starts the agent, and the agent where that may start it.
+      // These files write on the user's request: output files, the service definition, and a copy
+      // of the agent in a location from which the service may start it.
       ...['agent/cli/process-io.ts', 'agent/daemon/service-unit.ts', 'agent/local/selinux.ts'],
       'agent/daemon/init-script.ts',
     ],
   },
   {
-    // As root of the host. The first opens paths of containers, links and all, the others the host's.
+    // A launcher resolves paths as root of the host. The first file opens container paths,
+    // including symbolic links, and the other files open host paths.
     pattern: /\.callPath\b/,
     what: 'a path that a launcher follows',
     doors: ['inside-program', 'own-program', 'host-program', 'launch', 'log-program'].map(
@@ -336,13 +349,13 @@ const nameDoors: readonly NameDoor[] = [
   },
 ]
 
-/** Outside things that are named in texts. */
+/** Restrictions on external facilities that are recognized in string literals. */
 const textDoors: readonly NameDoor[] = [
   {
-    // Below it a container decides where a path leads.
+    // Below its root directory, a container controls where a path resolves to.
     pattern: /\/proc\/(self\/fd\/)?\$\{[^}]*\}\/(root|cwd)\b/,
     what: "a container's root",
-    // The second only looks which folder a launcher of ours stands in.
+    // The second file only reads the current directory of one of Skep's launchers.
     doors: [
       'agent/containers/runtime/stopped-files.ts',
       'agent/containers/runtime/launcher/launcher.ts',
@@ -350,7 +363,10 @@ const textDoors: readonly NameDoor[] = [
   },
 ]
 
-/** What core may not name: it has no I/O, no clock, no randomness, no waiting, no locale. */
+/**
+ * Matches the names that core must not use, because core has no I/O, clock, randomness, asynchrony
+ * or locale.
+ */
 const impure = new RegExp(
   `(?<![.\\w$])(${[
     ...['async', 'await', 'Promise', 'queueMicrotask', 'setTimeout', 'setInterval', 'setImmediate'],
@@ -374,11 +390,14 @@ const banned: readonly { readonly pattern: RegExp; readonly why: string }[] = [
   },
 ]
 
-/** What makes markup out of strings. The page may not even name it: there a name or a line of a log stays text. */
+/**
+ * Matches the APIs that parse strings as HTML. The web UI must not mention them, so that names and
+ * log lines are always rendered as text.
+ */
 const markupMakers =
   /\b((inner|outer)HTML|insertAdjacentHTML|(set|parse)HTML\w*|createContextualFragment|DOMParser|srcdoc|document\.write\w*)\b/
 
-/** Looked for in the comments too. */
+/** These patterns are also banned in comments. */
 const bannedInText: readonly { readonly pattern: RegExp; readonly why: string }[] = [
   { pattern: /@ts-(ignore|nocheck)/, why: 'types are not switched off' },
   {
@@ -387,19 +406,19 @@ const bannedInText: readonly { readonly pattern: RegExp; readonly why: string }[
   },
 ]
 
-/** Tests of the pure parts wait for nothing. */
+/** Tests in these directories must not use timers or sleep. */
 const pureTests = ['test/core/', 'test/net/']
 const productTops = ['core/', 'net/', 'agent/']
 const tops = ['core', 'net', 'agent', 'scripts', 'test']
 
-/** All TypeScript files of the repository. */
+/** Reads all TypeScript files of the repository. */
 export function readSources(root: string): Sources {
   const sources = new Map<string, string>()
   for (const top of tops) {
     if (!existsSync(join(root, top))) continue
     for (const name of readdirSync(join(root, top), { recursive: true, encoding: 'utf8' })) {
       const path = join(top, name)
-      // Declarations of foreign modules are theirs, not ours.
+      // Declaration files describe third-party modules, so the rules do not apply to them.
       if (path.endsWith('.ts') && !path.endsWith('.d.ts'))
         sources.set(path, readFileSync(join(root, path), 'utf8'))
     }
@@ -407,7 +426,7 @@ export function readSources(root: string): Sources {
   return sources
 }
 
-/** One line for each finding, "path:line: what is wrong", in the order of the paths. */
+/** Returns one line for each finding, in the form "path:line: problem", sorted by path. */
 export function tidy(sources: Sources): string[] {
   const texts = new Map([...sources].map(([path, text]) => [path, readSourceText(text)]))
   const paths = [...texts.keys()].sort()
@@ -420,7 +439,7 @@ export function tidy(sources: Sources): string[] {
   ]
 }
 
-/** A reader can no longer take in a longer listing. */
+/** A longer directory listing is hard to read. */
 const directoryFilesMax = 34
 
 function crowdedDirectories(paths: readonly string[]): string[] {
@@ -469,7 +488,7 @@ function checkLines(path: string, text: SourceText): string[] {
       if (match !== null) findings.push(`${path}:${index + 1}: ${match[0].trim()}: ${why}`)
     }
     for (const { pattern, why } of banned) report(pattern.exec(code), why)
-    // These patterns themselves stand in this file.
+    // These two files contain the banned patterns themselves.
     if (path !== 'scripts/test/tidy.ts' && path !== 'test/tidy.test.ts') {
       for (const { pattern, why } of bannedInText)
         report(pattern.exec(text.lines[index] ?? ''), why)
@@ -502,7 +521,7 @@ function checkProductLines(path: string, text: SourceText): string[] {
       report(`impure: ${named[0]}`)
       return
     }
-    // Lines of comments have no code.
+    // A line that contains only a comment is ignored.
     const whole = code.trim() === '' ? '' : (text.lines[index] ?? '')
     const found = [
       ...nameDoors.map((door) => ({ ...door, match: door.pattern.exec(code) })),
@@ -530,7 +549,7 @@ function checkImport(path: string, { path: target, isType, names }: Import): str
     return findings
   }
   const doors = moduleDoors[target] ?? moduleDoors[packageOf(target)]
-  // Types of Node's are gone when the program runs; these functions only look at a text.
+  // Type imports from Node are erased at run time, and the isIP functions only inspect a string.
   const isPure =
     target === 'node:net' && names.length > 0 && names.every((name) => /^isIP/.test(name))
   const isHarmless = (isPure || (isType && target.startsWith('node:'))) && !path.startsWith('core/')
@@ -542,12 +561,15 @@ function checkImport(path: string, { path: target, isType, names }: Import): str
     : [`${target} has no door: list the file that may import it`]
 }
 
-/** core/store/x/y.ts -> core/store; agent/main.ts -> agent. */
+/**
+ * Returns the directory whose import rule applies: core/store for core/store/x/y.ts, and agent for
+ * agent/main.ts.
+ */
 function directoryOf(path: string): string {
   return dirname(path).split('/').slice(0, 2).join('/')
 }
 
-/** @scope/name/part -> @scope/name */
+/** Returns the package of an import path, such as @scope/name for @scope/name/part. */
 function packageOf(target: string): string {
   return target
     .split('/')
@@ -566,7 +588,7 @@ function isOneOf(path: string, doors: readonly string[]): boolean {
   return doors.some((door) => door === path || (door.endsWith('/') && path.startsWith(door)))
 }
 
-/** Relative imports of a file as paths from the root. */
+/** Returns the relative imports of a file as paths from the repository's root. */
 function targetsOf(
   texts: ReadonlyMap<string, SourceText>,
   path: string,
@@ -578,12 +600,15 @@ function targetsOf(
     .map((entry) => normalize(join(dirname(path), entry.path)))
 }
 
-/** Files that import each other, if only types: none of them can be read without the others. */
+/**
+ * Finds import cycles. Type-only imports count, because no file in a cycle can be understood
+ * without the others.
+ */
 function cycles(texts: ReadonlyMap<string, SourceText>): string[] {
   const done = new Set<string>()
   const found: string[] = []
   function visit(path: string, trail: readonly string[]): void {
-    // The simulator's world, hosts and clients call each other, as real ones do over a network.
+    // The simulator's world, hosts and clients call each other, as real machines do over a network.
     if (path.startsWith('test/sim/')) return
     if (trail.includes(path)) {
       found.push(`cycle: ${[...trail.slice(trail.indexOf(path)), path].join(' -> ')}`)
@@ -600,7 +625,10 @@ function cycles(texts: ReadonlyMap<string, SourceText>): string[] {
 const exportPattern =
   /^export (?:declare )?(?:async )?(?:abstract )?(?:function\*?|class|const|let|interface|type) (\w+)|^export (?:type )?\{([^}]*)\}/gm
 
-/** Imports of tests that lead to no file, or name what that does not export: the compiler reads no tests. */
+/**
+ * Finds imports in tests that refer to a missing file or export. The compiler does not check the
+ * tests.
+ */
 function lostImports(texts: ReadonlyMap<string, SourceText>): string[] {
   const exported = new Map<string, ReadonlySet<string>>()
   const exportsOf = (path: string, text: SourceText): ReadonlySet<string> => {
@@ -628,13 +656,13 @@ function lostImports(texts: ReadonlyMap<string, SourceText>): string[] {
   )
 }
 
-/** `type A, b as c` names A and b. */
+/** Returns the original names in an import list, such as A and b for `type A, b as c`. */
 function importedNames(words: readonly string[]): readonly string[] {
   if (words.includes('*')) return []
   return words.filter((word, at) => word !== 'type' && word !== 'as' && words[at - 1] !== 'as')
 }
 
-/** Files of the product that neither it nor a test or script ever loads: nobody would miss them. */
+/** Finds files that are never loaded by the agent, a test or a script. */
 function unreached(texts: ReadonlyMap<string, SourceText>): string[] {
   const isEntry = (path: string): boolean =>
     path === 'agent/main.ts' ||
