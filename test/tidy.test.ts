@@ -1,5 +1,6 @@
-// The house is tidy: imports run one way, each outside thing has one door, core is pure. And the
-// rules themselves are checked: each of them finds a violation that was planted for it.
+// Checks that the sources follow the architecture rules: imports run one way, each external
+// dependency is used only by the listed files, and core is pure. It also tests each rule against a
+// deliberate violation.
 
 import { join } from 'node:path'
 import t from 'tap'
@@ -9,13 +10,13 @@ const root = join(import.meta.dirname, '..')
 
 t.test('the sources break no rule', async (t) => {
   const sources = readSources(root)
-  // Before the daemon joins the parts, nothing reaches them.
+  // Without the daemon, which imports all components, the check for unused files does not apply.
   const isJoined = sources.has('agent/daemon/daemon.ts')
   const findings = tidy(sources).filter((line) => isJoined || !line.endsWith(': never imported'))
   t.same(findings, [])
 })
 
-/** A repository of a few files, all reached from the entry. */
+/** Returns a small repository in which an entry file imports all the given files. */
 function house(files: Readonly<Record<string, string>>): ReadonlyMap<string, string> {
   const imports = Object.keys(files).map((path) => `import '../${path}'\n`)
   const entry = ['scripts/entry.ts', `// Reaches all of them.\n${imports.join('')}`] as const

@@ -1,4 +1,5 @@
-// From a killed node to the message at its target. A minute of that is meant: a node that is back sooner wakes nobody.
+// Measures the time from killing a node until its alert arrives. One minute of this is an
+// intentional delay, so that a node that returns quickly causes no alert.
 
 import { startAlertLab } from '../support/alert-lab.ts'
 import { mustDocker } from '../support/docker-cli.ts'

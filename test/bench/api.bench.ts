@@ -1,5 +1,6 @@
-// How fast the API is: objects created, each on the disk before its answer, and lists read. The
-// objects are services without replicas, so that no container is in the way.
+// Measures how fast the API creates objects and returns lists. Each object is on disk before the
+// response is sent. The objects are services without replicas, so that containers do not affect the
+// result.
 
 import { type Contender, pageImage, withContenders } from './support/contenders.ts'
 import { LeanClient } from './support/lean-client.ts'
@@ -19,7 +20,7 @@ const clientsTogether = 32
 
 let made = 0
 
-/** Creates with so many clients, each waiting for its answer; returns creates per second. */
+/** Returns the creates per second for this many clients, each of which waits for its response. */
 async function createFor(contender: Contender, clients: number): Promise<number> {
   const connections = Array.from({ length: clients }, () => new LeanClient(contender.socket))
   const started = performance.now()
@@ -38,7 +39,10 @@ async function createFor(contender: Contender, clients: number): Promise<number>
   return perSecond
 }
 
-/** Median times of the lists with `listed` services, each with a task that no node may have. */
+/**
+ * Returns the median time of each list request with `listed` services, each with a task that cannot
+ * be scheduled.
+ */
 async function timeLists({ client }: Contender): Promise<Readonly<Record<ListPath, number>>> {
   for (let each = 0; each < listed; each++) {
     const constraints = ['node.labels.none==here']

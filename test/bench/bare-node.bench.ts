@@ -1,5 +1,6 @@
-// What a node without Docker costs beside one with it: an image of 100 MB out of the same registry, until
-// it can be run, and the memory of all that keeps fifty containers.
+// Compares a node without Docker to a node with Docker. It measures the time to pull and unpack a
+// 100 MB image from the same registry, and the memory of all processes that supervise fifty
+// containers.
 //
 //   n1  agent alone      <--- docker pull --- registry on n1 --- docker pull --->  n2  Docker's engine
 
@@ -20,22 +21,25 @@ import { cpuMsDuring, memoryOf } from './support/process-usage.ts'
 
 const pulls = 3
 const containers = 50
-/** The agent gives memory back when it has had nothing to do for a while. */
+/** The agent releases memory after it has been idle for a while. */
 const restMs = 15_000
 const layers = 5
 const layerBytes = 20_000_000
 const fileBytes = 200_000
 
-/** A runtime, by the socket that people speak to. */
+/** A runtime and the URL of its API socket. */
 interface Side {
   readonly host: Host
   readonly url: string
 }
 
-/** Programs that only lead into the host, or are its init. */
+/** These programs are not counted, because they only enter the host or belong to the test setup. */
 const wrappers = ['nsenter', 'unshare', 'bash', 'sleep', 'docker-registry']
 
-/** Pids of all that must stay for containers of the host: they name its folder, or lie in it. */
+/**
+ * Returns the pids of the processes that supervise the host's containers. Their path or arguments
+ * contain the host's directory.
+ */
 function keepersOf(host: Host): readonly number[] {
   const isKeeper = (pid: number): boolean => {
     try {
@@ -52,7 +56,10 @@ function keepersOf(host: Host): readonly number[] {
     .filter((pid) => pid > 0 && isKeeper(pid))
 }
 
-/** Programs, in files of the size that programs have: five layers of this Node. */
+/**
+ * Returns an image of five layers with realistic content: the Node binary, split into files of a
+ * typical size.
+ */
 function largeImage(name: string): Uint8Array {
   const node = readFileSync(process.execPath)
   const files = Array.from({ length: layers * (layerBytes / fileBytes) }, (_, at) => ({
@@ -103,7 +110,7 @@ async function crowd({ url }: Side): Promise<void> {
   }
 }
 
-/** What all that keeps the containers takes for itself, and its share of what is shared. */
+/** Returns the anonymous memory and the PSS of the supervising processes, in MB. */
 function kept({ host }: Side): { readonly anonymous: number; readonly pss: number } {
   const memory = keepersOf(host).map(memoryOf)
   const sum = (of: 'anonymousBytes' | 'pssBytes'): number =>

@@ -1,5 +1,5 @@
-// How fast the channel is on this machine, over loopback, both ends in this one process (so each
-// figure is that of two nodes on one core): prints, asserts nothing.
+// Measures the speed of the encrypted channel over loopback. Both ends run in this process, so each
+// result covers two nodes on one core. The benchmark has no assertions.
 
 import { once } from 'node:events'
 import { type AddressInfo, createServer, type Server } from 'node:net'
@@ -130,7 +130,7 @@ async function bulk(mux: Mux, streams: number): Promise<void> {
   report(`${streams} stream(s), one way`, `${rate.toFixed(0)} MB/s`)
 }
 
-/** How long an urgent message takes beside a stream that fills the line. */
+/** Measures the latency of an urgent message while a stream saturates the connection. */
 async function beside(mux: Mux): Promise<void> {
   const stream = mux.openStream('bulk', null)
   const chunk = new Uint8Array(64 * 1024)

@@ -1,6 +1,7 @@
-// Five nodes, three of them managers: how long joining takes, and how long each kind of loss is
-// felt. Ours beside a real Swarm on as many engines in the same lab, in turns. ROUNDS (7) is how
-// often each is done; medians are printed. What takes a Swarm half a minute, it does once.
+// Measures join times and the recovery time after each kind of failure, in a cluster of five nodes
+// with three managers. Skep and a real Swarm run alternately, on the same number of engines in the
+// same lab. ROUNDS (default 7) sets the number of repetitions, and medians are printed. Exercises
+// that take Swarm half a minute run only once on Swarm.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Agent, startAgent } from '../support/agent.ts'
@@ -20,12 +21,14 @@ const managers = 3
 const nodes = 5
 const name = 'web-fe'
 const idleMs = 15_000
-/** An agent gives memory back in the first quiet ten seconds after work (agent/daemon/memory.ts): once. */
+/**
+ * An agent releases memory once, in the first ten idle seconds after work (agent/daemon/memory.ts).
+ */
 const settleMs = 25_000
 const createMs = 2_000
 /**
- * Before what is counted: managers that have just been started, as the exercises leave them, compile
- * what is hot in this time. The first two seconds are a figure of their own.
+ * The warm-up time in which managers that an exercise has just restarted compile their hot code.
+ * The first two seconds are reported separately.
  */
 const createWarmMs = 3_000
 const fsyncIdleMs = 10_000
@@ -41,7 +44,7 @@ interface NodeJson {
   readonly ManagerStatus?: { readonly Leader?: boolean; readonly Reachability: string }
 }
 
-/** One node of a contender: its host, its engine and what serves the API there. */
+/** One node of a contender: its host, its engine, and the daemon that serves its API. */
 interface Member {
   readonly host: Host
   readonly engine: Engine
@@ -50,7 +53,7 @@ interface Member {
   readonly agent: Agent | undefined
 }
 
-/** The daemon that makes the cluster: ours, or the engine itself. */
+/** Returns the daemon that runs the cluster: Skep's agent, or the engine itself for Swarm. */
 function daemonOf(member: Member): Agent | Engine {
   return member.agent ?? member.engine
 }
@@ -101,12 +104,12 @@ class Contender {
     })
   }
 
-  /** The nodes as this member lists them. */
+  /** Returns the nodes as this member lists them. */
   async nodes(asked: Member): Promise<readonly NodeJson[]> {
     return (await asked.client.json('GET', '/nodes')) as NodeJson[]
   }
 
-  /** Polls until it is so; returns what was so. */
+  /** Polls until the condition is true. */
   until(what: string, isSo: () => Promise<boolean>, timeoutMs = 120_000): Promise<true> {
     const where = `${this.name}: ${what}`
     return waitFor({ what: where, timeoutMs, everyMs: 20 }, async () => {
@@ -138,7 +141,7 @@ class Contender {
     return found
   }
 
-  /** From now until a manager other than this one takes a write. */
+  /** Waits until a manager other than `without` accepts a write. */
   async nextWrite(without: number): Promise<void> {
     const index = [0, 1, 2].find((each) => each !== without) ?? 0
     const client = new SwarmClient({ socket: this.member(index).socket })
@@ -215,7 +218,7 @@ async function loseWorker(contender: Contender): Promise<void> {
   await clear(contender)
 }
 
-/** From the kill of a container to another task in its place that runs. */
+/** Measures the time from killing a container until its replacement is running. */
 async function replace(contender: Contender): Promise<void> {
   const { client } = contender.member(0)
   const plan = { name, image: pageImage, replicas: 5 }
@@ -225,7 +228,7 @@ async function replace(contender: Contender): Promise<void> {
   if (victim === undefined) throw new Error('no task to kill')
   await contender.timed('container killed -> replaced', async () => {
     for (const { engine } of contender.members) {
-      // Only one of the engines has it.
+      // Only one of the engines has the container.
       const path = `/containers/${victim.containerId}/kill`
       await engine.request({ method: 'POST', path })
     }
@@ -237,7 +240,10 @@ async function replace(contender: Contender): Promise<void> {
   await clear(contender)
 }
 
-/** Of all our managers together; those of a Swarm cannot be told from its engine's. */
+/**
+ * Counts the fsyncs of all Skep managers. Swarm's fsyncs cannot be separated from those of its
+ * engine.
+ */
 async function fsyncs(contender: Contender): Promise<void> {
   const pids = contender.members.slice(0, managers).flatMap(({ agent }) => agent?.pid ?? [])
   const during = async (act: () => Promise<unknown>): Promise<number> => {
@@ -250,14 +256,14 @@ async function fsyncs(contender: Contender): Promise<void> {
   const made = await during(async () => {
     await client.createService(plan)
     await client.untilRunning(plan)
-    // The last report may still be on its way into the log.
+    // The last status report may not have reached the log yet.
     await sleep(1_000)
   })
   contender.note('fsyncs for a service of one replica', made)
   await clear(contender)
 }
 
-/** Each process is traced within the tracing of the one before, and the act runs in the innermost. */
+/** Counts the fsyncs of each process during `act`, by nesting one trace inside the next. */
 async function traceAll(
   pids: readonly number[],
   act: () => Promise<unknown>,
@@ -274,7 +280,7 @@ async function traceAll(
   return [own, ...inner]
 }
 
-/** The last worker leaves, makes a cluster of its own, leaves that too, and comes back. */
+/** The last worker leaves, creates its own cluster, leaves that cluster too, and rejoins. */
 async function rejoin(contender: Contender): Promise<void> {
   const [asked, member] = [contender.member(0), contender.member(nodes - 1)]
   const leave = (): Promise<unknown> => member.client.json('POST', '/swarm/leave?force=true')
@@ -294,7 +300,7 @@ async function rejoin(contender: Contender): Promise<void> {
 interface Exercise {
   readonly name: string
   readonly run: (contender: Contender) => Promise<void>
-  /** How often, and how often with the Swarm: it takes half a minute for some of them. */
+  /** The number of rounds for Skep and for Swarm, which needs half a minute for some exercises. */
   readonly rounds: number
   readonly swarmRounds: number
 }
@@ -319,12 +325,15 @@ async function clear(contender: Contender): Promise<void> {
   }
 }
 
-/** Configs of 100 bytes made through the leader's socket, each answered before the next. */
+/**
+ * Creates 100-byte configs through the leader's socket. Each client waits for a response before it
+ * sends the next request.
+ */
 async function creates(contender: Contender, clients: number): Promise<void> {
   const { socket } = contender.member(await contender.leader())
   const connections = Array.from({ length: clients }, () => new LeanClient(socket))
   const Data = Buffer.alloc(100).toString('base64')
-  /** How many a second in that time. */
+  /** Returns the creates per second during this time. */
   const rate = async (ms: number): Promise<number> => {
     const started = performance.now()
     let created = 0
@@ -371,7 +380,7 @@ async function idle(contender: Contender): Promise<void> {
   }
 }
 
-/** The same five nodes, told that their link is metered. */
+/** Measures the idle traffic of the same five nodes with the link set to metered. */
 async function idleMetered(contender: Contender): Promise<void> {
   const [first] = contender.members
   if (first?.agent === undefined) return

@@ -1,10 +1,10 @@
-// How long it takes until containers run: created, scaled, replaced after a death, updated. Ours
-// beside a Swarm of one node, in turns, so that both meet the same machine.
+// Measures the time until containers are running after a create, a scale, a killed container and an
+// update. Skep and a single-node Swarm run alternately, so that both see the same machine load.
 
 import { type Contender, pageImage, pageImageNew, withContenders } from './support/contenders.ts'
 import { type Measurement, median, printMeasurements } from './support/measurements.ts'
 
-/** A thing to do with a contender, timed by itself. */
+/** An operation on a contender, which returns its own duration. */
 interface Exercise {
   readonly what: string
   readonly runs: number
@@ -38,7 +38,7 @@ async function scale(contender: Contender): Promise<number> {
   return performance.now() - started
 }
 
-/** From the kill of a container to another task in its place that runs. */
+/** Measures the time from killing a container until its replacement is running. */
 async function replace(contender: Contender): Promise<number> {
   const { client, engine } = contender
   const plan = { name, image: pageImage, replicas: 3 }
@@ -63,7 +63,10 @@ async function update(contender: Contender): Promise<number> {
   return performance.now() - started
 }
 
-/** Removes the service, and waits until its containers are gone: they would cost the next one. */
+/**
+ * Removes the service and waits until its containers are gone, so that they do not slow the next
+ * run.
+ */
 async function clear(contender: Contender): Promise<void> {
   await contender.client.removeService(name)
   for (;;) {

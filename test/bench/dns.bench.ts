@@ -1,7 +1,6 @@
-// Names: questions per second that a container gets answered by its own resolver, and the CPU that
-// each costs the answering process, one at a time and 32 at once. Beside it the engine's resolver,
-// asked for a container's name in the same container: before and after ours is attached there, in
-// turns.
+// Measures the DNS queries per second that Skep's resolver answers for a container, and the CPU
+// time of each, with 1 and 32 concurrent queries. For comparison, the same container queries the
+// engine's resolver while Skep's resolver is detached. The two alternate.
 
 import { spawn } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
@@ -29,7 +28,7 @@ interface Load {
   readonly cpuUs: number
 }
 
-/** Names of the host, in a process of their own. */
+/** Starts the host's resolver in a separate process. */
 function startNode(host: Host): Node {
   const program = join(import.meta.dirname, '../e2e/support/names-node.program.ts')
   const resolvConf = join(host.directory, 'resolv.conf')
@@ -50,7 +49,7 @@ function startNode(host: Host): Node {
   }
 }
 
-/** A network of so many tasks, of which two are containers here. */
+/** Returns a network with `names` tasks, two of which are containers on this host. */
 function networks(): readonly object[] {
   const endpoints = Array.from({ length: names }, (_, index) => ({
     id: index === 0 ? 'asker' : `task-${index}`,
@@ -106,7 +105,7 @@ try {
   await node.order({ networks: networks() })
   const attach = { taskId: 'asker', netns: `/proc/${pid}/ns/net`, networks: ['front'] }
   const measurements: Measurement[] = []
-  // Both begin warm.
+  // Warm up both resolvers.
   await load(host, { pid, window: 32, of: engine.pid ?? 0 })
   await node.order({ attach })
   await load(host, { pid, window: 32, of: node.pid })

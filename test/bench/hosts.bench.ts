@@ -1,6 +1,8 @@
-// What a host name costs: requests by HTTP/1.1 and HTTP/2, handshakes, large bodies, idle connections, and the first name
-// itself. TLS 1.3 with one certificate of P-256 for all; beside haproxy and Caddy, which tell the task of its client as we
-// do. Task and client are on the same machine, so rates tell little; the CPU that the proxy alone used tells all.
+// Measures the cost of serving a domain: HTTP/1.1 and HTTP/2 requests, handshakes, large bodies,
+// idle connections, and the overhead of the first domain. haproxy and Caddy are the baselines, and
+// send the same forwarding headers as Skep. All use TLS 1.3 with one P-256 certificate. The task
+// and the client share the machine, so the proxy's CPU time is more meaningful than the request
+// rate.
 //
 //   n1 manager          n2 worker: task with nginx on 8090; haproxy, Caddy, h2load
 //       h2load -> n1, n2, or a rival on n2 -> task
@@ -24,10 +26,10 @@ import { rivalsRoot, versionsOf } from './support/rivals.ts'
 
 interface Proxy {
   readonly name: string
-  /** host:port */
+  /** The address as host:port. */
   readonly address: string
   readonly pids: readonly number[]
-  /** A published port: no TLS, and no HTTP is read. */
+  /** True for a plain published port, which neither terminates TLS nor parses HTTP. */
   readonly isClear?: true
 }
 
@@ -37,7 +39,7 @@ interface Load {
   readonly count: number
   readonly words: readonly string[]
   readonly path: string
-  /** Of haproxy's, for a task on this node. */
+  /** The budget as a multiple of haproxy's result, for a task on the same node. */
   readonly max: number
 }
 
@@ -72,7 +74,7 @@ const loads: readonly Load[] = [
   },
 ]
 
-/** Its CPU for one of the load's requests. */
+/** Returns the proxy's CPU time for one request of the load. */
 async function measure(proxy: Proxy, load: Load): Promise<number> {
   const { count, words, path, unit } = load
   const command = [
@@ -93,7 +95,10 @@ function anonymousBytes(pids: readonly number[]): number {
   return pids.reduce((sum, pid) => sum + memoryOf(pid).anonymousBytes, 0)
 }
 
-/** Of each connection that has had one request, with its connection to the task. */
+/**
+ * Returns the memory of an idle connection that has served one request, including its connection to
+ * the task.
+ */
 async function idleKB(proxy: Proxy): Promise<number> {
   const before = anonymousBytes(proxy.pids)
   const words = ['idle-tls', ...proxy.address.split(':'), String(idleCount), name]
@@ -209,7 +214,7 @@ try {
     ...['skep/shell:1', 'chroot', '/host', 'nginx', '-c', file('nginx.conf')],
   )
   const size = async (): Promise<{ MB: number; threads: number }> => {
-    await sleep(25_000) // Until the agent has given back what its last work took.
+    await sleep(25_000) // Wait until the agent has released the memory of its last work.
     return {
       MB: anonymousBytes([farPid]) / 1e6,
       threads: readdirSync(`/proc/${farPid}/task`).length,
@@ -245,7 +250,8 @@ try {
   ]
   console.log(await versionsOf(far, ['haproxy', 'caddy']))
   const proxies = [here, ...rivals, across]
-  // First: what large loads leave behind would be used again.
+  // Idle memory is measured first, because memory that is left over from large loads would be
+  // reused.
   const idle = new Map<Proxy, number>()
   for (const proxy of proxies) idle.set(proxy, await idleKB(proxy))
   const port = {

@@ -1,6 +1,8 @@
-// What a leader of five nodes costs at rest, three of them managers: ours, a Swarm's, and two loops that only send and
-// receive what ours does (idle-floor.program.ts). All are measured at the same time, soon after their start and again
-// later: V8 compiles what is called five times a second only after minutes. MINUTES (5) is that pause.
+// Measures the idle CPU usage of the leader in a cluster of five nodes with three managers. It
+// compares Skep, Swarm, and two loops that only exchange the same messages as Skep
+// (idle-floor.program.ts). All are measured at the same time, once soon after starting and once
+// after MINUTES (default 5), because V8 takes minutes to optimize code that runs only five times a
+// second.
 
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -16,7 +18,9 @@ import { type Measurement, printMeasurements } from './support/measurements.ts'
 import { cpuMs } from './support/process-usage.ts'
 
 const roles = ['manager', 'manager', 'worker', 'worker'] as const
-/** An agent gives memory back in the first quiet ten seconds after work (agent/daemon/memory.ts): once. */
+/**
+ * An agent releases memory once, in the first ten idle seconds after work (agent/daemon/memory.ts).
+ */
 const settleMs = 25_000
 const laterMs = 60_000 * Number(process.env['MINUTES'] || 5)
 const idleMs = 40_000
@@ -30,7 +34,7 @@ interface Daemon {
   readonly socket: string
 }
 
-/** A cluster on these hosts. Returns the daemon that has begun it, and leads. */
+/** Starts a cluster on these hosts, and returns the first daemon, which is the leader. */
 async function startCluster(
   hosts: readonly Host[],
   start: (host: Host) => Promise<Daemon>,
@@ -58,7 +62,7 @@ async function startFloor(host: Host, kind: string): Promise<Pick<Daemon, 'pid'>
   return leader
 }
 
-/** Per cent of a core, of each. */
+/** Returns the CPU usage of each process as a percentage of one core. */
 async function measure(all: readonly Pick<Daemon, 'pid'>[]): Promise<number[]> {
   const used = (): number[] => all.map(({ pid }) => cpuMs(present(pid, 'a process that runs')))
   const before = used()

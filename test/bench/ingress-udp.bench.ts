@@ -1,6 +1,7 @@
-// Datagrams through a published port: questions asked as DNS clients do, one at a time and 32 at once,
-// from a port that is kept and from a new one for each. Beside them the same questions to the task
-// itself. Server and clients are the same for both, and on the same machine.
+// Measures UDP requests through a published port. Like DNS clients, the clients send 1 or 32
+// requests at a time, either from one source port or from a new port for each request. The baseline
+// sends the same requests directly to the task. Both cases use the same server and clients, on one
+// machine.
 
 import { join } from 'node:path'
 import { mustDocker } from '../support/docker-cli.ts'

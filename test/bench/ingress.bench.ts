@@ -1,10 +1,11 @@
-// What a published port costs: requests over kept and over new connections, large answers, datagrams, idle
-// connections. For a task on the node that is asked and for one on another node; beside nginx and haproxy as relays,
-// Docker's own docker-proxy, the task itself without anything between, and the floor: a bare loop of the system calls
-// that a relay needs. Page server and clients are the same for all, and on the same machine (ingress-lab.ts), so the
-// rates tell little; the CPU that the proxy alone used tells all.
+// Measures the cost of a published port for requests on keep-alive and new connections, large
+// responses, datagrams and idle connections. The task runs either on the node that receives the
+// request or on another node. The baselines are nginx and haproxy as relays, docker-proxy, a direct
+// connection to the task, and a bare loop of the system calls that any relay needs. The server and
+// clients share the machine (ingress-lab.ts), so the proxy's CPU time is more meaningful than the
+// request rate.
 //
-//   node test/bench/ingress.bench.ts [kept] [one] [paced] [new] [large] [udp] [idle]      all without a word; ROUNDS=3
+//   node test/bench/ingress.bench.ts [kept] [one] [paced] [new] [large] [udp] [idle]      default: all; ROUNDS=3
 
 import { openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
@@ -20,7 +21,7 @@ import {
 import { type Measurement, median, printMeasurements } from './support/measurements.ts'
 import { cpuMsDuring, memoryOf } from './support/process-usage.ts'
 
-/** What a load has brought about in its second. */
+/** The result of running a load for one second. */
 interface Outcome {
   /** Requests or datagrams that were answered. */
   readonly count: number
@@ -35,7 +36,10 @@ interface Row {
   readonly what: string
   readonly unit: Measurement['unit']
   readonly of: (sample: Sample) => number
-  /** Times the rival's: for a task on this node, and for both agents of one on another. */
+  /**
+   * The budget as a multiple of the rival's result, for a local task and for a remote task (both
+   * agents together).
+   */
   readonly budget?: { readonly rival: RelayName; readonly here: number; readonly across: number }
 }
 
@@ -128,7 +132,7 @@ function wrk(path: string, ...words: readonly string[]): Load['run'] {
     const [, count, amount, unit = ''] =
       /(\d+) requests in [^,]+, ([\d.]+)([KMG]?)B read/.exec(stdout) ?? []
     const bytes = Number(amount) * 1024 ** ['', 'K', 'M', 'G'].indexOf(unit)
-    // Of a large answer a part counts as well.
+    // A partial response counts too, because a large response may not finish in time.
     if (!(bytes > 0)) throw new Error(`${proxy.name} answered nothing: ${stdout}`)
     const [p50Us, p99Us] = [percentileUs(stdout, 50), percentileUs(stdout, 99)]
     return { count: Number(count), bytes, p50Us, p99Us }
@@ -140,13 +144,16 @@ function percentileUs(text: string, share: number): number {
   return Number(value) * (unit === 'us' ? 1 : unit === 'ms' ? 1e3 : 1e6)
 }
 
-/** Clients that leave time between their requests: to them a pause of the poller is a delay, and no gain. */
+/**
+ * Runs clients that pause between requests. For such clients, a pause of the poller only adds
+ * latency.
+ */
 async function askAtPace({ host, chroot }: Clients, proxy: Relay): Promise<Outcome> {
   const count = 7_500
   const pace = ['-c50', '-r1', '--rate-period=3ms', '--rps=150', `-n${count}`]
   const url = `http://${proxy.host}:${proxy.port}/small`
   const { stdout } = await host.run([...chroot, 'h2load', '--h1', ...pace, url], 60_000)
-  // Behind the least and the most.
+  // The median follows the minimum and the maximum in the output of h2load.
   const [, p50, unit] = /^request +: +\S+ +\S+ +([\d.]+)(us|ms)/m.exec(stdout) ?? []
   if (p50 === undefined || !stdout.includes(`${count} 2xx`)) {
     throw new Error(`${proxy.name}: ${stdout}`)
@@ -162,13 +169,16 @@ async function askDatagrams({ host }: Clients, proxy: Relay): Promise<Outcome> {
   return { count: answers, bytes: Number.NaN, p50Us: Number.NaN, p99Us: Number.NaN }
 }
 
-/** Ours first, each with its floor. */
+/** Skep's two paths, each with its bare loop as the lower bound. */
 const ways = [
   { ours: 'here', floor: 'bareHere', title: 'a task on this node' },
   { ours: 'across', floor: 'bareAcross', title: 'a task on another node, CPU of both agents' },
 ] as const
 
-/** The proxies in turn, round after round; before that one in which those that are compiled as they run warm up. */
+/**
+ * Measures the proxies in turn for several rounds, after one warm-up round for the proxies that use
+ * a JIT compiler.
+ */
 async function measure(
   { clients, proxies }: IngressLab,
   load: Load,
@@ -202,19 +212,19 @@ async function compare(lab: IngressLab, load: Load): Promise<void> {
         ...(budget?.rival === other ? { budget: { of: 'ratio', max: budget[ours] } as const } : {}),
       }))
     })
-    // The task itself has no proxy that could use CPU.
+    // A direct connection has no proxy whose CPU time could be compared.
     const comparable = measurements.filter(({ beside }) => beside.value > 0)
     printMeasurements(`ingress to ${title}`, comparable)
   }
 }
 
-/** Memory that the proxy's processes take for each connection on which nothing happens. */
+/** Measures the memory that the proxy's processes use for each idle connection. */
 async function idleMeasurement({ host }: Clients, proxy: Relay): Promise<Measurement> {
   const memory = (): number =>
     proxy.pids.reduce((sum, pid) => sum + memoryOf(pid).anonymousBytes, 0)
   const before = memory()
   const words = ['idle', proxy.host, proxy.port, idleCount].map(String)
-  // A name of its own for each: the log is looked at.
+  // Each run needs a unique name, because its log is searched below.
   const crowd = host.start(`idle-${proxy.host}-${proxy.port}`, [...loadProgram, ...words])
   await waitFor({ what: 'idle connections', timeoutMs: 60_000, describe: () => crowd.log() }, () =>
     crowd.log().includes('open'),

@@ -1,6 +1,6 @@
-// What the log costs in memory: 100,000 small entries, proposed, made durable and committed by the
-// only voter of a cluster, and kept until a snapshot. The data of each entry is a command's 100
-// bytes, counted with it. Beside it an array of the same bytes alone.
+// Measures the memory of the Raft log with 100,000 small entries, which a single voter proposes,
+// persists, commits and keeps until a snapshot. The result includes the 100-byte payload of each
+// entry. The baseline is an array of the payloads alone.
 
 import { present } from '../../core/base/assert.ts'
 import { numberedRandom } from '../../core/base/random.ts'
@@ -25,7 +25,7 @@ function heapMb(): number {
   return (heapUsed + arrayBuffers) / mega
 }
 
-/** Saves at once whatever the member wants saved. */
+/** Immediately confirms every write that the member requests. */
 function settle(raft: Raft, update: RaftUpdate): void {
   let next: RaftUpdate | undefined = update
   while (next?.save !== undefined) next = raft.step({ type: 'persisted', operation: next.save.id })

@@ -1,5 +1,6 @@
-// Logs: what a task on another node has written, read through a manager, and what that costs both
-// agents in memory and CPU. Beside it the engine of that node, asked for the same itself.
+// Measures the throughput of reading a remote task's logs through a manager, and the memory and CPU
+// that both agents use for it. The baseline reads the same logs directly from the remote node's
+// engine.
 
 import { request } from 'node:http'
 import { startAgent } from '../support/agent.ts'
@@ -16,7 +17,7 @@ const lines = Number(process.env['LOG_LINES'] ?? 1_000_000)
 const megabytes = (lines * lineBytes) / 1e6
 const sampleMs = 200
 
-/** Reads an answer to its end; resolves with its seconds. */
+/** Reads a whole response, and resolves with the elapsed seconds. */
 function drain(socketPath: string, path: string): Promise<number> {
   const beganAt = performance.now()
   return new Promise((resolve, reject) => {

@@ -1,7 +1,7 @@
-// Requests that are lost while a service changes, at 200 requests a second over the ports of three
-// nodes, each request on a connection of its own and none asked twice. Beside it a real Swarm on the
-// same engines with its ports in mode host, as those publish them who cannot have its mesh. Nothing
-// is timed here, so the sources are run as they are.
+// Counts the requests that are lost while a service changes. Clients send 200 requests a second to
+// three nodes, each on a new connection and without retries. The baseline is a real Swarm on the
+// same engines with ports in host mode, which is what users choose when Swarm's routing mesh is
+// unavailable. Nothing is timed, so the agent runs from source.
 
 import { startTraffic, type Traffic } from '../e2e/support/traffic.ts'
 import { startAgent } from '../support/agent.ts'
@@ -18,16 +18,16 @@ const ratePerSecond = 200
 const port = 8000
 const waitMsMax = 300_000
 
-/** A cluster, asked with docker's own client, and one service on it. */
+/** A cluster with one service, controlled with the docker CLI. */
 interface Side {
   readonly name: string
-  /** API of the manager, then of the engine that has the node's containers, for each node. */
+  /** The API address of the manager. `engines` has the API address of each node's engine. */
   readonly manager: string
   readonly engines: readonly string[]
   readonly replicas: number
   readonly few: number
   readonly publish: string
-  /** False where a new task cannot have the port before the old one is gone. */
+  /** False if a new task cannot bind the port until the old task has stopped. */
   readonly canStartFirst: boolean
 }
 
@@ -38,7 +38,7 @@ async function bench(
 ): Promise<Map<string, Traffic[]>> {
   const cli = (...args: readonly string[]): Promise<string> =>
     mustDocker({ host: side.manager, timeoutMs: waitMsMax }, ...args)
-  /** So many run, on these nodes alone. */
+  /** Waits until exactly `count` tasks are running, all of them on allowed nodes. */
   const settled = (count: number, isAllowed = (_node: string): boolean => true): Promise<true> =>
     waitFor({ what: `${count} tasks of ${side.name}`, timeoutMs: waitMsMax }, async () => {
       const format = '{{.Node}} {{.CurrentState}}'
@@ -187,7 +187,8 @@ try {
       value: lostIn(ours, what) ?? Number.NaN,
       unit: '',
       ...(beside === undefined ? {} : { beside: { name: 'swarm, mode=host', value: beside } }),
-      // What was under way to a container that is killed is gone with it: 200 a second, 10 ms each.
+      // Requests in flight to a killed container are lost. At 200 a second and 10 ms each, that is
+      // two requests.
       budget: { of: 'value', max: what.startsWith('kill') ? 2 : 0 },
     }
   })

@@ -1,10 +1,10 @@
-// What the agent holds and does while nothing happens: memory with few and with many services, CPU
-// and fsyncs of an idle daemon, and fsyncs of one service more.
+// Measures an idle agent: its memory with few and with many services, its CPU usage and fsyncs, and
+// the fsyncs for creating one more service.
 //
-// The executable is copied first: a file that was just written counts as more resident memory,
-// since its pages lie in the cache in large pieces. Anonymous memory is what nobody else can use;
-// PSS and RSS stand beside it. Some ten seconds after its start, once idle, the daemon gives back
-// the pages of the executable; the figures before and after that are both shown.
+// The executable is copied first, because a newly written file is cached in large chunks and would
+// inflate the resident memory. Anonymous memory is the part that no other process can share, and
+// PSS and RSS are shown next to it. About ten seconds after starting, an idle daemon releases the
+// pages of its executable. The results before and after that are both shown.
 
 import { copyFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -19,7 +19,7 @@ import { cpuMsDuring, fsyncsDuring, type Memory, memoryOf } from './support/proc
 const megabyte = 1e6
 const idleMs = 30_000
 
-/** Anonymous memory with its budget, PSS and RSS. */
+/** Returns the rows for anonymous memory (with its budget), PSS and RSS. */
 function memoryMeasurements(what: string, memory: Memory, maxMB: number): Measurement[] {
   const measurement = (kind: string, bytes: number): Measurement => ({
     what: `${what}: ${kind}`,
@@ -33,7 +33,7 @@ function memoryMeasurements(what: string, memory: Memory, maxMB: number): Measur
   ]
 }
 
-/** Waits until the daemon has given its pages back, which halves its resident memory. */
+/** Waits until the daemon has released its pages, which halves its resident memory. */
 async function untilTrimmed(pid: number): Promise<void> {
   const before = memoryOf(pid).rssBytes
   await waitFor({ what: 'memory given back', timeoutMs: 60_000, everyMs: 250 }, () => {

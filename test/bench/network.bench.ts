@@ -1,11 +1,11 @@
-// How soon a new overlay network carries its first byte, beside a real Swarm; and what many networks
-// cost a node, and many endpoints a network.
+// Measures how soon a new overlay network carries its first byte, compared with a real Swarm. It
+// also measures the cost of many networks on one node, and of many endpoints on one network.
 //
-// First byte: a network, a server on one node and a client on the other, which asks for the server by
-// name until it answers and then ends. Names are answered with addresses (dnsrr), since the VIPs of a
-// Swarm need a kernel module that may be missing.
+// For the first byte, it creates a network, a server on one node and a client on the other node.
+// The client requests the server by name until it gets a response, and then exits. Both services
+// use dnsrr, because Swarm's VIPs need a kernel module that may be missing.
 //
-// Run alone: node test/bench/network.bench.ts [ROUNDS]
+// To run only this benchmark: node test/bench/network.bench.ts [ROUNDS]
 
 import { asId, type NetworkId, type NodeId, type ServiceId } from '../../core/base/id.ts'
 import { applyOverlay, emptyOverlay, type OverlayEndpoint } from '../../core/dispatch/overlay.ts'
@@ -27,7 +27,7 @@ const networksEach = 10
 const endpointsMany = 1_000
 const askUntilThere = 'until timeout 2 wget -q -O- http://server:8080; do usleep 10000; done'
 
-/** Two nodes of one kind: the first one manages. */
+/** A cluster of two nodes, the first of which is the manager. */
 interface Pair {
   readonly client: SwarmClient
   readonly hosts: readonly [string, string]
@@ -97,7 +97,10 @@ async function stateOf(client: SwarmClient, service: string): Promise<string | u
   return (tasks as { Status: { State: string } }[])[0]?.Status.State
 }
 
-/** Milliseconds from asking for the network to the end of a client that has had its answer. */
+/**
+ * Returns the milliseconds from creating the network until the client has received its response and
+ * exited.
+ */
 async function firstByte({ client, hosts }: Pair): Promise<number> {
   const startedMs = performance.now()
   const network = await createNetwork(client, 'fresh')
@@ -123,7 +126,7 @@ async function firstByte({ client, hosts }: Pair): Promise<number> {
   return tookMs
 }
 
-/** A node with a hundred networks, ten containers on ten each. */
+/** Measures a node with a hundred networks and ten containers, each attached to ten networks. */
 async function manyNetworks({ client, hosts, pid }: Pair): Promise<readonly Measurement[]> {
   if (pid === undefined) throw new Error('the agent has ended')
   const startedMs = performance.now()
@@ -152,7 +155,9 @@ async function manyNetworks({ client, hosts, pid }: Pair): Promise<readonly Meas
   ]
 }
 
-/** One network with a thousand endpoints, as a node hears of it and as its data plane keeps it. */
+/**
+ * Measures the messages and the forwarding table updates for one network with a thousand endpoints.
+ */
 function manyEndpoints(): readonly Measurement[] {
   const id = asId<NetworkId>('network'.padEnd(25, '0'))
   const endpoint = (number: number): OverlayEndpoint => ({

@@ -1,7 +1,8 @@
-// What the overlay carries over a bad line: 20 ms there and back, 200 Mbit/s, 1 % of the packets
-// lost each way (cubic inside, and bbr), beside the same line without an overlay.
+// Measures the throughput of the overlay on a lossy link with a round trip of 20 ms, 200 Mbit/s and
+// 1% packet loss in each direction. The containers use cubic and bbr. The baseline is the same link
+// without an overlay.
 //
-// Run alone: node test/bench/overlay-loss.bench.ts [LOSS]
+// To run only this benchmark: node test/bench/overlay-loss.bench.ts [LOSS]
 
 import { spawnSync } from 'node:child_process'
 import { openLab } from '../support/lab.ts'
@@ -17,11 +18,11 @@ interface Place {
   readonly address: string
 }
 
-/** Mbit/s. */
+/** Returns the throughput in Mbit/s. */
 async function stream(from: Place, to: Place, congestion: string): Promise<number> {
   const sink = startLoad(to.namespace, 'sum-sink', 5004)
   await sink.ready
-  // What has arrived counts, not what was given to the kernel.
+  // The result counts the bytes that arrived, not the bytes that the sender passed to the kernel.
   const { bytes } = await startLoad(
     from.namespace,
     'stream',

@@ -1,18 +1,21 @@
-// What the overlay's data plane carries, sealed, between two hosts on one switch, what that costs, and how long a ping
-// takes: beside the kernel's VXLAN, which seals nothing, wireguard-go and nebula. A bare loop of the plane's system calls,
-// with the cipher and without, shows what no program of this kind gets below. Each round measures all of them in turn,
-// so that what else the machine does weighs on all alike; shown are medians.
+// Measures the throughput, CPU cost and latency of the encrypted overlay between two hosts on one
+// switch. The baselines are the kernel's unencrypted VXLAN, wireguard-go and nebula. A bare loop of
+// the data plane's system calls, with and without encryption, gives the lower bound for any such
+// program. Each round measures all of them in turn, so that other load affects them equally, and
+// medians are shown.
 //
-//   n1, n2: the plane as it is (UDP, bulk by TCP beside it), and all of overlay-rivals.ts
-//   n3, n4: by UDP alone (TCP is blocked)      n5, n6: by TCP alone (UDP is blocked)
+//   n1, n2: the normal data plane (UDP, plus TCP for bulk traffic), and everything in overlay-rivals.ts
+//   n3, n4: UDP only (TCP is blocked)      n5, n6: TCP only (UDP is blocked)
 //
-// The switch is like a wire: hosts hand it 64 KB at once, as to any card, packets of 1,500 bytes cross
-// it, and the receiver gathers them (GRO). Between namespaces the kernel would hand over 64 KB by a
-// pointer, which no wire does and which flatters who does not copy; one flow is shown for that, too.
+// The switch behaves like a physical network. Hosts pass it 64 KB at a time, as they would to a
+// network card, it carries 1,500-byte packets, and the receiver coalesces them (GRO). By default,
+// the kernel would pass 64 KB between namespaces by reference, which is unrealistic and favours
+// implementations that do not copy. One flow is also measured in that mode.
 //
-// CPU is that of the whole machine, which must be idle otherwise: both hosts with their kernels, sender and receiver.
+// CPU time covers the whole machine (both hosts, their kernel work, the sender and the receiver),
+// so the machine must otherwise be idle.
 //
-// Run alone: node test/bench/overlay.bench.ts [ROUNDS] [ping | flow | more]
+// To run only this benchmark: node test/bench/overlay.bench.ts [ROUNDS] [ping | flow | more]
 
 import { spawnSync } from 'node:child_process'
 import { rmSync } from 'node:fs'
@@ -47,7 +50,7 @@ const [sealedLoop, clearLoop] = ['bare loop', 'bare loop without cipher']
 const rivals = [vxlan, wireguard, nebula]
 const loops = [sealedLoop, clearLoop]
 
-/** The figures, in the order in which they are printed. */
+/** The result rows, in the order in which they are printed. */
 const rows = {
   one: ['TCP, 1 flow', 'Gbit/s'],
   cpu: ['CPU a Gbit', 'ms'],
@@ -65,7 +68,7 @@ const rows = {
 } as const satisfies Readonly<Record<string, readonly [string, Unit]>>
 type Row = keyof typeof rows
 
-/** Of the plane as it is, beside VXLAN. */
+/** The budgets of the normal data plane. Ratios are relative to VXLAN. */
 const budgets: Partial<Record<Row, Budget>> = {
   one: { of: 'ratio', min: 0.5 },
   cpu: { of: 'ratio', max: 2 },
@@ -86,7 +89,7 @@ interface Step {
 
 const main = [plane, ...rivals, ...loops]
 const steps: readonly Step[] = [
-  // First: code that has not run yet is not compiled either.
+  // This step comes first, because it measures code that has not been compiled yet.
   { part: 'ping', names: main, rounds: 1, measure: async (ends) => ({ first: await often(ends) }) },
   { part: 'flow', names: main, rounds, measure: flows },
   { part: 'ping', names: main, rounds, measure: pings },
@@ -129,12 +132,18 @@ async function pings(ends: Ends): Promise<Partial<Record<Row, number>>> {
   }
 }
 
-/** Through so short a pause ping keeps its processor awake; in a longer one all fall asleep. */
+/**
+ * With such a short interval, ping keeps its CPU awake. With a longer interval, all CPUs go to
+ * sleep.
+ */
 async function often(ends: Ends): Promise<number> {
   return median(await ping(ends, { count: 200, pauseMs: 2 }))
 }
 
-/** The times that iputils' ping tells, in us, the shortest first. It writes to a file: a pipe's reader would be woken. */
+/**
+ * Returns the sorted round-trip times from ping, in microseconds. The output goes to a file,
+ * because a pipe would wake its reader.
+ */
 async function ping(
   [from, to]: Ends,
   { count, pauseMs }: { readonly count: number; readonly pauseMs: number },
@@ -165,7 +174,7 @@ async function moreLoads(ends: Ends): Promise<Partial<Record<Row, number>>> {
   return { four, kpps }
 }
 
-/** Gbit/s of so many flows, and the CPU of each Gbit. */
+/** Returns the throughput of `count` flows in Gbit/s, and the CPU time per Gbit. */
 async function stream(
   [from, to]: Ends,
   { count = 1, congestion = 'cubic' } = {},
@@ -179,7 +188,7 @@ async function stream(
   return { rate: gigabits / Number(sent['seconds']), cpuMs: Number(sent['busyMs']) / gigabits }
 }
 
-/** Whether packets are cut to what a wire takes, on their way from the switch to the hosts. */
+/** Sets whether packets are segmented to the MTU on their way from the switch to the hosts. */
 function cutPackets(firstHosts: readonly Host[], isCut: boolean): void {
   const [offload, gather] = isCut ? ['off', 'on'] : ['on', 'off']
   const segments = ['tso', 'tx-udp-segmentation', 'tx-udp_tnl-segmentation']
@@ -190,7 +199,10 @@ function cutPackets(firstHosts: readonly Host[], isCut: boolean): void {
   }
 }
 
-/** As a switch has. Without them what a veth's short ring cannot take is lost, and VXLAN's bursts end in time-outs. */
+/**
+ * Adds a queue to each port, as on a real switch. Otherwise a veth's short ring drops packets, and
+ * VXLAN's bursts cause timeouts.
+ */
 function addPortQueues(): void {
   for (const index of lab.hosts.keys()) {
     must(lab.namespace('sw'), ['tc', 'qdisc', 'add', 'dev', `p${index + 1}`, 'root', 'pfifo_fast'])
@@ -203,7 +215,7 @@ function must(namespace: string, command: readonly string[]): void {
   if (ended.status !== 0) throw new Error(`${command.join(' ')}: ${ended.stderr}`)
 }
 
-/** Planes on this host and the next. */
+/** Starts data planes on this host and the next host. */
 async function startPair(index: number, blocked?: 'tcp' | 'udp'): Promise<Ends> {
   const at = (place: number): TestPlane =>
     new TestPlane({ host: lab.host(place), number: place + 1 })
@@ -232,7 +244,7 @@ const starts: Readonly<Record<string, () => Promise<Ends>>> = {
   [clearLoop]: () => startBareLoop(hosts, 'clear'),
 }
 
-/** By name and row. */
+/** The samples, keyed by contender and row. */
 const results = new Map<string, number[]>()
 
 async function run(step: Step, started: Map<string, Ends>): Promise<void> {
@@ -246,7 +258,7 @@ async function run(step: Step, started: Map<string, Ends>): Promise<void> {
   }
 }
 
-/** All that was measured of both. */
+/** Prints every row that was measured for both `name` and one of the other contenders. */
 function report(name: string, others: readonly string[]): void {
   const measurements = Object.entries(rows).flatMap(([row, [what, unit]]) =>
     others.flatMap((other): Measurement[] => {

@@ -1,6 +1,7 @@
-// What the overview costs a manager: bytes beside the three lists, and time with 50 nodes and 5,000 tasks. The store is
-// that of a small cluster in virtual time, so all objects are as the real controllers make them. And the look that
-// each node takes at its machine.
+// Measures the cost of the cluster overview on a manager: its size compared with the node, service
+// and task lists, and its CPU time with up to 50 nodes and 5,000 tasks. The store comes from a
+// simulated cluster, so the real controllers create all objects. It also measures the periodic
+// check that each node runs on its machine.
 
 import { tmpdir } from 'node:os'
 import { createMachineWatch } from '../../agent/doctor/machine-watch.ts'
@@ -17,7 +18,7 @@ import { type Measurement, median, printMeasurements } from './support/measureme
 
 const kB = (value: unknown): number => JSON.stringify(value).length / 1000
 
-/** CPU time, which a busy machine does not stretch. */
+/** Returns the median CPU time of `work`, which other load on the machine does not inflate. */
 function cpuMs(work: () => unknown, rounds = 15): number {
   const once = (): number => {
     const before = process.threadCpuUsage()

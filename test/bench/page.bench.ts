@@ -1,5 +1,6 @@
-// The page in Chromium with 5,000 tasks: on fifty nodes, which fold, and on twelve, where each task has its name. Times
-// are those that the browser's main thread works: script, style, layout and paint. And its size.
+// Measures the size of the web UI, and its speed in Chromium with 5,000 tasks. With fifty nodes the
+// view is collapsed, and with twelve nodes each task is shown by name. Times are the work of the
+// browser's main thread: script, style, layout and paint.
 
 import { join } from 'node:path'
 import { gzipSync } from 'node:zlib'
@@ -19,7 +20,10 @@ async function busyMs(tab: Tab): Promise<number> {
   return 1000 * (metrics.find(({ name }) => name === 'TaskDuration')?.value ?? Number.NaN)
 }
 
-/** Until the frame that shows it is over. Asking again and again would be work too. */
+/**
+ * Waits until the frame that shows the element has been drawn. It does not poll, because polling
+ * would add to the measured work.
+ */
 function awaitDrawn(tab: Tab, selector: string): Promise<void> {
   return tab.run(
     (selector) =>
@@ -63,7 +67,7 @@ try {
     await tab.awaitText(/app1/, 'tbody')
     const address = await tab.run(() => globalThis.location.origin)
     await tab.call('Page.navigate', { url: 'about:blank' })
-    // By the thread's own clock: what else the machine does is not in it.
+    // The thread's own clock excludes other load on the machine.
     await tab.call('Performance.enable', { timeDomain: 'threadTicks' })
     await tab.call('Page.navigate', { url: address })
     await awaitDrawn(tab, '.spark')

@@ -1,5 +1,6 @@
-// The next version of an image of 200 MB goes from a machine with Docker to a node without a registry, beside
-// `docker push` of the same to a registry on that machine. One layer of 8 MB has changed. Each round does both.
+// Measures pushing a new version of a 200 MB image from a machine with Docker to a node, without a
+// registry. One layer of 8 MB has changed. The baseline is `docker push` of the same image to a
+// local registry, and each round runs both.
 
 import { randomBytes } from 'node:crypto'
 import { run } from '../../scripts/process.ts'

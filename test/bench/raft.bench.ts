@@ -1,10 +1,12 @@
-// Three managers beside three etcds: writes, one after the other in each of several proposers, and
-// how long nobody can write after the leader was killed. Both are real processes on loopback with
-// their logs on the same disk; both are asked over one connection to the leader, in their own
-// protocol, by this process. Rounds alternate, and the median counts.
+// Compares three managers with three etcd members. It measures sequential writes from several
+// proposers, and how long writes are unavailable after the leader is killed. Both systems run as
+// real processes on loopback, with their logs on the same disk. This process sends requests to each
+// leader over one connection, in that system's own protocol. Rounds alternate, and the median is
+// reported.
 //
-// What is written: here a config of 256 bytes, through the whole manager (checks, store, watchers),
-// sealed on the disk and on the wire; there a put of a new key with 256 bytes, in clear on both.
+// A Skep write creates a 256-byte config through the whole manager (validation, store, watchers),
+// and is encrypted on disk and on the network. An etcd write puts a new key with 256 bytes, without
+// encryption.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Host, openLab } from '../support/lab.ts'
@@ -19,10 +21,16 @@ import { versionsOf } from './support/rivals.ts'
 interface Contender {
   /** Writes to the leader. */
   readonly write: () => Promise<void>
-  /** After a write that was refused: a busy machine may cost a leader its place. */
+  /**
+   * Finds the leader again after a rejected write, because a busy machine can cause a leader
+   * change.
+   */
   readonly findLeader: () => Promise<void>
   readonly pids: () => readonly number[]
-  /** Kills the leader; returns a way to write to each that is left, and one to bring it back. */
+  /**
+   * Kills the leader. Returns a write function for each remaining member, and a function that
+   * restarts the killed member.
+   */
   readonly killLeader: () => Promise<{
     readonly writes: readonly (() => Promise<void>)[]
     readonly repair: () => Promise<void>
@@ -110,7 +118,7 @@ async function openEtcd(host: Host, timing: EtcdTiming): Promise<Contender> {
   }
 }
 
-/** So many proposers, each with one write under way. */
+/** Runs the given number of proposers, each with one write in flight. */
 async function load(contender: Contender, proposers: number, ms: number): Promise<Load> {
   const times: number[] = []
   const startedAtMs = performance.now()
@@ -121,7 +129,7 @@ async function load(contender: Contender, proposers: number, ms: number): Promis
     for (;;) {
       const atMs = performance.now()
       if (atMs >= endsAtMs) return
-      // The time of a write that is refused and done again counts as one.
+      // A write that is rejected and retried counts as one write.
       await contender.write().catch(async () => {
         await contender.findLeader()
         await contender.write()
@@ -137,7 +145,10 @@ async function load(contender: Contender, proposers: number, ms: number): Promis
   return { perSecond: (times.length / tookMs) * 1_000, p50Ms: at(0.5), p99Ms: at(0.99), cpuUs }
 }
 
-/** From the kill until a write succeeds; a new try every 10 ms at each that is left. */
+/**
+ * Returns the time from killing the leader until a write succeeds. Each remaining member is tried
+ * every 10 ms.
+ */
 async function failover(contender: Contender): Promise<number> {
   const { writes, repair } = await contender.killLeader()
   const startedAtMs = performance.now()
@@ -206,7 +217,7 @@ async function failoversOf(what: string, ours: Contender, etcd: Contender): Prom
   ]
 }
 
-/** Opens both, runs, and leaves nothing behind. */
+/** Starts both clusters, runs the function, and removes them. */
 async function withBoth(
   timing: { readonly tickMs: number; readonly etcd: EtcdTiming },
   run: (ours: Contender, etcd: Contender) => Promise<Measurement[]>,

@@ -1,5 +1,6 @@
-// What it costs a manager that one service changes, among few others and among many: time inside the
-// machine alone, in virtual time, and entries of the log. It should not grow with the cluster.
+// Measures what a change to one service costs a manager in a small and in a large cluster: the time
+// inside the simulated manager's state machine, and the number of log entries. The cost should not
+// grow with the cluster.
 
 import { asId, type ServiceId } from '../../core/base/id.ts'
 import { ManagerMachine } from '../../core/machine/manager.ts'
@@ -22,7 +23,9 @@ ManagerMachine.prototype.step = function (...args) {
   }
 }
 
-/** Services of which each one's tasks wait for a node with a label that none has. */
+/**
+ * The number of services whose tasks stay pending, because they require a label that no node has.
+ */
 const waiting = 1_000
 
 function specOf(name: string, replicas: number, labels = {}): ServiceSpec {
@@ -31,7 +34,7 @@ function specOf(name: string, replicas: number, labels = {}): ServiceSpec {
   return { name, labels, mode: { type: 'replicated', replicas }, task }
 }
 
-/** One replica more, or one less. */
+/** Returns the spec with one replica more or fewer. */
 function scaled({ name, mode }: ServiceSpec): ServiceSpec {
   return specOf(name, mode.type === 'replicated' && mode.replicas === 1 ? 2 : 1)
 }
@@ -72,7 +75,7 @@ function measure(size: number, letter = 's'): Costs {
     return { us: spentMs * 1_000, entries: cluster.entryCount - before }
   }
   const typical = (wanted: (spec: ServiceSpec) => ServiceSpec): Cost => {
-    // The first of them warm up.
+    // The first half of the changes is a warm-up.
     const costs = Array.from({ length: 2 * changes }, (_, turn) =>
       change(ids[(turn * 7) % size] as ServiceId, wanted),
     ).slice(changes)

@@ -1,8 +1,9 @@
-// What a container costs: the embedded runtime beside Docker through the same port, with the same tasks
-// and files, and beside runc, which has neither network nor images.
+// Measures the cost of a container in the built-in runtime. One baseline is Docker, used through
+// the same interface with the same tasks and files. The other is runc, which handles neither
+// networks nor images.
 //
-// Each round does all of them, one after the other, so that whatever else the machine does falls on
-// all. Containers come with a network, limits of nothing, and the default filter of system calls.
+// The runtimes are measured one after the other in the same run, so that other load affects all of
+// them. Containers have a network, no resource limits, and the default seccomp filter.
 
 import { spawnSync } from 'node:child_process'
 import {
@@ -40,7 +41,8 @@ import { type Measurement, median, printMeasurements } from './support/measureme
 const singles = 7
 const crowd = 20
 const atOnce = 8
-// A shell hears a signal while it waits, not before a program in front of it has ended.
+// A shell handles a signal immediately during `wait`, but not while a foreground program is
+// running.
 const command = "trap 'exit 0' TERM; sleep 1000 & wait"
 
 async function time(act: () => Promise<unknown>): Promise<number> {
@@ -66,7 +68,7 @@ interface Times {
   readonly keptKb: number
 }
 
-/** Memory of its own that each process keeps, in kB: the mean. */
+/** Returns the mean private memory of the processes, in kB. */
 function privateKb(pids: readonly number[]): number {
   const each = pids.map((pid) => {
     const rollup = readFileSync(`/proc/${pid}/smaps_rollup`, 'utf8')
@@ -76,14 +78,14 @@ function privateKb(pids: readonly number[]): number {
   return each.reduce((sum, kb) => sum + kb, 0) / Math.max(1, each.length)
 }
 
-/** `keepers`: the processes that stay for the containers that run. */
+/** Measures one executor. `keepers` returns the processes that supervise the running containers. */
 async function measure(executor: Executor, keepers: () => readonly number[]): Promise<Times> {
   const ones: number[] = []
   const stops: number[] = []
   for (let round = 0; round < singles; round++) {
     const task = script(command)
     ones.push(await time(() => begin(executor, task)))
-    // For the shell to have set its trap.
+    // Give the shell time to set its trap.
     await systemClock.sleep(50)
     stops.push(await time(() => executor.stop(task, 10 * nsPerSecond, soon())))
     await clear(executor, [task])
@@ -109,11 +111,12 @@ interface RuncTimes {
   readonly stop: number
 }
 
-/** Each command of runc until it returns, with the files of the image and nothing else. */
+/** Measures how long each runc command takes, with only the image's files. */
 async function measureRunc(rootfs: string): Promise<RuncTimes> {
   const directory = mkdtempSync(join(tmpdir(), 'skep-runc-'))
   const runc = (...args: readonly string[]): void => {
-    // A container that stays would hold a pipe open, and we should wait for its end.
+    // A running container would hold a pipe open, and spawnSync would wait for the container to
+    // exit.
     const options = { cwd: directory, stdio: 'ignore' } as const
     const { status } = spawnSync('runc', ['--root', join(directory, 'state'), ...args], options)
     if (status !== 0) throw new Error(`runc ${args.join(' ')} ended with ${status}`)
@@ -156,7 +159,7 @@ function isAlive(pid: string): boolean {
   }
 }
 
-/** How long a program in a container takes. */
+/** Returns the median time of an exec in a container. */
 async function inside(host: TestRuntime): Promise<number> {
   const task = script(command)
   await begin(host.executor, task)
@@ -178,7 +181,7 @@ function launchersOf({ runtime }: TestRuntime): readonly number[] {
     .map(({ config }) => Number(readStatus(containers.directoryOf(config.id))?.launcher))
 }
 
-/** The shims of an engine, by the namespace that it has at its containerd. */
+/** Returns the pids of an engine's shims, identified by the engine's containerd namespace. */
 function shimsOf(namespace: string): readonly number[] {
   return readdirSync('/proc')
     .map(Number)
@@ -189,7 +192,10 @@ function shimsOf(namespace: string): readonly number[] {
     })
 }
 
-/** The same by Docker's API: its command line would add its own start. */
+/**
+ * Returns the median time of an exec through Docker's API. The docker CLI would add its own
+ * start-up time.
+ */
 async function dockerExec(engine: Engine, executor: Executor): Promise<number> {
   const task = script(command)
   await begin(executor, task)

@@ -1,7 +1,8 @@
-// The start on a slow machine: Debian 13 under qemu with one emulated processor, some ten times slower than this one.
-// The agent with its own runtime, and dockerd, each the only manager of a cluster, are started by systemd in turn while
-// the other is stopped. Timed inside the machine, until the socket answers, and until it lists the nodes. containerd,
-// which dockerd needs, runs all the time and is not counted.
+// Measures start-up on a slow machine: Debian 13 under qemu with one emulated CPU, about ten times
+// slower than the host. systemd alternately starts the agent (with the built-in runtime) and
+// dockerd, each as the only manager of a cluster. A script inside the machine measures the time
+// until the socket responds and until it lists the nodes. containerd, which dockerd needs, keeps
+// running and is not counted.
 
 import { machineParts } from '../../scripts/lab/machines.ts'
 import { openLab } from '../support/lab.ts'
@@ -19,7 +20,10 @@ const steps = [
   { path: '/nodes', what: 'lists the nodes' },
 ] as const
 
-/** Debian's least system has Perl. A process for each look would take the processor from what starts. */
+/**
+ * The timer is written in Perl, which a minimal Debian has. Starting a process for each poll would
+ * take CPU time from the daemon.
+ */
 const timer = `
   use IO::Socket::UNIX;
   $SIG{PIPE} = "IGNORE";
@@ -36,7 +40,7 @@ const timer = `
     print now() - $began, " ";
   }`
 
-/** Seconds until each of the steps. */
+/** Returns the seconds until each of the steps succeeds. */
 async function timeStart(
   machine: Machine,
   { unit, socket }: (typeof daemons)[keyof typeof daemons],
@@ -61,7 +65,8 @@ try {
   const measurements: Measurement[] = []
   for (const isCold of [true, false]) {
     const [ours, theirs]: [number[][], number[][]] = [[], []]
-    // dockerd's are in memory from its last round.
+    // This loads the agent's files into the page cache. dockerd's files are still cached from its
+    // last round.
     if (!isCold) await timeStart(machine, daemons.ours, false)
     for (let round = 0; round < rounds; round++) {
       ours.push(await timeStart(machine, daemons.ours, isCold))

@@ -1,5 +1,5 @@
-// A stack of 20 services on one network, from `docker stack deploy` to all of them running: how long it
-// takes and how many entries of the log, beside a Swarm of one node.
+// Measures the time and the number of log entries from `docker stack deploy` until all 20 services
+// of a stack are running on one network. The baseline is a single-node Swarm.
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -12,7 +12,10 @@ const services = 20
 const rounds = Number(process.env['ROUNDS'] || 3)
 const stack = 'bench'
 
-/** The number of the log's newest entry: objects have the one that made them as their version. */
+/**
+ * Returns the index of the newest log entry by creating a config, whose version is the index of the
+ * entry that created it.
+ */
 async function newestEntry({ client }: Contender, name: string): Promise<number> {
   await client.json('POST', '/configs/create', { Name: name, Data: 'eA==' })
   const config = (await client.json('GET', `/configs/${name}`)) as { Version: { Index: number } }

@@ -1,7 +1,7 @@
-// What it costs to have the agent and to call it: the size of the file, and the start of a command
-// beside a hello-world executable of the same Node, and beside docker's own command.
+// Measures the size of the executable and the start-up time of its commands. The baselines are a
+// hello-world executable with the same Node, and the docker CLI.
 //
-//   start.bench.ts [ROUNDS]    with a number: so many starts of each, and no sizes
+//   start.bench.ts [ROUNDS]    with a number: starts each command that many times, and skips the sizes
 
 import { copyFileSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -13,7 +13,7 @@ import { run } from '../../scripts/process.ts'
 import { builtAgent, withContenders } from './support/contenders.ts'
 import { median, printMeasurements } from './support/measurements.ts'
 
-/** A command, and what its runs took. */
+/** A command and the durations of its runs. */
 interface Runner {
   readonly name: string
   readonly command: readonly string[]
@@ -24,7 +24,7 @@ interface Runner {
 const roundsAsked = process.argv[2]
 const rounds = Number(roundsAsked ?? 200)
 
-/** An executable that prints a line, of the same Node, and without any flag. */
+/** Builds an executable that prints one line, with the same Node and no flags. */
 async function buildHello(directory: string): Promise<string> {
   const path = (name: string): string => join(directory, name)
   if (process.arch !== 'x64' && process.arch !== 'arm64') throw new Error(process.arch)
@@ -39,12 +39,16 @@ async function buildHello(directory: string): Promise<string> {
   }
   writeFileSync(path('sea.json'), JSON.stringify(settings))
   await must(process.execPath, ['--build-sea', path('sea.json')])
-  // A fresh file has large pages in the cache, which a copy has not: as the agent's build does.
+  // The file is copied, as in the agent's build, because a newly written file is cached in large
+  // pages.
   await must('cp', [path('hello-built'), path('hello')])
   return path('hello')
 }
 
-/** Runs the command once, by the shell's clocks: the date has microseconds, its CPU milliseconds. */
+/**
+ * Runs the command once and times it in the shell, which measures wall time in microseconds and CPU
+ * time in milliseconds.
+ */
 async function time(runner: Runner): Promise<void> {
   const script =
     'LC_ALL=C; TIMEFORMAT="%3U %3S"; from=$EPOCHREALTIME; time "$@" >/dev/null || exit; echo $from $EPOCHREALTIME >&2'
@@ -81,7 +85,7 @@ function printStarts(rows: readonly { ours: Runner; beside: Runner; max: number 
       value: median(ours[kind]),
       unit: 'ms' as const,
       beside: { name: beside.name, value: median(beside[kind]) },
-      // The budget is of what a user waits for.
+      // The budget applies to wall time, because that is what a user waits for.
       ...(kind === 'wallMs' ? { budget: { of: 'ratio' as const, max } } : {}),
     })),
   )
@@ -100,7 +104,8 @@ try {
     const swarmNodes = runnerOf('docker node ls', ...docker)
     const ourVersion = runnerOf('agent version', agent, '-H', `unix://${ours.socket}`, 'version')
     const all = [hello, version, ourVersion, ourNodes, swarmNodes]
-    // Each round in another order: a command finds the caches as the one before has left them.
+    // The order is shuffled in each round, because each command affects the caches for the next
+    // command.
     const random = numberedRandom(1)
     for (let round = 0; round < rounds; round++) {
       const order = all.map((runner) => ({ runner, lot: random.uint32() }))

@@ -1,5 +1,6 @@
-// What figures cost: a reading of containers from the kernel beside Docker's `stats`, the day's history in memory, and
-// the bytes of a node on a metered link while somebody looks.
+// Measures the cost of resource usage statistics: reading container usage from the kernel compared
+// with Docker's `stats`, the memory of one day's history, and a node's traffic on a metered link
+// while a client watches.
 
 import { readFileSync } from 'node:fs'
 import { request } from 'node:http'
@@ -55,7 +56,10 @@ function historyMemory(): readonly Measurement[] {
   ]
 }
 
-/** CPU of the first reading, and the median of later ones, between which the processor's caches get cold. */
+/**
+ * Returns the CPU time of the first reading and the median of later readings. The pause between
+ * readings lets the CPU caches go cold.
+ */
 async function readingMs(running: readonly RunningTask[]): Promise<readonly [number, number]> {
   const recorder = new Recorder(new Kernel(), {
     running: () => running,
@@ -97,7 +101,7 @@ async function readings(lab: Lab): Promise<readonly Measurement[]> {
   }
   await start(25)
   const [firstMs, fewMs] = await readingMs(running)
-  // The engine, its containerd and their shims all have the lab's folder in their command.
+  // The engine, its containerd and their shims all have the lab's directory in their command line.
   const { stdout } = await run('pgrep', ['-f', lab.directory], { timeoutMs })
   const theirsMs = await cpuMsDuring(stdout.trim().split('\n').map(Number), () =>
     Promise.all(
@@ -136,7 +140,7 @@ async function meteredLink(lab: Lab): Promise<readonly Measurement[]> {
   await manager.mustCli('swarm', 'init', '--link', 'metered')
   await worker.mustCli('join', await manager.mustCli('token', 'worker', '-q'))
   await importImage(worker, shellImage())
-  // Their figures change all the time, and nothing of theirs leaves the node.
+  // The usage of these tasks changes constantly, but their traffic never leaves the node.
   const chatter = 'exec ping -q -i 0.7 $(ip route | awk "/default/ {print \\$3}")'
   await manager.mustCli(
     ...[
@@ -161,7 +165,10 @@ async function meteredLink(lab: Lab): Promise<readonly Measurement[]> {
       []
     return Number(counts[0]) + Number(counts[8])
   }
-  /** The median of three rounds: connections are made once, and so are sessions. */
+  /**
+   * Returns the median of three rounds, which excludes the one-time cost of opening connections and
+   * sessions.
+   */
   const rate = async (): Promise<number> => {
     const rates: number[] = []
     while (rates.length < 3) {

@@ -1,5 +1,6 @@
-// `agent ui`: its anonymous memory while it runs, and the size of its page. Only the executable counts: from source
-// the process holds a compiler of TypeScript. The agent is the real API over a cluster in memory.
+// Measures the anonymous memory of `agent ui` and the size of the web UI. Only results for the
+// executable are meaningful, because running from source also loads a TypeScript compiler. The
+// agent is the real API on top of an in-memory cluster.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { paths } from '../../agent/ui/protocol.ts'
@@ -16,7 +17,7 @@ for (let count = 0; count < 50; count++) {
 }
 const ui = await startUi(`unix://${api.socket}`)
 
-/** The most that it has while that is done, and for some seconds after. */
+/** Measures the peak memory while `act` runs and for some seconds afterwards. */
 async function memory(what: string, act: () => Promise<unknown>): Promise<Measurement> {
   let most = 0
   const timer = setInterval(() => {

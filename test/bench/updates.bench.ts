@@ -1,10 +1,11 @@
-// What an update costs, also one that goes wrong: requests lost of 10,000 at 200 a second, and the time until
-// it has ended. Beside it a real Swarm on the same engine, Debian's newest, with its ports in mode host, as
-// those publish them who cannot have its mesh: there a new task cannot have the port before the old one
-// is gone. One client asks both alike: a node until it refuses or is silent, then the next.
+// Measures the duration of successful and failing updates, and how many of 10,000 requests are lost
+// at 200 a second. The baseline is a real Swarm on Debian's newest engine with ports in host mode,
+// which is what users choose when Swarm's routing mesh is unavailable. In that mode, a new task
+// cannot bind the port until the old task has stopped. The same client is used for both, and moves
+// to the next node when a node rejects a connection or does not respond.
 //
-// Nothing is timed here that a faster agent would change, so the sources are run as they are. REQUESTS=2000
-// is a shorter look.
+// The agent runs from source, because its speed does not affect these results. Set REQUESTS=2000
+// for a shorter run.
 
 import { engineRoot } from '../../scripts/lab/engines.ts'
 import { startTraffic, type Traffic } from '../e2e/support/traffic.ts'
@@ -21,7 +22,7 @@ const nodes = 4
 const ratePerSecond = 200
 const port = 8000
 const sentMin = Number(process.env['REQUESTS'] || 10_000)
-/** An update that has not ended by then is given up. */
+/** An update that has not finished after this time is abandoned. */
 const endMsMax = 90_000
 const waitMsMax = 120_000
 
@@ -29,7 +30,10 @@ interface Side {
   readonly name: string
   readonly order: 'start-first' | 'stop-first'
   readonly publish: string
-  /** Makes a cluster of the hosts; returns the API of the first, where services are managed. */
+  /**
+   * Forms a cluster from the hosts, and returns the API address of the first host, which is the
+   * manager.
+   */
   readonly form: (hosts: readonly Host[]) => Promise<string>
 }
 
@@ -72,7 +76,7 @@ async function engineOn(host: Host): Promise<Awaited<ReturnType<typeof startEngi
   return engine
 }
 
-/** A service on a cluster, and what is done to it. */
+/** A service on a cluster, with the operations that the scenarios perform on it. */
 class Trial {
   readonly #side: Side
   readonly #manager: string
@@ -97,7 +101,7 @@ class Trial {
     )
   }
 
-  /** Hosts of the tasks that run, of that image if one is named. */
+  /** Returns the hosts of the running tasks, optionally only of the tasks with this image. */
   async places(image?: string): Promise<readonly Host[]> {
     const format = '{{.Node}} {{.CurrentState}} {{.Image}}'
     const filter = ['--filter', 'desired-state=running']
@@ -110,7 +114,7 @@ class Trial {
     return running
   }
 
-  /** Changes the service, and waits until that has ended in one way or another. */
+  /** Updates the service, and waits until the update has completed, rolled back or paused. */
   update(...flags: readonly string[]): Promise<void> {
     return this.#change('update', '--no-resolve-image', ...flags)
   }
@@ -139,16 +143,16 @@ class Trial {
 
 interface Scenario {
   readonly what: string
-  /** Flags of the service; one copy unless they say otherwise. */
+  /** Flags for creating the service. By default, it has one replica. */
   readonly service?: readonly string[]
-  /** Before the client begins. */
+  /** Runs before the client starts. */
   readonly before?: (trial: Trial) => Promise<unknown>
   readonly act: (trial: Trial) => Promise<unknown>
-  /** One of the other nodes is lost, and the client knows better than to ask those. */
+  /** Whether the client uses only the safe nodes, because one of the other nodes fails. */
   readonly isAskedOfSafe?: boolean
 }
 
-/** The first ones, of which none dies. */
+/** The number of nodes, counted from the first, that are never powered off. */
 const safeNodes = 2
 
 const scenarios: readonly Scenario[] = [
@@ -271,7 +275,8 @@ const measurements = scenarios.flatMap(({ what }, index): readonly Measurement[]
       value: lost,
       unit: '',
       beside: { name: 'Swarm', value: other.traffic.lost.length },
-      // What a dead node had in hand is gone with it: 200 a second, 10 ms each.
+      // Requests in flight on a failed node are lost. At 200 a second and 10 ms each, that is two
+      // requests.
       budget: { of: 'value', max: what.includes('dies') ? 2 : 0 },
     },
     {

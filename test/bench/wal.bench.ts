@@ -1,6 +1,6 @@
-// How fast the log is on this machine: prints, asserts nothing.
+// Measures the speed of the write-ahead log on this machine. The benchmark has no assertions.
 //
-//   node test/bench/wal.bench.ts [FOLDER]      a folder on the disk in question; default: tmp
+//   node test/bench/wal.bench.ts [DIRECTORY]      a directory on the disk to measure; the default is TMPDIR
 
 import { closeSync, fdatasync, mkdtempSync, openSync, rmSync, writeSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -32,7 +32,7 @@ async function timed(run: () => Promise<void>): Promise<number> {
   return performance.now() - startedAt
 }
 
-/** What the disk itself can do: the floor. */
+/** Measures the raw write and sync speed of the disk, as the lower bound. */
 async function floor(directory: string): Promise<void> {
   const fd = openSync(`${directory}/floor`, 'w+')
   for (let at = 0; at < 64; at++) writeSync(fd, new Uint8Array(65_536), 0, 65_536, at * 65_536)
@@ -55,7 +55,9 @@ async function floor(directory: string): Promise<void> {
   report('floor: 4 KiB positioned write + fdatasync', times, totalMs)
 }
 
-/** `writers` writers, each waiting for its own entry. The log is compacted as it grows. */
+/**
+ * Runs `count` writers, each of which waits for its own entry. The log is compacted as it grows.
+ */
 async function writers(wal: Wal, count: number, bytes: number): Promise<void> {
   const times: number[] = []
   const before = wal.stats()

@@ -1,13 +1,15 @@
-// A thousand workers and three managers of ours: how long they take to join and what that costs whom, what one more
-// costs, what they cost the leader at rest, how long it takes to place five tasks on each, and how long after the
-// leader's kill -9 all are Ready again at the next one, with nobody called Down meanwhile. Then the curve: the same
-// with a tenth of them. The managers are the built agent on engines of their own and take no tasks; the workers are a
-// crowd in two processes, real but for their containers, on the same cores.
+// Measures three managers with a thousand workers: the time and CPU for all workers to join, the
+// cost of one more join, the leader's idle cost, and the time to place five tasks on each worker.
+// It also measures how soon all workers are Ready again after the leader is killed, during which
+// none may be marked Down. The part "curve" repeats this with a tenth of the workers.
 //
-//   workers.bench.ts [PART...]    of join (always done), rest, place, kill, floor, curve; all without any
+// The managers are the built agent on their own engines, and run no tasks. The workers run in two
+// processes on the same cores, and are real except for their containers.
 //
-// WORKERS chooses another number, ROUNDS (3) how often the leader is killed, REST (15) for how many seconds it is
-// watched at rest.
+//   workers.bench.ts [PART...]    the parts are join (always run), rest, place, kill, floor and curve; default: all
+//
+// WORKERS sets the number of workers, ROUNDS (default 3) the number of leader kills, and REST
+// (default 15) the seconds for which the idle leader is measured.
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -32,11 +34,14 @@ const workersMost = Number(process.env['WORKERS'] || 1_000)
 const rounds = Number(process.env['ROUNDS'] || 3)
 const managers = 3
 const crowds = 2
-/** Each has as many tasks as there are workers. */
+/** The number of services. Each service has one task for every worker. */
 const services = 5
 const restMs = Number(process.env['REST'] || 15) * 1_000
 const sampleMs = 250
-/** Workers that join the full cluster, each when all have been told of the one before. */
+/**
+ * The number of workers that join the full cluster, each after all nodes have learned of the
+ * previous one.
+ */
 const lateJoins = 3
 const lateJoinMs = 1_000
 const joinBudgetS = 5
@@ -58,7 +63,7 @@ async function startManager(host: Host) {
 }
 type Manager = Awaited<ReturnType<typeof startManager>>
 
-/** With a channel to this process. */
+/** Starts a program on the host, with an IPC channel to this process. */
 function startProgram(host: Host, name: string, args: readonly string[]): ChildProcess {
   const program = join(import.meta.dirname, `support/${name}.program.ts`)
   const [enter = '', ...rest] = host.enter
@@ -86,7 +91,7 @@ class Crowd {
   }
 }
 
-/** The crowds as one. */
+/** Returns the combined state of all crowds. */
 async function stateOf(all: readonly Crowd[]): Promise<CrowdState> {
   const states = await Promise.all(all.map((crowd) => crowd.ask('count')))
   const sum = (of: (state: CrowdState) => number): number =>
@@ -116,7 +121,7 @@ async function leaderOf(all: readonly Manager[], without?: Manager): Promise<Man
   })
 }
 
-/** Notes every node that is not ready, until stopped. */
+/** Records every worker that is not ready, until `stop` is called. */
 function watchNodes(asked: Manager): { readonly stop: () => Promise<ReadonlySet<string>> } {
   const fallen = new Set<string>()
   const end = new AbortController()
@@ -145,7 +150,10 @@ interface Cluster {
   readonly workers: number
 }
 
-/** Three managers that take no tasks, the first of which leads, and the token for workers. */
+/**
+ * Starts three drained managers, the first of which is the leader, and returns them with a worker
+ * token.
+ */
 async function formCluster(lab: Lab): Promise<{ all: readonly Manager[]; token: string }> {
   const all = await Promise.all(lab.hosts.slice(0, managers).map(startManager))
   const [first] = all
@@ -164,7 +172,8 @@ async function formCluster(lab: Lab): Promise<{ all: readonly Manager[]; token: 
   }
   for (const { ID } of await nodesOf(first))
     await first.agent.mustCli('node', 'update', '--availability', 'drain', ID)
-  // All ask the first of its addresses, which is any by chance: here always one that does not lead.
+  // Workers join at the token's first address, which is normally random. Here it is always a
+  // follower.
   const token = parseJoinToken((await first.agent.mustCli('token', 'worker', '-q')).trim())
   const addresses = all.map(({ host }) => ({ host: host.address, port: joinPort })).toReversed()
   return { all, token: formatJoinToken({ ...token, addresses }) }
@@ -180,7 +189,7 @@ function sentBytes(manager: Manager): number {
   return Number(counts?.split(/ +/)[8])
 }
 
-/** Returns how to ask what the managers have used since. */
+/** Returns a function that reports the resources that the managers have used since this call. */
 function meter(all: readonly Manager[], leader: Manager) {
   const read = () => ({
     leaderMs: cpuMs(pidOf(leader)),
@@ -202,7 +211,7 @@ function meter(all: readonly Manager[], leader: Manager) {
   }
 }
 
-/** Waits until so many workers have a session that was opened after that time. */
+/** Waits until `count` workers have a session that was opened after `sinceMs`. */
 async function awaitSessions(
   crowd: readonly Crowd[],
   { count, sinceMs = 0 }: { readonly count: number; readonly sinceMs?: number },
@@ -216,7 +225,10 @@ async function awaitSessions(
   })
 }
 
-/** From the first join until the last worker has its session. The crowd runs before that, as agents do. */
+/**
+ * Measures from the first join until the last worker has a session. The crowd's processes are
+ * already running, as real agents would be.
+ */
 async function measureJoins(cluster: Cluster): Promise<Measurement[]> {
   const { all, crowd, workers } = cluster
   const before = await stateOf(crowd)
@@ -237,7 +249,10 @@ async function measureJoins(cluster: Cluster): Promise<Measurement[]> {
   ]
 }
 
-/** With the heartbeats of that second, and the news of it to all others. */
+/**
+ * Measures single joins, including one second of heartbeats and the notification of all other
+ * nodes.
+ */
 async function measureLateJoins({ all, crowd, workers }: Cluster): Promise<Measurement[]> {
   const leader = await leaderOf(all)
   const [timesMs, cpusMs, sizes]: [number[], number[], number[]] = [[], [], []]
@@ -310,7 +325,7 @@ async function measureKills(
     await leader.agent.kill()
     const { welcomedAtMs } = await awaitSessions(crowd, { count: workers + lateJoins, sinceMs })
     back.push(Math.max(...welcomedAtMs) - sinceMs)
-    // A verdict would come three seconds later.
+    // A worker would be marked Down three seconds later.
     await sleep(5_000)
     down += (await watch.stop()).size
     if (round === kills) break
@@ -352,7 +367,10 @@ async function measure(workers: number, kills: number): Promise<readonly Measure
   }
 }
 
-/** The joins in a bare loop, in as many processes on as many hosts: as the first figures of `measureJoins`. */
+/**
+ * Runs the joins in a bare loop with the same processes and hosts, and returns values that match
+ * the first rows of `measureJoins`.
+ */
 async function measureFloor(work: string): Promise<readonly number[]> {
   const lab = await openLab({ hosts: managers + crowds })
   const all: ChildProcess[] = []

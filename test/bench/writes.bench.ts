@@ -1,13 +1,15 @@
-// Objects created a second on three managers, by 32 clients and by one: configs of 100 bytes through the API
-// socket of the leader, each answered before its client sends the next. Beside them three etcds on the same hosts
-// and the same disk, with puts of as many bytes by gRPC. Rounds alternate, and all of them count together. Managers put
-// off the snapshots of a large store while it only grows (core/machine/snapshots.ts), so few rounds have one, or none.
-// The floor is a bare loop of the same system calls (writes-floor.program.ts), in a round of its own after the others.
+// Measures the objects created per second on three managers, with 32 clients and with one client.
+// Each client creates 100-byte configs through the leader's API socket and waits for each response.
+// The baseline is three etcd members on the same hosts and disk, with gRPC puts of the same size.
+// Rounds alternate, and their results are combined. Managers postpone snapshots while a large store
+// only grows (core/machine/snapshots.ts), so few rounds include a snapshot. A final round measures
+// a bare loop of the same system calls (writes-floor.program.ts) as the lower bound.
 //
-//   writes.bench.ts [ROUNDS [EXECUTABLE]]     with an executable, three of that agent stand in etcd's place
+//   writes.bench.ts [ROUNDS [EXECUTABLE]]     with an executable, three instances of that agent replace etcd
 //
-// All share this machine's cores with the clients, so the CPU of a write is told for each apart. The work is not
-// the same: ours is checked, and sealed on the disk and on the wire; etcd's is in clear, and its client costs more.
+// The servers share this machine's cores with the clients, so the CPU time per write is reported
+// for each separately. The work differs: Skep validates each write and encrypts it on disk and on
+// the network, while etcd does not encrypt and has a more expensive client.
 
 import { join, resolve } from 'node:path'
 import { daemonEnvironment } from '../../agent/daemon/service-unit.ts'
@@ -23,7 +25,7 @@ import { versionsOf } from './support/rivals.ts'
 
 interface Contender {
   readonly name: string
-  /** Asked before each round: a busy machine may cost a leader its place. */
+  /** Called before each round, because a busy machine can cause a leader change. */
   readonly findLeader: () => Promise<Leader>
 }
 
@@ -35,14 +37,14 @@ interface Leader {
 
 interface Round {
   readonly tookMs: number
-  /** Of each write. */
+  /** The duration of each write. */
   readonly timesMs: readonly number[]
   readonly cpuMs: Readonly<Record<'leader' | 'followers' | 'clients', number>>
 }
 
 const [rounds = '5', otherAgent] = process.argv.slice(2)
 const roundMs = { many: 2_000, one: 1_000 }
-/** Before what is counted: managers that have just been started compile what is hot in this time. */
+/** The warm-up time in which newly started managers compile their hot code. */
 const warmMs = 3_000
 const clientsMany = 32
 const value = Buffer.alloc(100)
@@ -85,7 +87,7 @@ function connectTo(socket: string): ReturnType<Leader['connect']> {
   }
 }
 
-/** Undefined until all of them are managers that it reaches. */
+/** Returns the leader, or undefined until all agents are reachable managers. */
 async function leaderOf(asked: Agent, agents: readonly Agent[]): Promise<Agent | undefined> {
   const nodes = (await asked.json({ path: '/nodes' })) as readonly {
     readonly Description: { readonly Hostname: string }
@@ -106,7 +108,7 @@ async function startEtcds(hosts: readonly Host[]): Promise<Contender> {
       return {
         pid: leader.pid,
         followerPids: cluster.nodes().flatMap((node) => (node === leader ? [] : node.pid)),
-        // Its clients share one connection, as gRPC's do.
+        // All etcd clients share one connection, as is usual with gRPC.
         connect: () => ({ write: () => leader.put(nextName(), value), close: () => undefined }),
       }
     },

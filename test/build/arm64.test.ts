@@ -10,7 +10,7 @@ import { build, bytesMax, root } from './run-build.ts'
 
 t.setTimeout(600_000)
 
-/** Why the other architecture cannot be run here, or false. */
+/** Returns the reason why arm64 programs cannot be emulated here, or false if they can. */
 function reasonToSkip(): string | false {
   if (process.arch !== 'x64') return 'this machine is the other one: see dist/agent'
   if (process.getuid?.() !== 0) return 'needs root for a host of its own'

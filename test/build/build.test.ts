@@ -1,4 +1,4 @@
-// The executable as users get it: built from this checkout, small enough, and it starts.
+// Builds the executable from this checkout, and checks its size, its licences and that it starts.
 
 import { spawnSync } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync, statSync } from 'node:fs'

@@ -1,5 +1,5 @@
-// The agent as people's tools install it: by apt, and by npm from a packed package and from a git address. Each
-// comes to a service that answers, on a machine that has neither this checkout nor Docker in use.
+// Installs the agent as users do: with apt, and with npm from a tarball and from a git URL. Each
+// installation must be able to run a service without using this checkout or Docker.
 
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -36,15 +36,19 @@ function runHere([program = '', ...args]: readonly string[]): ReturnType<typeof 
   return run(program, args, { timeoutMs, cwd: '/', env })
 }
 
-/** git reads no repository of another user's, as this checkout may be, but by such a word. */
+/**
+ * git reads a repository that another user owns, as may be the case here, only if this
+ * configuration allows it.
+ */
 let gitConfig = '/dev/null'
 
-/** Starts a cluster with it, and a service that answers on port 8080. */
+/** Creates a cluster with the given executable, and waits until a service responds on port 8080. */
 async function serve(host: Host, agent: string): Promise<void> {
   const agentMust = (...words: readonly string[]) => must([agent, ...words], host)
   const files = join(host.directory, 'files')
   mkdirSync(join(files, 'www'), { recursive: true })
-  // The root of these machines is an overlay, and containers cannot have theirs on one.
+  // The root of these hosts is an overlay file system, which cannot hold the overlays of
+  // containers.
   mkdirSync(join(host.directory, 'state'))
   await must(['mkdir', '-p', '/var/lib/skep'], host)
   await must(['mount', '--bind', join(host.directory, 'state'), '/var/lib/skep'], host)
@@ -88,7 +92,7 @@ t.test('apt installs the package, and removes it', { skip }, async (t) => {
   const copyright = await must(['cat', '/usr/share/doc/skep/copyright'], host)
   t.ok(copyright === (await must(['/usr/bin/agent', 'licenses'], host)), 'all licences are in it')
   await must(['/usr/bin/agent', 'volume', 'create', 'kept'], host)
-  // As `agent init --listen-addr ...` leaves them where systemd runs.
+  // These are the files that `agent init --listen-addr ...` creates on a machine with systemd.
   const units = '/etc/systemd/system'
   const enable = `mkdir -p ${units}/multi-user.target.wants; cd ${units}
     sed 's/ daemon$/& --listen-addr :2378/' /usr/lib/systemd/system/skep.service >skep.service

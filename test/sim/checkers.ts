@@ -1,16 +1,17 @@
-// What must hold after every event of a simulated cluster (Raft paper, figure 3), and more:
+// Checks the invariants of a simulated cluster after every event. They extend figure 3 of the Raft
+// paper:
 //
-//   election safety        one leader a term
-//   log matching           an index and a term name one entry, with one predecessor
+//   election safety        each term has at most one leader
+//   log matching           an index and a term identify one entry, which has one predecessor
 //   leader completeness    a new leader has every committed entry
-//   state machine safety   nobody hands out another entry at an index that is committed
-//   no committed cut       nobody drops a committed entry that it had
-//   durability             what a leader commits is durable on a majority, by our own count
-//   at most once           no write is committed at two places
-//   read floor             a read sees everything that was acknowledged before it was asked for
-//   snapshot head          a snapshot says which configuration was committed last as of its index
+//   state machine safety   no member applies a different entry at a committed index
+//   no committed cut       no member truncates a committed entry
+//   durability             a committed entry is on the disks of a majority, as counted by the simulator
+//   at most once           no write is committed at two indexes
+//   read floor             a read sees every write that was acknowledged before the read started
+//   snapshot head          a snapshot records the last configuration that was committed up to its index
 //
-// Each costs the same however long the run is.
+// The cost of a check does not grow with the length of the run.
 
 import type { Entry, Membership, Raft, SnapshotHead } from '../../core/raft/types.ts'
 
@@ -20,17 +21,17 @@ export class Violation extends Error {
 
 interface Committed {
   readonly term: number
-  /** The term of whoever was the first to know of it. */
+  /** The term of the first member that reported the entry as committed. */
   readonly inTerm: number
   readonly data: unknown
 }
 
-/** What the checkers remember. A new epoch starts with new ones. */
+/** The state of the checkers. Each new epoch starts with a new state. */
 export interface Checkers {
   readonly leaders: Map<number, string>
   readonly entries: Map<number, { data: unknown; prevTerm: number }>
   readonly committed: Committed[]
-  /** Value -> index. Every write has a value of its own. */
+  /** Maps each written value to its log index. Every write has a unique value. */
   readonly writes: Map<string, number>
   readonly memberships: { readonly index: number; readonly membership: Membership }[]
   readonly states: (number | undefined)[]
@@ -60,7 +61,7 @@ export function checkLeader(checkers: Checkers, raft: Raft): void {
   }
   if (known === raft.id) return
   checkers.leaders.set(raft.term, raft.id)
-  // What was committed in later terms is no business of a leader whose votes came late.
+  // A leader whose votes arrived late does not need the entries that were committed in later terms.
   let last = checkers.committed.length - 1
   while (last > 0 && (checkers.committed[last]?.inTerm ?? 0) >= raft.term) last--
   for (const index of [last, Math.min(last, Math.max(raft.firstIndex, last - 10))]) {
@@ -75,7 +76,7 @@ export function checkLeader(checkers: Checkers, raft: Raft): void {
   }
 }
 
-/** Entries that a member writes down. */
+/** Checks the entries that a member writes to its log. */
 export function checkEntries(checkers: Checkers, raft: Raft, entries: readonly Entry[]): void {
   let prevTerm = raft.termAt((entries[0]?.index ?? 1) - 1) ?? -1
   for (const entry of entries) {
@@ -89,7 +90,7 @@ export function checkEntries(checkers: Checkers, raft: Raft, entries: readonly E
   }
 }
 
-/** Entries that a member is about to drop, from `from` on. */
+/** Checks that a member does not drop a committed entry when it truncates its log at `from`. */
 export function checkCut(
   checkers: Checkers,
   member: string,
@@ -101,7 +102,7 @@ export function checkCut(
   }
 }
 
-/** Entries that a member hands out as committed. */
+/** Checks the entries that a member reports as committed. */
 export function checkCommitted(checkers: Checkers, raft: Raft, entries: readonly Entry[]): void {
   const member = raft.id
   for (const entry of entries) {
@@ -135,7 +136,7 @@ export function checkCommitted(checkers: Checkers, raft: Raft, entries: readonly
   }
 }
 
-/** What a member writes at the head of a snapshot. */
+/** Checks the configuration that a member writes into the header of a snapshot. */
 export function checkHead(checkers: Checkers, member: string, head: SnapshotHead): void {
   const truth = checkers.memberships.findLast(({ index }) => index <= head.index)
   if (truth === undefined || truth.membership === head.membership) return
@@ -145,7 +146,10 @@ export function checkHead(checkers: Checkers, member: string, head: SnapshotHead
   )
 }
 
-/** The state machine of a member after entry `index`, as a hash. */
+/**
+ * Checks that the hash of a member's state machine after entry `index` matches that of the other
+ * members.
+ */
 export function checkState(
   checkers: Checkers,
   member: string,

@@ -1,12 +1,13 @@
-// The clients of a simulated cluster: each does one read or write after another, follows hints to the
-// leader, and asks again when no answer comes. As agent/manager/leader-client.ts does, it never sends a
-// write twice that a leader may have taken: nobody knows then what becomes of it.
+// Simulates the clients of a cluster. Each client performs one read or write at a time, follows
+// redirects to the leader, and retries after a timeout. Like agent/manager/leader-client.ts, it
+// never resends a write that a leader may have accepted, because the outcome of that write is
+// unknown.
 
 import type { MemberId } from '../../core/raft/types.ts'
 import { fail } from './checkers.ts'
 import { type Client, count, type Node, schedule, step, type World } from './world.ts'
 
-/** It is this client's turn: begin something, or try again what has begun. */
+/** Starts a new operation for the client, or retries its current operation. */
 export function turn(world: World, client: Client): void {
   if (client.operation === undefined) {
     if (world.areClientsPaused) {
@@ -49,7 +50,7 @@ function attempt(world: World, client: Client): void {
   client.deadlineMs = world.now + patienceMs(world)
   if (client.timerMs <= world.now) setTimer(world, client)
   if (node?.raft === undefined) return
-  // Nobody asks a cluster that was given up.
+  // Clients do not contact members of an abandoned epoch.
   if (node.checkers !== world.checkers) return
   const { sent } = operation
   const ask = (): void => {
@@ -58,13 +59,14 @@ function attempt(world: World, client: Client): void {
     else read(world, node, client)
   }
   if (node.pausedUntilMs <= world.now) ask()
-  // A process that stands still finds the request in its socket when it goes on.
+  // A paused process finds the request in its socket when it resumes.
   else schedule(world, { kind: 'call', at: node.pausedUntilMs, node: node.number, call: ask })
 }
 
 /**
- * How long a client waits for an answer. Some give up before an answer can be back, which is worth
- * trying under faults; once all is healed their answers are counted, so then they wait for two round trips.
+ * Returns how long a client waits for a response. Under faults, some clients deliberately time out
+ * before a response can arrive. After the faults are healed, responses are counted, so clients wait
+ * for at least two round trips.
  */
 function patienceMs({ plan, isHealed }: World): number {
   const { delayMsMax, syncMsMax } = plan
@@ -89,7 +91,7 @@ function write(world: World, node: Node, client: Client): void {
   operation.isAppended = true
   count(world, 'sim.write-proposed', node.number)
   const { index, term } = accepted
-  // The only voter may have committed it in this very step.
+  // A single voter may have committed the write in the same step.
   if (client.operation !== operation) return
   if (index <= node.applied) answerWrite(world, client.number, operation.attempt, index)
   else node.waiting.set(index, { term, client: client.number, attempt: operation.attempt })
@@ -103,7 +105,7 @@ function read(world: World, node: Node, client: Client): void {
   step(world, node, { type: 'readRequested', context })
 }
 
-/** A read that a member refuses, or can no longer serve. */
+/** Retries a read that a member has rejected or can no longer serve. */
 export function failRead(
   world: World,
   node: Node,
@@ -161,14 +163,17 @@ function finish(world: World, client: Client): void {
   schedule(world, { kind: 'client', at, node: client.number })
 }
 
-/** Another entry has taken the place of the write's: it was not done, and never will be. */
+/** Retries a write whose log entry was overwritten. Such a write has certainly not been applied. */
 export function retryUndone(world: World, number: number, attemptNumber: number): void {
   const operation = world.clients[number]?.operation
   if (operation?.attempt === attemptNumber) operation.isAppended = false
   retry(world, number, attemptNumber, undefined)
 }
 
-/** No answer, or no: ask another member, unless this attempt is over already; sometimes give up. */
+/**
+ * Retries on another member after a timeout or rejection, unless the attempt is already over.
+ * Sometimes the client gives up.
+ */
 export function retry(
   world: World,
   number: number,
@@ -179,7 +184,7 @@ export function retry(
   const operation = client?.operation
   if (client === undefined || operation === undefined) return
   if (operation.attempt !== attemptNumber) return
-  // Whatever answer this attempt still gets comes too late.
+  // Any later response to this attempt is ignored.
   operation.attempt++
   const known = hint === undefined ? undefined : world.numberOf.get(hint)
   client.guess = known ?? world.dice.whole(0, world.nodes.length - 1)
@@ -191,7 +196,7 @@ export function retry(
   schedule(world, { kind: 'client', at: world.now + waitMs, node: number })
 }
 
-/** Nobody knows whether it has happened, or will. */
+/** Abandons the operation. An abandoned write is recorded with an unknown outcome. */
 function giveUp(world: World, client: Client): void {
   const { operation } = client
   if (operation?.kind === 'write') {
@@ -208,7 +213,7 @@ function setTimer(world: World, client: Client): void {
   schedule(world, { kind: 'timeout', at: client.timerMs, node: client.number })
 }
 
-/** The timer rang. An attempt that began since has more time. */
+/** Handles the client's timer. If a newer attempt has a later deadline, the timer is set again. */
 export function timeOut(world: World, client: Client): void {
   const { operation } = client
   if (operation === undefined) return
@@ -217,7 +222,7 @@ export function timeOut(world: World, client: Client): void {
     retry(world, client.number, operation.attempt, undefined)
 }
 
-/** Operations that have no answer when the run ends. */
+/** Abandons the operations that are still pending when the run finishes. */
 export function endClients(world: World): void {
   for (const client of world.clients) if (client.operation !== undefined) giveUp(world, client)
 }

@@ -1,4 +1,4 @@
-// What the seeds of a run have seen: the share of seeds in which each event occurred.
+// Collects the coverage of a simulator run: the percentage of seeds in which each event occurred.
 
 import type { Result } from './run.ts'
 
@@ -14,7 +14,7 @@ export interface Table {
   readonly seedsWith: Map<string, number>
 }
 
-/** A table as a line of a log. */
+/** A table in the form in which it is written to a log file. */
 export interface TableRow {
   readonly first: number
   readonly seeds: number
@@ -51,7 +51,7 @@ export function addResult(table: Table, result: Result): void {
   }
 }
 
-/** The table so far; `first` is its first seed. */
+/** Converts a table to a log row. `first` is the table's first seed. */
 export function toRow(table: Table, first: number): TableRow {
   const { seeds, failures, virtualMs, steps, acked, seedsWith } = table
   const cpuMs = Math.round(cpuMsOf(table))

@@ -1,7 +1,8 @@
-// A simulated disk: what is durable, and what is still on its way.
+// A simulated disk, which consists of durable data and a queue of pending writes.
 //
-// Operations complete in order, as many as wait with one sync. A crash keeps a random prefix of
-// those on their way: each whole or not at all, as a log that cuts its torn tail has it.
+// Operations complete in order, and one sync covers all operations that are waiting. A crash keeps
+// a random prefix of the pending operations. Each operation is kept completely or not at all, as in
+// a log that truncates a torn tail.
 
 import type {
   Entry,
@@ -11,13 +12,13 @@ import type {
   StorageOperation,
 } from '../../core/raft/types.ts'
 
-/** A snapshot with its bytes (text here). */
+/** A snapshot and its content, which is text in the simulator. */
 export interface SnapshotFile {
   readonly snapshot: Snapshot
   readonly text: string
 }
 
-/** What survives. Entries stand behind `baseIndex` without a gap. */
+/** The data that survives a crash. The entries follow `baseIndex` without a gap. */
 export interface Image {
   readonly hardState: HardState
   readonly commit: number
@@ -29,16 +30,19 @@ export interface Image {
 export interface Disk {
   image: Image
   queue: StorageOperation[]
-  /** How many of the queue the sync at work covers. */
+  /** The number of queued operations that the current sync covers. */
   syncing: number
-  /** Complete snapshots of the queue, until they are installed. */
+  /** The content of the complete snapshots that are queued but not yet installed. */
   staged: Map<string, string>
   isFull: boolean
   stalledUntilMs: number
   slowFactor: number
   /** An earlier image, as a backup would hold it. */
   backup: Image | undefined
-  /** What was durable before a fault destroyed it: what was acknowledged then was true then. */
+  /**
+   * The durable data before a fault destroyed it. The durability check uses it, because earlier
+   * acknowledgements were correct.
+   */
   ghost: Image | undefined
 }
 
@@ -57,14 +61,14 @@ export function makeDisk(restored: Restored): Disk {
   }
 }
 
-/** The image after one more operation. */
+/** Returns the image after applying one operation. */
 export function applyOperation(disk: Disk, image: Image, operation: StorageOperation): Image {
   let { hardState, file, baseIndex } = image
   let entries = image.entries
   if (operation.install !== undefined) {
     const snapshot = operation.install
     const text = disk.staged.get(snapshot.id) ?? file?.text ?? ''
-    // A snapshot that the host took meanwhile may be newer than one that was on its way in.
+    // The member may have taken a newer snapshot while this snapshot was being received.
     if (file === undefined || file.snapshot.index <= snapshot.index) file = { snapshot, text }
     baseIndex = snapshot.index
     entries = []
@@ -75,7 +79,7 @@ export function applyOperation(disk: Disk, image: Image, operation: StorageOpera
     const kept = first.index - baseIndex - 1
     if (kept < 0 || kept > entries.length) throw new Error(`a gap before entry ${first.index}`)
     if (kept === entries.length && isOwned(entries)) {
-      // Append in place: nobody else holds this array.
+      // It is safe to append in place, because the array is not shared.
       for (const entry of operation.entries) (entries as Entry[]).push(entry)
     } else {
       entries = own([...entries.slice(0, kept), ...operation.entries])
@@ -98,12 +102,12 @@ function isOwned(entries: readonly Entry[]): boolean {
   return owned.has(entries)
 }
 
-/** A copy that later appends do not touch. */
+/** Returns a copy that later appends do not modify. */
 export function copyImage(image: Image): Image {
   return { ...image, entries: [...image.entries] }
 }
 
-/** What a restart finds. */
+/** Returns the state that a member reads from the disk when it restarts. */
 export function restore(image: Image): Restored {
   const { hardState, file, entries, baseIndex, commit } = image
   const restored = { ...hardState, commit: Math.max(hardState.commit, commit) }
@@ -112,7 +116,7 @@ export function restore(image: Image): Restored {
   return { hardState: restored, snapshot, entries: [...entries] }
 }
 
-/** True if the entry is durable here, as such or in a snapshot. */
+/** Reports whether the entry is durable, either in the log or in a snapshot. */
 export function holds(image: Image | undefined, index: number, term: number): boolean {
   if (image === undefined) return false
   if (image.file !== undefined && image.file.snapshot.index >= index) return true

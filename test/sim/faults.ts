@@ -1,8 +1,9 @@
-// Fault injection: carries out the faults of a plan.
+// Injects the faults of a plan.
 //
-// Raft promises safety whatever the network and the processes do, and as long as each disk keeps
-// what it acknowledged. Faults that break that promise (wipe, rewind, flip) strike only where the
-// thesis allows it: a minority is lost, and the others have written down who that was.
+// Raft guarantees safety under any network or process failure, as long as each disk keeps the data
+// that it acknowledged. Faults that violate this assumption (wipe, rewind, flip) are injected only
+// when Skep can tolerate them: only a minority is lost, and the other members have recorded the
+// lost member's incarnation.
 
 import { joinState } from '../../core/raft/bootstrap.ts'
 import { isBroken } from '../../core/raft/state.ts'
@@ -37,7 +38,7 @@ function resolve(world: World, who: Target, self: number): Node | undefined {
   return world.nodes[who % world.nodes.length]
 }
 
-/** Schedules the faults that have a time, and waits for the events of the others. */
+/** Schedules the timed faults, and registers the other faults for their trigger events. */
 export function armFaults(world: World, faults: readonly Fault[]): void {
   const seen = new Map<string, number>()
   const triggered = faults.filter((fault) => fault.after !== undefined)
@@ -223,12 +224,15 @@ export function freeDisk(world: World, node: Node): void {
   step(world, node, { type: 'diskFreed' })
 }
 
-/** Whether this disk may be destroyed: the rest must be a majority that knows this very start. */
+/**
+ * Reports whether this disk may be destroyed. The other members must form a majority and know the
+ * member's current incarnation.
+ */
 function mayLose(world: World, node: Node): boolean {
   const { raft } = node
   if (raft === undefined || node.isLost) return false
   const others = world.nodes.filter((other) => other !== node && !other.isStopped)
-  // Everyone who might ever vote or count must agree on who votes, and know this start.
+  // Every member that might ever vote must agree on the set of voters and know this incarnation.
   const voters = new Set<string>()
   for (const other of world.nodes) {
     for (const entry of other.disk.image.entries) {
@@ -268,10 +272,10 @@ function loseDisk(world: World, node: Node, how: 'wipe' | 'rewind' | 'flip', whe
 }
 
 /**
- * Whether everyone could tell that this disk was put back to its backup. One of an earlier start is
- * no ancestor of the start that they know. One of this very start looks like a crash, unless they
- * have written down that the disk has held more since. And a member that was once the only voter
- * needs nobody to tell.
+ * Reports whether all other members could detect that this disk was restored from its backup. A
+ * backup from an earlier start is detectable, because it does not descend from the incarnation that
+ * they know. A backup from the current start looks like a crash, unless they have recorded that the
+ * disk held more data later. A backup in which the member is the only voter is never detected.
  */
 function isBetrayed(world: World, node: Node): boolean {
   const { backup } = node.disk
@@ -303,7 +307,10 @@ function blank(world: World): Image {
   return { hardState, commit: 0, file: undefined, baseIndex: 0, entries: [] }
 }
 
-/** A bit has flipped in the log: the storage names the place and refuses to start. */
+/**
+ * Simulates a flipped bit in the log. The real storage reports the location and does not start, so
+ * the member stays down.
+ */
 function damage(world: World, node: Node, _where: number): void {
   world.trace?.(`${world.now.toFixed(2)} ${node.id} finds damage and stays down`)
 }
@@ -311,7 +318,7 @@ function damage(world: World, node: Node, _where: number): void {
 function changeMembers(world: World, node: Node, kind: ChangeKind): void {
   const { raft } = node
   if (raft === undefined || raft.role !== 'leader') return
-  // An operator replaces what is lost before anything else.
+  // An operator replaces lost members before making any other change.
   const isLost = (id: string): boolean => world.nodes[world.numberOf.get(id) ?? -1]?.isLost ?? false
   if (kind !== 'grow' && raft.membership.members.some((member) => isLost(member.id))) return
   const { members } = raft.membership
@@ -344,7 +351,7 @@ function changeMembers(world: World, node: Node, kind: ChangeKind): void {
   count(world, verdict === undefined ? 'sim.change-accepted' : `sim.change-refused`, node.number)
 }
 
-/** Many proposals at once that nobody waits for. */
+/** Proposes many entries together, with no client waiting for them. */
 function burst(world: World, node: Node, size: number): void {
   const entries = Array.from({ length: size }, () => {
     const value = `b${++world.contexts}`

@@ -1,5 +1,6 @@
-// The judges of histories: that of a register against a plain search, on thousands of small random
-// ones, and that of named objects on a few of which it is known what is wrong.
+// Tests the two linearizability checkers. The register checker is compared with a brute-force
+// search on thousands of small random histories, and the object checker is run on a few histories
+// with known results.
 
 import t from 'tap'
 import { numberedRandom } from '../../core/base/random.ts'
@@ -13,7 +14,7 @@ import {
 } from './objects.ts'
 import { makeDice } from './plan.ts'
 
-/** Tries every order that respects real time; a write without an answer may be left out. */
+/** Tries every order that respects real time. A write without a response may be omitted. */
 function isLinearizable(operations: readonly Operation[]): boolean {
   const search = (left: readonly Operation[], value: string | undefined): boolean => {
     if (left.every((operation) => operation.endMs === Number.POSITIVE_INFINITY)) return true
@@ -58,7 +59,10 @@ t.test('the judge agrees with a search', async (t) => {
   t.ok(verdicts.good > 500 && verdicts.bad > 500, JSON.stringify(verdicts))
 })
 
-/** The object that was created with this value, as it was when it had that one. */
+/**
+ * Returns the object that was created with the value `initial`, as read while it had the value
+ * `value`.
+ */
 function seen(initial: string, value = initial): Seen {
   return { id: initial, version: 1, initial, value }
 }
@@ -69,7 +73,7 @@ const remove = (target: Seen): Act => ({ type: 'remove', target })
 const read: Act = { type: 'read' }
 const nothing = { seen: undefined }
 
-/** Begin, end, what was done, what came of it; without the last no answer came. */
+/** One operation. A missing outcome means that no response arrived. */
 type Row = readonly [begin: number, end: number, act: Act, outcome?: Outcome]
 
 t.test('a refusal needs a moment at which it is right', async (t) => {

@@ -1,20 +1,25 @@
-// Is a recorded history of reads and writes of one register linearizable?
+// Checks whether a recorded history of reads and writes of one register is linearizable.
 //
-// Every write writes a value of its own, so each read says which write it saw. Then the question
-// needs no search (Gibbons and Korach, "Testing Shared Memories", 1997, theorem 4.6). Take a write
-// and all reads of its value as one cluster, with the zone between the earliest end and the latest
-// begin among them. If the end comes first the zone is forward: the register must hold that value
-// all through it. Else it is backward: there is a moment within it that all of them overlap.
-// A history is linearizable if and only if no two forward zones overlap and no backward zone lies
-// within a forward one, and no read ends before its write begins.
-// history.test.ts compares this with a plain search on small random histories.
+// Every write has a unique value, so each read identifies the write that it saw, and no search is
+// needed (Gibbons and Korach, "Testing Shared Memories", 1997, theorem 4.6). A write and all reads
+// of its value form a cluster. The cluster's zone is the interval between the earliest end and the
+// latest start of its operations. If the end comes first, the zone is forward, and the register
+// must hold the value throughout the zone. Otherwise the zone is backward, and all its operations
+// overlap within it.
+//
+// A history is linearizable if and only if no two forward zones overlap, no backward zone lies
+// within a forward zone, and no read ends before its write starts. history.test.ts compares this
+// algorithm with a brute-force search on small random histories.
 
 export interface Operation {
   readonly kind: 'read' | 'write'
-  /** Undefined: the register before the first write. */
+  /** The value that was read or written. It is undefined for a read before the first write. */
   readonly value: string | undefined
   readonly beginMs: number
-  /** Infinity if no answer came: it may have taken effect at any time after its begin, or never. */
+  /**
+   * Infinity if no response arrived. Such an operation may take effect at any time after its start,
+   * or never.
+   */
   readonly endMs: number
 }
 
@@ -25,7 +30,7 @@ interface Zone {
   readonly isForward: boolean
 }
 
-/** Why the history is not linearizable, or undefined if it is. */
+/** Returns the reason why the history is not linearizable, or undefined if it is linearizable. */
 export function findAnomaly(operations: readonly Operation[]): string | undefined {
   const clusters = new Map<string | undefined, { write: Operation; reads: Operation[] }>()
   const birth: Operation = { kind: 'write', value: undefined, beginMs: -2, endMs: -1 }
@@ -42,7 +47,7 @@ export function findAnomaly(operations: readonly Operation[]): string | undefine
   }
   const zones: Zone[] = []
   for (const [value, { write, reads }] of clusters) {
-    // A write without an answer that nobody saw may not have happened.
+    // A write that has no response and was never read may not have happened.
     if (reads.length === 0 && write.endMs === Number.POSITIVE_INFINITY) continue
     const earliestEnd = Math.min(write.endMs, ...reads.map((read) => read.endMs))
     const latestBegin = Math.max(write.beginMs, ...reads.map((read) => read.beginMs))

@@ -1,4 +1,4 @@
-// The hands of a simulated member: its network card, its disk, its state machine.
+// Simulates the I/O of a member: its network, its disk and its state machine.
 
 import type { MemberId, Message, Snapshot, StorageOperation } from '../../core/raft/types.ts'
 import { checkCut, checkEntries, checkHead, checkState, fail } from './checkers.ts'
@@ -6,7 +6,7 @@ import { answerRead, answerWrite, retry, retryUndone } from './clients.ts'
 import { applyOperation } from './disk.ts'
 import { count, type Node, schedule, step, type World, type Write } from './world.ts'
 
-// The network: messages are lost, doubled, delayed, and sometimes very late.
+// The network loses, duplicates and delays messages, sometimes for a long time.
 
 export function transmit(world: World, node: Node, to: MemberId, message: Message): void {
   const target = world.numberOf.get(to)
@@ -27,7 +27,7 @@ export function transmit(world: World, node: Node, to: MemberId, message: Messag
   }
 }
 
-/** Puts the bytes into a piece of a snapshot, as a transport does when it sends it. */
+/** Adds the data to a snapshot chunk, as the real transport does when it sends the chunk. */
 function fillChunk(node: Node, message: Message): Message | undefined {
   if (message.type !== 'snapshotChunk') return message
   const text = node.snapshots.get(message.snapshotId)
@@ -37,7 +37,7 @@ function fillChunk(node: Node, message: Message): Message | undefined {
   return { ...message, data }
 }
 
-// The disk: operations are synced in groups, in order.
+// The disk syncs its operations in order and in groups.
 
 export function startSave(world: World, node: Node, operation: StorageOperation): void {
   const { disk } = node
@@ -54,7 +54,7 @@ export function startSave(world: World, node: Node, operation: StorageOperation)
   startSync(world, node)
 }
 
-/** The term of an entry on the disk once all that is on its way is there. */
+/** Returns the term that an entry will have on the disk after all pending writes complete. */
 function termOnDisk(node: Node, index: number): number | undefined {
   const { disk } = node
   for (let at = disk.queue.length - 1; at >= 0; at--) {
@@ -133,7 +133,8 @@ export function finishSync(world: World, node: Node): void {
   if (last !== undefined) step(world, node, { type: 'persisted', operation: last.id })
 }
 
-// The state machine: a key-value store, applied in order, at once or a little later.
+// The state machine is a key-value store. Entries are applied in order, either immediately or after
+// a short delay.
 
 export function scheduleWork(world: World, node: Node): void {
   if (world.plan.applyMs === 0) {
@@ -190,7 +191,7 @@ function mix(hash: number, text: string): number {
   return mixed
 }
 
-/** The name of a snapshot's bytes. */
+/** Returns a hash of a snapshot's content, which serves as its ID. */
 function digest(text: string): string {
   let [a, b] = [5381, 52711]
   for (let at = 0; at < text.length; at++) {
@@ -207,7 +208,7 @@ interface Saved {
   readonly store: [number, string][]
 }
 
-/** Takes a snapshot of what is applied; it is durable before raft hears of it. */
+/** Takes a snapshot of the applied state. The snapshot is durable before Raft is notified. */
 export function takeSnapshot(world: World, node: Node): void {
   const { raft } = node
   if (raft === undefined || node.applied <= (raft.snapshot?.index ?? 0)) return

@@ -1,5 +1,6 @@
-// Whole managers under faults: clients create, change, remove and read objects while leaders are
-// killed, cut off, out of room or asked to hand over. Every answer must be true, refusals too.
+// Simulates complete managers under faults. Clients create, update, remove and read objects while
+// leaders are killed, partitioned, run out of disk space or transfer leadership. Every response
+// must be linearizable, including rejections.
 
 import { CodedError } from '../../core/base/error.ts'
 import { numberedRandom } from '../../core/base/random.ts'
@@ -18,11 +19,14 @@ type Id = (typeof ids)[number]
 
 const runMs = 15_000
 const stepMs = 10
-/** New names now and then: a long history of one has many orders to try. */
+/**
+ * Clients switch to new names at this interval, because a long history for one name is expensive to
+ * check.
+ */
 const namesMs = 1_500
 const namesAtOnce = 2
 const clientsCount = 5
-/** Then a client gives up, and does not know what has become of it. */
+/** After this time, a client gives up and the outcome of its request is unknown. */
 const patienceMs = 2_000
 
 interface Pending {
@@ -30,7 +34,10 @@ interface Pending {
   readonly act: Act
   readonly begin: number
   readonly beganMs: number
-  /** Who was asked last, and how its answer will be known; undefined: nobody has taken it yet. */
+  /**
+   * The manager that has the request, and the request's ID. It is undefined until a manager accepts
+   * the request.
+   */
   asked: { readonly manager: Manager; readonly requestId: number } | undefined
   outcome: Outcome | undefined
 }
@@ -46,15 +53,17 @@ interface Simulation {
   readonly clients: readonly Client[]
   readonly operations: ObjectOperation[]
   readonly counts: Map<string, number>
-  /** Faults to come, and the ends of those that are. */
+  /** Scheduled actions that start or end a fault. */
   readonly due: { readonly atMs: number; readonly run: () => void }[]
   readonly down: Set<Id>
   readonly trace: ((line: string) => void) | undefined
-  /** Orders begins and ends that happen at one time. */
+  /**
+   * A counter that orders the starts and ends of operations that happen at the same virtual time.
+   */
   moment: number
 }
 
-/** One seed from its faults to its verdict. */
+/** Runs one seed and checks the resulting history. */
 export function runManagers(seed: number, trace?: (line: string) => void): ManagersResult {
   const dice = makeDice(numberedRandom(seed * 104_729 + 5))
   const sim: Simulation = {
@@ -75,7 +84,7 @@ export function runManagers(seed: number, trace?: (line: string) => void): Manag
   try {
     play(sim)
   } catch (error) {
-    // A broken assertion of the product is a failure like any other.
+    // A failed assertion in Skep's code counts as a failure of the seed.
     if (!(error instanceof Error)) throw error
     return { failure: error.stack ?? error.message, counts }
   }
@@ -94,7 +103,7 @@ function play(sim: Simulation): void {
       if (fault.atMs <= made.nowMs) fault.run()
       else sim.due.push(fault)
     }
-    // All that has ended has ended before anything new begins.
+    // All finished operations are recorded before any new operation starts.
     for (const client of clients) hear(sim, client)
     for (const client of clients) if (client.pending?.asked === undefined) ask(sim, client)
     made.advance(stepMs)
@@ -106,11 +115,11 @@ function count({ counts }: Simulation, event: string): void {
   counts.set(`managers.${event}`, (counts.get(`managers.${event}`) ?? 0) + 1)
 }
 
-/** Begins something, or asks another manager for what nobody has taken yet. */
+/** Starts an operation, or resends an operation that no manager has accepted yet. */
 function ask(sim: Simulation, client: Client): void {
   const { made, dice } = sim
   const up = ids.filter((id) => !sim.down.has(id)).map((id) => made.manager(id))
-  // Who is cut off may still believe that it leads, and has clients of its own.
+  // A partitioned manager may still believe that it is the leader, and clients may still reach it.
   const leaders = up.filter(({ machine }) => machine.isReady)
   if (leaders.length === 0) return
   const manager = dice.of(leaders)
@@ -140,7 +149,7 @@ function begin({ made, dice, ...sim }: Simulation, { user }: Client): Pending {
   }
 }
 
-/** Looks whether an answer has come. */
+/** Checks whether the client's pending operation has a response. */
 function hear(sim: Simulation, client: Client): void {
   const { pending } = client
   if (pending === undefined) return
@@ -148,7 +157,7 @@ function hear(sim: Simulation, client: Client): void {
   if (pending.outcome !== undefined) return finish(sim, client, pending.outcome)
   const isLate = made.nowMs - pending.beganMs > patienceMs
   if (pending.asked === undefined) {
-    // Certainly not done: as if it had never been asked for.
+    // The operation was certainly not performed, so it is left out of the history.
     if (isLate) client.pending = undefined
     return
   }
@@ -179,7 +188,7 @@ function finish(sim: Simulation, client: Client, outcome: Outcome | undefined): 
   count(sim, typeof outcome === 'object' ? 'read' : (outcome ?? 'unanswered'))
 }
 
-/** A fault of any kind begins, and ends after a while. */
+/** Starts a random fault and schedules its end. */
 function injectFault(sim: Simulation): void {
   const { made, dice, down, due } = sim
   const up = ids.filter((id) => !down.has(id))
@@ -203,7 +212,7 @@ function injectFault(sim: Simulation): void {
   sim.trace?.(`managers ${made.nowMs} ms, moment ${sim.moment}: ${fault} ${id}`)
   switch (fault) {
     case 'kill': {
-      // One at a time: two that are gone are no majority.
+      // Only one manager is killed at a time, because losing two would lose the quorum.
       if (down.size > 0) return
       const restored = made.stored(id)
       made.remove(id)

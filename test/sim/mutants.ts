@@ -1,9 +1,10 @@
-// Planted bugs, by class of public report. Each is an edit of the source text, made on a copy of
-// the tree by scripts/test/mutants.ts, so that the product carries no switch for them. The text to be
-// replaced must stand in its file exactly once: a mutant that no longer fits the code fails loudly.
+// Defines deliberate bugs (mutants), grouped into classes of publicly reported bugs. Each mutant is
+// a source edit that scripts/test/mutants.ts applies to a copy of the tree, so Skep needs no
+// switches for them. The text to replace must occur exactly once in its file, so that an outdated
+// mutant causes an error.
 //
-// Classes 9, 19, 33, 34 and 38 live in the host (disk and state machine); they are planted in the
-// simulator's host, which stands for it.
+// Classes 9, 19, 33, 34 and 38 are bugs in the host (the disk and the state machine), so they are
+// applied to the simulator's host.
 
 export interface Edit {
   readonly file: string
@@ -13,10 +14,13 @@ export interface Edit {
 
 export interface Mutant {
   readonly name: string
-  /** Number of the class of bugs; see the table that scripts/test/mutants.ts prints. */
+  /** The number of the bug's class in `classes`. */
   readonly kind: number
   readonly edits: readonly Edit[]
-  /** Why it does no harm in this code, so that neither seed nor scenario can see it. */
+  /**
+   * The reason why the mutant is harmless in this code, and cannot be detected by any seed or
+   * scenario.
+   */
   readonly harmless?: string
 }
 

@@ -1,9 +1,9 @@
-// A client of named objects: it creates, changes, removes and reads them, by what it has seen, which
-// may be old by now. What it did is judged by objects.ts. The objects are configs: their data stays
-// as it was made and says which one it is, a label holds the value.
+// A client that creates, updates, removes and reads named objects, based on earlier reads that may
+// be stale. objects.ts checks the resulting history. The objects are configs: the immutable data
+// identifies the object, and a label holds its value.
 //
-// The simulator moves such clients itself. Against real managers several of them work side by side,
-// and what they did is recorded.
+// The simulator drives these clients directly. Against real managers, several clients run
+// concurrently and their operations are recorded.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ConfigId } from '../../core/base/id.ts'
@@ -27,7 +27,7 @@ export class ObjectClient {
     this.#dice = dice
   }
 
-  /** What it does next to the object of this name. */
+  /** Chooses the client's next operation on the object with this name. */
   decide(name: string): Act {
     const target = this.#seen.get(name)
     const type = this.#dice.of(
@@ -41,7 +41,7 @@ export class ObjectClient {
     return type === 'remove' ? { type, target } : { type, target, value }
   }
 
-  /** Remembers what a read has shown. */
+  /** Records the result of a read. */
   learn(name: string, outcome: Outcome | undefined): void {
     if (typeof outcome !== 'object') return
     if (outcome.seen === undefined) this.#seen.delete(name)
@@ -49,7 +49,7 @@ export class ObjectClient {
   }
 }
 
-/** The command that does it. */
+/** Returns the manager command that performs the operation. */
 export function commandOf(name: string, act: Exclude<Act, { type: 'read' }>): Command {
   const initial = act.type === 'create' ? act.value : act.target.initial
   const value = 'value' in act ? act.value : ''
@@ -65,26 +65,35 @@ export function seenOf({ id, version, spec }: Config): Seen {
   return { id, version, initial, value: spec.labels['value'] ?? '' }
 }
 
-/** The refusal that the state was the reason for; undefined for an error of any other kind. */
+/**
+ * Returns the error's code if the cluster's state caused the rejection, or undefined for any other
+ * error.
+ */
 export function refusalOf({ code }: { readonly code: string }): Refused | undefined {
   return refusals.includes(code) ? (code as Refused) : undefined
 }
 
-/** What came of asking once; `untried`: it was certainly not done, and may be asked for again. */
+/**
+ * The result of one attempt. `untried` means that the operation was certainly not performed and may
+ * be retried.
+ */
 export type Answer = Outcome | 'untried' | undefined
 
 export interface Recording {
-  /** Lets the clients end what they do; resolves with all that they did. */
+  /** Lets the clients finish their current operations, and resolves with the complete history. */
   readonly stop: () => Promise<readonly ObjectOperation[]>
 }
 
 const clientsCount = 6
-/** New names now and then: a long history of one has many orders to try. */
+/**
+ * Clients switch to new names at this interval, because a long history for one name is expensive to
+ * check.
+ */
 const namesMs = 500
 const untriedMsMax = 10_000
 const pauseMs = 20
 
-/** Clients work side by side until they are stopped. `ask` never rejects for a fault of a manager. */
+/** Runs concurrent clients until they are stopped. `ask` must not reject when a manager fails. */
 export function recordClients(
   ask: (name: string, act: Act) => Promise<Answer>,
   seed: number,
@@ -102,7 +111,7 @@ export function recordClients(
         await sleep(pauseMs)
         outcome = await ask(name, act)
       }
-      // Nobody ever took it: as if it had never been asked for.
+      // No manager accepted the operation, so it is left out of the history.
       if (outcome === 'untried') continue
       operations.push({ name, act, outcome, begin, end: performance.now() })
       client.learn(name, outcome)

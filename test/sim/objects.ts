@@ -1,25 +1,25 @@
-// Is a recorded history of named objects linearizable, refusals included? Clients create, change,
-// remove and read them, and a refusal is an answer like any other: whoever is told that a name is
-// taken must have been told so at a moment at which it was.
+// Checks whether a recorded history of operations on named objects is linearizable. Clients create,
+// update, remove and read the objects. Rejections are checked like other responses: if a client is
+// told that a name is in use, the name must have been in use at some moment during the request.
 //
-// Names do not touch each other, so each is judged alone: a search for an order of its operations that
-// real time allows and that gives every one of them its outcome (Wing and Gong, "Testing and
-// Verifying Concurrent Objects", 1993), which remembers the places it has been at (Lowe, 2017).
-// An operation without an answer may have been done at any time after its begin, or never.
+// Names are independent, so each name is checked separately. The checker searches for an order of
+// the operations that respects real time and explains every outcome (Wing and Gong, "Testing and
+// Verifying Concurrent Objects", 1993), and caches the states that it has visited (Lowe, 2017). An
+// operation without a response may take effect at any time after its start, or never.
 
-/** An object as it was read: what it was created with never changes, its value does. */
+/** An object as a client has read it. `initial` never changes, but `value` does. */
 export interface Seen {
   readonly id: string
   readonly version: number
-  /** The value that it was created with: no two objects share it. */
+  /** The value with which the object was created. It is unique to the object. */
   readonly initial: string
   readonly value: string
 }
 
-/** What is asked for. Every value is written once. */
+/** A requested operation. Every value is written only once. */
 export type Act =
   | { readonly type: 'create'; readonly value: string }
-  /** Only as long as it is as it was seen. */
+  /** An update succeeds only if the object has not changed since it was read. */
   | { readonly type: 'update'; readonly target: Seen; readonly value: string }
   | { readonly type: 'remove'; readonly target: Seen }
   | { readonly type: 'read' }
@@ -30,22 +30,29 @@ export type Outcome = 'done' | Refused | { readonly seen: Seen | undefined }
 export interface ObjectOperation {
   readonly name: string
   readonly act: Act
-  /** Undefined: no answer came, or one that does not say whether it was done. */
+  /**
+   * The outcome is undefined if no response arrived, or if the response does not say whether the
+   * operation was performed.
+   */
   readonly outcome: Outcome | undefined
   readonly begin: number
   readonly end: number
 }
 
-/** Operations that are named with one that cannot be: the last ones. */
+/** The number of most recent operations that a failure message lists. */
 const shownMax = 20
 
 type State = Pick<Seen, 'initial' | 'value'> | undefined
 
-/** What no order explains, in words; undefined if the history is linearizable. */
+/**
+ * Describes the first outcome that no order explains, or returns undefined if the history is
+ * linearizable.
+ */
 export function findObjectAnomaly(operations: readonly ObjectOperation[]): string | undefined {
   for (const own of Map.groupBy(operations, ({ name }) => name).values()) {
     if (isLinearizable(own)) continue
-    // The first answer that could not be given any more, and what was known before it.
+    // Find the first response that makes the history impossible, and the operations that precede
+    // it.
     const answered = own.filter(({ outcome }) => outcome !== undefined)
     const untrue = answered
       .sort((a, b) => a.end - b.end)
@@ -58,7 +65,7 @@ export function findObjectAnomaly(operations: readonly ObjectOperation[]): strin
   return undefined
 }
 
-/** The history as it was known at that moment. */
+/** Returns the history as it was known at the given moment. */
 function upTo(operations: readonly ObjectOperation[], moment: number): readonly ObjectOperation[] {
   return operations
     .filter(({ begin }) => begin <= moment)
@@ -90,10 +97,13 @@ function isLinearizable(operations: readonly ObjectOperation[]): boolean {
   return search(0n, undefined)
 }
 
-/** What the name stands for after the operation, if it can have had its outcome here. */
+/**
+ * Returns the state after the operation, or 'impossible' if the operation cannot have its outcome
+ * in this state.
+ */
 function after(state: State, { act, outcome }: ObjectOperation): State | 'impossible' {
   if (act.type === 'read') {
-    // One that nobody heard of tells nothing.
+    // A read without a response carries no information.
     if (outcome === undefined || typeof outcome === 'string') return 'impossible'
     const { seen } = outcome
     return seen?.initial === state?.initial && seen?.value === state?.value ? state : 'impossible'
@@ -105,7 +115,10 @@ function after(state: State, { act, outcome }: ObjectOperation): State | 'imposs
   return act.type === 'remove' ? undefined : { initial: act.target.initial, value: act.value }
 }
 
-/** Why it must be refused, or undefined. */
+/**
+ * Returns the reason why the operation must be rejected in this state, or undefined if it must
+ * succeed.
+ */
 function refusalOf(state: State, act: Exclude<Act, { type: 'read' }>): Refused | undefined {
   if (act.type === 'create') return state === undefined ? undefined : 'already-exists'
   if (state?.initial !== act.target.initial) return 'not-found'

@@ -1,11 +1,14 @@
-// What will happen to a simulated cluster, drawn up front from the seed: its size and limits, its
-// network and disks, its clients, and a list of faults. Because the list exists before the run, a
-// failing run is made small by leaving faults out (shrink.ts).
+// Generates the plan of a simulation from its seed: the cluster's size and limits, its network,
+// disks and clients, and a list of faults. Because the list exists before the run, a failing run
+// can be minimized by removing faults (shrink.ts).
 
 import { below, numberedRandom, type Random } from '../../core/base/random.ts'
 import { type RaftLimits, raftLimits } from '../../core/raft/limits.ts'
 
-/** Whom a fault hits, resolved when it strikes: the leader, whoever triggered it, or one by number. */
+/**
+ * The target of a fault, resolved at injection: the leader, the member that triggered the fault, or
+ * a member's number.
+ */
 export type Target = 'leader' | 'self' | number
 
 export type Action =
@@ -13,7 +16,10 @@ export type Action =
   | { readonly do: 'crashAll'; readonly downMs: number; readonly kept: number }
   | { readonly do: 'pause'; readonly who: Target; readonly ms: number }
   | { readonly do: 'split'; readonly mask: number; readonly ms: number }
-  /** Earlier cuts end; this member is alone with so many other voters, and with the learners. */
+  /**
+   * Heals earlier partitions, and isolates this member together with `others` voters and optionally
+   * the learners.
+   */
   | {
       readonly do: 'regroup'
       readonly who: Target
@@ -37,10 +43,13 @@ export type Action =
   | { readonly do: 'snapshot'; readonly who: Target }
   | { readonly do: 'burst'; readonly count: number; readonly who: Target }
 export type Way = 'both' | 'in' | 'out'
-/** `leave`: the leader removes itself; `oust`: it removes a voter that it is cut off from. */
+/**
+ * With `leave`, the leader removes itself. With `oust`, the leader removes a voter that it cannot
+ * reach.
+ */
 export type ChangeKind = 'grow' | 'promote' | 'demote' | 'remove' | 'address' | 'leave' | 'oust'
 
-/** A fault strikes at a time, or a while after the n-th occurrence of an event. */
+/** A fault is injected at a fixed time, or with a delay after the n-th occurrence of an event. */
 export interface Fault {
   readonly atMs: number | undefined
   readonly after:
@@ -52,7 +61,7 @@ export interface Fault {
 export interface Noise {
   readonly loss: number
   readonly duplicate: number
-  /** Share of messages that arrive up to `lateMs` late. */
+  /** The fraction of messages that arrive up to `lateMs` late. */
   readonly late: number
   readonly lateMs: number
 }
@@ -72,21 +81,36 @@ export interface Plan {
   readonly applyMs: number
   readonly clients: number
   readonly thinkMs: number
-  /** How long a client waits before it asks elsewhere. */
+  /** How long a client waits before it tries another member. */
   readonly patienceMs: number
-  /** Share of operations that a client begins anywhere, not where the last one was answered. */
+  /**
+   * The fraction of operations that a client sends to a random member instead of the member that
+   * last responded.
+   */
   readonly strays: number
   readonly keys: number
   readonly snapshotEvery: number
   readonly rates: readonly number[]
   readonly faults: readonly Fault[]
-  /** Then every fault ends, and the cluster must converge and serve. */
+  /**
+   * The time at which all faults are healed. After that, the cluster must converge and serve
+   * requests.
+   */
   readonly healAtMs: number
-  /** Cut off in this way for ever, also after the healing: the others must still serve. */
+  /**
+   * A member that stays disconnected after the faults are healed. The other members must still
+   * serve requests.
+   */
   readonly lasting: { readonly who: number; readonly way: Way } | undefined
-  /** After the healing this member and the next cannot talk, while the others can, for a while. */
+  /**
+   * After the faults are healed, the link between this member and the next fails for a while. All
+   * other links work.
+   */
   readonly severed: number | undefined
-  /** After the healing all but one are lost, and that one goes on in a new epoch. */
+  /**
+   * Whether all members except one are lost after the faults are healed, so that the survivor
+   * continues in a new epoch.
+   */
   readonly isRecovered: boolean
 }
 
@@ -105,17 +129,18 @@ export function makeDice(random: Random): Dice {
   }
 }
 
-/** The plan of a seed. */
+/** Returns the plan for a seed. */
 export function drawPlan(seed: number): Plan {
   const dice = makeDice(numberedRandom(seed))
-  // A contested seed: time-outs shorter than a round trip, and voters that crash as they vote.
+  // In a contested seed, timeouts are shorter than a round trip and voters crash while they vote.
   const isContested = dice.chance(0.2)
-  // A reshaped seed: new leaders change the membership, cut off with some of the others.
+  // In a reshaped seed, new leaders change the membership while they are partitioned with some of
+  // the other members.
   const isReshaped = dice.chance(0.2)
   const size = isReshaped ? dice.whole(2, 6) : dice.of([1, 2, 3, 3, 3, 3, 4, 5, 5, 5, 6, 7])
   const isWide = dice.chance(isContested ? 0.6 : 0.1)
   const healAtMs = 45_000
-  // The shorter, the more members campaign at a time.
+  // A shorter election timeout makes more members campaign at the same time.
   const electionTicks = isContested ? 12 : dice.of([12, 15, 20, 30, 50, 50, 50, 100])
   const plan: Plan = {
     seed,
@@ -161,8 +186,8 @@ export function drawPlan(seed: number): Plan {
   return dice.of([leapfrog, voteTwice, staleLeader, regrouping, quarrel])(dice, plan)
 }
 
-// Directed seeds: they lead the cluster again and again to where one classic mistake would show.
-// Everything else about them is calm, so that it gets there.
+// Directed seeds repeatedly steer the cluster into the situation that would expose one classic bug.
+// All other faults are disabled, so that the cluster reliably gets there.
 
 function calm(plan: Plan): Plan {
   const noise = { loss: 0, duplicate: 0, late: 0, lateMs: 100 }
@@ -182,13 +207,16 @@ function onEach(faults: Fault[], count: number, draw: (strike: Inject) => void):
   }
 }
 
-/** Figure 8: leaders fall before, or just after, others have their entries, one a message. */
+/**
+ * Reproduces figure 8 of the Raft paper. Leaders crash just before or after replicating their
+ * entries, one entry per message.
+ */
 function leapfrog(dice: Dice, plan: Plan): Plan {
   const faults: Fault[] = []
   onEach(faults, 60, (inject) => {
     const downMs = dice.of([100, 250, 400, 700])
     const delayMs = dice.of([2, 10, 25, 40, 60, 80, 100, 130])
-    // Whoever has voted hears nothing of the new leader for a while.
+    // A voter receives nothing from the new leader for a while.
     const deafen = { do: 'cut', who: 'self', way: 'in', ms: dice.of([50, 150]) } as const
     if (dice.chance(0.5)) inject('send.voteReply', 0, deafen)
     if (dice.chance(0.3)) inject('raft.elected', 0, { do: 'burst', who: 'self', count: 1 })
@@ -199,7 +227,10 @@ function leapfrog(dice: Dice, plan: Plan): Plan {
   return { ...calm(plan), ...timing, size: dice.of([3, 3, 5]), limits, faults, clients: 1 }
 }
 
-/** Members on slow disks fall right after they have voted or won; others' votes arrive late. */
+/**
+ * Members with slow disks crash right after they vote or win an election, and other votes arrive
+ * late.
+ */
 function voteTwice(dice: Dice, plan: Plan): Plan {
   const faults: Fault[] = []
   onEach(faults, 80, (inject) => {
@@ -212,7 +243,7 @@ function voteTwice(dice: Dice, plan: Plan): Plan {
   return { ...calm(plan), ...timing, syncMsMax: 60, size: dice.of([3, 3, 5]), noise, faults }
 }
 
-/** A leader whose clock nearly stands still is left alone, and is still asked. */
+/** A leader whose clock has almost stopped is partitioned, and clients keep sending it requests. */
 function staleLeader(dice: Dice, plan: Plan): Plan {
   const faults: Fault[] = []
   onEach(faults, 30, (inject) => {
@@ -233,7 +264,7 @@ function staleLeader(dice: Dice, plan: Plan): Plan {
   return { ...calm(plan), ...timing, ...asking, size: dice.of([3, 3, 4, 4, 5]), faults }
 }
 
-/** Leaders, old and new, find themselves on one side of the cluster, and change the membership. */
+/** Old and new leaders change the membership while they are on one side of a partition. */
 function regrouping(dice: Dice, plan: Plan): Plan {
   const faults: Fault[] = []
   const ms = dice.of([400, 1000])
@@ -248,7 +279,7 @@ function regrouping(dice: Dice, plan: Plan): Plan {
     'demote',
   ] as const
   const scene = (who: Target, add: (delayMs: number, action: Action) => void): void => {
-    // Members must have answered a new leader before it may change anything.
+    // A new leader may change the membership only after the members have responded to it.
     const beginMs = dice.of([0, 2, 4, 8, 20])
     const others = dice.of([0, 0, 1, 1, 2])
     add(beginMs, { do: 'regroup', who, others, hasLearners: dice.chance(0.5), ms })
@@ -278,9 +309,10 @@ function regrouping(dice: Dice, plan: Plan): Plan {
 }
 
 /**
- * The membership bug of 2015. A leader, alone with the learners, promotes one. The next, elected by
- * the others, ousts somebody before some of its voters have heard of it; then it is alone with one
- * other, while the old leader meets the rest.
+ * Reproduces the Raft membership bug of 2015. A leader that is partitioned with the learners
+ * promotes one of them. The other members elect a new leader, which removes a voter before some
+ * voters have heard from it. The new leader is then partitioned with one other member, while the
+ * old leader rejoins the rest.
  */
 function quarrel(dice: Dice, plan: Plan): Plan {
   const faults: Fault[] = []
@@ -308,8 +340,9 @@ function quarrel(dice: Dice, plan: Plan): Plan {
 }
 
 /**
- * Two are left: one has the longer log and an older term, the other campaigned where nobody heard
- * it. The first must learn the term of the second, or neither ever leads.
+ * Leaves two members. The first has the longer log but an older term, and the second campaigned
+ * while it was disconnected. The first must learn the term of the second, or neither can ever
+ * become leader.
  */
 function oldTerm(plan: Plan): Plan {
   const faults: Fault[] = []
@@ -334,7 +367,10 @@ function oldTerm(plan: Plan): Plan {
   return { ...calm(plan), ...timing, size: 3, faults, lasting, isRecovered: false }
 }
 
-/** A backup of one member, and attempts to put it back until one finds that it may. */
+/**
+ * Backs up one member's disk, and tries repeatedly to restore the backup until that fault is
+ * allowed.
+ */
 function drawRewinding(dice: Dice, plan: Plan): Fault[] {
   const who = dice.whole(0, plan.size - 1)
   const beginMs = dice.whole(500, plan.healAtMs / 2)
@@ -377,7 +413,7 @@ function drawNoise(dice: Dice, heavy: number): Noise {
   }
 }
 
-/** New leaders change the membership at once, twice, and on one side of a split. */
+/** New leaders change the membership immediately, sometimes twice, on one side of a partition. */
 function drawReshaping(dice: Dice): Fault[] {
   const faults: Fault[] = []
   const changes = ['remove', 'remove', 'remove', 'grow', 'promote', 'promote', 'demote'] as const
@@ -401,7 +437,9 @@ function drawReshaping(dice: Dice): Fault[] {
   return faults
 }
 
-/** Old messages of every kind keep arriving, some of them twice. */
+/**
+ * Returns network noise in which stale messages of every kind keep arriving, some of them twice.
+ */
 function drawBabel(dice: Dice): Noise {
   return {
     loss: dice.of([0, 0.05, 0.2]),
@@ -438,11 +476,12 @@ const triggers = [
 ] as const
 
 function drawFaults(dice: Dice, healAtMs: number): Fault[] {
-  // Some seeds are calm, some are restless: a fault every few hundred milliseconds.
+  // Some seeds have few faults, and restless seeds have a fault every few hundred milliseconds.
   const isRestless = dice.chance(0.4)
   const count = isRestless ? dice.whole(40, 150) : dice.whole(0, 40)
   const faults: Fault[] = []
-  // Each seed favours a few kinds, so that the same kind strikes again before the last has healed.
+  // Each seed favours a few kinds of fault, so that a kind recurs before its previous instance has
+  // healed.
   const favourites = Array.from({ length: dice.whole(1, 4) }, () => dice.of(kinds))
   for (let at = 0; at < count; at++) {
     const kind = dice.chance(0.6) ? dice.of(favourites) : dice.of(kinds)
@@ -463,8 +502,9 @@ function drawFaults(dice: Dice, healAtMs: number): Fault[] {
 }
 
 /**
- * Leaders that come and go before they have replicated what they took on, and voters that crash in
- * the very moment of voting: the ways to figure 8, to two votes in a term, to conflicting tails.
+ * Leaders fail before they have replicated their entries, and voters crash at the moment of voting.
+ * These faults lead to figure 8 of the Raft paper, to two votes in one term, and to conflicting log
+ * tails.
  */
 function drawContest(dice: Dice, healAtMs: number): Fault[] {
   const faults: Fault[] = []

@@ -1,9 +1,10 @@
-// The future of a simulated world: a binary heap of events by time, then by order of arrival.
-// Times stand in arrays of their own, since comparing them is most of what a simulator does.
+// The simulator's event queue, a binary heap that is ordered by time and then by insertion. Times
+// are stored in separate typed arrays, because comparing them takes most of the simulator's CPU
+// time.
 
 export interface Queue<T> {
   readonly push: (at: number, item: T) => void
-  /** The next event; `time()` is then its time. */
+  /** Removes and returns the next event. Afterwards, `time()` returns the time of that event. */
   readonly pop: () => T | undefined
   readonly time: () => number
 }
@@ -22,7 +23,7 @@ export function makeQueue<T>(): Queue<T> {
     }
     const place = order++
     let hole = size++
-    // A new event is the last among those of its time, so only an earlier time moves it up.
+    // A new event sorts after all events with the same time, so it moves up only past later events.
     while (hole > 0) {
       const above = (hole - 1) >> 1
       const time = times[above] as number

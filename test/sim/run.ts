@@ -1,4 +1,4 @@
-// One seed from its plan to its verdict.
+// Runs the plan of one seed and checks the result.
 
 import { recoverState } from '../../core/raft/bootstrap.ts'
 import { fail, makeCheckers, Violation } from './checkers.ts'
@@ -25,7 +25,7 @@ import {
 
 export interface Result {
   readonly seed: number
-  /** Undefined if all was well. */
+  /** The failure is undefined if the seed passed. */
   readonly failure: string | undefined
   readonly virtualMs: number
   readonly steps: number
@@ -33,11 +33,11 @@ export interface Result {
   readonly counts: ReadonlyMap<string, number>
 }
 
-/** At least this much virtual time; then on until everything has converged. */
+/** A run lasts at least this much virtual time, and continues until the cluster has converged. */
 const runMsMin = 60_000
 const convergeMsMax = 180_000
 
-/** Members of raft alone, then whole managers. */
+/** Simulates plain Raft members, and then complete managers. */
 export function runSeed(seed: number, trace?: (line: string) => void): Result {
   const result = runPlan(drawPlan(seed), trace)
   if (result.failure !== undefined) return result
@@ -116,7 +116,7 @@ function happen(world: World, happening: Happening): void {
   }
 }
 
-/** Every fault ends, but for a lasting cut. */
+/** Heals every fault, except for the plan's permanent partition. */
 function heal(world: World): void {
   world.isHealed = true
   world.trace?.(`${world.now.toFixed(2)} --- healed`)
@@ -139,7 +139,7 @@ function heal(world: World): void {
   world.cutOff = node
 }
 
-/** True if a majority of sound members is left without this one. */
+/** Reports whether a majority of healthy voters remains without this member. */
 function isSpare(world: World, node: Node): boolean {
   return world.nodes.every((other) => {
     const members = other.raft?.membership.members.filter((member) => member.isVoter) ?? []
@@ -152,11 +152,15 @@ function isSpare(world: World, node: Node): boolean {
   })
 }
 
-/** One leader, everyone sound is level with it, whoever was removed knows it, and writes succeed. */
+/**
+ * Runs until there is a leader, all healthy members have caught up, removed members know of their
+ * removal, and writes succeed.
+ */
 function converge(world: World): void {
-  // Where a message carries one entry, a joiner needs a round trip and a sync for each.
+  // If each message carries one entry, a joining member needs a round trip and a sync for every
+  // entry.
   const { delayMsMax, syncMsMax } = world.plan
-  // Perhaps nobody leads yet: the longest log is what will have to travel.
+  // There may be no leader yet, so the longest log determines how much must be replicated.
   const entries = Math.max(0, ...world.nodes.map(({ raft }) => raft?.lastIndex ?? 0))
   const patienceMs = convergeMsMax + entries * 2 * (delayMsMax + syncMsMax)
   const deadline = world.now + patienceMs
@@ -178,7 +182,10 @@ function converge(world: World): void {
   else if (world.plan.severed !== undefined) severTwo(world, world.plan.severed)
 }
 
-/** Two members cannot talk, a third hears both, and nothing is written: no cause for elections. */
+/**
+ * Breaks the link between two members while no writes occur. A third member reaches both, so
+ * elections must not repeat.
+ */
 function severTwo(world: World, number: number): void {
   world.areClientsPaused = true
   const members = leaderNode(world)?.raft?.membership.members ?? []
@@ -197,13 +204,16 @@ function severTwo(world: World, number: number): void {
   world.areClientsPaused = false
 }
 
-/** In the present epoch: who was left behind in an old one may campaign there as it likes. */
+/**
+ * Returns the highest term in the current epoch. Members that remain in an old epoch may campaign
+ * freely.
+ */
 function highestTerm(world: World): number {
   const present = world.nodes.filter((node) => node.checkers === world.checkers)
   return Math.max(...present.map((node) => node.raft?.term ?? 0))
 }
 
-/** A member that is cut off for good must not disturb the others again and again. */
+/** Checks that a permanently disconnected member does not keep disrupting the other members. */
 function stayCalm(world: World): void {
   const until = world.now + 20_000
   const before = leaderNode(world)?.raft?.term ?? 0
@@ -212,7 +222,7 @@ function stayCalm(world: World): void {
   const after = leaderNode(world)?.raft?.term ?? 0
   if (after > before + 3) fail('liveness', `terms went from ${before} to ${after} in 20 s of calm`)
   if (world.acked < acked + 3) fail('liveness', `${world.acked - acked} answers in 20 s of calm`)
-  // When it comes back its term is the others', and it ends no leadership.
+  // When the member reconnects, it must adopt the current term and must not depose the leader.
   world.cutUntil.fill(0)
   world.anyCutUntilMs = 0
   const back = world.now + 5_000
@@ -250,7 +260,8 @@ function isLevel(world: World): boolean {
   }
   for (const node of world.nodes) {
     const isRemoved = raft.membership.removed.includes(node.id)
-    // It can only be told by someone whom it knows and who is still there.
+    // A removed member can learn of its removal only from a member that it knows and that is still
+    // in the cluster.
     const known = node.raft?.membership.members ?? []
     const canAsk = known.some((one) => raft.membership.members.some((two) => two.id === one.id))
     const mustKnow = isRemoved && canAsk
@@ -269,8 +280,8 @@ function describe(world: World): string {
 }
 
 /**
- * The majority is lost for good: one member goes on alone in a new epoch. The others come back
- * later, and may do what they like in theirs, but must not disturb the new one.
+ * Simulates the permanent loss of the quorum, after which one member continues alone in a new
+ * epoch. The other members return later in their old epoch, and must not disrupt the new epoch.
  */
 function recover(world: World): void {
   world.areClientsPaused = true

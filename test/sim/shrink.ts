@@ -1,5 +1,6 @@
-// Makes a failing plan small: leaves out faults, as long as it still fails, first by halves, then
-// one by one; then tries fewer clients and a calm network. What remains is what a reader studies.
+// Minimizes a failing plan so that it is easier to study. It removes faults as long as the plan
+// still fails, first in halves and then one at a time. It then tries fewer clients and a reliable
+// network.
 
 import type { Fault, Plan } from './plan.ts'
 import { type Result, runPlan } from './run.ts'
@@ -10,7 +11,10 @@ export interface Shrunk {
   readonly runs: number
 }
 
-/** The plan must fail. The result fails too, not always by the same rule. */
+/**
+ * Minimizes a plan that fails. The minimized plan also fails, but may violate a different
+ * invariant.
+ */
 export function shrink(plan: Plan, runsMax = 400): Shrunk {
   let best = plan
   let result = runPlan(plan)

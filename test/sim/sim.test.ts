@@ -11,7 +11,7 @@ t.test('clusters under faults are safe, converge and serve', async (t) => simula
 
 t.test('answers of whole managers are true under faults, refusals too', async (t) => {
   let refused = 0
-  // Each costs a hundredth of a seed above.
+  // Each of these seeds takes about 1% of the time of a full seed.
   for (let seed = first; seed < first + 100; seed++) {
     const { failure, counts } = runManagers(seed)
     refused += counts.get('managers.already-exists') ?? 0

@@ -1,8 +1,9 @@
-// A simulated cluster: members on virtual time, with their network, disks, clocks and clients.
+// A simulated cluster, whose members run in virtual time with a simulated network, disks, clocks
+// and clients.
 //
-// Every member runs the very machine of core/raft. This file is the host of all of them: it sends
-// messages, syncs disks, applies entries to a small key-value store, takes snapshots, and lets the
-// checkers see every step.
+// Every member runs the real state machine of core/raft. This file acts as the host of all members:
+// it sends messages, syncs disks, applies entries to a small key-value store, takes snapshots, and
+// runs the checkers after every step.
 
 import { numberedRandom } from '../../core/base/random.ts'
 import { bootstrapState, joinState } from '../../core/raft/bootstrap.ts'
@@ -28,7 +29,7 @@ import { loadStore, scheduleWork, startSave, transmit } from './host.ts'
 import { makeDice, type Noise, type Plan } from './plan.ts'
 import { makeQueue, type Queue } from './queue.ts'
 
-/** What a write puts into the log. */
+/** The log payload of a write. */
 export interface Write {
   readonly key: number
   readonly value: string
@@ -39,17 +40,23 @@ type Work =
   | { readonly type: 'entry'; readonly entry: Entry }
   | { readonly type: 'read'; readonly context: number; readonly index: number }
 
-/** One process and its disk. Everything from `raft` on is lost in a crash. */
+/** One process and its disk. The fields from `raft` onwards are lost in a crash. */
 export interface Node {
   readonly id: MemberId
   readonly number: number
   readonly disk: Disk
   checkers: Checkers
-  /** Its disk was wiped, rewound or damaged: it must never count again. */
+  /**
+   * Whether the member's disk was wiped, rewound or corrupted. Such a member must never count
+   * towards a quorum again.
+   */
   isLost: boolean
   isStopped: boolean
   raft: Raft | undefined
-  /** Counts starts, so that the events of an earlier one are known. */
+  /**
+   * A counter that changes with each start and crash, so that events of an earlier run can be
+   * ignored.
+   */
   generation: number
   pausedUntilMs: number
   clock: { startMs: number; startTicks: number; rate: number }
@@ -70,7 +77,10 @@ export interface Node {
   isDiskFullTold: boolean
 }
 
-/** A client does one thing after another. What was not done for certain it asks for again. */
+/**
+ * A client performs one operation at a time, and retries an operation that was certainly not
+ * performed.
+ */
 export interface Client {
   readonly number: number
   operation:
@@ -81,16 +91,22 @@ export interface Client {
         readonly beginMs: number
         readonly floor: number
         attempt: number
-        /** The attempt that is out; a higher `attempt` means that it is given up. */
+        /**
+         * The number of the attempt in flight. If `attempt` is higher, that attempt has been
+         * abandoned.
+         */
         sent: number
         tries: number
-        /** A leader has appended the write: it may happen, whatever the client hears. */
+        /**
+         * Whether a leader has appended the write. The write may then take effect, whatever
+         * response the client gets.
+         */
         isAppended: boolean
       }
     | undefined
   count: number
   guess: number
-  /** When the attempt at work is given up; one timer is set at a time. */
+  /** The time at which the current attempt times out. Only one timer is set at a time. */
   deadlineMs: number
   timerMs: number
 }
@@ -114,12 +130,12 @@ export interface World {
   readonly clients: Client[]
   readonly history: Operation[][]
   readonly counts: Map<string, number>
-  /** Called at each named event: state-triggered faults listen here. */
+  /** Called for each named event, which lets events trigger faults. */
   onEvent: (event: string, node: number) => void
-  /** Kinds of messages whose sending is an event. */
+  /** The message types for which sending counts as an event. */
   watchedSends: Set<string>
   trace: ((line: string) => void) | undefined
-  /** Of the present epoch. */
+  /** The checkers of the current epoch. */
   checkers: Checkers
   epoch: Epoch
   now: number
@@ -131,7 +147,7 @@ export interface World {
   isHealed: boolean
   areClientsPaused: boolean
   acked: number
-  /** Cut off for good, by the plan. */
+  /** The member that the plan has disconnected permanently. */
   cutOff: Node | undefined
 }
 
@@ -238,7 +254,7 @@ export function addNode(world: World, id: MemberId, restored: Restored): Node {
   return node
 }
 
-/** A member that joins: it knows the epoch and nothing else. */
+/** Adds a joining member, which knows only the epoch. */
 export function addJoiner(world: World): Node | undefined {
   if (world.nodes.length >= nodesMax) return undefined
   return addNode(world, `n${world.nodes.length}`, joinState(world.epoch))
@@ -274,7 +290,7 @@ export function startNode(world: World, node: Node): void {
   step(world, node, { type: 'started' })
 }
 
-/** The process ends. Of what is on its way to the disk a prefix gets there. */
+/** Crashes the process. The fraction `kept` of its pending writes reaches the disk. */
 export function crashNode(world: World, node: Node, kept: number): void {
   if (node.raft === undefined) return
   const { disk } = node
@@ -295,7 +311,7 @@ export function crashNode(world: World, node: Node, kept: number): void {
   count(world, 'sim.crash', node.number)
 }
 
-/** Whole ticks of the member's own clock, which may run fast or slow. */
+/** Returns the whole ticks on the member's own clock, which may run fast or slow. */
 export function ticksNow(world: World, node: Node): number {
   const { startMs, startTicks, rate } = node.clock
   return startTicks + Math.floor(((world.now - startMs) * rate) / world.plan.tickMs)
@@ -306,7 +322,7 @@ export function setRate(world: World, node: Node, rate: number): void {
   node.clock = { startMs: world.now, startTicks, rate }
 }
 
-/** Hands an event to a member, with the time that has passed, and carries out what it orders. */
+/** Passes an event and the elapsed time to a member, and performs the resulting effects. */
 export function step(world: World, node: Node, event: RaftEvent): RaftUpdate | undefined {
   const { raft } = node
   if (raft === undefined) return undefined
@@ -322,8 +338,9 @@ export function step(world: World, node: Node, event: RaftEvent): RaftUpdate | u
 }
 
 /**
- * Counts appends that fit, and leave behind them a tail that their leader does not have. To
- * acknowledge or commit past what such an append covers would be fatal; does one ever travel?
+ * Counts accepted appends that are followed in the member's log by entries that the leader does not
+ * have. Acknowledging or committing beyond such an append would be unsafe, and the count shows
+ * whether this case ever occurs.
  */
 function lookBehindAppend(
   world: World,
@@ -336,9 +353,9 @@ function lookBehindAppend(
   if (raft.termAt(last) !== (entries.at(-1)?.term ?? prevTerm)) return
   const leader = world.nodes[world.numberOf.get(from) ?? -1]?.raft
   if (leader?.role !== 'leader' || leader.term !== term) return
-  // A message of another epoch is refused, whatever its number.
+  // A message from another epoch is rejected, whatever its term.
   if (leader.epoch.id !== raft.epoch.id) return
-  // What the leader has compacted was committed, and is not told apart here.
+  // Entries that the leader has compacted were committed, and cannot be compared here.
   if (raft.lastIndex < leader.firstIndex) return
   if (leader.termAt(raft.lastIndex) === raft.termAt(raft.lastIndex)) return
   count(world, 'sim.append-before-conflict', number)
@@ -383,7 +400,7 @@ function carryOut(
 function changeRole(world: World, node: Node, raft: Raft): void {
   if (raft.role === 'leader') checkLeader(node.checkers, raft)
   else if (node.waiting.size > 0) {
-    // Whoever waits for an entry does not know what becomes of it now.
+    // After the leader steps down, the outcome of its clients' pending writes is unknown.
     for (const { client, attempt } of node.waiting.values())
       retry(world, client, attempt, undefined)
     node.waiting.clear()
@@ -402,7 +419,7 @@ function stopNode(world: World, node: Node, reason: string): void {
   }
 }
 
-/** True if a configuration that removes it was committed, in its epoch. */
+/** Reports whether a configuration that removes the member was committed in the member's epoch. */
 function isRemoved(node: Node): boolean {
   return node.checkers.committed.some(({ data }) => {
     const { removed } = (data ?? {}) as Partial<Membership>
@@ -410,7 +427,7 @@ function isRemoved(node: Node): boolean {
   })
 }
 
-/** A leader commits: by our own count of disks a majority holds it. */
+/** Checks that the entry that a leader has committed is really on the disks of a majority. */
 function checkDurable(world: World, raft: Raft): void {
   const index = raft.commit
   const term = raft.termAt(index)
@@ -427,14 +444,17 @@ function checkDurable(world: World, raft: Raft): void {
   }
 }
 
-/** Remembers when the member wants to be woken. One wake-up is scheduled at a time, as a host would. */
+/**
+ * Records when the member needs its next tick. Only one wake-up is scheduled at a time, as in the
+ * real host.
+ */
 function setWake(world: World, node: Node, ticks: number | undefined): void {
   if (ticks === undefined) {
     node.wakeAtMs = Number.POSITIVE_INFINITY
     return
   }
   const { startMs, startTicks, rate } = node.clock
-  // A hair late, so that rounding never makes a tick fire twice.
+  // The wake-up is slightly late, so that rounding never makes a tick fire twice.
   node.wakeAtMs = startMs + ((node.ticks + ticks - startTicks) * world.plan.tickMs) / rate + 0.001
   scheduleWake(world, node)
 }
@@ -447,7 +467,7 @@ function scheduleWake(world: World, node: Node): void {
 }
 
 export function wake(world: World, node: Node): void {
-  // An earlier wake-up was scheduled since: this one is of no use.
+  // This wake-up is obsolete, because an earlier one has replaced it.
   if (world.now !== node.wakeScheduledMs) return
   node.wakeScheduledMs = Number.POSITIVE_INFINITY
   if (world.now < node.wakeAtMs) {

@@ -1,5 +1,5 @@
-// Fuzzes the channel for SOAK_SECONDS with ever new seeds: handshake, records, parsers, frames,
-// conversations. What it finds is repeated by
+// Fuzzes the encrypted channel (handshake, records, parsers, frames and conversations) with new
+// seeds for SOAK_SECONDS. To reproduce a failure, run:
 //
 //   node test/soak/channel.soak.ts FUZZER SEED
 

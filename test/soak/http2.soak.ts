@@ -1,4 +1,4 @@
-// Fuzzes HTTP/2 for SOAK_SECONDS with ever new seeds. What it finds is repeated by
+// Fuzzes HTTP/2 with new seeds for SOAK_SECONDS. To reproduce a failure, run:
 //
 //   node test/soak/http2.soak.ts FUZZER SEED
 

@@ -1,5 +1,5 @@
-// Fuzzes the data plane's inbound side for SOAK_SECONDS with ever new seeds. What it finds is
-// repeated by
+// Fuzzes the inbound side of the data plane with new seeds for SOAK_SECONDS. To reproduce a
+// failure, run:
 //
 //   node test/soak/plane.soak.ts SEED
 

@@ -1,5 +1,5 @@
-// Tells stories of services (test/core/machine/support/stories.ts, order-story.ts) for SOAK_SECONDS, each with a new seed.
-// What it finds is repeated by
+// Runs random service scenarios (stories.ts and order-story.ts in test/core/machine/support) with
+// new seeds for SOAK_SECONDS. To reproduce a failure, run:
 //
 //   node test/soak/stories.soak.ts SEED
 

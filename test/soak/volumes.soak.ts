@@ -1,4 +1,4 @@
-// Volume stories with ever new seeds for SOAK_SECONDS. What is found is repeated by
+// Runs random volume scenarios with new seeds for SOAK_SECONDS. To reproduce a failure, run:
 //
 //   node test/soak/volumes.soak.ts SEED
 

@@ -1,4 +1,5 @@
-// Fuzzes heads and chunked bodies of HTTP/1.1 for SOAK_SECONDS with ever new seeds. What it finds is repeated by
+// Fuzzes HTTP/1.1 headers and chunked bodies with new seeds for SOAK_SECONDS. To reproduce a
+// failure, run:
 //
 //   node test/soak/web-heads.soak.ts SEED
 

@@ -18,30 +18,38 @@ if (/(^|\/)test\/(e2e|long|machines)\//.test(process.argv[1] ?? '')) {
 const defaultStartTimeoutMs = 60_000
 
 export interface AgentOptions {
-  /** Absent: the agent gets no --docker-host and finds no engine. */
+  /** If this is absent, the agent gets no --docker-host and finds no engine. */
   readonly engine?: Engine
-  /** More flags for `agent daemon`. */
+  /** Additional flags for `agent daemon`. */
   readonly flags?: readonly string[]
   readonly env?: Readonly<Record<string, string>>
-  /** The words that run another agent than agentCommand's, and how long its start may take. */
+  /**
+   * A command line that replaces the result of agentCommand, and the time limit for starting it.
+   */
   readonly command?: readonly string[]
   readonly startTimeoutMs?: number
 }
 
-/** Starts `agent daemon` on the host and waits until its socket answers. */
+/** Starts `agent daemon` on the host and waits until its socket responds. */
 export async function startAgent(host: Host, options: AgentOptions = {}): Promise<Agent> {
   const agent = new Agent(host, options)
   await agent.start()
   return agent
 }
 
-/** The words that run the agent: AGENT_BIN, or this Node with agent/main.ts. */
+/**
+ * Returns the command line that runs the agent: AGENT_BIN if it is set, or else this Node with
+ * agent/main.ts.
+ */
 export function agentCommand(): readonly string[] {
   const binary = process.env['AGENT_BIN']
   return binary === undefined || binary === '' ? sourceCommand : [resolve(binary)]
 }
 
-/** The same for users of a host who may not enter the folder that the checkout lies in, as root's home. */
+/**
+ * Like agentCommand, but also works for users who cannot access the checkout, for example because
+ * it is in root's home directory.
+ */
 export async function agentCommandForAll(host: Host): Promise<readonly string[]> {
   const [checkout, open] = [join(import.meta.dirname, '../..'), '/opt']
   if (checkout.startsWith(`${open}/`)) return agentCommand()
@@ -50,11 +58,11 @@ export async function agentCommandForAll(host: Host): Promise<readonly string[]>
   return agentCommand().map((word) => word.replace(`${checkout}/`, `${open}/`))
 }
 
-/** The words that run it from its source. */
+/** The command line that runs the agent from source. */
 export const sourceCommand: readonly string[] = [
   process.execPath,
   '--disable-warning=ExperimentalWarning',
-  '--', // Else Node takes options like --env-file for its own, wherever they stand.
+  '--', // Otherwise Node consumes options such as --env-file, even after the script name.
   join(import.meta.dirname, '../../agent/main.ts'),
 ]
 
@@ -74,17 +82,19 @@ export class Agent {
     this.#command = options.command ?? agentCommand()
   }
 
-  /** The address in the form of the docker CLI's -H and the agent's --host. */
+  /** The socket's URL, as accepted by `docker -H` and `agent --host`. */
   get url(): string {
     return `unix://${this.socket}`
   }
 
-  /** The daemon's pid on this machine; undefined when it does not run. */
+  /** The daemon's pid in the test's pid namespace, or undefined if the daemon is not running. */
   get pid(): number | undefined {
     return this.#daemon?.pid
   }
 
-  /** Starts the daemon, also again after stop, kill, or a power cut of the host. */
+  /**
+   * Starts the daemon. It can be started again after a stop, a kill or a power failure of the host.
+   */
   async start(): Promise<void> {
     const { address } = this.host
     const { engine, flags, env } = this.#options
@@ -112,17 +122,17 @@ export class Agent {
     })
   }
 
-  /** SIGTERM and an orderly end. */
+  /** Sends SIGTERM and waits for a graceful shutdown. */
   async stop(): Promise<DaemonEnd | undefined> {
     return this.#daemon?.stop()
   }
 
-  /** kill -9. */
+  /** Sends SIGKILL and waits for the daemon to exit. */
   async kill(): Promise<DaemonEnd | undefined> {
     return this.#daemon?.kill()
   }
 
-  /** Stands still until `resume`. */
+  /** Suspends the daemon until `resume` is called. */
   pause(): void {
     this.#daemon?.pause()
   }
@@ -131,13 +141,13 @@ export class Agent {
     this.#daemon?.resume()
   }
 
-  /** Stops (or kills) and starts again with the same state. */
+  /** Stops or kills the daemon, and starts it again with the same state. */
   async restart(how: 'stop' | 'kill' = 'stop'): Promise<void> {
     await (how === 'stop' ? this.stop() : this.kill())
     await this.start()
   }
 
-  /** Forgets everything the node knew; the daemon must not run. */
+  /** Deletes the node's state directory. The daemon must not be running. */
   wipe(): void {
     if (this.pid !== undefined) throw new Error(`the agent on ${this.host.name} still runs`)
     rmSync(this.stateDirectory, { recursive: true, force: true })
@@ -152,14 +162,14 @@ export class Agent {
     return this.cliWith('', ...args)
   }
 
-  /** The same with something to read on its standard input. */
+  /** Like `cli`, but also passes `input` to the command's standard input. */
   cliWith(input: string, ...args: readonly string[]): Promise<Ended> {
     const [program = '', ...rest] = [...this.host.enter, ...this.#command, ...args]
     const env = { ...process.env, AGENT_HOST: this.url, NO_COLOR: '1' }
     return run(program, rest, { timeoutMs: 120_000, env, input })
   }
 
-  /** The standard output of `agent ARGS`, which has to succeed. */
+  /** Runs `agent ARGS` and returns its standard output. Throws if the command fails. */
   async mustCli(...args: readonly string[]): Promise<string> {
     const ended = await this.cli(...args)
     if (ended.code !== 0) {

@@ -1,4 +1,5 @@
-// A manager and a worker without engines, and on their switch a server that alerts are sent to.
+// Starts a manager and a worker without Docker, and an HTTP server on the lab's switch that
+// receives their alerts.
 
 import { join } from 'node:path'
 import { type Agent, startAgent } from './agent.ts'
@@ -17,16 +18,16 @@ export interface Received {
 export interface AlertLab {
   readonly manager: Agent
   readonly worker: Agent
-  /** Of the server, without a path. */
+  /** The base URL of the server that receives the alerts. */
   readonly url: string
   readonly received: (path: string) => readonly Received[]
-  /** The request to that path that has this number, from 0. */
+  /** Waits for the request to the path with this index, counting from 0. */
   readonly awaitRequest: (path: string, index?: number) => Promise<Received>
 }
 
 const timeoutMs = 300_000
 
-/** On the first two hosts of the lab. */
+/** Starts the manager and the worker on the first two hosts of the lab. */
 export async function startAlertLab(lab: Lab): Promise<AlertLab> {
   const program = join(import.meta.dirname, 'programs/alert-target.program.ts')
   const server = lab.startOnSwitch('target', [process.execPath, program, switchAddress, '8099'])

@@ -1,9 +1,9 @@
-// All that the API shows of a node and its cluster, as one record: to be compared with what another
-// agent says of the same state.
+// Records everything that the API reports about a node and its cluster, so that a test can compare
+// the responses of two agents for the same state.
 
 import type { Agent } from './agent.ts'
 
-/** Path of a question -> its answer. */
+/** Maps each request path to its response. */
 export type ApiRecord = Readonly<Record<string, unknown>>
 
 const lists = [
@@ -11,7 +11,9 @@ const lists = [
   ...['/networks', '/volumes', '/images/json', '/containers/json?all=true'],
 ]
 
-/** Asks for every list, and for each thing in those whose items say more by themselves. */
+/**
+ * Requests every list, and inspects each item whose own endpoint returns more detail than the list.
+ */
 export async function recordApi(agent: Agent): Promise<ApiRecord> {
   const record: Record<string, unknown> = {}
   const ask = async (path: string): Promise<unknown> => {

@@ -1,6 +1,6 @@
-// Checks answers against Docker's own API document: each field of an answer has to be there by name,
-// of its type, and one of its values. What the document leaves out and a real Swarm sends all the
-// same is listed here, each with where it was seen.
+// Validates responses against Docker's API specification. Every field of a response must be defined
+// there, and must have the right type and an allowed value. This file also lists the fields that a
+// real Swarm sends although the specification omits them.
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -19,7 +19,10 @@ interface Schema {
 }
 
 interface ApiDocument {
-  /** "GET /nodes/{id}" -> status -> schema, null for an answer without a body. */
+  /**
+   * Maps a route such as "GET /nodes/{id}" and a status code to a schema, or to null for a response
+   * without a body.
+   */
   readonly routes: Readonly<Record<string, Readonly<Record<string, Schema | null>>>>
   readonly definitions: Readonly<Record<string, Schema>>
 }
@@ -31,26 +34,27 @@ const { routes, definitions } = JSON.parse(
 export const documentedRoutes: readonly string[] = Object.keys(routes)
 
 /**
- * What the document leaves out and a real Swarm (20.10.24, API 1.41) answers all the same, as paths
- * without numbers.
+ * The fields that a real Swarm (20.10.24, API 1.41) returns although the specification omits them.
+ * The paths have no array indexes.
  */
 const undocumented = [
-  // Ours: docs/api.md.
+  // Agent is Skep's own field (see docs/api.md).
   /^(\[\]\.)?Agent$/,
   /^(\[\]\.)?PreviousSpec$/,
   /^(\[\]\.)?Status\.PortStatus$/,
   /^(\[\]\.)?NetworksAttachments\[\]\.Network\./,
   /^(status|id|from)$/,
-  // The document says HealthCheck; Go reads both, and writes this.
+  // The specification spells this field HealthCheck. Docker reads both spellings and writes
+  // Healthcheck.
   /\bContainerSpec\.Healthcheck$/,
   /^Warnings$/,
-  // `verbose=true` alone.
+  // Services appears only with `verbose=true`.
   /^Services$/,
-  // Engines say it from 1.48 on, whatever version is asked.
+  // Engines with API 1.48 or later return this field for every requested version.
   /^(\[\]\.)?EnableIPv4$/,
-  // Before API 1.25 there was a choice.
+  // The execution driver was configurable before API 1.25.
   /^ExecutionDriver$/,
-  // Secrets and configs: Id in the document.
+  // The specification spells this field Id for secrets and configs.
   /^ID$/,
 ]
 const undocumentedValues = ['rollback_started', 'rollback_paused', 'rollback_completed']
@@ -60,7 +64,9 @@ const undocumentedStatuses = [
   'DELETE /nodes/{id} 400',
 ]
 
-/** What is wrong with an answer, a line each: "Spec.Name: number instead of string". */
+/**
+ * Returns one line for each violation in a response, such as "Spec.Name: number instead of string".
+ */
 export function checkAnswer(
   route: string,
   answer: { readonly status: number; readonly body: string },
@@ -79,7 +85,7 @@ export function checkAnswer(
 function checkValue(value: unknown, given: Schema, path: string): readonly string[] {
   const schema = resolve(given)
   if (value === null || value === undefined) {
-    // Go writes empty lists and maps as null, whatever the document says.
+    // Go encodes empty lists and maps as null, regardless of the specification.
     const isEmpty = schema.type === 'array' || schema.type === 'object' || given['x-nullable']
     return isEmpty ? [] : [`${path}: null instead of ${schema.type}`]
   }
@@ -122,7 +128,7 @@ function isUndocumented(path: string): boolean {
   return undocumented.some((pattern) => pattern.test(place))
 }
 
-/** The schema that a reference means, with the parts of `allOf` as one. */
+/** Follows references and merges the parts of `allOf` into one schema. */
 function resolve(schema: Schema): Schema {
   if (schema.$ref !== undefined) {
     const name = schema.$ref.replace('#/definitions/', '')

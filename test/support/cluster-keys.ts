@@ -1,11 +1,11 @@
-// A cluster's key and its nodes' identities, for tests that speak over the channel.
+// Creates a cluster key and node identities for tests that use the encrypted channel between nodes.
 
 import type { ClusterId, NodeId } from '../../core/base/id.ts'
 import { type CertificateRole, encodeCertificate } from '../../net/secure/certificate.ts'
 import { type KeyPair, makeExchangeKeys, makeSigningKeys } from '../../net/secure/crypto.ts'
 import type { Identity, TrustPolicy } from '../../net/secure/handshake.ts'
 
-/** A node id of 25 characters that ends in the number. */
+/** Returns a 25-character node ID that ends in the number. */
 export function nodeIdOf(number: number): NodeId {
   return String(number).padStart(25, '0') as NodeId
 }
@@ -13,17 +13,23 @@ export function nodeIdOf(number: number): NodeId {
 export interface ClusterKeys {
   readonly key: KeyPair
   readonly clusterId: ClusterId
-  /** A node of this cluster; the number names it and its incarnation. */
+  /**
+   * Returns the identity of a node in this cluster. The node's ID and incarnation are derived from
+   * the number.
+   */
   readonly identity: (
     number: number,
     options?: { readonly role?: CertificateRole; readonly keys?: KeyPair; readonly start?: number },
   ) => Identity
-  /** Trusts every certificate of the cluster but those of removed nodes. */
+  /** Trusts every certificate of the cluster, except the certificates of removed nodes. */
   readonly trust: TrustPolicy
   readonly removed: Set<NodeId>
 }
 
-/** A cluster that exists only as keys: new ones, or those that another process has made. */
+/**
+ * Returns the keys of a cluster without starting any node. Pass `key` to share a cluster with
+ * another process.
+ */
 export function makeClusterKeys(name = 'c', key: KeyPair = makeSigningKeys()): ClusterKeys {
   const clusterId = name.padStart(25, '0') as ClusterId
   const removed = new Set<NodeId>()

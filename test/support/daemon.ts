@@ -1,4 +1,5 @@
-// A program that keeps running on a host of the lab: its log, its signals, its end.
+// Runs a long-lived program on a lab host, and lets a test read its log, send it signals and wait
+// for it to exit.
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { closeSync, openSync, readFileSync } from 'node:fs'
@@ -6,10 +7,10 @@ import { waitFor } from './wait.ts'
 
 export interface DaemonPlan {
   readonly name: string
-  /** Words in front that lead into the host: nsenter and its options. */
+  /** The command prefix that enters the host's namespaces: nsenter and its options. */
   readonly enter: readonly string[]
   readonly command: readonly string[]
-  /** The first of these programs forks, and the one that is meant is its child. */
+  /** Whether the spawned process forks, so that the actual program is its child. */
   readonly isForked: boolean
   readonly logPath: string
   readonly env?: Readonly<Record<string, string>>
@@ -20,7 +21,7 @@ export interface DaemonEnd {
   readonly signal: NodeJS.Signals | null
 }
 
-/** Started by startDaemon; ended by stop or kill, or with the lab. */
+/** A running program. It exits when it is stopped or killed, or when the lab closes. */
 export class Daemon {
   readonly name: string
   readonly logPath: string
@@ -45,14 +46,14 @@ export class Daemon {
         resolve(this.#end)
       })
     })
-    this.ended.catch(() => undefined) // Whoever waits sees it; nobody has to.
+    this.ended.catch(() => undefined) // This prevents an unhandled rejection if no caller waits.
   }
 
   get isRunning(): boolean {
     return this.#end === undefined
   }
 
-  /** The program's pid as this machine sees it; undefined before it is started or after its end. */
+  /** The program's pid in the test's pid namespace, or undefined if the program is not running. */
   get pid(): number | undefined {
     const pid = this.#child.pid
     if (pid === undefined || !this.isRunning) return undefined
@@ -68,24 +69,24 @@ export class Daemon {
     if (pid !== undefined) process.kill(pid, signal)
   }
 
-  /** It stands still, as under a debugger, until `resume`. */
+  /** Suspends the program with SIGSTOP until `resume` is called. */
   pause(): void {
     this.signal('SIGSTOP')
   }
 
   resume(): void {
     this.signal('SIGCONT')
-    // nsenter stops itself with its child, and has to see its end.
+    // nsenter stops when its child stops, and must also resume to notice the child's exit.
     if (this.#isForked) this.#child.kill('SIGCONT')
   }
 
-  /** SIGTERM, then the end of the program; throws when it takes longer. */
+  /** Sends SIGTERM and waits for the program to exit. Throws after the timeout. */
   async stop(timeoutMs = 30_000): Promise<DaemonEnd> {
     this.signal('SIGTERM')
     return this.#awaitEnd(timeoutMs)
   }
 
-  /** SIGKILL, as by a crash: what it has started lives on. */
+  /** Sends SIGKILL to simulate a crash. The program's children keep running. */
   async kill(): Promise<DaemonEnd> {
     this.signal('SIGKILL')
     return this.#awaitEnd(10_000)
@@ -100,7 +101,7 @@ export class Daemon {
   }
 }
 
-/** The last lines of a log, for an error message. */
+/** Returns the last lines of a log, for use in an error message. */
 export function tail(log: string, lines = 30): string {
   return log.trimEnd().split('\n').slice(-lines).join('\n')
 }

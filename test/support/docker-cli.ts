@@ -1,4 +1,4 @@
-// The real docker CLI against a socket: an engine's or the agent's.
+// Runs the real docker CLI against the socket of an engine or an agent.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -7,14 +7,14 @@ import { isRecentClient } from '../../scripts/lab/engines.ts'
 import { type Ended, run } from '../../scripts/process.ts'
 
 export interface DockerCall {
-  /** unix://PATH */
+  /** The socket, as unix://PATH. */
   readonly host: string
   readonly input?: string | Uint8Array
   readonly timeoutMs?: number
   readonly env?: Readonly<Record<string, string>>
 }
 
-/** Runs `docker ARGS` with an empty configuration of its own, never the user's. */
+/** Runs `docker ARGS` with an empty temporary configuration instead of the user's. */
 export async function docker(call: DockerCall, ...args: readonly string[]): Promise<Ended> {
   const config = mkdtempSync(join(tmpdir(), 'skep-docker-config-'))
   try {
@@ -34,7 +34,10 @@ export async function docker(call: DockerCall, ...args: readonly string[]): Prom
   }
 }
 
-/** The standard output of a call that has to succeed; throws with what it printed otherwise. */
+/**
+ * Runs `docker ARGS` and returns its standard output. If the command fails, throws an error with
+ * its stderr.
+ */
 export async function mustDocker(call: DockerCall, ...args: readonly string[]): Promise<string> {
   const ended = await docker(call, ...args)
   if (ended.code !== 0) {
@@ -44,8 +47,9 @@ export async function mustDocker(call: DockerCall, ...args: readonly string[]): 
 }
 
 /**
- * True if what the docker CLI printed is worded as transcripts have it, which are of 28.2. An older
- * one (Debian 12 has 20.10) has its own words for what it refuses itself, and for not found.
+ * Reports whether the output of the docker CLI can be compared with the transcripts, which were
+ * recorded with version 28.2. Older clients (Debian 12 has 20.10) word their own validation errors
+ * and "not found" errors differently.
  */
 export function hasRecordedWords(ended: Ended): boolean {
   isRecent ??= isRecentClient()

@@ -1,4 +1,5 @@
-// A real Docker engine on a host of the lab, with everything it writes inside the host's folder.
+// Runs a real Docker engine on a lab host. The engine writes all its files inside the host's
+// directory.
 
 import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -10,13 +11,13 @@ import { waitFor } from './wait.ts'
 const startTimeoutMs = 60_000
 
 export interface EngineOptions {
-  /** More flags for dockerd. */
+  /** Additional flags for dockerd. */
   readonly flags?: readonly string[]
-  /** What an administrator writes to daemon.json. */
+  /** The content of daemon.json. */
   readonly config?: object
 }
 
-/** Starts an engine on the host and waits until it answers. */
+/** Starts an engine on the host and waits until it responds. */
 export async function startEngine(host: Host, options: EngineOptions = {}): Promise<Engine> {
   const engine = new Engine(host, options)
   await engine.start()
@@ -36,24 +37,27 @@ export class Engine {
     this.#options = options
   }
 
-  /** The address in the form of the docker CLI's -H and the agent's --docker-host. */
+  /** The socket's URL, as accepted by `docker -H` and the agent's --docker-host. */
   get url(): string {
     return `unix://${this.socket}`
   }
 
-  /** The daemon's pid on this machine; undefined when it does not run. */
+  /** The daemon's pid in the test's pid namespace, or undefined if the daemon is not running. */
   get pid(): number | undefined {
     return this.#daemon?.pid
   }
 
-  /** Starts the daemon, also again after stop, kill, or a power cut of the host. */
+  /**
+   * Starts the daemon. It can be started again after a stop, a kill or a power failure of the host.
+   */
   async start(): Promise<void> {
     const { directory } = this.host
     const path = (name: string): string => join(directory, name)
     rmSync(this.socket, { force: true })
     rmSync(path('docker.pid'), { force: true })
-    // A power cut leaves the pid of its containerd in a folder that would be a tmpfs in life; the
-    // engine takes it for a living one when another process has that number.
+    // On a real machine, this directory is on a tmpfs. Here containerd's pid file survives a power
+    // failure, and if another process reuses the pid, the engine assumes that containerd is still
+    // running.
     if (this.#bootOfStart !== this.host.boots) {
       rmSync(path('exec'), { recursive: true, force: true })
     }
@@ -66,7 +70,8 @@ export class Engine {
       ...['--pidfile', path('docker.pid')],
       ...['--exec-opt', 'native.cgroupdriver=cgroupfs'],
       ...['--cgroup-parent', `/${this.host.lab.label}/${this.host.name}`],
-      // Where a containerd of the machine is in reach, dockerd takes that one.
+      // dockerd uses the machine's containerd if it is reachable, so each host needs its own
+      // containerd namespaces.
       ...['--containerd-namespace', this.host.namespace],
       ...['--containerd-plugins-namespace', `${this.host.namespace}-plugins`],
       ...(this.#options.flags ?? []),
@@ -81,12 +86,12 @@ export class Engine {
     })
   }
 
-  /** An orderly stop: the engine ends its containers first. */
+  /** Stops the engine gracefully. The engine stops its containers first. */
   async stop(): Promise<void> {
     await this.#daemon?.stop()
   }
 
-  /** A crash: containers, their shims and containerd live on. */
+  /** Simulates a crash of the engine. The containers, their shims and containerd keep running. */
   async kill(): Promise<void> {
     await this.#daemon?.kill()
   }
@@ -95,12 +100,15 @@ export class Engine {
     return this.#daemon?.log() ?? ''
   }
 
-  /** Any request of the engine's API; `path` without a version. */
+  /** Sends a request to the engine's API. `path` has no version prefix. */
   request(ask: { method?: string; path: string; body?: unknown }): Promise<Answer> {
     return request({ ...ask, socket: this.socket, timeoutMs: 60_000 })
   }
 
-  /** The same for JSON answers; throws with the engine's words when it refuses. */
+  /**
+   * Sends a request and parses the JSON response. Throws the engine's message if the request is
+   * rejected.
+   */
   json(ask: { method?: string; path: string; body?: unknown }): Promise<unknown> {
     return requestJson({ ...ask, socket: this.socket, timeoutMs: 60_000 })
   }

@@ -1,14 +1,14 @@
-// Finding and removing what a lab has made on this machine: processes, mounts, cgroups, network
-// namespaces, files. All of it carries the lab's label, so that nothing has to be remembered and a
-// later run can clean up after one that was killed.
+// Finds and removes everything that a lab has created on this machine: processes, mounts, cgroups,
+// network namespaces and files. All of them carry the lab's label, so no record is needed and a
+// later run can clean up after a run that was killed.
 //
 //   label = skep-inPIDNS-PID-STARTTIME-NUMBER, of the process that opened the lab
 //   /run/netns/LABEL-HOST   /sys/fs/cgroup/[CONTROLLER/]LABEL   TMPDIR/LABEL
 //
-// Cgroups may be shared with other containers of this machine, where a pid means another process:
-// whether a lab is still open is judged only within its own pid namespace.
+// Cgroups may be shared with other containers on this machine, in which the same pid means a
+// different process. A lab is therefore considered stale only from within its own pid namespace.
 //
-// Everything here is synchronous: it also runs while the process exits.
+// All functions are synchronous, because they also run while the process exits.
 
 import { spawnSync } from 'node:child_process'
 import { existsSync, readdirSync, readFileSync, rmdirSync, rmSync, statSync } from 'node:fs'
@@ -20,17 +20,20 @@ const cgroupDirectory = '/sys/fs/cgroup'
 const labelPattern = /^skep-in(\d+)-(\d+)-(\d+)-\d+/
 const killTimeoutMs = 15_000
 
-/** The label of this process's lab of that number. The start time tells it from a later process. */
+/**
+ * Returns the label for a lab of this process. The start time distinguishes the process from a
+ * later one with the same pid.
+ */
 export function labelOfLab(number: number): string {
   return `skep-in${pidNamespace()}-${process.pid}-${startTime(process.pid)}-${number}`
 }
 
-/** Where a lab keeps its files. */
+/** Returns the directory in which a lab keeps its files. */
 export function directoryOf(label: string): string {
   return join(tmpdir(), label)
 }
 
-/** Removes what labs of processes that no longer live have left behind; returns their labels. */
+/** Removes the labs of processes that have exited, and returns their labels. */
 export function removeStale(): string[] {
   const labels = new Set<string>()
   for (const name of [...list(netnsDirectory), ...list(tmpdir()), ...cgroupNames()]) {
@@ -43,12 +46,15 @@ export function removeStale(): string[] {
       removeAll(label)
       return true
     } catch {
-      return false // Another run is at it as well; whoever comes next looks again.
+      return false // Another run is removing the same lab. The next run will check again.
     }
   })
 }
 
-/** Ends and removes all that carries the label. Throws with what would not go. */
+/**
+ * Kills and removes everything that carries the label. Throws an error that lists anything that
+ * remains.
+ */
 export function removeAll(label: string): void {
   killProcesses(label)
   for (const path of mountsUnder(label)) spawnSync('umount', ['--lazy', path])
@@ -61,7 +67,7 @@ export function removeAll(label: string): void {
   if (left.length > 0) throw new Error(`the lab ${label} left behind: ${left.join(', ')}`)
 }
 
-/** What carries the label now, in words. */
+/** Describes everything that currently carries the label. */
 export function leftovers(label: string): string[] {
   return [
     ...processesOf(label).map((pid) => `process ${pid} (${commandOf(pid)})`),
@@ -78,7 +84,10 @@ function isOf(name: string, label: string): boolean {
   return name === label || name.startsWith(`${label}-`)
 }
 
-/** Kills until none is left: a supervisor may start another one between two looks. */
+/**
+ * Kills the lab's processes repeatedly until none is left, because a supervisor may start a new
+ * process between two scans.
+ */
 function killProcesses(label: string): void {
   const deadline = performance.now() + killTimeoutMs
   for (;;) {
@@ -92,14 +101,17 @@ function killProcesses(label: string): void {
       try {
         process.kill(pid, 'SIGKILL')
       } catch {
-        // Gone between the look and the shot.
+        // The process has exited since the scan.
       }
     }
     pause(20)
   }
 }
 
-/** Those in the lab's network namespaces, in its cgroups, or with its folder in their command. */
+/**
+ * Returns the processes that are in the lab's network namespaces or cgroups, or have its directory
+ * in their command line.
+ */
 function processesOf(label: string): number[] {
   const inodes = new Set(
     list(netnsDirectory)
@@ -129,7 +141,9 @@ function mountsUnder(label: string): string[] {
     .sort((a, b) => b.length - a.length)
 }
 
-/** Of cgroup v2 the tree itself, of v1 each controller's tree. */
+/**
+ * Returns the root of the cgroup v2 tree, or the root of each controller's tree under cgroup v1.
+ */
 function cgroupRoots(): string[] {
   const controllers = list(cgroupDirectory)
     .map((name) => join(cgroupDirectory, name))
@@ -185,7 +199,7 @@ function pidNamespace(): string {
   return String(inodeOf('/proc/self/ns/pid') ?? 0)
 }
 
-/** Field 22 of /proc/PID/stat; empty when there is no such process. */
+/** Returns field 22 of /proc/PID/stat, or '' if the process does not exist. */
 function startTime(pid: number): string {
   const stat = read(`/proc/${pid}/stat`)
   return stat.slice(stat.lastIndexOf(')') + 2).split(' ')[19] ?? ''

@@ -1,5 +1,6 @@
-// A lab: hosts in namespaces on one switch, so that real engines and real agents can be started
-// side by side, cut off, and powered off, on one machine and without touching its own network.
+// A lab is a set of hosts in namespaces that are connected by a virtual switch. Tests use it to run
+// real engines and agents side by side, disconnect them and power them off, all on one machine and
+// without touching that machine's network.
 //
 //                LABEL-sw: the switches, and the router between them
 //            br0 10.99.0.1, fd99::1   <--- routes --->   br1 10.98.0.1, fd98::1
@@ -8,10 +9,10 @@
 //      eth0 |   eth0 |     eth0 |                      eth0 |
 //     10.99.0.11   .12        .13                    10.98.0.14    (LABEL-n1, -n2, ...)
 //
-// A host of isolation 'machine' has pid, mount and host name namespaces too, with an init of its
-// own: killing that ends all that runs on it at once, as a power cut does. Isolation 'network' has
-// the network alone; its processes are ordinary ones of this machine. On neither can a registry be
-// reached, and asking for one fails at once instead of after a long wait.
+// A host with isolation 'machine' also has its own pid, mount and UTS namespaces and its own init.
+// Killing the init kills everything on the host immediately, like a power failure. A host with
+// isolation 'network' has only a network namespace. No host can reach a public registry, and an
+// attempt fails immediately instead of timing out.
 
 import { type SpawnSyncReturns, spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, readFileSync, realpathSync, rmSync, writeFileSync } from 'node:fs'
@@ -26,23 +27,27 @@ import { waitFor } from './wait.ts'
 export type Isolation = 'machine' | 'network'
 
 export interface LabOptions {
-  /** How many hosts; they are called n1, n2, ... */
+  /** The number of hosts. They are named n1, n2 and so on. */
   readonly hosts: number
   readonly isolation?: Isolation
-  /** How many of them, the last ones, stand in another subnet behind a router (default 0). */
+  /**
+   * The number of hosts, counted from the end, that are in a second subnet behind a router (default
+   * 0).
+   */
   readonly farHosts?: number
-  /** How their kernels slow down when packets are lost (default: as this machine's does). */
+  /** The TCP congestion control algorithm of the hosts. The default is this machine's algorithm. */
   readonly congestion?: 'reno'
   /**
-   * Root folder of a Debian release (scripts/lab/root-directory.ts) that machines have in place of this
-   * machine's. They write to a layer of their own; this checkout and TMPDIR are there, too.
+   * The root directory of a Debian release (scripts/lab/root-directory.ts) that the hosts use
+   * instead of this machine's root. Each host writes to its own overlay, and can also access this
+   * checkout and TMPDIR.
    */
   readonly root?: string | undefined
 }
 
 interface Underlay {
   readonly bridge: string
-  /** The first three numbers. */
+  /** The first three octets of the IPv4 subnet. */
   readonly subnet: string
   readonly subnet6: string
 }
@@ -50,14 +55,17 @@ interface Underlay {
 const near: Underlay = { bridge: 'br0', subnet: '10.99.0', subnet6: 'fd99::' }
 const far: Underlay = { bridge: 'br1', subnet: '10.98.0', subnet6: 'fd98::' }
 const gateway = `${near.subnet}.1`
-/** A hidden host's router, as the host sees it. */
+/** The inside address of the NAT router in front of a hidden host. */
 const inside = '10.97.0.1'
 const wireProgram = join(import.meta.dirname, 'programs/delay-wire.program.ts')
 const registryNames = 'registry-1.docker.io auth.docker.io index.docker.io'
 
 let labsOpened = 0
 
-/** Opens a lab, after removing what dead runs have left. Needs root. Close it in a teardown. */
+/**
+ * Opens a lab, after removing the leftovers of runs that were killed. Requires root. Close the lab
+ * in a teardown.
+ */
 export async function openLab(options: LabOptions): Promise<Lab> {
   useOwnPrograms()
   if (process.getuid?.() !== 0) throw new Error('a lab needs root: it makes network namespaces')
@@ -72,7 +80,10 @@ export async function openLab(options: LabOptions): Promise<Lab> {
   return lab
 }
 
-/** A signal alone would end the process without its exit handlers, which close the labs. */
+/**
+ * By default, a signal terminates the process without running the exit handlers that close the
+ * labs.
+ */
 function exitOnSignals(): void {
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
     process.once(signal, () => process.exit(1))
@@ -106,21 +117,21 @@ export class Lab {
     })
   }
 
-  /** Host by its place, from 0. */
+  /** Returns the host at this index, counting from 0. */
   host(index: number): Host {
     const host = this.hosts[index]
     if (host === undefined) throw new Error(`the lab has no host ${index + 1}`)
     return host
   }
 
-  /** Limits what the router between the two subnets sends on: bytes of a packet, both ways. */
+  /** Sets the MTU of the router between the two subnets, in both directions. */
   narrow(mtu: number): void {
     for (const { bridge } of [near, far]) {
       ip('-n', this.namespace('sw'), 'link', 'set', bridge, 'mtu', String(mtu))
     }
   }
 
-  /** Starts a program on the switch, where it sees what passes between the hosts. */
+  /** Starts a program on the switch, where it can see the traffic between the hosts. */
   startOnSwitch(name: string, command: readonly string[]): Daemon {
     return new Daemon({
       name: `${name} on the switch`,
@@ -131,13 +142,16 @@ export class Lab {
     })
   }
 
-  /** Runs a program on the switch to its end: to the hosts it is a stranger's machine. */
+  /**
+   * Runs a program on the switch and waits for it to exit. To the hosts, the program is an external
+   * client.
+   */
   runOnSwitch(command: readonly string[], timeoutMs = 30_000): Promise<Ended> {
     const [program = '', ...args] = [...this.#enterSwitch, ...command]
     return run(program, args, { timeoutMs })
   }
 
-  /** Adds a socket (a TAP device) for a machine that is no namespace; returns its name. */
+  /** Adds a switch port (a TAP device) for a virtual machine, and returns the device's name. */
   addSocket(number: number): string {
     const [middle, name] = [this.namespace('sw'), `tap${number}`]
     ip('-n', middle, 'tuntap', 'add', 'dev', name, 'mode', 'tap')
@@ -153,7 +167,7 @@ export class Lab {
     return `${this.label}-${name}`
   }
 
-  /** Ends and removes everything. Safe to call twice. */
+  /** Kills and removes everything in the lab. It is safe to call this twice. */
   close(): void {
     if (this.#isClosed) return
     this.#isClosed = true
@@ -171,7 +185,7 @@ export class Lab {
       ip('-n', name, 'addr', 'add', `${subnet6}1/64`, 'dev', bridge, 'nodad')
       ip('-n', name, 'link', 'set', bridge, 'up')
     }
-    // The two subnets are joined by the switch's namespace, which is their router.
+    // The switch's namespace also acts as the router between the two subnets.
     const forwards = ['ipv4/ip_forward', 'ipv6/conf/all/forwarding']
     const script = forwards.map((key) => `echo 1 >/proc/sys/net/${key}`).join('; ')
     must('nsenter', [`--net=/run/netns/${name}`, '--', 'sh', '-ec', script])
@@ -188,7 +202,7 @@ export class Host {
   readonly lab: Lab
   readonly #port: string
   readonly #root: string | undefined
-  /** Namespace of the router that it is hidden behind. */
+  /** The namespace of the NAT router in front of this host, if `hide` was called. */
   #router: string | undefined
   readonly #underlay: Underlay
   #init: Daemon | undefined
@@ -215,12 +229,12 @@ export class Host {
     this.#plugIn()
   }
 
-  /** How often the host was powered on; 0 for one that has no power switch. */
+  /** The number of times that the host was powered on. It is always 0 with isolation 'network'. */
   get boots(): number {
     return this.#boots
   }
 
-  /** Words in front of a command that make it run here. */
+  /** The command prefix that runs a program on this host. */
   get enter(): readonly string[] {
     if (this.isolation === 'network') return ['nsenter', `--net=/run/netns/${this.namespace}`, '--']
     const pid = this.#init?.pid
@@ -228,13 +242,13 @@ export class Host {
     return ['nsenter', `--target=${pid}`, '--mount', '--uts', '--net', '--pid', '--']
   }
 
-  /** Runs a program here to its end. */
+  /** Runs a program on this host and waits for it to exit. */
   run(command: readonly string[], timeoutMs = 30_000): Promise<Ended> {
     const [program = '', ...args] = [...this.enter, ...command]
     return run(program, args, { timeoutMs })
   }
 
-  /** The body of a page as a client on this host sees it; throws when there is none. */
+  /** Fetches a URL from this host and returns the body. Throws if the request fails. */
   async fetch(url: string, timeoutMs = 5_000): Promise<string> {
     const seconds = String(timeoutMs / 1000)
     const command = ['curl', '--silent', '--show-error', '--fail', '--max-time', seconds, url]
@@ -243,7 +257,9 @@ export class Host {
     return ended.stdout
   }
 
-  /** Starts a program here that keeps running; its output goes to NAME.log in the host's folder. */
+  /**
+   * Starts a long-lived program on this host. Its output goes to NAME.log in the host's directory.
+   */
   start(name: string, command: readonly string[], env: Record<string, string> = {}): Daemon {
     const logPath = join(this.directory, `${name}.log`)
     // nsenter forks when it enters a pid namespace.
@@ -258,7 +274,10 @@ export class Host {
     })
   }
 
-  /** Makes the host's namespaces and its init. Files of an earlier life are still there. */
+  /**
+   * Creates the host's namespaces and starts its init. Files from before a power failure are
+   * preserved.
+   */
   async powerOn(): Promise<void> {
     if (this.isolation === 'network' || this.#init?.isRunning === true) return
     const ready = join(this.directory, 'ready')
@@ -285,7 +304,10 @@ export class Host {
     })
   }
 
-  /** A power cut: everything on the host ends at once, and nothing is written any more. */
+  /**
+   * Simulates a power failure. Every process on the host is killed immediately and writes nothing
+   * more.
+   */
   async powerOff(): Promise<void> {
     const init = this.#init
     if (init === undefined)
@@ -293,7 +315,9 @@ export class Host {
     await init.kill()
   }
 
-  /** Pulls the plug out of the switch, or puts it back. Both ends keep their addresses. */
+  /**
+   * Disconnects the host from the switch until `repair` is called. Both sides keep their addresses.
+   */
   cut(): void {
     ip('-n', this.lab.namespace('sw'), 'link', 'set', this.#port, 'down')
   }
@@ -302,7 +326,10 @@ export class Host {
     ip('-n', this.lab.namespace('sw'), 'link', 'set', this.#port, 'up')
   }
 
-  /** Makes the way to this host worse in words of netem ("delay 50ms loss 1%"); '' ends that. */
+  /**
+   * Degrades the link to this host with netem options such as "delay 50ms loss 1%". Pass '' to
+   * restore the link.
+   */
   impair(netem: string): void {
     const enter = [`--net=/run/netns/${this.lab.namespace('sw')}`, '--', 'tc', 'qdisc']
     const target = ['dev', this.#port, 'root']
@@ -310,7 +337,7 @@ export class Host {
     else must('nsenter', [...enter, 'replace', ...target, 'netem', ...netem.split(' ')])
   }
 
-  /** No UDP comes in or gets out any more, as behind many a company's firewall. */
+  /** Blocks all incoming and outgoing UDP, as many corporate firewalls do. */
   blockUdp(): void {
     this.#filterUdp('--insert')
   }
@@ -319,7 +346,10 @@ export class Host {
     this.#filterUdp('--delete')
   }
 
-  /** Gives the host another address in its subnet, as a new lease does; returns it. */
+  /**
+   * Moves the host to a different address in its subnet, as a new DHCP lease would, and returns the
+   * address.
+   */
   readdress(): string {
     const { subnet } = this.#underlay
     const address = `${subnet}.${50 + Number(this.name.slice(1))}`
@@ -330,7 +360,7 @@ export class Host {
     return address
   }
 
-  /** A cut of one way only: nothing comes in any more, or nothing gets out. */
+  /** Blocks the traffic in one direction only. */
   block(way: 'in' | 'out'): void {
     this.#filter(way, '--insert')
   }
@@ -340,8 +370,8 @@ export class Host {
   }
 
   /**
-   * Narrows the way to and from this host: so many bits a second, with a queue of 400 ms, and each
-   * packet is lost with that probability.
+   * Limits the bandwidth of this host's link in both directions, with a queue of 400 ms. Each
+   * packet is dropped with the probability `loss`.
    */
   throttle({ rate, loss }: { readonly rate: string; readonly loss: number }): void {
     const queue = ['root', 'tbf', 'rate', rate, 'burst', '16kb', 'latency', '400ms']
@@ -365,8 +395,8 @@ export class Host {
   }
 
   /**
-   * Makes the way to and from this host long and thin: each direction takes so many bits a second,
-   * with a queue of 400 ms, every packet takes so long, and is lost with that probability.
+   * Gives this host a slow link with high latency. Each direction has the given bit rate and delay,
+   * and a queue of 400 ms. Each packet is dropped with the probability `loss`.
    */
   async lengthen(line: {
     readonly bitsPerSecond: number
@@ -400,8 +430,8 @@ export class Host {
   }
 
   /**
-   * Puts a router that translates addresses between this host and the switch: the host keeps its
-   * address and can dial out, but nobody can dial it.
+   * Puts a NAT router between this host and the switch. The host keeps its address and can open
+   * connections, but cannot accept any.
    *
    *   br0 -- wan 10.99.0.(100 + n), masquerade -- pN -- eth0 10.99.0.(10 + n)
    */
@@ -480,7 +510,10 @@ export class Host {
     if (this.isolation === 'network') this.#refuseNameServers()
   }
 
-  /** Without a mount namespace the machine's name servers stand in resolv.conf: not reachable. */
+  /**
+   * Without its own mount namespace, the host sees this machine's resolv.conf, so those name
+   * servers are marked unreachable.
+   */
   #refuseNameServers(): void {
     for (const line of readFileSync('/etc/resolv.conf', 'utf8').split('\n')) {
       const server = /^nameserver\s+(\S+)/.exec(line)?.[1]
@@ -491,23 +524,28 @@ export class Host {
   }
 }
 
-// The switch has no name server: its port 53 refuses at once, and the registry is nobody's.
+// No name server runs on the switch, so DNS queries and attempts to reach a registry fail
+// immediately.
 export const resolvConf = `nameserver ${gateway}\noptions timeout:1 attempts:1\n`
 
 export function hostsFile(name: string): string {
   return `127.0.0.1 localhost\n::1 localhost\n127.0.1.1 ${name}\n127.0.0.1 ${registryNames}\n`
 }
 
-/** What a machine with a root folder of its own must still see, under the same paths. */
+/**
+ * Returns the directories that a host with its own root directory must still see at the same paths.
+ */
 export function sharedDirectories(): readonly string[] {
   const checkout = join(import.meta.dirname, '../..')
-  const packages = realpathSync(join(checkout, 'node_modules')) // A worktree may borrow them.
+  // A worktree may link to another checkout's packages.
+  const packages = realpathSync(join(checkout, 'node_modules'))
   return [tmpdir(), checkout, ...(packages.startsWith(`${checkout}/`) ? [] : [packages])]
 }
 
 /**
- * The init of a 'machine': its root, where it has one of its own; its own /sys (of its network namespace, with the cgroups kept), an empty
- * /run, its name and name service; then it only reaps what is orphaned.
+ * The init of a host with isolation 'machine'. It switches to the host's root directory if there is
+ * one, mounts the /sys of its network namespace (keeping the cgroups) and an empty /run, and sets
+ * the host name and DNS configuration. After that, it only reaps orphaned processes.
  */
 const initScript = `
 set -e

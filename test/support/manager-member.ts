@@ -1,5 +1,6 @@
-// A manager without an agent around it: the manager machine and its host, its log on a real disk,
-// and its letters over real TCP. What tests and benchmarks of several managers are made of.
+// Runs a manager without the rest of the agent: the manager's state machine and its host, with a
+// log on a real disk and Raft messages over real TCP. Tests and benchmarks with several managers
+// are built from it.
 
 import { systemClock } from '../../agent/base/clock.ts'
 import { ManagerHost } from '../../agent/manager/manager-host.ts'
@@ -25,11 +26,11 @@ import { waitFor } from './wait.ts'
 
 export interface MemberOptions {
   readonly cluster: ClusterKeys
-  /** Names the node, see `nodeIdOf`. */
+  /** The number from which `nodeIdOf` derives the node's ID. */
   readonly number: number
-  /** Another at each start. */
+  /** A number that must differ each time the member starts. */
   readonly start?: number
-  /** The node's id, or `id.generation` after it was removed. */
+  /** The node's ID, or `id.generation` if the node has been removed before. */
   readonly memberId?: string
   readonly directory: string
   readonly listen?: Address
@@ -38,9 +39,9 @@ export interface MemberOptions {
   readonly tickMs?: number
   readonly disk?: Disk
   readonly onSpace?: (isFull: boolean) => void
-  /** Requests beside raft's. */
+  /** Handlers for requests other than Raft's. */
   readonly requests?: Readonly<Record<string, (member: Member, body: unknown) => Promise<unknown>>>
-  /** A line of the log that is worth reading. */
+  /** Receives each log line above the debug level. */
   readonly onLine?: (line: string) => void
 }
 
@@ -54,23 +55,23 @@ export interface Member {
   readonly raft: Raft
   readonly storage: RaftStorage
   readonly transport: RaftTransport
-  /** Every role that it had, oldest first. */
+  /** Every role that the member has had, oldest first. */
   readonly roles: readonly RoleState[]
-  /** Names of the notes, oldest first. */
+  /** The names of the logged events, oldest first. */
   readonly events: readonly string[]
-  /** Why it had to end by itself. */
+  /** Returns the error that made the member stop, if there was one. */
   readonly failure: () => unknown
   readonly stop: () => Promise<void>
 }
 
-/** The line of descent of all clusters here. */
+/** The epoch of all clusters in these tests. */
 export const epoch: Epoch = { counter: 1, id: 'e', parent: undefined }
 export const electionTicks = 5
 const dataKeys = [asDataKey(new Uint8Array(32).fill(7))] as const
-/** How often a full disk is tried again. */
+/** The interval at which a full disk is checked again. */
 const spaceRetryMs = 250
 
-/** Starts node 1 as the founder of a cluster, any other one as one that waits to be added. */
+/** Starts a member. Node 1 bootstraps a cluster, and any other node waits to be added. */
 export async function startMember(options: MemberOptions): Promise<Member> {
   const { cluster, number, directory } = options
   const clock = systemClock
@@ -225,7 +226,7 @@ export async function startMember(options: MemberOptions): Promise<Member> {
   return member
 }
 
-/** The command that makes the founder's cluster. */
+/** Returns the command that initializes the cluster on node 1. */
 export function initCommand(
   address: Address,
   raft: Partial<typeof defaultClusterSpec.raft> = {},
@@ -249,7 +250,7 @@ export function initCommand(
   }
 }
 
-/** The command that makes a node one of the managers. */
+/** Returns the command that adds a node as a manager. */
 export function joinCommand(number: number, address: Address): Command {
   return {
     type: 'node.join',
@@ -262,12 +263,12 @@ export function joinCommand(number: number, address: Address): Command {
   }
 }
 
-/** A config of that name. */
+/** Returns the command that creates a config with this name. */
 export function configCommand(name: string, data: Uint8Array = new Uint8Array(64)): Command {
   return { type: 'config.create', spec: { name, labels: {}, data } }
 }
 
-/** The one of them that leads and takes commands, once there is one. */
+/** Waits until one of the members is the leader and accepts commands, and returns that member. */
 export function leaderOf(members: readonly Member[], timeoutMs = 15_000): Promise<Member> {
   return waitFor({ what: 'leader', timeoutMs, everyMs: 20 }, () =>
     members.find((member) => member.machine.isReady),

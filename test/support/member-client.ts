@@ -1,5 +1,5 @@
-// Managers as processes of their own, without agents around them, and one who commands them over
-// the channel: for tests that kill, stall and fill, and for benchmarks.
+// Runs managers without agents in separate processes, and controls them over the encrypted channel.
+// It is used by benchmarks, and by tests that kill a manager, stall it or fill its disk.
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { join } from 'node:path'
@@ -15,7 +15,7 @@ import { type ClusterKeys, makeClusterKeys, nodeIdOf } from './cluster-keys.ts'
 import { initCommand, joinCommand } from './manager-member.ts'
 import { waitFor } from './wait.ts'
 
-/** What a process is started with, as JSON in its first argument. */
+/** The options of a member process, passed as JSON in its first argument. */
 export interface MemberProcessOptions {
   readonly number: number
   readonly start: number
@@ -44,21 +44,21 @@ export interface MemberProcess {
   readonly id: NodeId
   readonly address: Address
   readonly pid: number
-  /** The last lines of its log. */
+  /** The last lines of the member's log. */
   readonly lines: readonly string[]
-  /** SIGKILL; resolves when it is gone. */
+  /** Sends SIGKILL and resolves when the process has exited. */
   readonly kill: () => Promise<void>
   readonly isGone: () => boolean
 }
 
 export interface MemberClient {
   readonly members: readonly MemberProcess[]
-  /** Starts a member (again), at the port that it had. */
+  /** Starts a member, or restarts it on its previous port. */
   readonly start: (number: number) => Promise<MemberProcess>
   readonly request: (member: MemberProcess, kind: string, body: unknown) => Promise<unknown>
   readonly submit: (member: MemberProcess, command: Command) => Promise<CommandAnswer>
   readonly status: (member: MemberProcess) => Promise<MemberStatus>
-  /** The one that leads and takes commands, once there is one. */
+  /** Waits until a member is the leader and accepts commands, and returns that member. */
   readonly leader: () => Promise<MemberProcess>
   readonly peers: Peers
   readonly close: () => Promise<void>
@@ -67,7 +67,7 @@ export interface MemberClient {
 const program = join(import.meta.dirname, 'programs/manager-member.program.ts')
 const timeoutMs = 20_000
 
-/** Starts three members and lets them form a cluster. Each has a folder under `root`. */
+/** Starts three members and lets them form a cluster. Each member has a directory under `root`. */
 export async function startMembers(
   root: string,
   more: Pick<MemberProcessOptions, 'tickMs' | 'electionTicks'> = {},
@@ -127,7 +127,7 @@ export async function startMembers(
   }
 }
 
-/** Node 9 is no member of raft, but trusted as a manager. */
+/** The client connects as node 9, which is trusted as a manager but is not a Raft member. */
 function openClient(cluster: ClusterKeys): Peers {
   const identity = cluster.identity(9)
   return createPeers({

@@ -1,10 +1,11 @@
-// A network without sockets: pairs of Duplex, pairs of record links, and a clock that a test moves.
+// Provides an in-memory network for tests: pairs of streams, pairs of record links, and a manual
+// clock.
 
 import { type Duplex, duplexPair } from 'node:stream'
 import { CodedError } from '../../core/base/error.ts'
 import type { RecordLink } from '../../net/wire/mux.ts'
 
-/** Two ends of one pipe; when one end is destroyed, the other is too, as with TCP. */
+/** Returns the two ends of a pipe. Destroying one end also destroys the other, as with TCP. */
 export function memoryPipe(): readonly [Duplex, Duplex] {
   const [left, right] = duplexPair()
   left.on('close', () => right.destroy())
@@ -13,12 +14,12 @@ export function memoryPipe(): readonly [Duplex, Duplex] {
   return [left, right]
 }
 
-/** A clock whose time passes only when a test says so. */
+/** A clock that moves only when the test advances it. */
 export interface ManualClock {
   readonly steadyMs: () => number
   readonly after: (ms: number, callback: () => void) => () => void
   readonly randomBytes: (count: number) => Uint8Array
-  /** Moves on and calls what is due, in order. */
+  /** Advances the time and runs the timers that are due, in order. */
   readonly advance: (ms: number) => void
 }
 
@@ -49,19 +50,19 @@ export function manualClock(): ManualClock {
 
 type Listener = Parameters<RecordLink['listen']>[0]
 
-/** One end of a pair of links whose records move only when a test says so. */
+/** One end of a pair of links whose records are delivered only when the test calls `deliver`. */
 export interface MemoryLink extends RecordLink {
   /** Records that wait to be delivered to the other end. */
   readonly waiting: Uint8Array[]
-  /** Delivers the next one to the other end; false if there is none. */
+  /** Delivers the next record to the other end. Returns false if no record is waiting. */
   readonly deliver: () => boolean
-  /** Cuts both directions at once. */
+  /** Breaks the link in both directions. */
   readonly cut: () => void
 }
 
 /**
- * Two links, each of which takes one record at a time: `onSent` comes when that one was delivered,
- * as from a socket whose buffer is full.
+ * Returns two connected links. Each link accepts one record at a time and calls `onSent` when the
+ * record has been delivered, like a socket with a full buffer.
  */
 export function memoryLinks(): readonly [MemoryLink, MemoryLink] {
   const ends = [makeEnd(), makeEnd()] as const

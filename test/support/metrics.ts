@@ -1,4 +1,5 @@
-// Metrics as docs/metrics.md lists them and as a text has them, and Prometheus' own judge of such a text.
+// Parses the metrics that docs/metrics.md documents and the metrics that the agent serves, and
+// validates them with promtool.
 
 import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
@@ -8,13 +9,13 @@ import { isInPath, useOwnPrograms } from '../../scripts/lab/packages.ts'
 useOwnPrograms()
 export const hasPromtool: boolean = isInPath('promtool')
 
-/** What `promtool check metrics` finds wrong; '' if nothing. */
+/** Returns the problems that `promtool check metrics` reports, or '' if there are none. */
 export function lintMetrics(text: string): string {
   const { status, stdout, stderr } = spawnSync('promtool', ['check', 'metrics'], { input: text })
   return status === 0 ? '' : `code ${status}: ${stdout}${stderr}`
 }
 
-/** Name -> its type and the names of its labels, sorted: "gauge kind subject". */
+/** Maps each metric's name to its type and sorted label names, such as "gauge kind subject". */
 export type MetricShapes = Record<string, string>
 
 export function documentedMetrics(): MetricShapes {
@@ -25,7 +26,10 @@ export function documentedMetrics(): MetricShapes {
   )
 }
 
-/** Without `instance`, which the manual names once for all. */
+/**
+ * Returns the metrics in a response. The label `instance` is omitted, because the manual documents
+ * it once for all metrics.
+ */
 export function servedMetrics(text: string): MetricShapes {
   const heads = [...text.matchAll(/^# TYPE (\w+) (\w+)$/gm)]
   return Object.fromEntries(

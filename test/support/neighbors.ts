@@ -1,5 +1,6 @@
-// Neighbours of a test that lives in a network namespace of its own (runtime.ts, leaveNetwork): each behind a
-// link of this host, with an address of its own, to ask and to be asked. One of them can play the router.
+// Creates neighbouring machines for a test that runs in its own network namespace (see leaveNetwork
+// in runtime.ts). Each neighbour has its own link and address, and can act as a client, a server or
+// a router.
 
 import { spawn } from 'node:child_process'
 import { inNamespace, inNewNamespace, openOwnNamespace } from '../../net/linux/namespace.ts'
@@ -9,24 +10,30 @@ import { setSysctl } from '../../net/linux/sysctl.ts'
 import { checked, closeFd, fastLibc } from '../../net/native/ffi.ts'
 
 export interface Neighbor {
-  /** What a TCP server says to it; '' if it cannot be reached. */
+  /**
+   * Connects to a TCP server from the neighbour and returns the response, or '' if the server is
+   * unreachable.
+   */
   readonly ask: (address: string, port: number) => Promise<string>
-  /** Answers these words on a port until it is closed. */
+  /** Sends this text to every client of a port until the neighbour is closed. */
   readonly answer: (port: number, words: string) => void
-  /** Sends to these networks by this host. */
+  /** Adds routes to these networks through the test's host. */
   readonly routeByHost: (...destinations: readonly string[]) => void
-  /** Says that it is an IPv6 router, good for so long (RFC 4861, 4.2). */
+  /** Sends an IPv6 router advertisement with this lifetime (RFC 4861, 4.2). */
   readonly advertise: (lifetimeSeconds: number) => void
   readonly close: () => void
 }
 
 /**
- * Subnet 10.9.NUMBER.0/24 and fd09:NUMBER::/64 on a new link: this host is 1 there, the neighbour 2. With a
- * bridge the link is a port of it, as the containers of an engine are; the second neighbour there is 3.
+ * Creates a neighbour on a new link with the subnets 10.9.NUMBER.0/24 and fd09:NUMBER::/64. The
+ * host's address ends in 1, and the neighbour's in 2. If `bridge` is given, the link is a port of
+ * that bridge, like a container's link, and the address of a second neighbour on the bridge ends in
+ * 3.
  */
 export function openNeighbor(link: string, number: number, bridge?: string): Neighbor {
   const fd = inNewNamespace(() => {
-    // Its own address on the link counts at once, not after a second.
+    // Without duplicate address detection, the link-local address is usable immediately instead of
+    // after a second.
     setSysctl('net/ipv6/conf/default/accept_dad', '0')
     return openOwnNamespace()
   })
@@ -95,7 +102,7 @@ const [AF_INET6, SOCK_RAW, IPPROTO_IPV6, IPPROTO_ICMPV6] = [10, 3, 41, 58]
 const [IPV6_MULTICAST_IF, IPV6_MULTICAST_HOPS] = [17, 18]
 const ROUTER_ADVERTISEMENT = 134
 
-/** From the thread's present namespace, to everybody on that link. */
+/** Sends a router advertisement from the thread's current namespace to all nodes on the link. */
 export function sendAdvertisement(index: number, lifetimeSeconds: number): void {
   const calls = fastLibc()
   const fd = checked('raw socket', calls.socket(AF_INET6, SOCK_RAW, IPPROTO_ICMPV6))
@@ -105,10 +112,12 @@ export function sendAdvertisement(index: number, lifetimeSeconds: number): void 
       bytes.writeInt32LE(value)
       checked('socket option', calls.setsockopt(fd, IPPROTO_IPV6, option, bytes, 4))
     }
-    // From farther away than this link nobody is believed.
+    // Receivers ignore an advertisement unless its hop limit is 255, which proves that it came from
+    // this link.
     set(IPV6_MULTICAST_HOPS, 255)
     set(IPV6_MULTICAST_IF, index)
-    // Type, code, checksum (the kernel's), hop limit, flags, lifetime, reachable time, retransmission time.
+    // The fields are type, code, checksum (set by the kernel), hop limit, flags, lifetime,
+    // reachable time and retransmission time.
     const message = Buffer.alloc(16)
     message.writeUInt8(ROUTER_ADVERTISEMENT, 0)
     message.writeUInt8(64, 4)

@@ -1,5 +1,5 @@
-// Data planes in a lab: each host has a bridge with a TAP and containers' namespaces on it, and a
-// process with the plane. No engine, no agent.
+// Runs data planes in a lab without an engine or agent. Each host has a process with the data
+// plane, and a bridge that connects a TAP device to a container's namespace.
 //
 //   LABEL-n1: eth0 ~~~ plane - TAP st0 - bridge sb0 - veth c1     LABEL-n1c: eth0 10.0.5.11
 
@@ -19,14 +19,16 @@ export const planeVni = 4096
 
 export interface PlaneOptions {
   readonly host: Host
-  /** 1, 2, ... */
+  /** The plane's number, counting from 1. */
   readonly number: number
   readonly hasAes?: boolean
   readonly isManager?: boolean
   readonly listensTcp?: boolean
   readonly mtu?: number
   readonly rekeyMs?: number
-  /** Where others look for it; its address on the switch if absent. */
+  /**
+   * The addresses that other planes connect to. The default is the host's address on the switch.
+   */
   readonly addresses?: readonly string[]
 }
 
@@ -74,7 +76,7 @@ export class TestPlane {
     return { mac: this.mac, addresses: [this.address, this.address6], nodeId: this.id }
   }
 
-  /** Makes bridge and container, starts the plane. */
+  /** Creates the bridge and the container, and starts the plane. */
   async start(): Promise<void> {
     this.#makeContainer()
     await this.startPlane()
@@ -133,7 +135,10 @@ export class TestPlane {
     return (await this.order({ type: 'usage' })) as Awaited<ReturnType<TestPlane['usage']>>
   }
 
-  /** Runs a program in the container's namespace; its output. Throws if it fails. */
+  /**
+   * Runs a program in the container's namespace and returns its output. Throws if the program
+   * fails.
+   */
   run(command: readonly string[], timeoutMs = 20_000): string {
     const [program = '', ...args] = ['nsenter', `--net=/run/netns/${this.container}`, ...command]
     const ended = spawnSync(program, args, { encoding: 'utf8', timeout: timeoutMs })
@@ -172,14 +177,14 @@ const load = join(import.meta.dirname, 'programs/net-load.program.ts')
 
 /** A run of net-load.program.ts in a namespace. */
 export interface Load {
-  /** Resolves when it can be sent to. */
+  /** Resolves when the program is ready to receive. */
   readonly ready: Promise<void>
-  /** Its last line, parsed. */
+  /** The program's last line of output, parsed as JSON. */
   readonly result: Promise<Record<string, unknown>>
   readonly kill: () => void
 }
 
-/** Starts net-load.program.ts with these words in a network namespace. */
+/** Starts net-load.program.ts with these arguments in a network namespace. */
 export function startLoad(namespace: string, ...words: readonly (string | number)[]): Load {
   const child = spawn(
     'nsenter',
@@ -207,7 +212,10 @@ export function startLoad(namespace: string, ...words: readonly (string | number
   return { ready, result, kill: () => void child.kill('SIGKILL') }
 }
 
-/** Sends megabytes from one container to another; says what was sent and what arrived. */
+/**
+ * Sends data from one container to another, and returns the size and digest of what was sent and
+ * what arrived.
+ */
 export async function transfer(
   from: TestPlane,
   to: TestPlane,
@@ -219,7 +227,7 @@ export async function transfer(
   return [await source.result, await sink.result]
 }
 
-/** Starts a plane on each host of the lab and tells all of them of each other. */
+/** Starts a plane on each host of the lab and configures all planes as each other's peers. */
 export async function startPlanes(
   lab: Lab,
   options: (number: number) => Partial<PlaneOptions> = () => ({}),
@@ -232,7 +240,7 @@ export async function startPlanes(
   return planes
 }
 
-/** Tells each plane of all nodes and endpoints. */
+/** Sends each plane the list of all nodes and endpoints. */
 export async function introduce(planes: readonly TestPlane[]): Promise<void> {
   const nodes = planes.map((plane) => plane.node)
   const change = { set: planes.map((plane) => plane.endpoint), removed: [], isComplete: true }
@@ -242,7 +250,7 @@ export async function introduce(planes: readonly TestPlane[]): Promise<void> {
   }
 }
 
-/** Waits until each has the path to each other one that it should have. */
+/** Waits until every plane reaches every other plane over the given kind of path. */
 export async function waitForPaths(
   planes: readonly TestPlane[],
   path: 'udp' | 'tcp' | 'relay',

@@ -1,5 +1,5 @@
-// The agent as it was released, from its sources in git: what it has written must be opened by later
-// ones, and the two work in one cluster.
+// Provides the released agent from its sources in git. Tests use it to check that the current agent
+// can open its state and can run in the same cluster.
 
 import { existsSync, mkdirSync, renameSync, rmSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
@@ -10,10 +10,10 @@ import { run } from '../../scripts/process.ts'
 export const releasedCommit = '521d9f5'
 
 const root = join(import.meta.dirname, '../..')
-/** Root reads the clone of whoever has made it. */
+/** safe.directory lets root read a clone that another user owns. */
 const git = ['-c', `safe.directory=${root}`, '-C', root] as const
 
-/** Why the released agent cannot be run from here; undefined if it can. */
+/** Returns the reason why the released agent cannot run here, or undefined if it can. */
 export async function releasedLack(): Promise<string | undefined> {
   const words = [...git, 'cat-file', '-e', `${releasedCommit}^{commit}`]
   const asked = await run('git', words, { timeoutMs: 10_000 }).catch(() => undefined)
@@ -25,18 +25,25 @@ export async function releasedLack(): Promise<string | undefined> {
     : `${source}, and this folder is no clone: clone the repository`
 }
 
-/** Takes the sources out of git into a new folder; returns the words that run that agent. */
+/**
+ * Extracts the released sources into a new directory, and returns the command line that runs that
+ * agent.
+ */
 export async function releasedCommand(directory: string): Promise<readonly string[]> {
   await takeReleased(directory, ['agent', 'core', 'net', 'package.json'])
   return [
-    // They lie elsewhere next time, so what is compiled of them goes with them.
+    // The sources have a different path in every run, so their compile cache is stored and removed
+    // with them.
     ...['env', `NODE_COMPILE_CACHE=${join(directory, 'compiled')}`],
     ...[process.execPath, '--disable-warning=ExperimentalWarning', '--expose-gc', '--'],
     join(directory, 'agent/main.ts'),
   ]
 }
 
-/** Path of the released executable, for machines of their own. Built once, in half a minute. */
+/**
+ * Returns the path of the released executable, for use on virtual machines. The first call builds
+ * it, which takes half a minute.
+ */
 export async function releasedExecutable(): Promise<string> {
   const directory = join(cacheDirectory, 'released')
   const path = join(directory, `agent-${releasedCommit}-${process.arch}`)

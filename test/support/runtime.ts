@@ -1,5 +1,5 @@
-// The embedded runtime alone, for tests: in a folder and a network namespace of the test's own, with an
-// image that is busybox in a folder.
+// Opens the built-in runtime without an agent, in the test's own directory and network namespace.
+// Its only image is a directory that contains busybox.
 
 import { execFileSync } from 'node:child_process'
 import {
@@ -34,7 +34,7 @@ const CLONE_NEWNET = 0x4000_0000
 
 export const shell = 'skep/shell:1'
 
-/** This process lives in a network namespace of its own from now on. */
+/** Moves this process into a new network namespace. */
 export function leaveNetwork(): void {
   checked('new network namespace', libc().unshare(CLONE_NEWNET))
   const netlink = new Netlink()
@@ -47,13 +47,16 @@ export interface TestRuntime {
   readonly runtime: Runtime
   readonly executor: Executor
   readonly logged: readonly string[]
-  /** As after the end of the agent: containers go on, and another runtime takes the folder over. */
+  /**
+   * Simulates a restart of the agent. The containers keep running, and a new runtime takes over the
+   * directory.
+   */
   readonly reopen: () => TestRuntime
-  /** Removes all containers, and the folder. */
+  /** Removes all containers and the directory. */
   readonly close: () => Promise<void>
 }
 
-/** Opens one in a new folder. */
+/** Opens a runtime in a new directory. */
 export function openTestRuntime(
   defaults: Partial<ImageDefaults> = {},
   options: TestOptions = {},
@@ -65,7 +68,7 @@ export function openTestRuntime(
 }
 
 export interface TestOptions {
-  /** Where its folder is made. */
+  /** The directory in which the runtime's directory is created. */
   readonly parent?: string
   readonly cgroups?: Cgroups
   /** Changes the files of the image. */
@@ -158,7 +161,7 @@ export function soon(seconds = 30): AbortSignal {
   return AbortSignal.timeout(seconds * 1000)
 }
 
-/** A shell script as a task. */
+/** Returns a task that runs a shell script. */
 export function script(
   text: string,
   container: Partial<Task['spec']['container']> = {},
@@ -167,7 +170,7 @@ export function script(
   return makeTask({ image: shell, args: ['sh', '-c', text], ...container }, given)
 }
 
-/** What it has written, both streams. */
+/** Returns everything that the task has written to stdout and stderr. */
 export async function outputOf(
   executor: Executor,
   task: Task,
@@ -181,7 +184,7 @@ export async function outputOf(
   return text
 }
 
-/** Runs it to its end; its exit and its words. */
+/** Runs the task to completion, and returns its exit status and output. */
 export async function runToEnd(
   executor: Executor,
   task: Task,
@@ -194,7 +197,7 @@ export async function runToEnd(
   return { exitCode, isOomKilled, output }
 }
 
-/** Runs one more program in a container to its end; what it has said on its output. */
+/** Runs an additional program in a container to completion, and returns its output. */
 export async function execToEnd(
   { containers }: Pick<Runtime, 'containers'>,
   id: string,
@@ -206,7 +209,7 @@ export async function execToEnd(
     text += bytes.toString()
   })
   const isClosed = new Promise((resolve) => run.output.once('close', resolve))
-  // A terminal ends so.
+  // A terminal reports the end of its output as an error.
   run.output.on('error', () => undefined)
   await run.ended
   await isClosed

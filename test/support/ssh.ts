@@ -1,5 +1,5 @@
-// A real ssh and sshd. The other machine, "far", is this one: ssh starts the sshd itself and talks to it through
-// pipes, so that no port is taken.
+// Sets up a real ssh and sshd for tests. The remote host "far" is this machine: ssh starts sshd
+// itself and talks to it through pipes, so no port is needed.
 
 import { spawnSync } from 'node:child_process'
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
@@ -11,11 +11,17 @@ import { agentCommand } from './agent.ts'
 const [ssh, sshd] = [pathOf('ssh'), pathOf('sshd')]
 export const hasSsh: boolean = ssh !== '' && sshd !== ''
 
-/** Puts an `ssh` that leads there into PATH, for this process and its children. A socket's path may follow `url`. */
+/**
+ * Adds an `ssh` that connects to "far" to the PATH of this process and its children. A socket path
+ * may be appended to `url`.
+ */
 export function prepareSsh(test: Pick<Test, 'teardown'>): {
   readonly url: string
   readonly countLogins: () => number
-  /** The pid of each sshd that was started: one for each connection, however many commands it carries. */
+  /**
+   * Returns the pid of each sshd that was started. There is one for each connection, however many
+   * commands it carries.
+   */
   readonly servers: () => readonly string[]
 } {
   const directory = mkdtempSync(join(tmpdir(), 'skep-ssh-'))
@@ -47,7 +53,7 @@ Host far
 Host *
   ProxyCommand false`
   writeFileSync(join(directory, 'client'), client)
-  // Debian's service makes it when it starts; an sshd of root's does not go on without.
+  // An sshd that runs as root requires this directory, which Debian's service normally creates.
   if (process.getuid?.() === 0) mkdirSync('/run/sshd', { recursive: true })
   return {
     url: `ssh://${userInfo().username}@far:22`,
@@ -56,7 +62,7 @@ Host *
   }
 }
 
-/** Where a program is; '' if this machine has none of that name. */
+/** Returns the path of a program, or '' if it is not installed. */
 function pathOf(name: string): string {
   return spawnSync('sh', ['-c', `command -v ${name}`], { encoding: 'utf8' }).stdout.trim()
 }

@@ -1,6 +1,6 @@
-// A worker on a host of a lab that says what a test wants it to say: built of the project's own parts,
-// joined with a real token, and with nothing that runs containers. For tests of what a worker in wrong
-// hands can do; it talks to the lab's nodes alone.
+// Runs a worker on a lab host that sends whatever the test specifies. It is built from Skep's own
+// modules and joins with a real token, but runs no containers. Tests use it to check what a
+// compromised worker can do. It connects only to the lab's nodes.
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { join } from 'node:path'
@@ -18,7 +18,9 @@ interface Answer {
   readonly error?: { readonly code: ErrorCode; readonly message: string }
 }
 
-/** Starts it on the host and joins the cluster of the token. `close` ends it. */
+/**
+ * Starts a test worker on the host and joins the cluster with the token. Call `close` to stop it.
+ */
 export async function startTestWorker(host: Host, token: string): Promise<TestWorker> {
   const worker = new TestWorker(host)
   await worker.join(token)
@@ -61,7 +63,7 @@ export class TestWorker {
     await this.#order({ type: 'join', token })
   }
 
-  /** Opens a session, with this beside and instead of what an honest worker would say. */
+  /** Opens a session. The fields in `said` extend or override what a normal worker would send. */
   open(
     said: Omit<Partial<SessionOpen>, 'description'> & {
       readonly description?: Partial<NodeDescription>
@@ -91,18 +93,21 @@ export class TestWorker {
     return this.ask('session.open', body)
   }
 
-  /** Says this of tasks, its own or others'. */
+  /** Sends status reports for tasks, which may belong to other nodes. */
   async report(...reports: readonly TaskReport[]): Promise<void> {
     const body = { session: `${this.#session}`, reports, sentAtMs: Date.now() }
     await this.#order({ type: 'tell', kind: 'session.report', body })
   }
 
-  /** A request to a manager. Throws what it is refused with. */
+  /** Sends a request to a manager. Throws the manager's error if the request is rejected. */
   ask(kind: string, body: unknown): Promise<unknown> {
     return this.#order({ type: 'ask', kind, body })
   }
 
-  /** The first bytes that a node answers on a stream; undefined: it ended without any. */
+  /**
+   * Opens a stream to a node and returns the first bytes, or undefined if the stream closes without
+   * data.
+   */
   async stream(
     to: { readonly nodeId: NodeId; readonly address: string },
     kind: string,
@@ -111,7 +116,7 @@ export class TestWorker {
     return (await this.#order({ type: 'stream', to, kind, header })) as Uint8Array | undefined
   }
 
-  /** What the managers have given it. */
+  /** Returns what the managers have assigned to this worker. */
   async look(): Promise<Assigned> {
     return (await this.#order({ type: 'look' })) as Assigned
   }

@@ -1,5 +1,6 @@
-// A thief with the disk of a node, and perhaps with an older copy of it: reads every file below the folder,
-// opens what he can with every key that he finds, and goes on with the keys in there.
+// Checks what a stolen disk of a node would reveal, possibly together with an older copy of that
+// disk. It reads every file in the directory, tries every key that it finds on the encrypted data,
+// and repeats this with the keys that it decrypts.
 
 import { lstatSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -7,7 +8,7 @@ import { readImage, sectorsOf, segmentBytes, segmentSectors } from '../../agent/
 import { deriveKey, isEqual, keyBytes, open } from '../../net/secure/crypto.ts'
 import { decode } from '../../net/wire/codec.ts'
 
-/** What can be read: as it lies there, or opened. */
+/** Readable data, either as it is stored or after decryption. */
 export interface Loot {
   readonly path: string
   readonly bytes: Uint8Array
@@ -17,7 +18,7 @@ const stateHeadBytes = 16
 const snapshotHeadBytes = 28
 const frameHeadBytes = 9
 
-/** All that these folders give away together. */
+/** Returns all data that can be read from these directories together. */
 export function plunder(directories: readonly string[]): readonly Loot[] {
   const files = directories.flatMap((directory) =>
     readdirSync(directory, { recursive: true, encoding: 'utf8' })
@@ -26,7 +27,9 @@ export function plunder(directories: readonly string[]): readonly Loot[] {
       .map((path) => ({ path, bytes: readFileSync(path) })),
   )
   const loot: Loot[] = [...files]
-  /** What these keys open of it; the keys that are in there. */
+  /**
+   * Decrypts the parts that these keys fit, and returns the keys that the decrypted parts contain.
+   */
   const openAll = (parts: readonly Loot[], keys: readonly Uint8Array[]): readonly Uint8Array[] =>
     parts.flatMap(({ path, bytes }) => {
       const plain = keys.map((key) => open(key, bytes)).find((each) => each !== undefined)
@@ -59,7 +62,10 @@ function distinct(keys: readonly Uint8Array[]): readonly Uint8Array[] {
   return [...new Map(keys.map((key) => [Buffer.from(key).toString('hex'), key])).values()]
 }
 
-/** "word: path" for each of the words that stands there, as text (MessagePack has it so too) or in base64. */
+/**
+ * Returns "word: path" for each word that occurs in the data as plain text (which includes
+ * MessagePack) or in base64.
+ */
 export function findWords(loot: readonly Loot[], words: readonly string[]): readonly string[] {
   const owners = new Map(
     words.flatMap((word) => formsOf(word).map((form) => [form, word] as const)),
@@ -73,18 +79,21 @@ export function findWords(loot: readonly Loot[], words: readonly string[]): read
   return [...new Set(found)]
 }
 
-/** Whatever comes before it, one of the three in base64 is there. */
+/** Returns the word and its base64 encodings at all three possible alignments. */
 function formsOf(word: string): readonly string[] {
   const encoded = [0, 1, 2].map((shift) =>
     Buffer.from(`${'-'.repeat(shift)}${word}`)
       .toString('base64')
       .slice(shift + 2, -4),
   )
-  // Of a short word nothing is left but its neighbours' letters.
+  // A short word has too few base64 characters that do not depend on the neighbouring bytes.
   return [word, ...encoded.filter(({ length }) => length >= 8)]
 }
 
-/** Whatever has the length of a key in a MessagePack value, or in one that it holds. */
+/**
+ * Returns every byte string with the length of a key in a MessagePack value, including nested
+ * encoded values.
+ */
 function keysIn(bytes: Uint8Array): readonly Uint8Array[] {
   let value: unknown
   try {
@@ -107,7 +116,7 @@ function magicOf(bytes: Buffer): string {
   return bytes.subarray(0, 8).toString('latin1')
 }
 
-/** What is sealed piece by piece: snapshots, and the log. */
+/** Returns the separately encrypted records of a snapshot or a log segment. */
 function recordsOf(bytes: Buffer): readonly Uint8Array[] {
   if (magicOf(bytes) === 'SKEPSNAP') return framesOf(bytes)
   return bytes.length === segmentBytes ? logRecordsOf(bytes) : []
@@ -123,7 +132,7 @@ function framesOf(bytes: Buffer): readonly Uint8Array[] {
   return frames
 }
 
-/** Also those that the log does not need any more. */
+/** Returns all records of a log segment, including obsolete records. */
 function logRecordsOf(bytes: Buffer): readonly Uint8Array[] {
   const image = readImage(bytes)
   const records: Uint8Array[] = []

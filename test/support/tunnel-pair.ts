@@ -1,4 +1,4 @@
-// A tunnel between two ingresses of one process, over a real connection on loopback.
+// Connects two ingresses in one process with a tunnel over a real loopback connection.
 
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
@@ -10,7 +10,10 @@ import { IngressTunnel } from '../../net/balance/mesh/tunnel.ts'
 import { relayTools } from '../../net/balance/relay-tools.ts'
 import { takeDescriptor } from '../../net/linux/sockets/socket.ts'
 
-/** The end of `near`, which has dialed, and that of `far`. Their keys change after a few records. */
+/**
+ * Returns the tunnel's end at `near`, which is the dialer, and its end at `far`. The keys are
+ * rotated after a few records.
+ */
 export async function openTunnels(
   t: Test,
   { near, far }: { readonly near: Ingress; readonly far: Ingress },
@@ -52,7 +55,7 @@ export async function openTunnels(
   return tunnels
 }
 
-/** Both ends of a TCP connection. */
+/** Returns both ends of a new TCP connection. */
 export async function socketPair(t: Test): Promise<readonly [Socket, Socket]> {
   const accepted = Promise.withResolvers<Socket>()
   const server = createServer({ pauseOnConnect: true }, accepted.resolve).listen(0, '127.0.0.1')

@@ -1,4 +1,4 @@
-// `agent ui` as a process, and a client of it that does what a page does.
+// Runs `agent ui` as a process, and provides a client that behaves like the web UI in a browser.
 
 import { spawn } from 'node:child_process'
 import { type IncomingHttpHeaders, type IncomingMessage, request } from 'node:http'
@@ -11,9 +11,9 @@ const timeoutMs = 120_000
 
 export interface UiProcess {
   readonly pid: number
-  /** The first one. */
+  /** The first login link that the process printed. */
   readonly link: string
-  /** All that it has written to both outputs. */
+  /** Returns everything that the process has written to stdout and stderr. */
   readonly output: () => string
   readonly pressEnter: () => Promise<string>
   readonly endInput: () => void
@@ -21,7 +21,10 @@ export interface UiProcess {
   readonly stop: (signal?: NodeJS.Signals) => Promise<number | null>
 }
 
-/** On a free port, with no screen and not by ssh, unless `env` says so. */
+/**
+ * Starts `agent ui` on a free port. Its environment has no display and no SSH session, unless `env`
+ * sets them.
+ */
 export async function startUi(
   host: string,
   options: { readonly flags?: readonly string[]; readonly env?: NodeJS.ProcessEnv } = {},
@@ -73,7 +76,7 @@ export interface PageAsk {
   readonly path: string
   readonly method?: string
   readonly headers?: Readonly<Record<string, string>>
-  /** A text goes as it is, anything else as JSON. */
+  /** A string is sent unchanged, and any other value is sent as JSON. */
   readonly body?: unknown
 }
 
@@ -83,14 +86,14 @@ export interface PageAnswer {
   readonly text: string
 }
 
-/** Asks the server of a link. */
+/** Sends a request to the server that a link points to. */
 export async function askPage(link: string, ask: PageAsk): Promise<PageAnswer> {
   const answer = await openAnswer(link, ask)
   const text = Buffer.concat(await answer.toArray()).toString()
   return { status: answer.statusCode ?? 0, headers: answer.headers, text }
 }
 
-/** The answer with its body unread. */
+/** Sends a request and returns the response without reading its body. */
 export function openAnswer(link: string, ask: PageAsk): Promise<IncomingMessage> {
   const { path, headers = {}, body, method = body === undefined ? 'GET' : 'POST' } = ask
   return new Promise((resolve, reject) => {
@@ -107,18 +110,21 @@ export function spendLink(link: string): Promise<PageAnswer> {
 export interface PageClient {
   readonly headers: Readonly<Record<string, string>>
   readonly ask: (ask: PageAsk) => Promise<PageAnswer>
-  /** Resolves when the stream has begun. */
+  /** Opens the update stream, and resolves when the stream has started. */
   readonly look: (search?: string) => Promise<Look>
 }
 
 export interface Look {
   readonly lines: readonly StreamLine[]
-  /** The first line that is so, of those after the last one that was awaited. */
+  /**
+   * Waits for the next line that satisfies `isSo`, starting after the line that the previous call
+   * returned.
+   */
   readonly next: (what: string, isSo: (line: StreamLine) => boolean) => Promise<StreamLine>
   readonly hangUp: () => void
 }
 
-/** Spends the link. */
+/** Exchanges the single-use link for a key, and returns a client that uses the key. */
 export async function openPage(link: string): Promise<PageClient> {
   const bought = await spendLink(link)
   if (bought.status !== 200) throw new Error(bought.text)

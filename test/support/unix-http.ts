@@ -1,4 +1,4 @@
-// HTTP over a unix socket, as tests need it: one request, the whole answer.
+// A minimal HTTP client for unix sockets, which sends one request and reads the whole response.
 
 import { request as httpRequest } from 'node:http'
 
@@ -12,20 +12,21 @@ export interface Ask {
   readonly socket: string
   readonly method?: string
   readonly path: string
-  /** Bytes and text go as they are, anything else as JSON. */
+  /** Bytes and strings are sent unchanged, and any other value is sent as JSON. */
   readonly body?: unknown
   readonly headers?: Readonly<Record<string, string>>
   readonly timeoutMs?: number
 }
 
-/** Sends one request and reads the answer to its end; rejects when the socket does not answer. */
+/** Sends one request and reads the whole response. Rejects if the socket does not respond. */
 export function request(ask: Ask): Promise<Answer> {
   return new Promise((resolve, reject) => {
     const { bytes, type } = encodeBody(ask.body)
     const outgoing = httpRequest(
       {
         socketPath: ask.socket,
-        // A connection that is kept has a moment in which nobody hears of its end (ECONNRESET).
+        // Connections are not reused, because an idle connection briefly has no listener for
+        // ECONNRESET.
         agent: false,
         method: ask.method ?? 'GET',
         path: ask.path,
@@ -53,7 +54,10 @@ export function request(ask: Ask): Promise<Answer> {
   })
 }
 
-/** Like request, for JSON answers; throws with the answer's text unless the status is 2xx. */
+/**
+ * Like `request`, but parses the response as JSON. Throws the response's text unless the status is
+ * 2xx.
+ */
 export async function requestJson(ask: Ask): Promise<unknown> {
   const answer = await request(ask)
   if (answer.status < 200 || answer.status > 299) {

@@ -1,10 +1,10 @@
-// Visits: which of many objects some work has read. So a test can say that a change costs what it changes, and not
-// what there is, without a clock.
+// Records which objects an operation reads. A test can then check, without measuring time, that the
+// cost of a change depends on the size of the change and not on the total number of objects.
 
 export class Visits {
   readonly #names = new Set<string>()
 
-  /** Stands for the object, and notes the name when one of its fields is read. */
+  /** Returns a proxy for the object that records `name` whenever a field is read. */
   watch<T extends object>(object: T, name: string): T {
     return new Proxy(object, {
       get: (target, key) => {
@@ -14,7 +14,7 @@ export class Visits {
     })
   }
 
-  /** The names noted since the last time, sorted. */
+  /** Returns the names recorded since the previous call, sorted. */
   take(): readonly string[] {
     const names = [...this.#names].sort()
     this.#names.clear()

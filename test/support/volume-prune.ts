@@ -1,6 +1,6 @@
-// What a prune of volumes takes, by the version that is asked for: the same on every engine behind the
-// agent. As Docker's API document has it: until 1.41 all that no container has, from 1.42 on only those
-// that nobody has named, unless `all` says otherwise.
+// Checks which volumes a prune removes for each API version, which must be the same on every engine
+// behind the agent. According to Docker's API specification, versions up to 1.41 remove all unused
+// volumes. Versions from 1.42 on remove only anonymous volumes, unless the filter `all` is set.
 
 import type { Test } from 'tap'
 import { mustDocker } from './docker-cli.ts'
@@ -8,7 +8,7 @@ import { request } from './unix-http.ts'
 
 export interface PruneStage {
   readonly socket: string
-  /** One that is there, with a shell. */
+  /** An existing image that contains a shell. */
   readonly image: string
 }
 
@@ -29,7 +29,7 @@ export async function checkVolumePrune(t: Test, { socket, image }: PruneStage): 
   const make = async (...names: readonly string[]): Promise<void> => {
     for (const name of names) await must('volume', 'create', '--label', `is=${name}`, name)
   }
-  /** Left by a container that was removed without its volumes. */
+  /** Creates an anonymous volume by removing a container without its volumes. */
   const leave = async (): Promise<string> => {
     const id = await must('create', '--volume', '/data', image, 'true')
     const format = '{{range .Mounts}}{{.Name}}{{end}}'

@@ -1,19 +1,20 @@
-// Waiting for the world: a condition, a deadline, and words for the day it is not met.
+// Polls a condition until a deadline, and throws a descriptive error if the condition is not met.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 
 export interface WaitOptions {
-  /** What is waited for, as a noun phrase: "5 running tasks of web". */
+  /** The awaited condition as a noun phrase, such as "5 running tasks of web". */
   readonly what: string
   readonly timeoutMs: number
   readonly everyMs?: number
-  /** Added to the error: what there was instead (a log, a list). */
+  /** Returns details for the timeout error, such as a log or a listing. */
   readonly describe?: () => string | Promise<string>
 }
 
 /**
- * Asks again and again until the answer is neither undefined nor false, and returns it. A throw
- * counts as "not yet". Past the deadline it throws with what was waited for and the last reason.
+ * Calls `ask` repeatedly until it returns something other than undefined or false, and returns that
+ * value. An exception counts as "not yet". After the deadline, throws an error with the awaited
+ * condition and the last exception.
  */
 export async function waitFor<T>(
   options: WaitOptions,

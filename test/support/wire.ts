@@ -1,9 +1,10 @@
-// Wires with delay, loss and a rate (wire.program.ts), for a lab on a kernel without netem.
+// Adds delay, loss and a rate limit to the link of a lab host (wire.program.ts), for kernels
+// without netem.
 //
 //   const wire = await wireHost(lab.host(1), { delayMs: 10, loss: 0.01, megabitsPerSecond: 200 })
 //
-// The host's plug is pulled out of the switch and put on the wire's one end, the switch has its
-// other; addresses and routes are as before.
+// The simulated link replaces the host's connection to the switch. Addresses and routes stay the
+// same.
 
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
 import { join } from 'node:path'
@@ -15,14 +16,14 @@ export interface WireOptions {
     readonly name: string
     readonly mac?: string
   }[]
-  /** One way. */
+  /** The one-way delay. */
   readonly delayMs: number
-  /** 0 to 1, each way. */
+  /** The probability of packet loss in each direction, from 0 to 1. */
   readonly loss: number
   readonly mtu?: number
-  /** Without: as fast as it goes. */
+  /** The rate limit. By default, the rate is unlimited. */
   readonly megabitsPerSecond?: number
-  /** What waits in front of a full wire; more is dropped. */
+  /** The number of packets that can wait for a saturated link. Further packets are dropped. */
   readonly queuePackets?: number
   readonly seed?: number
 }
@@ -33,7 +34,10 @@ export interface Wire {
 
 const program = join(import.meta.dirname, 'programs/wire.program.ts')
 
-/** Makes the two TAPs and starts the wire between them; they are down. cut() ends it. */
+/**
+ * Creates two TAP devices, which are initially down, and starts the link between them. `cut` stops
+ * the link.
+ */
 export async function startWire(options: WireOptions): Promise<Wire> {
   const child: ChildProcess = spawn(
     process.execPath,
@@ -45,13 +49,13 @@ export async function startWire(options: WireOptions): Promise<Wire> {
     child.stdout?.once('data', () => resolve())
     child.once('exit', (code) => reject(new Error(`the wire ended with ${code}`)))
   })
-  // It ends with us, and does not keep us.
+  // The child exits with this process, and must not keep this process alive.
   child.stdout?.destroy()
   child.unref()
   return { cut: () => void child.kill('SIGKILL') }
 }
 
-/** Puts a host of a lab on a wire. */
+/** Connects a lab host to the switch through a simulated link. */
 export async function wireHost(host: Host, quality: Omit<WireOptions, 'ends'>): Promise<Wire> {
   const own = host.namespace
   const middle = host.lab.namespace('sw')

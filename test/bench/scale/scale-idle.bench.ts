@@ -1,7 +1,8 @@
-// Curves of an agent that has nothing to do: CPU and memory at each size of each subject (scale-subjects.ts). There is
-// one agent for each, and all are idle at the same time, since that takes long to measure.
+// Measures the CPU and memory of an idle agent at each size of each subject (scale-subjects.ts).
+// Each size has its own agent, and all are measured at the same time because the measurement is
+// slow.
 //
-// Run alone: node test/bench/scale/scale-idle.bench.ts [SUBJECT...]
+// To run only this benchmark: node test/bench/scale/scale-idle.bench.ts [SUBJECT...]
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { openLab } from '../../support/lab.ts'
@@ -10,9 +11,9 @@ import { printCurves } from '../support/scale-curves.ts'
 import { type ScaleNode, startScaleNode } from '../support/scale-node.ts'
 import { chooseSubjects, makeParts } from '../support/scale-subjects.ts'
 
-/** By then the agent has given back the memory that it has worked with. */
+/** After this time, the agent has released its working memory. */
 const afterMs = 30_000
-/** All that an idle agent does, it does once in this time. */
+/** Every periodic job of an idle agent runs at least once in this time. */
 const idleMs = 60_000
 
 const chosen = chooseSubjects(process.argv.slice(2))

@@ -1,5 +1,6 @@
-// The curve of log lines, on the agent's own runtime: what it costs to keep them, to read all, and to read the last
-// ones. Each figure is CPU: of the container's launcher for keeping, else of the agent.
+// Measures how the built-in runtime scales with the number of log lines: storing them, reading all
+// of them, and reading the last few. Times are CPU time, of the container's launcher for storing
+// and of the agent otherwise.
 
 import { request } from 'node:http'
 import { openLab } from '../../support/lab.ts'
@@ -12,12 +13,15 @@ import { type ScaleNode, startScaleNode } from '../support/scale-node.ts'
 const sizes = [100_000, 300_000, 1_000_000]
 const lastLines = 10
 const rounds = 5
-/** All of them are kept. */
+/** These limits are large enough to keep all lines. */
 const logOptions = { 'max-size': '50m', 'max-file': '4' }
 
 type Point = Record<'kept' | 'all' | 'tail' | 'since' | 'memory' | 'restart', number>
 
-/** Lines of 100 bytes, each written by itself; the last ones two seconds later. */
+/**
+ * Returns a command that writes 100-byte lines one at a time, and the last few lines two seconds
+ * later.
+ */
 function writerOf(lines: number): readonly string[] {
   const write = (count: number): string =>
     `awk 'BEGIN { for (i = 0; i < ${count}; i++) { printf "%099d\\n", i; fflush() } }'`
@@ -25,7 +29,7 @@ function writerOf(lines: number): readonly string[] {
   return ['sh', '-c', script]
 }
 
-/** Reads a log to its end; throws unless it has so many lines. */
+/** Reads a whole log, and throws unless it has this many lines. */
 function readLines({ agent }: ScaleNode, path: string, lines: number): Promise<void> {
   return new Promise((resolve, reject) => {
     const call = request({ socketPath: agent.socket, path }, (answer) => {
@@ -35,7 +39,7 @@ function readLines({ agent }: ScaleNode, path: string, lines: number): Promise<v
       })
       answer.on('error', reject)
       answer.on('end', () => {
-        // Each has a head of eight bytes.
+        // Each line has an 8-byte header.
         if (bytes === lines * 108) resolve()
         else reject(new Error(`${path}: ${bytes} bytes for ${lines} lines`))
       })

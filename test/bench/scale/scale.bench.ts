@@ -1,11 +1,12 @@
-// Curves: what services, networks, published ports, host names and names on an overlay cost an agent at the usual
-// size, at three times and at ten times that (scale-subjects.ts). What concerns all of them may cost ten times as
-// much, what concerns one should cost the same. Each figure is CPU of the agent, all threads, the kernel's share too.
+// Measures how an agent scales with services, networks, published ports, domains and overlay DNS
+// names, at a typical size and at three and ten times that size (scale-subjects.ts). An operation
+// on all objects may cost ten times as much, but an operation on one object should cost the same.
+// Results are the agent's CPU time in all threads, including kernel time.
 //
-// The same work costs a fifth more or less from one minute to the next. So there is an agent for each size, they are
-// measured in turn, and a figure is the median of its rounds.
+// The cost of the same work varies by about 20% from minute to minute. Each size therefore has its
+// own agent, the agents are measured in turn, and each result is the median of its rounds.
 //
-// Run alone: node test/bench/scale/scale.bench.ts [SUBJECT...]
+// To run only this benchmark: node test/bench/scale/scale.bench.ts [SUBJECT...]
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Host, openLab } from '../../support/lab.ts'
@@ -16,15 +17,21 @@ import { type ScaleNode, startScaleNode } from '../support/scale-node.ts'
 import { chooseSubjects, makeParts, type Subject, serviceOf } from '../support/scale-subjects.ts'
 
 const changeRounds = 3
-/** In a row: what an agent does at most once a second then falls on few of them, and is in the next figure. */
+/**
+ * The number of consecutive changes. Work that the agent does at most once a second then affects
+ * few of them, and is reported separately.
+ */
 const changes = 3
 const useRounds = 3
 const listRounds = 5
 const listings = 3
-/** By then an agent has done what it puts off: its files are written, networks that nobody needs are gone. */
+/**
+ * After this time, the agent has finished its deferred work: writing files and removing unused
+ * networks.
+ */
 const putOffMs = 1_300
 
-/** A node with so many parts of a subject. */
+/** A node that has a given number of parts of a subject. */
 class SizedNode {
   readonly #subject: Subject
   readonly #node: ScaleNode
@@ -42,7 +49,7 @@ class SizedNode {
     this.#parts = parts
   }
 
-  /** Since the agent's start. */
+  /** The agent's CPU time since it started. */
   get spentMs(): number {
     return cpuMs(this.#node.pid)
   }
@@ -51,7 +58,9 @@ class SizedNode {
     return this.#cpuMs(() => makeParts(this.#node, this.#subject, { from: 0, to: this.#parts }))
   }
 
-  /** Until it rests again; the containers go on. */
+  /**
+   * Returns the CPU time of a restart until the agent is idle again. The containers keep running.
+   */
   async restartMs(): Promise<number> {
     await this.#node.agent.restart()
     await this.#node.settle([serviceOf(0)])
@@ -74,7 +83,7 @@ class SizedNode {
     })
   }
 
-  /** Of the one that was made last: who walks through all comes to it last. */
+  /** Returns the CPU time of using the newest part, which is the worst case for a linear search. */
   async useUs(): Promise<number> {
     let uses = 0
     const spentMs = await this.#cpuMs(async () => {
@@ -103,7 +112,7 @@ class SizedNode {
 }
 
 async function measure(subject: Subject, nodes: readonly SizedNode[]): Promise<void> {
-  /** For each node the figures of its rounds. */
+  /** Measures the nodes in turn, and returns the samples of each node. */
   const inTurn = async (
     rounds: number,
     measurementOf: (node: SizedNode, round: number) => Promise<number | readonly number[]>,
@@ -116,7 +125,8 @@ async function measure(subject: Subject, nodes: readonly SizedNode[]): Promise<v
     return measurements
   }
   const made = await inTurn(1, (node) => node.makeMs())
-  // Before the rest: else the larger size would gain by all that the compiler has done while it was made.
+  // The restart comes first, because otherwise the larger size would benefit from the code that was
+  // compiled while creating it.
   const restarted = await inTurn(1, (node) => node.restartMs())
   const before = nodes.map(({ spentMs }) => spentMs)
   const changed = await inTurn(changeRounds, (node, round) => node.changesMs(round))
@@ -137,7 +147,8 @@ async function measure(subject: Subject, nodes: readonly SizedNode[]): Promise<v
       concerns: 'one',
       ...(floors && { floors }),
     },
-    // A file is written whole, at most once a second; upkeep looks at all, in at most a fiftieth of the time.
+    // Background work grows with the size: a file is rewritten at most once a second, and upkeep
+    // scans everything in at most 2% of the time.
     { what: '  with all that is done meanwhile', unit: 'ms', values: whole, concerns: 'all' },
     { what: subject.useName, unit: 'us', values: used.map(median), concerns: 'one' },
     { what: 'all listed', unit: 'ms', values: listed.map(median), concerns: 'all' },

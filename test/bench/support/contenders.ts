@@ -1,5 +1,6 @@
-// The two that are compared: the built agent on an engine of its own, and a Swarm of one node on
-// another engine of the same version, in the same lab, with the same images.
+// Starts the two systems that benchmarks compare: the built agent on its own engine, and a
+// single-node Swarm on another engine of the same version. Both are in the same lab and have the
+// same images.
 
 import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
@@ -15,7 +16,7 @@ export interface Contender {
   readonly host: Host
   readonly engine: Engine
   readonly client: SwarmClient
-  /** The socket of its API. */
+  /** The path of the contender's API socket. */
   readonly socket: string
 }
 
@@ -28,18 +29,21 @@ export interface Ring {
 export const pageImage = 'nigelpoulton/ddd-web:1.0'
 export const pageImageNew = 'nigelpoulton/ddd-web:2.0'
 
-// Node reads these certificates at each start, in a thread beside: 2 ms and 1.5 MB of whoever runs the
-// benchmark, and not of a service.
+// Node would load these certificates at every start, in a background thread. That costs 2 ms and
+// 1.5 MB, which a real service would not pay.
 delete process.env['NODE_EXTRA_CA_CERTS']
 
-/** The executable that is measured: AGENT_BIN, or dist/agent. Throws when it is not there. */
+/**
+ * Returns the executable to measure, which is AGENT_BIN or dist/agent. Throws if the file is
+ * missing.
+ */
 export function builtAgent(): string {
   const path = resolve(process.env['AGENT_BIN'] || join(import.meta.dirname, '../../../dist/agent'))
   if (!existsSync(path)) throw new Error(`${path} is missing: run make build first`)
   return path
 }
 
-/** Starts both, runs the benchmark, and clears everything away. */
+/** Starts both contenders, runs the benchmark, and removes the lab. */
 export async function withContenders(bench: (ring: Ring) => Promise<void>): Promise<void> {
   const lab = await openLab({ hosts: 2 })
   try {
@@ -53,7 +57,7 @@ export async function withContenders(bench: (ring: Ring) => Promise<void>): Prom
   }
 }
 
-/** A cluster of one node on the host, by the built agent. */
+/** Starts a single-node cluster on the host with the built agent. */
 export async function startOurs(host: Host): Promise<Ring['ours']> {
   const engine = await startEngineWithPages(host)
   const env = daemonEnvironment

@@ -1,5 +1,5 @@
-// A client of a DNS server over UDP, in a closed loop: so many questions under way, each answer
-// followed by the next question, for some time. Prints answers per second as a line of JSON.
+// A closed-loop DNS client over UDP. It keeps WINDOW queries in flight for MS milliseconds, and
+// prints the responses per second as a line of JSON.
 //
 //   node dns-load.program.ts ADDRESS NAME WINDOW MS
 
@@ -7,7 +7,10 @@ import { createSocket } from 'node:dgram'
 import { buildMessage, classInternet, recordTypes } from '../../../net/dns/message.ts'
 
 const [host = '', name = '', window = '1', ms = '1000'] = process.argv.slice(2)
-/** Answers that come no more must not end the loop. */
+/**
+ * After this time without a response, the queries are sent again, so that lost packets do not stall
+ * the loop.
+ */
 const lostMs = 200
 
 const socket = createSocket('udp4')
@@ -42,7 +45,7 @@ function askAll(): void {
 socket.on('message', (answer) => {
   heardMs = performance.now()
   answered += 1
-  // No error, and one answer at least.
+  // A good response has no error code and at least one answer record.
   if ((answer.readUInt16BE(2) & 0xf) !== 0 || answer.readUInt16BE(6) === 0) failed += 1
   const next = questions[answer.readUInt16BE(0)]
   if (next !== undefined) socket.send(next)

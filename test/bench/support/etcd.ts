@@ -1,6 +1,7 @@
-// Three real etcds on hosts of a lab, each with a disk folder of its own, and a client that speaks their
-// own protocol: gRPC is HTTP/2 with five bytes before each message, and a put is two byte strings.
-// So nothing is between them and the figures but Node's HTTP/2, as ours have Node's sockets.
+// Runs three real etcd members on lab hosts, each with its own data directory, and provides a
+// minimal gRPC client. gRPC is HTTP/2 with a five-byte prefix before each message, and a put
+// consists of two byte strings. The only client overhead is therefore Node's HTTP/2, comparable to
+// Node's sockets for Skep.
 
 import { type ClientHttp2Session, connect } from 'node:http2'
 import { connect as connectSocket } from 'node:net'
@@ -20,28 +21,30 @@ export interface EtcdNode {
   readonly name: string
   readonly socket: string
   readonly pid: number
-  /** Resolves when its put is committed. Rejects with what etcd says, or when it is gone. */
+  /** Resolves when the put is committed. Rejects with etcd's error, or if the member has exited. */
   readonly put: (key: string, value: Uint8Array) => Promise<void>
-  /** SIGKILL. */
+  /** Kills the member with SIGKILL. */
   readonly kill: () => Promise<void>
 }
 
 export interface EtcdCluster {
   readonly nodes: () => readonly EtcdNode[]
   readonly leader: () => Promise<EtcdNode>
-  /** Starts one that was killed, on its own folder. */
+  /** Restarts a killed member with its existing data directory. */
   readonly restart: (node: EtcdNode) => Promise<void>
   readonly close: () => Promise<void>
 }
 
 const timeoutMs = 20_000
 
-/** For `openLab`: the rivals' root folder with etcd. */
+/** Returns the root directory with the rival programs and etcd, for `openLab`. */
 export async function etcdRoot(): Promise<string> {
   return rootDirectory({ release: 'forky', packages: ['etcd-server'], base: await rivalsRoot() })
 }
 
-/** Starts one on each of the hosts, which may be the same, and waits until they have a leader. */
+/**
+ * Starts a member on each host and waits for a leader. The same host may be listed more than once.
+ */
 export async function startEtcd(hosts: readonly Host[], timing: EtcdTiming): Promise<EtcdCluster> {
   const places = hosts.map((host, at) => ({
     host,
@@ -53,13 +56,14 @@ export async function startEtcd(hosts: readonly Host[], timing: EtcdTiming): Pro
     const socket = `${host.directory}/${name}.sock`
     const daemon = host.start(name, [
       ...['etcd', '--name', name, '--data-dir', `${host.directory}/${name}`],
-      // It wants a host and a port to advertise, which nobody reads.
+      // etcd requires a host and port to advertise to clients, although nothing uses them here.
       ...['--listen-client-urls', `unix://${socket}`, '--advertise-client-urls', peer],
       ...['--listen-peer-urls', peer, '--initial-advertise-peer-urls', peer],
       ...['--initial-cluster', initial, '--log-level', 'error'],
       ...['--heartbeat-interval', `${timing.heartbeatMs}`],
       ...['--election-timeout', `${timing.electionMs}`],
-      // As often as ours: 100,000 would leave its snapshots out of the figures.
+      // etcd snapshots as often as Skep does. Its default of 100,000 entries would keep snapshots
+      // out of the results.
       ...['--snapshot-count', '10000'],
     ])
     const describe = (): string => tail(daemon.log())
@@ -113,7 +117,7 @@ function makeNode(daemon: Daemon, node: Omit<EtcdNode, 'put' | 'kill'>): EtcdNod
   }
 }
 
-/** One unary call. The reply's body is of no interest: its status is. */
+/** Makes one unary gRPC call, and checks only the status of the reply. */
 function call(session: ClientHttp2Session, path: string, body: Uint8Array): Promise<void> {
   return new Promise((resolve, reject) => {
     const stream = session.request({
@@ -140,7 +144,7 @@ function call(session: ClientHttp2Session, path: string, body: Uint8Array): Prom
   })
 }
 
-/** PutRequest { bytes key = 1; bytes value = 2 } behind gRPC's five bytes. */
+/** Encodes PutRequest { bytes key = 1; bytes value = 2 } with gRPC's five-byte prefix. */
 function formatPut(key: string, value: Uint8Array): Uint8Array {
   const fields = [
     { tag: 0x0a, bytes: new TextEncoder().encode(key) },
@@ -160,7 +164,10 @@ function formatVarint(value: number): number[] {
   return value < 128 ? [value] : [(value % 128) + 128, ...formatVarint(Math.floor(value / 128))]
 }
 
-/** By its metrics, which need no gRPC. False while it does not answer. */
+/**
+ * Reads a flag from the member's metrics, which need no gRPC. Returns false if the member does not
+ * respond.
+ */
 async function says(
   node: EtcdNode | undefined,
   what: 'is_leader' | 'has_leader',

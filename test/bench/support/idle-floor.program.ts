@@ -1,9 +1,11 @@
-// The least that a leader of five nodes can cost at rest: its messages and nothing else, over loopback.
+// Gives the lower bound for the idle cost of a leader of five nodes, by exchanging only its
+// messages over loopback.
 //
-//   leader KIND          prints its port; sends both followers a heartbeat each 200 ms, and answers what they relay
-//   followers KIND PORT  each answers every other heartbeat, and relays heartbeats with every fifth
+//   leader KIND          prints its port, sends both followers a heartbeat every 200 ms, and answers their relays
+//   followers KIND PORT  each answers every second heartbeat, and relays worker heartbeats after every fifth
 //
-// KIND is `bare`: the system calls alone; or `sealed`: each message is MessagePack in an encrypted record, too.
+// With the KIND `bare`, it makes only the system calls. With `sealed`, each message is also encoded
+// as MessagePack and encrypted.
 
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
@@ -21,7 +23,7 @@ type Kind = (typeof kinds)[number]
 const [role, how, port] = process.argv.slice(2)
 const id = 'x'.repeat(25)
 
-/** Returns what sends. */
+/** Handles incoming messages on the socket, and returns a function that sends a message. */
 function speak(socket: Socket, onMessage: (kind: Kind) => void): (kind: Kind) => void {
   socket.setNoDelay()
   if (how === 'bare') {

@@ -1,13 +1,14 @@
-// The floor of ingress.bench.ts: the system calls that a published port needs, in a loop that does nothing else. It has
-// no event loop beside it, and does not count, choose, encrypt or wait for a full socket: it is good for small requests.
+// The lower bound for ingress.bench.ts: a loop that makes only the system calls that a published
+// port needs. It has no event loop, counters, load balancing, encryption or backpressure, so it
+// works only for small requests.
 //
-//   both PORT TASK TCP-PORT UDP-PORT     clients of this host, by TCP and UDP, to the task
-//   clients PORT HOST TUNNEL-PORT        the same clients, to one connection with
-//   task TUNNEL-PORT TASK TCP-PORT UDP-PORT
+//   both PORT TASK TCP-PORT UDP-PORT           relays this host's TCP and UDP clients to the task
+//   clients PORT HOST TUNNEL-PORT              relays the same clients into a tunnel connection
+//   task TUNNEL-PORT TASK TCP-PORT UDP-PORT    relays the tunnel connection to the task
 //
-// On that connection go frames: id u32, length u32, bytes; one send for all that a wait has brought. The id is the
-// client's descriptor, or `udpBit` and its port. Without bytes the client has ended. As ours, it asks the task from the
-// client's address.
+// The tunnel carries frames of id (u32), length (u32) and data, with one send for each epoll wait.
+// The id is the client's descriptor, or `udpBit` plus its port. An empty frame means that the
+// client has closed. Like Skep, the relay connects to the task from the client's address.
 
 import { EPOLLET, EPOLLIN, EPOLLRDHUP, Epoll } from '../../../net/linux/sockets/epoll.ts'
 import { ReceiveBatch, receiveBatchBytes } from '../../../net/linux/sockets/receive-batch.ts'
@@ -28,12 +29,15 @@ const frameBytesMax = 4_096
 
 const calls = new SocketCalls()
 const epoll = new Epoll()
-/** By descriptor. */
+/** The read handlers, indexed by descriptor. */
 const readers: (((events: number) => void) | undefined)[] = []
 const [input, output] = [new Memory(bytesMax), new Memory(bytesMax)]
 let [inputBytes, outputBytes] = [0, 0]
 let tunnel = -1
-/** By id: what passes bytes of `input` on, or the end. */
+/**
+ * Maps each frame id to a function that forwards bytes from `input`, or closes the connection if
+ * the length is 0.
+ */
 const writers = new Map<number, (at: number, length: number) => void>()
 
 function watch(fd: number, read: (events: number) => void): void {
@@ -55,13 +59,19 @@ function onClients(take: (fd: number) => void): void {
   })
 }
 
-/** Level-triggered, as UDP tells of no short read: one call for one datagram, where one comes at a time. */
+/**
+ * Watches a UDP socket level-triggered, because UDP has no short read that shows the socket is
+ * drained. A single datagram then costs one call.
+ */
 function watchDatagrams(fd: number, read: () => void): void {
   readers[fd] = read
   epoll.add(fd, EPOLLIN)
 }
 
-/** `begin` is called with a client's first datagram, and returns what takes all of them. */
+/**
+ * Listens for datagrams. `begin` is called for each new client, and returns the handler for all
+ * datagrams of that client.
+ */
 function onDatagrams(begin: (fd: number, name: Uint8Array) => (bytes: Uint8Array) => void): void {
   const fd = openUdpSocket({ host: '0.0.0.0', port })
   const batch = new ReceiveBatch(new Memory(receiveBatchBytes))
@@ -118,7 +128,7 @@ function joinTunnel(fd: number, id: number): void {
   })
 }
 
-/** `open` hears of an id that has no writer. */
+/** Reads frames from the tunnel. `open` is called for an id that has no writer yet. */
 function readTunnel(fd: number, open?: (id: number) => void): void {
   tunnel = fd
   watch(fd, () => {

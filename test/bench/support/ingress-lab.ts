@@ -1,9 +1,10 @@
-// Where ingress.bench.ts measures: one task, and all the relays that lead to it.
+// Sets up the lab for ingress.bench.ts: one task, and all the relays that forward to it.
 //
 //   n1 manager, its port          n2 worker: task with nginx on 8090 and an echo of datagrams on 5353
 //       clients on n2 -> n1, n2, or another relay on n2 -> task
 //
-// The engines are this machine's. nginx, haproxy and wrk are the rivals' (rivals.ts), and run in that root folder.
+// The engines come from this machine. nginx, haproxy and wrk run in the root directory of
+// rivals.ts.
 
 import { readdirSync, readFileSync, readlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -23,11 +24,14 @@ export interface Relay {
   readonly host: string
   readonly port: number
   readonly udpPort?: number
-  /** Of all processes that carry the bytes. */
+  /** The pids of all processes that relay the traffic. */
   readonly pids: readonly number[]
 }
 
-/** The host of the clients, and the words that run a program of the rivals' root folder on it. */
+/**
+ * The clients' host, and the command prefix that runs a program from the rivals' root directory on
+ * it.
+ */
 export interface Clients {
   readonly host: Host
   readonly chroot: readonly string[]
@@ -49,10 +53,13 @@ export const loadProgram = [...node, join(import.meta.dirname, 'ingress-load.pro
 const bareProgram = [...node, join(import.meta.dirname, 'ingress-bare.program.ts')] as const
 const pagePort = 8_090
 const echoPort = 5_353
-/** The host's folder, as the rivals see it. */
+/** The path at which the rival programs see the host's directory. */
 const shared = '/mnt'
 
-/** Starts all of it on a lab of two hosts, and waits until each relay leads to the page. */
+/**
+ * Starts everything in a lab of two hosts, and waits until the page is reachable through each
+ * relay.
+ */
 export async function startIngressLab(lab: Lab): Promise<IngressLab> {
   const [near, far] = [lab.host(0), lab.host(1)]
   const clients = await mountRivals(far)
@@ -75,7 +82,10 @@ export async function startIngressLab(lab: Lab): Promise<IngressLab> {
   return { clients, proxies, versions: await versionsOf({ run }, ['nginx', 'haproxy']) }
 }
 
-/** The mounts are the host's own: the root folder stays as it is. */
+/**
+ * Mounts directories into the rivals' root directory. The mounts are private to the host, so the
+ * cached directory is unchanged.
+ */
 async function mountRivals(host: Host): Promise<Clients> {
   const root = await rivalsRoot()
   const binds = [
@@ -114,7 +124,10 @@ async function awaitPage(from: Host, { host, port }: Pick<Relay, 'host' | 'port'
   await waitFor({ what: url, timeoutMs: 20_000 }, () => from.fetch(url))
 }
 
-/** nginx as page server inside a container's network, and an echo of datagrams; returns its address. */
+/**
+ * Starts nginx and a UDP echo server in a container's network namespace, and returns the
+ * container's address.
+ */
 async function serveIn(clients: Clients, engine: Engine, container: string): Promise<string> {
   const { host, chroot } = clients
   const format = '{{.State.Pid}} {{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}'
@@ -136,7 +149,7 @@ function nginxHead(name: string): string {
 events { worker_connections 16384; }`
 }
 
-/** `words` end with the flag that names the configuration. */
+/** Starts a rival relay. `words` must end with the flag that takes the configuration file. */
 async function startRival(
   { host, chroot }: Clients,
   plan: Omit<Relay, 'host' | 'pids'> & { words: readonly string[]; config: string },
@@ -180,7 +193,7 @@ stream {
   return startRival(clients, { name: 'nginx stream', port, udpPort, words, config })
 }
 
-/** The system calls of our relays and nothing else, in the same places. */
+/** Starts relays that make only the system calls of Skep's relays, on the same hosts. */
 async function startBareLoops(near: Host, far: Host, task: string) {
   const start = async (host: Host, ...words: readonly (string | number)[]): Promise<number> => {
     const daemon = host.start(`bare-${words[0]}`, [...bareProgram, ...words.map(String)])
@@ -203,7 +216,10 @@ async function startBareLoops(near: Host, far: Host, task: string) {
   }
 }
 
-/** Publishes ports of another container by the engine; on loopback docker-proxy relays them. */
+/**
+ * Publishes the ports of a second container through the engine, on loopback, where docker-proxy
+ * relays them.
+ */
 async function startDockerProxy(clients: Clients, engine: Engine): Promise<Relay> {
   const [port, udpPort] = [8_082, 5_382]
   const publish = (from: string): readonly string[] => ['--publish', `127.0.0.1:${from}`]

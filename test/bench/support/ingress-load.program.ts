@@ -1,11 +1,11 @@
-// Clients and a server for the ingress benchmark, where no common tool does it:
+// Provides the clients and the server for the ingress benchmark that common tools do not cover:
 //
-//   udp HOST PORT MS AT-ONCE     asks a datagram and waits for its answer, again and again; prints
-//                                how many came, and how many were given up
-//   udp-fresh HOST PORT MS AT-ONCE   the same, each question from a port of its own
-//   idle HOST PORT COUNT         opens connections that say nothing, prints "open", keeps them
-//   idle-tls HOST PORT COUNT NAME    the same by TLS, each after one request for /small of that name
-//   echo PORT                    answers each datagram with itself
+//   udp HOST PORT MS AT-ONCE         repeatedly sends a datagram and waits for the response, and prints
+//                                    the number of responses and timeouts
+//   udp-fresh HOST PORT MS AT-ONCE   the same, with a new source port for each datagram
+//   idle HOST PORT COUNT             opens idle connections, prints "open" and keeps them open
+//   idle-tls HOST PORT COUNT NAME    the same over TLS, after one request for NAME/small on each
+//   echo PORT                        echoes each datagram
 
 import { createSocket, type Socket } from 'node:dgram'
 import { once } from 'node:events'
@@ -13,7 +13,7 @@ import { connect } from 'node:net'
 import { connect as connectTls } from 'node:tls'
 
 const answerMsMax = 1_000
-/** Connections that are being opened at the same time. */
+/** The number of connections that are opened concurrently. */
 const dialsMax = 100
 
 async function openDatagrams(where: Place): Promise<Socket> {

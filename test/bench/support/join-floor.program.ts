@@ -1,16 +1,19 @@
-// What joins cost at the least: the connections, cryptography, messages and syncs of three managers and a crowd, in as
-// many processes, with nothing of the agent but Noise and the cipher of records. Nothing is checked, decided or kept.
+// Gives the lower bound for the cost of joins. It performs the connections, cryptography, messages
+// and syncs of three managers and a crowd of workers, in the same number of processes as the real
+// benchmark. It uses only the agent's Noise handshake and record cipher, and does not validate,
+// decide or store any state.
 //
-//   join-floor.program.ts WORK manager FOLDER [ADDRESS]    the leader's, unless it is the leader
-//   join-floor.program.ts WORK crowd COUNT ADDRESS...      those of all managers; nodes join at the first
+//   join-floor.program.ts WORK manager DIRECTORY [ADDRESS]   ADDRESS is the leader's; omit it for the leader
+//   join-floor.program.ts WORK crowd COUNT ADDRESS...        all managers' addresses; nodes join at the first
 //
-//   a node      its keys; a handshake, the request, the grant with the table; a handshake, its session, heartbeats
-//   managers    for the joins of 20 ms a read and a commit; for the sessions of 250 ms a commit and the table, signed
-//               and stored; heartbeats relayed every 50 ms; the new rows to all every 2 s
-//   WORK        bare: messages are zeros; encoded: they are MessagePack, and the log is sealed
+//   a node      creates its keys; handshakes, requests to join, and receives the grant with the member table;
+//               handshakes again, opens its session and sends heartbeats
+//   managers    do one read and one commit for every 20 ms of joins; commit, sign and store the table for every
+//               250 ms of sessions; relay heartbeats every 50 ms; send new rows to all nodes every 2 s
+//   WORK        bare: messages are zeros; encoded: messages are MessagePack, and the log is encrypted
 //
-// Each tells its parent what it has used: when it is ready, and when it is asked. A crowd is asked to
-// 'begin', and answers when its last session is open.
+// Each process reports its CPU usage to its parent when it is ready and on request. A crowd starts
+// on the message 'begin', and responds when its last session is open.
 
 import { once } from 'node:events'
 import { writeSync } from 'node:fs'
@@ -38,7 +41,7 @@ import {
 import { decode, encode, encodeView } from '../../../net/wire/codec.ts'
 import { cpuMs, v8Threads } from './process-usage.ts'
 
-/** Since the start of the process; the second is the part of V8's threads. */
+/** The CPU time since the process started. `v8Ms` is the part that V8's background threads used. */
 export interface FloorUsage {
   readonly cpuMs: number
   readonly v8Ms: number
@@ -49,7 +52,7 @@ const isEncoded = work === 'encoded'
 const port = 2377
 const joinsAtOnce = 4
 const smallBytes = 300
-/** What one record holds. */
+/** The number of rows that fit in one record. */
 const newsRowsMax = 600
 const periodsMs = { joins: 20, relay: 50, sessions: 250, heartbeat: 1_000, news: 2_000 }
 
@@ -66,7 +69,10 @@ const node = {
   status: { state: 'ready', address: '10.0.0.1' },
 }
 const rowBytes = encode(row).length
-/** What a message of each kind is a list of. Its first byte is the kind's place here, the next two its length. */
+/**
+ * Each message is a list of the item for its kind. Its first byte is the kind's index here, and the
+ * next two bytes are the item count.
+ */
 const items = {
   follow: note,
   reply: note,
@@ -118,7 +124,10 @@ class Link {
     })
   }
 
-  /** Noise XX. A certificate is checked where one is shown; a joining node shows none. */
+  /**
+   * Performs a Noise XX handshake and verifies the peer's certificate. A joining node presents no
+   * certificate.
+   */
   shakeHands(side: NoiseSide, staticKeys: KeyPair, isCertified = true): Promise<void> {
     const noise = createNoise({ side, staticKeys, prologue: small })
     const write = (bytes: number): boolean =>
@@ -176,7 +185,7 @@ async function dial(host: string, keys: KeyPair, isCertified = true): Promise<Li
   return link
 }
 
-/** Calls back with all that have come, once in that time at most. */
+/** Collects links and passes them to `handOn` in batches, at most once every `ms`. */
 function gatherer(ms: number, handOn: (links: readonly Link[]) => Promise<void>) {
   const waiting: Link[] = []
   let dueAtMs = 0
@@ -286,7 +295,7 @@ async function runCrowd(): Promise<void> {
   const line = async (): Promise<void> => {
     while (begun < Number(word)) {
       const host = addresses[begun++ % addresses.length] ?? ''
-      // Its own, and those for the case that it becomes a manager.
+      // A node creates two key pairs: one as a worker, and one in case it becomes a manager.
       const [keys] = [makeExchangeKeys(), makeExchangeKeys()]
       const link = await dial(gateway, keys, false)
       await link.ask('join')

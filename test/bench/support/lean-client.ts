@@ -1,10 +1,10 @@
-// A client that costs little, for measuring a server on the same machine: it writes requests as
-// bytes and looks in the answers for nothing but their status and length. node:http's client
-// takes as long for a request as the server does, so it would measure itself.
+// A lightweight HTTP client for measuring a server on the same machine. It writes requests as raw
+// bytes and parses only the status and length of each response. The client of node:http needs as
+// much time per request as the server, and would distort the result.
 
 import { connect, type Socket } from 'node:net'
 
-/** One connection; one request at a time. */
+/** One connection, which carries one request at a time. */
 export class LeanClient {
   readonly #socket: Socket
   #received: Buffer = Buffer.alloc(0)
@@ -17,7 +17,7 @@ export class LeanClient {
     this.#socket.on('close', () => this.#waiting?.reject(new Error(`${path} hung up`)))
   }
 
-  /** Resolves when the answer is complete; throws unless it is a success. */
+  /** Resolves when the response is complete, and rejects unless its status is 2xx. */
   post(path: string, body: string): Promise<void> {
     const head = `POST ${path} HTTP/1.1\r\nHost: docker\r\nContent-Type: application/json\r\n`
     return new Promise((resolve, reject) => {

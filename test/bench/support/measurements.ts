@@ -1,30 +1,30 @@
-// Figures of a benchmark: each one beside what it is compared with and beside its budget.
+// Prints the results of a benchmark, each with its baseline and its budget.
 //
 //   ratio   what                     ours   beside           budget
 //   1.07x   agent version, wall   28.1 ms   hello: 26.3 ms   <= 1.5x
 //           idle, anonymous       41.2 MB                    <= 36 MB   OVER BUDGET
 //
-// A machine that does other work as well makes every time longer, so times are judged by their
-// ratio to something else measured in the same run. A budget that is not met is printed, not
-// failed: scripts/test/bench.ts counts those lines.
+// Other load on the machine slows everything down, so times are judged by their ratio to a baseline
+// from the same run. A missed budget is printed but does not fail the benchmark.
+// scripts/test/bench.ts collects these lines.
 
 export interface Measurement {
   readonly what: string
   readonly value: number
   readonly unit: Unit
-  /** The same of another program, measured in the same run. */
+  /** The baseline: the same measurement for another program in the same run. */
   readonly beside?: { readonly name: string; readonly value: number }
   readonly budget?: Budget
 }
 
-/** One bound: of the figure itself in its unit, or of its ratio to what stands beside it. */
+/** A limit on either the value in its unit, or its ratio to the baseline. */
 export interface Budget {
   readonly of: 'value' | 'ratio'
   readonly max?: number
   readonly min?: number
 }
 
-/** Number of digits after the point that are worth reading. */
+/** The number of decimal places that are printed for each unit. */
 const units = {
   ms: 1,
   s: 2,
@@ -42,10 +42,10 @@ const units = {
 } as const satisfies Readonly<Record<string, number>>
 export type Unit = keyof typeof units
 
-/** The words by which scripts/test/bench.ts finds a figure that is over its budget. */
+/** The marker by which scripts/test/bench.ts finds results that exceed their budget. */
 export const overBudget = 'OVER BUDGET'
 
-/** Prints a table of figures under a title. */
+/** Prints a table of results under a title. */
 export function printMeasurements(title: string, measurements: readonly Measurement[]): void {
   const rows = measurements.map(cellsOf)
   const widths = columns.map((name, column) =>
@@ -101,7 +101,7 @@ function formatValue(value: number, unit: Unit): string {
   return `${value.toFixed(units[unit])} ${unit}`.trimEnd()
 }
 
-/** The middle one of an odd number of values; of an even number, the mean of the middle two. */
+/** Returns the median. For an even number of values, this is the mean of the middle two. */
 export function median(values: readonly number[]): number {
   const sorted = values.toSorted((a, b) => a - b)
   const upper = sorted[Math.floor(sorted.length / 2)]

@@ -1,8 +1,9 @@
-// The least that carries frames as the data plane does, for overlay.bench.ts: one epoll, and for each frame a read of
-// the TAP, a send, a receive and a write to the other TAP. TCP's frames go whole by a connection, the others by UDP.
-// Nothing is checked, looked up or counted; a send waits until it is done. Its key is no secret.
+// The lower bound for overlay.bench.ts: a minimal program that carries frames as the data plane
+// does. It uses one epoll, and each frame costs a TAP read, a send, a receive and a write to the
+// other TAP. TCP frames are sent unsegmented over a TCP connection, and other frames over UDP. It
+// has no validation, lookups or counters, its sends block, and its key is not secret.
 //
-//   overlay-floor.program.ts TAP OWN_ADDRESS OTHER_ADDRESS PORT sealed|clear       says "ready"
+//   overlay-floor.program.ts TAP OWN_ADDRESS OTHER_ADDRESS PORT sealed|clear       prints "ready"
 //   unit:  | length 4 | nonce 12 | vnet header, frame | tag 16 |
 
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -47,7 +48,7 @@ const tcp = await openConnection()
 let counter = 0
 let inEnd = 0
 
-/** The one with the lower address dials. */
+/** Opens the TCP connection. The side with the lower address connects. */
 async function openConnection(): Promise<number> {
   const listener = openTcpListener({ host: own, port })
   listen(listener, 1)

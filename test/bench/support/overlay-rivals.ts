@@ -1,6 +1,7 @@
-// What overlay.bench.ts measures beside the data plane, each between two hosts of a lab: the kernel's VXLAN, wireguard-go,
-// nebula, and a bare loop of the plane's own system calls. The tunnels of the two rivals end in the hosts themselves,
-// which spares them the bridge and the veth that the others' frames cross.
+// Sets up the baselines of overlay.bench.ts between two lab hosts: the kernel's VXLAN,
+// wireguard-go, nebula, and a bare loop of the data plane's system calls. The tunnels of
+// wireguard-go and nebula end in the hosts themselves, so their traffic avoids the bridge and veth
+// that the other traffic crosses.
 
 import { spawnSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
@@ -15,22 +16,25 @@ export interface End {
   readonly address: string
 }
 
-/** Two ends with a way between them. */
+/** Two endpoints that can reach each other. */
 export type Ends = readonly [End, End]
 export type Hosts = readonly [Host, Host]
 
-/** One of two hosts, and the other one. `number` is 1 or 2. */
+/** One of the two hosts, and its peer. `number` is 1 or 2. */
 interface Side {
   readonly host: Host
   readonly other: Host
   readonly number: number
 }
 
-/** Of 1,500 bytes, what IPv4, UDP, and a header and a tag of 16 bytes leave: the most that both rivals can have. */
+/**
+ * The largest MTU that both rivals support: 1,500 bytes minus IPv4, UDP, a 16-byte header and a
+ * 16-byte tag.
+ */
 const rivalMtu = 1_440
 const floorProgram = join(import.meta.dirname, 'overlay-floor.program.ts')
 
-/** A container behind a bridge with a VXLAN device, as Swarm does it, without encryption. */
+/** Connects containers through bridges with VXLAN devices, as Swarm does, without encryption. */
 export function startVxlan(hosts: Hosts): Promise<Ends> {
   return onBoth(hosts, async ({ host, other, number }) => {
     const device = 'vx0 mtu 1450 type vxlan id 99 dstport 4790 dev eth0'
@@ -39,7 +43,7 @@ export function startVxlan(hosts: Hosts): Promise<Ends> {
   })
 }
 
-/** It turns the offloads of its device and of its socket on by itself. */
+/** Starts wireguard-go, which enables the offloads of its device and socket automatically. */
 export function startWireguard(hosts: Hosts): Promise<Ends> {
   const keys = new Map(hosts.map((host) => [host, makeExchangeKeys()]))
   return onBoth(hosts, async ({ host, other, number }) => {
@@ -67,7 +71,10 @@ Endpoint = ${other.address}:51820
   })
 }
 
-/** With AES, and the queues that its manual advises for speed. It has no offloads to turn on. */
+/**
+ * Starts nebula with AES and the queue sizes that its manual recommends for speed. It supports no
+ * offloads.
+ */
 export async function startNebula(hosts: Hosts): Promise<Ends> {
   const file = (name: string): string => join(hosts[0].directory, `nebula-${name}`)
   const certify = async (name: string, ...words: readonly string[]): Promise<void> => {
@@ -95,7 +102,7 @@ export async function startNebula(hosts: Hosts): Promise<Ends> {
   })
 }
 
-/** overlay-floor.program.ts, with a container behind a bridge as the plane has it. */
+/** Starts overlay-floor.program.ts with a container behind a bridge, like the data plane. */
 export function startBareLoop(hosts: Hosts, cipher: 'sealed' | 'clear'): Promise<Ends> {
   const subnet = cipher === 'sealed' ? 9 : 10
   return onBoth(hosts, async ({ host, other, number }) => {
@@ -110,7 +117,7 @@ export function startBareLoop(hosts: Hosts, cipher: 'sealed' | 'clear'): Promise
   })
 }
 
-/** Sets both sides up, and waits until a ping crosses. */
+/** Sets up both sides and waits until a ping succeeds. */
 async function onBoth(hosts: Hosts, start: (side: Side) => Promise<End>): Promise<Ends> {
   const [first, second] = hosts
   const [from, to] = await Promise.all([
@@ -125,7 +132,7 @@ async function onBoth(hosts: Hosts, start: (side: Side) => Promise<End>): Promis
   return [from, to]
 }
 
-/** A bridge with the device on it, and a container's namespace. */
+/** Creates a bridge that connects the device to a new container namespace. */
 function addContainer(
   { namespace }: Host,
   {

@@ -1,14 +1,14 @@
-// What a running process uses: CPU by the scheduler's own count, memory by the kernel's, and how
-// often it asks the disk to be done.
+// Measures a running process: its CPU time from the scheduler's statistics, its memory from /proc,
+// and its number of fsyncs.
 
 import { readdirSync, readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { run } from '../../../scripts/process.ts'
 
 export interface Memory {
-  /** Private to the process: heap, stacks, written pages. */
+  /** The memory that is private to the process: heap, stacks and modified pages. */
   readonly anonymousBytes: number
-  /** Shared pages by their share. */
+  /** The proportional set size, in which each shared page is divided among its users. */
   readonly pssBytes: number
   readonly rssBytes: number
 }
@@ -16,7 +16,10 @@ export interface Memory {
 /** The name of the threads in which V8 compiles and collects garbage. */
 export const v8Threads = 'node-V8Worker'
 
-/** CPU time of the process since its start, in ms: of all its threads, or of those that have that name. */
+/**
+ * Returns the CPU time of a process since its start, in milliseconds. If `name` is given, only
+ * threads with that name count.
+ */
 export function cpuMs(pid: number | 'self', name?: string): number {
   const directory = `/proc/${pid}/task`
   const isCounted = (thread: string): boolean =>
@@ -27,7 +30,7 @@ export function cpuMs(pid: number | 'self', name?: string): number {
   return nanoseconds.reduce((sum, each) => sum + each, 0) / 1e6
 }
 
-/** The CPU time that the processes together used while `act` ran, in ms. */
+/** Returns the total CPU time that the processes used while `act` ran, in milliseconds. */
 export async function cpuMsDuring(
   pids: readonly number[],
   act: () => Promise<unknown>,
@@ -48,7 +51,9 @@ export function memoryOf(pid: number): Memory {
   return { anonymousBytes: bytes('Anonymous'), pssBytes: bytes('Pss'), rssBytes: bytes('Rss') }
 }
 
-/** How often the process called fsync and fdatasync while `act` ran; needs strace. */
+/**
+ * Returns the number of fsync and fdatasync calls of the process while `act` ran. Requires strace.
+ */
 export async function fsyncsDuring(pid: number, act: () => Promise<unknown>): Promise<number> {
   const tracing = run(
     'timeout',
@@ -63,7 +68,8 @@ export async function fsyncsDuring(pid: number, act: () => Promise<unknown>): Pr
     if (tracer !== 0) process.kill(tracer, 'SIGINT')
   }
   const { stderr } = await tracing
-  // A call that another thread interrupts is printed twice: its end is the "resumed" line.
+  // strace prints an interrupted call twice, and the pattern does not match the second ("resumed")
+  // line.
   return stderr.split('\n').filter((line) => /\bf(data)?sync\(/.test(line)).length
 }
 

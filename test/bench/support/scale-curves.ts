@@ -1,19 +1,27 @@
-// Curves as figures: the cost at ten times the usual size, and beside it that at the usual size.
+// Prints scaling results, which compare the cost at ten times the typical size with the cost at the
+// typical size.
 
 import { type Measurement, printMeasurements, type Unit } from './measurements.ts'
 
 export interface Curve {
   readonly what: string
   readonly unit: Unit
-  /** One for each size. */
+  /** One value for each size. */
   readonly values: readonly number[]
-  /** Work for all may grow with them; work for one should not. */
+  /**
+   * An operation on all objects may grow with their number, but an operation on one object should
+   * not.
+   */
   readonly concerns: 'all' | 'one'
-  /** Of a bare loop, for each size: by so much as that grows the work itself does. */
+  /**
+   * The cost of a bare loop at each size. Its growth is unavoidable, so it is added to the budget.
+   */
   readonly floors?: readonly number[]
 }
 
-/** Two runs of the same differ by a fifth; small figures by more. */
+/**
+ * The budgets include a margin, because identical runs differ by 20%, and by more for small values.
+ */
 const budgets = { all: 12, one: 1.5 }
 
 export function printCurves(

@@ -1,5 +1,6 @@
-// The floor of a change among many containers of one overlay. Each has the VIPs in its own namespace, so the kernel is
-// asked in each: here by a bare loop, with all batches made before.
+// Gives the lower bound for a service change among many containers on one overlay. Each container
+// has the VIP rules in its own namespace, so each namespace must be updated. A bare loop sends
+// these updates from prepared batches.
 
 import { asId, type ServiceId } from '../../../core/base/id.ts'
 import { inNewNamespace } from '../../../net/linux/namespace.ts'
@@ -14,7 +15,10 @@ import { cpuMs } from './process-usage.ts'
 
 const rounds = 9
 
-/** One of so many services, each with a container, is removed and made again. In ms of CPU. */
+/**
+ * Returns the CPU milliseconds for removing and recreating one of this many services, each of which
+ * has one container.
+ */
 export function bareChangeMs(services: number): number {
   const plans = plansOfChange(services)
   const steps = plans.map((plan, at) => vipStep([plan], [plans[(at + 1) % plans.length] ?? plan]))
@@ -35,7 +39,10 @@ export function bareChangeMs(services: number): number {
   return median(spent)
 }
 
-/** The first one's task serves, stops, is gone with its VIP; the VIP is back. */
+/**
+ * Returns four states of the first service: its task serves, its task stops, its VIP is removed,
+ * and its VIP returns.
+ */
 function plansOfChange(services: number): readonly VipPlan[] {
   const rowOf = (index: number): VipRow => ({
     vip: `10.20.0.${index + 2}`,

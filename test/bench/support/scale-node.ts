@@ -1,5 +1,6 @@
-// The node on which a curve is measured: the built agent as a cluster of one, on its own runtime. What it is
-// asked while its CPU is counted would be counted too, so it is asked only when it has come to rest.
+// Runs the node for the scaling benchmarks: the built agent as a single-node cluster with the
+// built-in runtime. Polling would add to the measured CPU time, so the agent is queried only when
+// it is idle.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { daemonEnvironment } from '../../../agent/daemon/service-unit.ts'
@@ -11,15 +12,15 @@ import { builtAgent } from './contenders.ts'
 import { cpuMs } from './process-usage.ts'
 import { SwarmClient } from './swarm-client.ts'
 
-/** What of a service a curve chooses. */
+/** The service settings that a scaling benchmark can choose. */
 export interface ScalePlan {
   readonly name: string
-  /** Absent: one. */
+  /** The default is one replica. */
   readonly replicas?: number
   readonly command?: readonly string[]
   readonly labels?: Readonly<Record<string, string>>
   readonly networks?: readonly string[]
-  /** Each leads to port 8080. */
+  /** The published ports, each of which targets port 8080. */
   readonly ports?: readonly number[]
   readonly logOptions?: Readonly<Record<string, string>>
 }
@@ -29,7 +30,7 @@ interface ListedTask {
 }
 
 const image = shellImage()
-/** At rest: less than a tenth of a core for so long. */
+/** The agent counts as idle if it uses less than 10% of a core for this long. */
 const restMs = 40
 const timeoutMs = 180_000
 
@@ -44,7 +45,7 @@ export async function startScaleNode(host: Host): Promise<ScaleNode> {
 export class ScaleNode {
   readonly agent: Agent
   readonly client: SwarmClient
-  /** Containers that ought to run, by the name of their service. */
+  /** The expected number of containers, by service name. */
   readonly #replicas = new Map<string, number>()
 
   constructor(agent: Agent) {
@@ -89,7 +90,7 @@ export class ScaleNode {
     return (await this.client.json('GET', `/tasks?filters=${filters}`)) as ListedTask[]
   }
 
-  /** Waits until the agent rests, and the containers of these services run. */
+  /** Waits until the agent is idle and the containers of these services are running. */
   async settle(services: readonly string[] = []): Promise<void> {
     await this.#rest()
     for (const name of services) {
@@ -110,7 +111,7 @@ export class ScaleNode {
     })
   }
 
-  /** The output of a program on the node's machine, which has to succeed. */
+  /** Runs a program on the node's host and returns its output. Throws if the program fails. */
   async run(command: readonly string[]): Promise<string> {
     const { code, stdout, stderr } = await this.agent.host.run(command)
     if (code !== 0) throw new Error(`${command.join(' ')} ended with ${code}: ${stderr}`)

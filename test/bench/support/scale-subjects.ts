@@ -1,4 +1,5 @@
-// What scale.bench.ts and scale-idle.bench.ts make many of, and how each is used.
+// Defines the kinds of object that scale.bench.ts and scale-idle.bench.ts create in large numbers,
+// and how each kind is used.
 
 import { join } from 'node:path'
 import { waitFor } from '../../support/wait.ts'
@@ -7,21 +8,24 @@ import type { ScaleNode, ScalePlan } from './scale-node.ts'
 
 export interface Subject {
   readonly name: string
-  /** What they are, and what a part is. */
+  /** A heading that describes the objects and how they are grouped. */
   readonly title: string
-  /** The usual one, about three times and ten times that. */
+  /** A typical number of objects, and about three and ten times that number. */
   readonly sizes: readonly [number, number, number]
-  /** They are made and removed in parts of so many. */
+  /** The number of objects in a part, which is the unit of creation and removal. */
   readonly perPart: number
   readonly prepare?: (node: ScaleNode) => Promise<void>
-  /** The service of the part; makes what that needs. */
+  /** Creates the part's prerequisites and returns the plan of its service. */
   readonly plan: (node: ScaleNode, part: number) => Promise<ScalePlan>
-  /** After its service. */
+  /** Removes the part's prerequisites after its service has been removed. */
   readonly clear?: (node: ScaleNode, part: number) => Promise<void>
-  /** What the kernel must do for a change at that size, where that grows. */
+  /**
+   * Returns the kernel's unavoidable cost for a change at this size, if that cost grows with the
+   * size.
+   */
   readonly floorMs?: (size: number) => number
   readonly useName: string
-  /** Uses the part many times; says how many. */
+  /** Uses the part repeatedly, and returns the number of uses. */
   readonly use: (node: ScaleNode, part: number) => Promise<number>
   readonly listPath: string
 }
@@ -132,7 +136,10 @@ const names: Subject = {
   use: (node, part) => askNames(node, { from: 'asker', name: serviceOf(part) }),
 }
 
-/** Each container has the VIPs in its own namespace, so a change of one service is a change of all containers. */
+/**
+ * Each container has the VIP rules in its own namespace, so changing one service updates all
+ * containers.
+ */
 const neighbors: Subject = {
   name: 'neighbors',
   title: 'services on one overlay, each with a container on this node',
@@ -148,14 +155,14 @@ const neighbors: Subject = {
 
 const subjects: readonly Subject[] = [services, networks, ports, hosts, names, neighbors]
 
-/** Those of these names; all for none. */
+/** Returns the subjects with these names, or all subjects if no name is given. */
 export function chooseSubjects(asked: readonly string[]): readonly Subject[] {
   const chosen = subjects.filter(({ name }) => asked.length === 0 || asked.includes(name))
   if (chosen.length >= asked.length) return chosen
   throw new Error(`subjects: ${subjects.map(({ name }) => name).join(', ')}`)
 }
 
-/** Makes these parts, and waits until they run. */
+/** Creates these parts and waits until they are running. */
 export async function makeParts(
   node: ScaleNode,
   subject: Subject,
@@ -175,7 +182,7 @@ async function makeLargeNetwork({ client }: ScaleNode): Promise<void> {
   })
 }
 
-/** The last word is the site. */
+/** Sends requests with curl and returns their number. The last argument is the site's URL. */
 async function askPages(node: ScaleNode, words: readonly string[]): Promise<number> {
   const pages = `${words.at(-1)}/group?[1-${requests}]`
   await node.run(['curl', '--silent', '--fail', '--fail-early', ...words.slice(0, -1), pages])

@@ -1,10 +1,10 @@
-// What benchmarks ask of the Docker API of services. A real Swarm and the agent answer alike, so
-// one client measures both.
+// A client for the parts of Docker's service API that benchmarks use. Swarm and the agent implement
+// the same API, so one client measures both.
 
 import { Agent, request } from 'node:http'
 import { waitFor } from '../../support/wait.ts'
 
-/** What of a service a benchmark chooses. */
+/** The service settings that a benchmark can choose. */
 export interface ServicePlan {
   readonly name: string
   readonly image: string
@@ -22,7 +22,7 @@ export interface TaskState {
   readonly containerId: string
 }
 
-/** A client of one socket with so many connections, kept open between requests. */
+/** A client for one socket, with a pool of keep-alive connections. */
 export class SwarmClient {
   readonly #socket: string
   readonly #agent: Agent
@@ -36,7 +36,7 @@ export class SwarmClient {
     this.#agent.destroy()
   }
 
-  /** One request; throws with the answer's text unless it succeeds. */
+  /** Sends one request and parses the response. Throws the response's text if the request fails. */
   json(method: string, path: string, body?: unknown): Promise<unknown> {
     const bytes = body === undefined ? '' : JSON.stringify(body)
     return new Promise((resolve, reject) => {
@@ -93,7 +93,7 @@ export class SwarmClient {
     await this.json('DELETE', `/services/${name}`)
   }
 
-  /** The tasks of a service that ought to run. */
+  /** Returns the tasks of a service whose desired state is running. */
   async tasks(service: string): Promise<TaskState[]> {
     const filters = JSON.stringify({ service: [service], 'desired-state': ['running'] })
     const answer = await this.json('GET', `/tasks?filters=${encodeURIComponent(filters)}`)
@@ -120,7 +120,7 @@ export class SwarmClient {
   }
 }
 
-/** The body of /services/create. */
+/** Returns the request body for /services/create. */
 export function specOf(plan: ServicePlan): unknown {
   const { publishedPort, updateParallelism, constraints = [] } = plan
   return {
@@ -140,7 +140,7 @@ export function specOf(plan: ServicePlan): unknown {
   }
 }
 
-/** The value at a path of keys; undefined where one is missing. */
+/** Returns the value at a path of keys, or undefined if a key is missing. */
 function at(value: unknown, ...keys: readonly string[]): unknown {
   let here = value
   for (const key of keys) {

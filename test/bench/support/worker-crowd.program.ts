@@ -1,12 +1,14 @@
-// A crowd of workers in one process, for measuring the managers that lead them: real joins,
-// handshakes, sessions and worker machines, and no engines. A task "runs" a moment after it was
-// told to. `node worker-crowd.program.ts COUNT FIRST TOKEN`; then, on its channel to the parent:
+// Runs many workers in one process, for benchmarks of their managers. The joins, handshakes,
+// sessions and worker state machines are real, but there are no engines, and a task counts as
+// running shortly after it is started. Run `node worker-crowd.program.ts COUNT FIRST TOKEN`, and
+// control it with these IPC messages:
 //
-//   parent: 'count'   ->  how things stand
-//           'begin'   ->  the same; all begin to join
-//           'join'    ->  the same, when one more has joined
+//   'count'   returns the crowd's state
+//   'begin'   returns the state, and starts joining all workers
+//   'join'    returns the state after one more worker has joined
 //
-// Trust is shared: each worker would keep a table of members of its own, on a machine of its own.
+// The workers share one member table, because real workers would keep their copies on separate
+// machines.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseHostPort } from '../../../agent/base/addresses.ts'
@@ -33,26 +35,29 @@ import { cpuMs, v8Threads } from './process-usage.ts'
 
 export type CrowdOrder = 'count' | 'begin' | 'join'
 
-/** How the crowd stands, as the parent is told. */
+/** The state of the crowd, as reported to the parent. */
 export interface CrowdState {
   readonly joined: number
   /** Workers whose session is open. */
   readonly open: number
   readonly tasks: number
-  /** Of this process, since its start. */
+  /** The CPU time of this process since its start. */
   readonly cpuMs: number
-  /** The part of it in V8's threads. */
+  /** The part of `cpuMs` that V8's background threads used. */
   readonly v8Ms: number
   /** When each worker's last session was opened, in ms since 1970. */
   readonly welcomedAtMs: readonly number[]
-  /** Why joins or sessions failed lately. */
+  /** The most recent error of a join or session. */
   readonly lastError: string
 }
 
-/** What a container of a page costs here: nothing but time. */
+/** The simulated times for preparing and starting a container. */
 const prepareMs = 10
 const startMs = 100
-/** Joins under way at once: more would only wait for each other, and on a busy machine time out. */
+/**
+ * The number of concurrent joins. More joins would only queue, and would time out on a busy
+ * machine.
+ */
 const joinsAtOnce = 4
 const joinTimeoutMs = 20_000
 
@@ -73,7 +78,7 @@ function fail(error: unknown): void {
   process.exit(1)
 }
 
-/** Runs everything at once, on nothing. */
+/** Returns an executor that pretends to run containers. */
 function makeExecutor(): Executor {
   const pause = async (ms: number, signal: AbortSignal): Promise<void> => clock.sleep(ms, signal)
   return {
@@ -131,7 +136,10 @@ function describe(name: string): NodeDescription {
   }
 }
 
-/** Asks for membership with the token, as `agent join` does, and says who it is from then on. */
+/**
+ * Joins the cluster with the token, as `agent join` does, and starts a worker with the new
+ * identity.
+ */
 async function join(name: string): Promise<Worker> {
   const { nodeId, keys } = makeJoiningNode(clock)
   const parsed = parseJoinToken(token)
@@ -304,7 +312,8 @@ async function joinAll(count: number, first: number): Promise<void> {
 const tell = present(process.send, 'a channel to the parent').bind(process)
 process.on('message', (order: CrowdOrder) => {
   if (order === 'begin') joinAll(Number(countText), Number(firstText)).catch(fail)
-  // Numbered below those that all crowds began with.
+  // Late workers get negative numbers, so that their names differ from those of the initial
+  // workers.
   const joining = joinAll(order === 'join' ? 1 : 0, -workers.length)
   joining.then(() => tell(state()), fail)
 })

@@ -1,9 +1,11 @@
-// The floor of writes.bench.ts: the system calls of three managers that create objects, and nothing else. No JSON, no
-// store, no cipher, no checksum, and of HTTP only where a request ends.
+// The lower bound for writes.bench.ts: only the system calls of three managers that create objects.
+// It has no JSON, store, encryption or checksums, and parses HTTP only to find the end of a
+// request.
 //
-//   writes-floor.program.ts FOLDER              a follower: bytes come by TCP, are written and synced, and counted back
-//   writes-floor.program.ts FOLDER HOST HOST    the leader, on FOLDER/floor.sock: the requests of one turn are a batch
-//                                               for its log and both followers; answered when two of three have it
+//   writes-floor.program.ts DIR              a follower: writes and syncs the bytes that arrive over TCP,
+//                                            and responds with their count
+//   writes-floor.program.ts DIR HOST HOST    the leader, on DIR/floor.sock: batches the requests of each event
+//                                            loop iteration, and responds when two of three members have them
 
 import { fdatasync, fsyncSync, openSync, writeSync } from 'node:fs'
 import { connect, createServer, type Socket } from 'node:net'
@@ -12,14 +14,17 @@ import { segmentBytes } from '../../../agent/storage/segment.ts'
 
 const [directory = '', ...followerHosts] = process.argv.slice(2)
 const port = 2390
-/** As much as the entry of a config of 100 bytes has. */
+/** The size of the log entry for a 100-byte config. */
 const entryBytes = 370
 const countBytes = 6
 const zeros = Buffer.alloc(segmentBytes)
 const id = `{"ID":"${'0'.repeat(25)}"}\n`
 const answer = `HTTP/1.1 201 Created\r\nContent-Length: ${id.length}\r\n\r\n${id}`
 
-/** Returns what appends so many bytes; those that come during a sync share the next. */
+/**
+ * Returns a function that appends a number of bytes. Appends that arrive during a sync share the
+ * next sync.
+ */
 function openLog(onDurable: (sizeBytes: number) => void): (count: number) => void {
   const fd = openSync(join(directory, 'floor.log'), 'w')
   writeSync(fd, zeros)
@@ -56,7 +61,7 @@ function follow(): void {
 }
 
 function lead(): void {
-  /** Bytes on the disk of the leader, and of each follower. */
+  /** The durable bytes of the leader and of each follower. */
   const durable = [0, 0, 0]
   const waiting: Socket[] = []
   let [sentCount, answeredCount] = [0, 0]
@@ -81,7 +86,8 @@ function lead(): void {
   }
   const server = createServer((client) => {
     client.on('data', (bytes: Buffer) => {
-      // A client has one request under way, and the only such brace ends it.
+      // A client has one request in flight, and its only closing brace marks the end of that
+      // request.
       if (bytes.at(-1) !== '}'.charCodeAt(0)) return
       waiting.push(client)
       if (unsentCount() === 1) setImmediate(sendBatch)

@@ -1,4 +1,5 @@
-// One Node is pinned, in all places that npm wants it in, and one command moves them all.
+// Checks that package.json and the lock file pin the same Node version everywhere, and that
+// pin-node.ts updates every place.
 
 import t from 'tap'
 import { readPackageFiles, withNode } from '../../../scripts/build/pin-node.ts'

@@ -1,4 +1,4 @@
-// The counting of TAP points, on which the verdict of every other test rests.
+// Tests the TAP parser, which decides the result of every other test.
 
 import t from 'tap'
 import { readBatch, readFailures, readTap } from '../../../scripts/test/tap.ts'

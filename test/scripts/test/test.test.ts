@@ -8,7 +8,8 @@ import { coreTests, findTestFiles, unitTestsWithPrograms } from '../../../script
 const root = join(import.meta.dirname, '../../..')
 
 t.test('without root it lists what it leaves out, and says what runs that', async (t) => {
-  // Only the answer changes: a real other user may not be able to read this checkout.
+  // The test only fakes getuid, because a real unprivileged user may not be able to read this
+  // checkout.
   const asOther = ['--import', 'data:text/javascript,process.getuid=()=>1000']
   const { CI: _ci, ...env } = process.env
   const ended = spawnSync(process.execPath, [...asOther, 'scripts/test/test.ts', 'e2e'], {

@@ -1,8 +1,9 @@
-// Fuzzers of the channel, one round a call, all from one seed: strangers' bytes at the handshake,
-// changed records, frames without manners, and two honest sides with whom time plays games.
+// Seeded fuzzers for the encrypted channel between nodes. They cover tampered handshakes, corrupted
+// records, frames that violate the protocol, and two correct peers with random delivery timing.
+// Each call runs one round.
 //
-// A round throws if something happens that must not: an error that is no CodedError, a byte that
-// was changed and accepted, a message lost or mixed up.
+// A round throws if it sees an error that is not a CodedError, if a modified byte is accepted, or
+// if a message is lost or mixed up.
 
 import { setImmediate as turn } from 'node:timers/promises'
 import { CodedError } from '../../../core/base/error.ts'
@@ -49,7 +50,7 @@ const hello: Hello = {
   messageBytesMax: 200_000,
 }
 
-/** Name -> one round with this seed. */
+/** Maps each fuzzer's name to a function that runs one round with the given seed. */
 export const fuzzers: Readonly<Record<string, (seed: number) => Promise<void>>> = {
   handshake: fuzzHandshake,
   records: fuzzRecords,
@@ -62,7 +63,10 @@ function bytesOf(random: Random, length: number): Uint8Array {
   return Uint8Array.from({ length }, () => below(random, 256))
 }
 
-/** The bytes with some flipped, cut out, doubled or put in. At least one byte is another. */
+/**
+ * Returns the bytes with some of them flipped, removed, duplicated or inserted. The result always
+ * differs from the input.
+ */
 function mutate(random: Random, bytes: Uint8Array): Uint8Array {
   let result = bytes
   while (Buffer.from(result).equals(bytes)) {
@@ -80,7 +84,7 @@ function mutate(random: Random, bytes: Uint8Array): Uint8Array {
   return result
 }
 
-/** Runs, and passes over the errors that the world may cause. */
+/** Runs the function and ignores a CodedError, which is the expected result of invalid input. */
 async function onlyCoded(run: () => unknown): Promise<unknown> {
   try {
     return await run()
@@ -93,7 +97,7 @@ async function onlyCoded(run: () => unknown): Promise<unknown> {
 async function fuzzHandshake(seed: number): Promise<void> {
   const random = numberedRandom(seed)
   const clock = manualClock()
-  // A man in the middle, who changes one thing that one of the two says.
+  // A man in the middle modifies one message of the handshake.
   const [left, leftEnd] = memoryPipe()
   const [right, rightEnd] = memoryPipe()
   const victim = below(random, 4)
@@ -119,10 +123,12 @@ async function fuzzHandshake(seed: number): Promise<void> {
   for (let count = 0; count < 12; count++) await turn()
   clock.advance(5_000)
   const [dialed, accepted] = await both
-  // What is put behind a message is taken for the beginning of the next one: it breaks that one.
+  // Bytes that are appended to a message are read as the start of the next message, and corrupt
+  // that message instead.
   const isFooled = dialed !== undefined && !(isOnlyLonger && victim >= 2)
   if (isFooled) throw new Error('the dialer took a changed handshake for a good one')
-  // The last word of all is the acceptor's: what became of it, it does not know.
+  // The acceptor sends the last message of the handshake, so it cannot detect a change to that
+  // message.
   const isBlind = accepted !== undefined && victim < 3 && !(isOnlyLonger && victim >= 1)
   if (isBlind) throw new Error('the acceptor took a changed handshake for a good one')
   for (const end of [left, right, leftEnd, rightEnd]) end.destroy()
@@ -181,7 +187,7 @@ async function fuzzFrames(seed: number): Promise<void> {
     far.deliver()
   }
   push(encodeFrame({ type: 'hello', id: 0, isPart: false, payload: encodeHello(hello) }))
-  // Whatever the peer says to them, each has an end.
+  // Each of these operations must finish, whatever the peer sends.
   const waits = new Set<string>()
   const wait = (name: string, act: () => Promise<unknown>): void => {
     waits.add(name)
@@ -252,7 +258,10 @@ function makeMux(options: {
   return mux
 }
 
-/** Two honest sides, records delivered in any rhythm: everything comes, whole and once. */
+/**
+ * Checks that two correct peers receive every message intact and exactly once, however the records
+ * are timed.
+ */
 async function fuzzConversation(seed: number): Promise<void> {
   const random = numberedRandom(seed)
   const links = memoryLinks()

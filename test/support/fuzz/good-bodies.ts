@@ -1,4 +1,5 @@
-// Bodies of requests that are right and say much, by their route: what tests change to make them wrong.
+// Valid request bodies that set many fields, keyed by route. The fuzzers corrupt them to produce
+// invalid requests.
 
 const container = {
   Image: 'shell:1',
@@ -164,7 +165,7 @@ const swarm = {
   EncryptionConfig: { AutoLockManagers: false },
 }
 
-/** "POST /services/create" -> its body. */
+/** Maps a route such as "POST /services/create" to a valid body. */
 export const goodBodies: Readonly<Record<string, unknown>> = {
   'POST /services/create': service,
   'POST /services/{id}/update': service,

@@ -1,6 +1,6 @@
-// Throws seeded nonsense at the data plane's inbound side: forged, replayed, cut, overlong and
-// misdirected datagrams among good ones. What was never sealed by the peer is never delivered, what
-// was is delivered once, and afterwards everything still works.
+// Fuzzes the inbound side of the data plane with forged, replayed, truncated, oversized and
+// misdirected datagrams, mixed with valid ones. A frame that the peer did not encrypt must never be
+// delivered, a valid frame must be delivered once, and the plane must still work afterwards.
 
 import { openSync } from 'node:fs'
 import type { NetworkId } from '../../../core/base/id.ts'
@@ -38,7 +38,9 @@ interface Bench {
   readonly counts: { handshakes: number; pings: number; relayed: number }
 }
 
-/** Runs so many rounds of one seed; throws with what was wrong, and the seed. */
+/**
+ * Runs the given number of rounds for one seed. On a failure, throws an error that names the seed.
+ */
 export function fuzzPlane(seed: number, rounds: number): { delivered: number; refused: number } {
   const bench = openBench(seed)
   let delivered = 0
@@ -62,7 +64,7 @@ export function fuzzPlane(seed: number, rounds: number): { delivered: number; re
     delivered += got
     refused += 1 - got
   }
-  // No slot was lost on the way: long groups still come through, all of them.
+  // Large groups must still be delivered, which shows that no reassembly slot has leaked.
   for (let index = 0; index < 100; index++) {
     const { pieces } = sealGroup(bench, frameOf(bench, { length: 9_000, source: far }), 1_000)
     const before = bench.network.tally.receivedPackets
@@ -140,11 +142,11 @@ function take({ inbound, memory, datagramAt, peer }: Bench, bytes: Uint8Array): 
 
 interface Group {
   readonly pieces: readonly Uint8Array[]
-  /** The frame inside may be delivered. */
+  /** Whether the frame in the group may be delivered. */
   readonly isGood: boolean
 }
 
-/** A group that is sealed well; what is inside is good, or wrong in one way. */
+/** Returns a correctly encrypted group whose content is either valid or has one defect. */
 function makeGroup(bench: Bench): Group {
   const { random, memory, plainAt } = bench
   const stride = 200 + below(random, 1_300)
@@ -155,7 +157,7 @@ function makeGroup(bench: Bench): Group {
   if (what === 4) return sealGroup(bench, frameOf(bench, { length, source: strange }), stride)
   const size = frameOf(bench, { length, source: far })
   if (what === 5) {
-    // A network that is not ours, or no such kind at all.
+    // The group names an unknown network, or has an invalid kind.
     const kind = below(random, 2) === 0 ? groupKind.frame : below(random, 256)
     writeKind(memory.view, plainAt, { kind, vni: below(random, 2 ** 24) })
     const isSlice = kind === groupKind.slice || kind === groupKind.relay
@@ -169,7 +171,7 @@ function makeGroup(bench: Bench): Group {
   return sealGroup(bench, below(random, frameHeadBytes + 14), stride)
 }
 
-/** Writes a frame with its head; returns how many bytes. */
+/** Writes a frame with its header, and returns the number of bytes. */
 function frameOf(
   bench: Bench,
   frame: { readonly length: number; readonly source: string },
@@ -212,7 +214,7 @@ function sealGroup(bench: Bench, length: number, stride: number): Group {
   return { pieces, isGood: false }
 }
 
-/** Harms what is sent, by kind. */
+/** Corrupts the datagrams in the way that `kind` selects. */
 function spoil(bench: Bench, pieces: readonly Uint8Array[], kind: number): readonly Uint8Array[] {
   const { random } = bench
   const victim = below(random, pieces.length)
@@ -220,8 +222,8 @@ function spoil(bench: Bench, pieces: readonly Uint8Array[], kind: number): reado
     pieces.map((piece, index) => (index === victim ? change(Uint8Array.from(piece)) : piece))
   if (kind === 3) {
     return changed((piece) => {
-      // Not the low bytes of the counter: who stands on the path can take the place of a group that
-      // is still to come, as he can drop it.
+      // The low bytes of the counter are not changed. Changing them lets an on-path attacker
+      // displace a later group, which is no worse than dropping that group.
       const drawn = below(random, piece.length * 8)
       const bit = drawn >> 3 === 8 || drawn >> 3 === 9 ? drawn + 16 : drawn
       piece[bit >> 3] = (piece[bit >> 3] ?? 0) ^ (1 << (bit & 7))
@@ -239,7 +241,7 @@ function spoil(bench: Bench, pieces: readonly Uint8Array[], kind: number): reado
   if (kind === 6) {
     return changed((piece) => Uint8Array.from(piece, () => below(random, 256)))
   }
-  // One is missing, the others come twice and backwards.
+  // One datagram is dropped, and the others arrive twice, the second time in reverse order.
   const left = pieces.filter((_, index) => index !== victim)
   return [...left, ...left.toReversed()]
 }

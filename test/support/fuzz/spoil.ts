@@ -1,8 +1,8 @@
-// Values and bytes that are wrong in some way, drawn from a seed: for tests of all that comes from outside.
+// Generates corrupted values and bytes from a seed, for tests of code that handles external input.
 
 import { below, type Random } from '../../../core/base/random.ts'
 
-/** What stands where something else belongs. */
+/** Unusual values that are substituted for valid ones. */
 export const odd: readonly unknown[] = [
   ...[null, true, false, 0, -1, 1, 1.5, 65_536, 2 ** 31, 2 ** 53, 1e21, 1e300],
   ...[
@@ -68,12 +68,12 @@ export function pick<T>(random: Random, from: readonly T[]): T {
   return from[below(random, from.length)] as T
 }
 
-/** True once in so many times. */
+/** Returns true with a probability of 1 in `oneIn`. */
 export function chance(random: Random, oneIn: number): boolean {
   return below(random, oneIn) === 0
 }
 
-/** The value with some of its leaves and branches changed, taken out, or put in. */
+/** Returns the value with some of its nested parts changed, removed or added. */
 export function spoil(random: Random, value: unknown, oneIn: number): unknown {
   if (chance(random, oneIn)) return pick(random, odd)
   if (Array.isArray(value)) {
@@ -92,7 +92,10 @@ export function spoil(random: Random, value: unknown, oneIn: number): unknown {
   return Object.fromEntries(entries)
 }
 
-/** The value with one of its leaves changed: most of it is right, so it comes far. */
+/**
+ * Returns the value with one leaf changed. The rest stays valid, so the value passes more
+ * validation steps.
+ */
 export function spoilLeaf(random: Random, value: unknown): unknown {
   if (typeof value !== 'object' || value === null || value instanceof Uint8Array) {
     return pick(random, odd)
@@ -100,7 +103,7 @@ export function spoilLeaf(random: Random, value: unknown): unknown {
   const keys = Object.keys(value)
   if (keys.length === 0) return pick(random, odd)
   const chosen = pick(random, keys)
-  // Also a name may be odd: those of labels and of options are anybody's.
+  // Keys are corrupted too, because users choose the names of labels and options.
   const key = chance(random, 10) ? String(pick(random, odd)).slice(0, 80) : chosen
   const entries = Object.entries(value).map(([name, each]) =>
     name === chosen ? [key, spoilLeaf(random, each)] : [name, each],
@@ -108,7 +111,7 @@ export function spoilLeaf(random: Random, value: unknown): unknown {
   return Array.isArray(value) ? entries.map(([, each]) => each) : Object.fromEntries(entries)
 }
 
-/** The bytes with some changed, cut out, doubled, or put in. */
+/** Returns the bytes with some of them changed, removed, duplicated or inserted. */
 export function spoilBytes(random: Random, bytes: Buffer): Buffer {
   const at = below(random, bytes.length + 1)
   const end = Math.min(bytes.length, at + below(random, 30))

@@ -1,6 +1,6 @@
-// Requests to the agent's API that are wrong in one way or in several, drawn from a seed: each route of the
-// agent and of its own engine, with bodies, queries and headers that are nearly right, and heads and bodies
-// that break off, do not fit, or are no HTTP at all; sent by clients who do not wait, or do not read.
+// Generates invalid requests from a seed for every route of the agent and its built-in engine.
+// Bodies, queries and headers are almost valid, and some messages are truncated, have the wrong
+// length or are not HTTP at all. Some clients disconnect early or never read the response.
 
 import { connect, type Socket } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -11,15 +11,18 @@ import { request } from '../unix-http.ts'
 import { goodBodies } from './good-bodies.ts'
 import { chance, odd, pick, spoil, spoilBytes, spoilLeaf } from './spoil.ts'
 
-/** What is wrong with it. */
+/** The parts of a request that can be invalid. */
 const faults = ['path', 'query', 'body', 'head', 'bytes', 'manner', 'all', 'none'] as const
 type Fault = (typeof faults)[number]
 
 const all = [...routes, ...engineRoutes].map(({ method, path }) => ({ method, path }))
-/** These end what the others need; they come once in a while. */
+/** These routes destroy the state that the other routes need, so they are requested rarely. */
 const rare = new Set(['/swarm/leave', '/skep/restore', '/swarm/join', '/skep/recover'])
 
-/** What is there from the start, by the first word of its path; the others are what requests have made. */
+/**
+ * The objects that exist from the start, keyed by the first path segment. All other objects are
+ * created by the requests.
+ */
 const known: Readonly<Record<string, string>> = {
   containers: 'talk',
   services: 'web',
@@ -42,7 +45,7 @@ const filterNames = [
   ...['reference', 'until', 'desired-state', 'node', 'service', 'mode', 'membership', 'role'],
 ]
 
-/** An endless stream is left after so long. */
+/** The client abandons a streaming response after this time. */
 const answerMsMax = 400
 
 function oddText(random: Random, lengthMax: number): string {
@@ -108,7 +111,7 @@ function headersOf(random: Random, isWrong: boolean): readonly string[] {
   ])
 }
 
-/** One request as its bytes, and how its client behaves. */
+/** The bytes of one request, and the behaviour of its client. */
 interface WrongRequest {
   readonly line: string
   readonly bytes: Buffer
@@ -118,7 +121,10 @@ interface WrongRequest {
 type Manner = 'waits' | 'leaves' | 'stops' | 'half-closes' | 'deaf' | 'twice'
 const manners: readonly Manner[] = ['leaves', 'stops', 'half-closes', 'deaf', 'twice']
 
-/** `details`: what only the agent can say, for a route that wants it: a version, the id of an exec. */
+/**
+ * Builds a request. `details` holds values that some routes need from the agent: an object version
+ * or an exec ID.
+ */
 function makeRequest(
   random: Random,
   details: {
@@ -158,7 +164,10 @@ function makeRequest(
   }
 }
 
-/** Asks for what the route needs to be taken seriously; '' where that is not to be had. */
+/**
+ * Fetches the version or exec ID that the route needs to pass validation. A value that is
+ * unavailable is ''.
+ */
 async function detailsFor(
   socket: string,
   route: (typeof all)[number],
@@ -183,7 +192,7 @@ async function detailsFor(
   return { version: /"Version":\{"Index":(\d+)/.exec(found)?.[1] ?? '', exec: '' }
 }
 
-/** Sends one wrong request; returns its line and the answer's first bytes. */
+/** Sends one invalid request, and returns its request line and the first bytes of the response. */
 export async function sendWrong(
   socketPath: string,
   random: Random,

@@ -1,8 +1,9 @@
-// The kernel's wrong answers: system calls of a running process that fail, each with an errno that its
-// manual page has for it. strace sits on the process and answers in the kernel's place.
+// Makes system calls of a running process fail, each with an errno that its man page documents.
+// strace attaches to the process and injects the errors.
 //
-// Not here: what ends any program of libuv's (a read of an eventfd that fails, and where io_uring is switched
-// off, epoll_ctl), and the log of a manager, whose disk may not fail (agent/storage has its own tests).
+// Two kinds of failure are left out. Some abort any libuv program (a failed eventfd read, and
+// epoll_ctl if io_uring is disabled). Disk failures under a manager's log are covered by the tests
+// of agent/storage.
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { readFileSync } from 'node:fs'
@@ -13,7 +14,7 @@ import { pick } from './spoil.ts'
 const noRoom = ['EMFILE', 'ENFILE', 'ENOMEM'] as const
 const noWay = ['ENETUNREACH', 'EHOSTUNREACH', 'EPERM', 'ENOBUFS'] as const
 
-/** System call -> errnos of its page in section 2 of the manual. */
+/** Maps each system call to errnos from its man page in section 2. */
 export const wrongAnswers: Readonly<Record<string, readonly string[]>> = {
   accept4: [...noRoom, 'ENOBUFS', 'ECONNABORTED', 'EPERM', 'ENETDOWN', 'EPROTO', 'EHOSTUNREACH'],
   access: ['EACCES', 'EIO', 'ELOOP'],
@@ -55,7 +56,10 @@ export const wrongAnswers: Readonly<Record<string, readonly string[]>> = {
   writev: ['EPIPE', 'ECONNRESET', 'ENOBUFS'],
 }
 
-/** Which calls fail: "openat:error=EMFILE:when=3..5", counted from when it begins, for each thread. */
+/**
+ * Returns a random strace injection such as "openat:error=EMFILE:when=3..5". strace counts the
+ * calls of each thread from the moment it attaches.
+ */
 export function drawWrong(random: Random): string {
   const call = pick(random, Object.keys(wrongAnswers))
   const errno = pick(random, wrongAnswers[call] ?? [])
@@ -63,14 +67,14 @@ export function drawWrong(random: Random): string {
   return `${call}:error=${errno}:when=${first}..${first + below(random, 4)}`
 }
 
-/** Makes them fail while the work is done; returns how many did. */
+/** Injects the failures while `work` runs, and returns the number of calls that failed. */
 export async function withWrongKernel(
   pid: number,
   wrong: string,
   options: { readonly tracePath: string; readonly work: () => Promise<unknown> },
 ): Promise<number> {
   const [call] = wrong.split(':')
-  // With a question mark, for not every processor has all of them.
+  // The question mark lets strace ignore a system call that this architecture does not have.
   const strace = spawn('strace', [
     ...['--follow-forks', '--output', options.tracePath, '--attach', String(pid)],
     ...['--signal=none', `--trace=?${call}`, `--inject=?${wrong}`],
@@ -94,7 +98,7 @@ export async function withWrongKernel(
   return readFileSync(options.tracePath, 'utf8').match(/INJECTED/g)?.length ?? 0
 }
 
-/** It lets go of the process, which goes on. */
+/** Detaches strace. The traced process keeps running. */
 function end(strace: ChildProcess): Promise<void> {
   return new Promise((resolve) => {
     if (strace.exitCode !== null || strace.signalCode !== null) return resolve()

@@ -1,4 +1,5 @@
-// A registry with a password on a host's loopback, where engines take it without a certificate.
+// Runs a password-protected registry on a host's loopback address, where engines do not require
+// TLS.
 
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -6,20 +7,20 @@ import type { Daemon } from '../daemon.ts'
 import type { Host } from '../lab.ts'
 import { waitFor } from '../wait.ts'
 
-/** "honey" by bcrypt. */
+/** The bcrypt hash of the password "honey". */
 const honey = '$2y$05$abcdefghijklmnopqrstuua72UqXIK32CtpAE.WxMIzK71a407mZm'
 
 export interface Registry {
   readonly daemon: Daemon
-  /** What its images' names begin with: "127.0.0.1:5000". */
+  /** The prefix of the registry's image names: "127.0.0.1:5000". */
   readonly name: string
-  /** A folder for DOCKER_CONFIG of somebody who has logged in. */
+  /** A DOCKER_CONFIG directory that contains the credentials. */
   readonly login: string
-  /** The same as an X-Registry-Auth header, with padding as the docker CLI sends it. */
+  /** The credentials as an X-Registry-Auth header, padded as the docker CLI pads it. */
   readonly auth: string
 }
 
-/** Starts it on port 5000 and waits until it answers. */
+/** Starts the registry on port 5000 and waits until it responds. */
 export async function startGuardedRegistry(host: Host): Promise<Registry> {
   const directory = join(host.directory, 'registry')
   const name = '127.0.0.1:5000'

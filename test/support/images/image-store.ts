@@ -1,4 +1,4 @@
-// A store of images in a folder of its own, and archives to put into it.
+// Creates an image store in a temporary directory, and archives to load into it.
 
 import { createHash } from 'node:crypto'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -16,11 +16,11 @@ import { type TarMember, tarOf } from './tar.ts'
 export interface StorePlace {
   readonly directory: string
   readonly store: ImageStore
-  /** Opens it again, as after a restart. */
+  /** Closes the store and opens it again, as a restart would. */
   readonly reopen: () => Promise<ImageStore>
 }
 
-/** Opens a new store; it goes with the test. */
+/** Opens a new store, which is removed when the test finishes. */
 export async function makeStore(
   test: Pick<Test, 'teardown'>,
   options: Partial<ImageStoreOptions> = {},
@@ -49,7 +49,7 @@ export function digestOf(bytes: Uint8Array): string {
   return `sha256:${createHash('sha256').update(bytes).digest('hex')}`
 }
 
-/** The configuration of an image with these layers, as a builder writes it. */
+/** Returns the configuration of an image with these layers, as an image builder writes it. */
 export function configOf(
   layers: readonly Uint8Array[],
   config: object = {},
@@ -59,14 +59,14 @@ export function configOf(
   return Buffer.from(JSON.stringify({ architecture, os: 'linux', config, rootfs }))
 }
 
-/** An archive as `docker save` writes it. */
+/** Returns an archive in the format of `docker save`. */
 export function savedImage(options: {
   readonly layers: readonly Uint8Array[]
   readonly names: readonly string[]
   readonly config?: object
-  /** As Go calls it; absent: this machine's. */
+  /** The architecture under its Go name. The default is this machine's architecture. */
   readonly architecture?: string
-  /** How layers lie in the archive; absent: as they are. */
+  /** Compresses each layer. By default, layers are stored uncompressed. */
   readonly pack?: (layer: Uint8Array) => Uint8Array
 }): Uint8Array {
   const { pack = (layer) => layer } = options
@@ -86,7 +86,7 @@ export function savedImage(options: {
   ])
 }
 
-/** The bytes in pieces, as a body comes. */
+/** Yields the bytes in chunks, like a request body. */
 export async function* inPieces(bytes: Uint8Array, size = 65_000): AsyncGenerator<Uint8Array> {
   for (let at = 0; at < bytes.length; at += size) yield bytes.subarray(at, at + size)
 }

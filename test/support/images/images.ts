@@ -1,16 +1,16 @@
-// Images made on the spot from Debian's static busybox, since tests reach no registry.
+// Builds test images from Debian's static busybox, because tests cannot reach a public registry.
 
 import { execFileSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import type { Engine } from '../engine.ts'
 import { type TarMember, tarOf } from './tar.ts'
 
-/** What an image is made of besides busybox and its commands. */
+/** Describes what an image contains in addition to busybox and its commands. */
 export interface ImagePlan {
   readonly name: string
   readonly tag: string
   readonly command: readonly string[]
-  /** What runs whatever the command is. */
+  /** The program that runs with the command as its arguments. */
   readonly entrypoint?: readonly string[]
   readonly exposed?: readonly string[]
   readonly files?: readonly TarMember[]
@@ -18,8 +18,8 @@ export interface ImagePlan {
 
 const busybox = '/bin/busybox'
 
-// Process 1 of a container gets no default action for SIGTERM: it has to handle it, else each stop
-// lasts the whole grace period.
+// Process 1 of a container has no default action for SIGTERM. The script must handle the signal, or
+// every stop would take the whole grace period.
 const webStart = `#!/bin/sh
 mkdir -p /www
 cat > /www/index.html <<END
@@ -31,7 +31,9 @@ trap 'kill $server; exit 0' TERM INT
 wait $server
 `
 
-/** The image of a page on port 8080 that tells the version and its container's host name. */
+/**
+ * Returns an image that serves a page on port 8080 with its version and the container's host name.
+ */
 export function webImage(tag: string, name = 'nigelpoulton/ddd-web'): ImagePlan {
   return {
     name,
@@ -58,7 +60,10 @@ trap 'kill $server; exit 0' TERM INT
 wait $server
 `
 
-/** The image of a page on port 8080 that tells its version too, and the address that it was asked from. */
+/**
+ * Returns an image that serves a page on port 8080 with its version, its host name and the client's
+ * address.
+ */
 export function visitImage(tag: string): ImagePlan {
   return {
     name: 'skep/visit',
@@ -72,7 +77,7 @@ export function visitImage(tag: string): ImagePlan {
   }
 }
 
-/** An image with busybox's commands alone, that sleeps until SIGTERM. */
+/** Returns an image that contains only busybox and sleeps until SIGTERM. */
 export function shellImage(name = 'skep/shell', tag = '1'): ImagePlan {
   const command = ['sh', '-c', "trap 'exit 0' TERM INT; sleep 1000000 & wait"]
   return { name, tag, command }
@@ -85,7 +90,10 @@ httpd -p 8080 -h /www
 sleep 1000000 & wait
 `
 
-/** An image that stands for any other: it takes each command, answers on 8080, ends when told to. */
+/**
+ * Returns an image that can replace any other image. It accepts any command, serves port 8080 and
+ * exits on SIGTERM.
+ */
 export function standInImage(name: string, tag: string): ImagePlan {
   const script = (path: string, content: string): TarMember => ({ path, mode: 0o755, content })
   return {
@@ -102,7 +110,10 @@ export function standInImage(name: string, tag: string): ImagePlan {
   }
 }
 
-/** Puts the image into the store of an engine, or of a bare node's agent; returns its id. */
+/**
+ * Imports the image into an engine, or into the agent of a node without Docker, and returns the
+ * image's ID.
+ */
 export async function importImage(
   engine: Pick<Engine, 'request'>,
   plan: ImagePlan,
@@ -127,14 +138,14 @@ export async function importImage(
   return progress.status
 }
 
-/** The two images of the story, in both versions, and the shell. */
+/** Imports both versions of the web image, and the shell image. */
 export async function importTestImages(engine: Pick<Engine, 'request'>): Promise<void> {
   for (const plan of [webImage('1.0'), webImage('2.0'), shellImage()]) {
     await importImage(engine, plan)
   }
 }
 
-/** Its layer; with the busybox of another architecture where one is given. */
+/** Returns the image's only layer. `program` can be the busybox of another architecture. */
 export function imageArchive(plan: ImagePlan, program = busybox): Uint8Array {
   const directories = ['bin', 'etc', 'tmp', 'www', 'proc', 'sys', 'dev']
   return tarOf([

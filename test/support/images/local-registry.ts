@@ -1,5 +1,5 @@
-// A registry in this process, on loopback: as good or as bad as a test wants it. It has what was put
-// into it, and each answer may be changed on its way out.
+// Runs a registry in the test's process, on loopback. It serves the content that the test adds, and
+// the test can replace any response to simulate a faulty registry.
 
 import {
   createServer,
@@ -13,11 +13,14 @@ import type { Test } from 'tap'
 import { configOf, digestOf } from './image-store.ts'
 
 export interface TestRegistry {
-  /** "127.0.0.1:PORT" */
+  /** The registry's address, as "127.0.0.1:PORT". */
   readonly host: string
-  /** Each request as "GET /v2/...", with what it said of itself. */
+  /** The requests received so far, each with a line such as "GET /v2/..." and its headers. */
   readonly requests: { readonly line: string; readonly headers: IncomingMessage['headers'] }[]
-  /** Puts an image with these packed layers there, built for this machine or another; returns its manifest's digest. */
+  /**
+   * Adds an image with these layers for the given architecture, and returns the digest of its
+   * manifest.
+   */
   readonly push: (
     name: string,
     tag: string,
@@ -28,13 +31,15 @@ export interface TestRegistry {
 }
 
 export interface PushedLayer {
-  /** The archive as it is. */
+  /** The uncompressed archive. */
   readonly plain: Uint8Array
-  /** As it travels. */
+  /** The compressed archive, as it is sent over the network. */
   readonly packed: Uint8Array
 }
 
-/** Answers instead of the registry; returns false to leave it to the registry. */
+/**
+ * Handles a request instead of the registry. Returns false to let the registry handle the request.
+ */
 export type Intercept = (request: IncomingMessage, response: ServerResponse) => boolean
 
 export async function startRegistry(
@@ -59,7 +64,7 @@ export async function startRegistry(
         'Docker-Content-Digest': digestOf(file.body),
       }
       const body = file.body.subarray(from)
-      // Engines from 23 on want the length in the answer to HEAD, too.
+      // Docker 23 and later also require Content-Length in the response to HEAD.
       const headers = { 'Content-Type': file.type, 'Content-Length': body.length, ...digest }
       response.writeHead(from > 0 ? 206 : 200, headers)
       response.end(body)
@@ -117,7 +122,7 @@ function imageOf(
   return { manifest: Buffer.from(JSON.stringify(manifest)), blobs }
 }
 
-/** Puts an image into a real registry. */
+/** Pushes an image to a real registry. */
 export async function pushImage(
   to: {
     readonly host: string

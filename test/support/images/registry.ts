@@ -1,4 +1,4 @@
-// A real image registry on a host of the lab, for what asks one: digests, pulls, pushes.
+// Runs a real image registry on a lab host, for tests that resolve digests, pull or push.
 
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'

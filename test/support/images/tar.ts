@@ -1,6 +1,7 @@
-// A tar archive of a few files, in memory: enough to make an image without any program.
+// Creates small tar archives in memory, so that tests can build images without external programs.
 //
-// Each member is a header of 512 bytes and its content, filled up to 512; two empty blocks end it.
+// Each member is a 512-byte header followed by its content, padded to a multiple of 512 bytes. Two
+// empty blocks end the archive.
 
 const blockBytes = 512
 
@@ -11,12 +12,15 @@ export interface TarMember {
   readonly content?: string | Uint8Array
   readonly link?: string
   readonly isDirectory?: boolean
-  /** The letter of the member's type, where it does not follow from the rest ('1': hard link). */
+  /** The type flag, if the other fields do not imply it. For example, '1' is a hard link. */
   readonly type?: string
   readonly owner?: number
 }
 
-/** The members as one ustar archive, owned by root, dated 1970: the same input, the same bytes. */
+/**
+ * Returns the members as a ustar archive. Files are dated 1970 and owned by root by default, so the
+ * output is reproducible.
+ */
 export function tarOf(members: readonly TarMember[]): Uint8Array {
   const blocks = members.flatMap((member) => {
     const content = Buffer.from(member.content ?? '')
@@ -43,7 +47,7 @@ function headerOf(member: TarMember, size: number): Buffer {
   header.write(type, 156, 'latin1')
   header.write(member.link ?? '', 157, 'utf8')
   header.write('ustar\x0000', 257, 'latin1')
-  // The checksum is summed with its own field full of blanks.
+  // The checksum is computed with its own field filled with spaces.
   header.fill(' ', 148, 156)
   const sum = header.reduce((total, byte) => total + byte, 0)
   header.write(`${sum.toString(8).padStart(6, '0')}\0 `, 148, 'latin1')

@@ -1,4 +1,5 @@
-// What the stories on real machines have in common: README's page, a container that notes its end, the package.
+// Helpers that the tests on virtual machines share. They build the Debian package, and wait for the
+// README's sample page and for a container that records its own shutdown.
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -12,18 +13,24 @@ import { socketProgram } from '../narrow-program.ts'
 import { waitFor } from '../wait.ts'
 import type { Machine } from './machine.ts'
 
-/** For one step on an emulated machine that shares its processor. */
+/** The time limit for one step on an emulated machine that shares its CPU. */
 export const waitMs = 10 * 60_000
-/** A look costs the machine half a second, which what is waited for needs too. */
+/**
+ * Polling is infrequent, because each check takes half a second of the machine's CPU away from the
+ * awaited work.
+ */
 export const patience = { timeoutMs: waitMs, everyMs: 2_000 } as const
 
-/** Returns what writes a step into the test's output, with the seconds since now. */
+/**
+ * Returns a function that logs a step to the test's output, with the seconds elapsed since this
+ * call.
+ */
 export function startNotes(t: Test): (done: string) => void {
   const started = performance.now()
   return (done) => t.comment(`${((performance.now() - started) / 1000).toFixed(0)} s: ${done}`)
 }
 
-/** Path of the .deb, built now. */
+/** Builds the Debian package and returns its path. */
 export async function freshPackage(arch: Architecture): Promise<string> {
   await freshAgent(arch)
   const script = join(import.meta.dirname, '../../../scripts/build/deb.ts')
@@ -33,7 +40,7 @@ export async function freshPackage(arch: Architecture): Promise<string> {
   return path
 }
 
-/** Waits until a stranger gets the page there, and returns it. */
+/** Waits until an external client can fetch the page from the machine, and returns the page. */
 export function awaitPage(lab: Lab, machine: Machine): Promise<string> {
   const url = `http://${machine.address}:8080/`
   const curl = ['curl', '--silent', '--show-error', '--fail', '--max-time', '20', url]
@@ -46,12 +53,15 @@ export function awaitPage(lab: Lab, machine: Machine): Promise<string> {
   })
 }
 
-/** Gives the page a name, which needs no authority. */
+/** Gives the web service a private domain name, which needs no public CA. */
 export async function nameThePage(machine: Machine): Promise<void> {
   await machine.must('agent service update --label-add skep.host=web.lan web-fe', waitMs)
 }
 
-/** Waits until a stranger who trusts the cluster's root gets the page by that name, and by HTTP/2. */
+/**
+ * Waits until an external client that trusts the cluster's internal CA can fetch the page by name
+ * over HTTP/2.
+ */
 export async function awaitNamedPage(lab: Lab, machine: Machine): Promise<void> {
   const root = join(lab.directory, 'root.pem')
   writeFileSync(
@@ -77,15 +87,19 @@ export async function awaitNamedPage(lab: Lab, machine: Machine): Promise<void> 
   })
 }
 
-/** Waits until the container that notes its end runs there; returns its process. */
+/**
+ * Waits until the container that records its own shutdown is running on the machine, and returns
+ * its pid.
+ */
 export function awaitKeeper(machine: Machine): Promise<string> {
   const what = `container of keeper on ${machine.name}`
   return waitFor({ what, ...patience }, () => machine.must('pgrep -f "^sleep 1000000"'))
 }
 
 /**
- * Which sockets a 32-bit program gets by socketcall, of which seccomp sees nothing. `inContainer`: the words that run a
- * program in a container of that machine.
+ * Checks which sockets a 32-bit program can open through socketcall, whose arguments seccomp cannot
+ * inspect. `inContainer` returns the command line that runs a program in a container on the
+ * machine.
  */
 export async function checkNarrowSockets(
   t: Test,

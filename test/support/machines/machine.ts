@@ -1,12 +1,13 @@
-// A real machine on the switch of a lab: a kernel, an init and a disk of its own, under qemu. What it is made of
-// comes from scripts/lab/machines.ts.
+// Runs a virtual machine under qemu, with its own kernel, init and disk, and connects it to the
+// switch of a lab. scripts/lab/machines.ts builds its parts.
 //
 //   const machine = await startMachine(lab, { number: 1, parts: await machineParts('debian') })
 //   await machine.must('systemctl is-system-running')      // a line of shell, as root
 //   await machine.powerOff(); await machine.powerOn()      // a power cut
 //
-// It is 10.99.0.20N there, and called mN. It goes on from a saved state, as a machine that was booted a moment
-// ago; its network card is plugged in after that, so that several can go on from the same one.
+// Machine N has the address 10.99.0.20N and the name mN. It resumes from a snapshot that was taken
+// just after booting. Its network card is added after that, so that several machines can resume
+// from the same snapshot.
 
 import { existsSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
@@ -18,14 +19,17 @@ import { waitFor } from '../wait.ts'
 import { QemuMonitor } from './qemu-monitor.ts'
 
 export interface MachinePlan {
-  /** From 1 to 9. */
+  /** The machine's number, from 1 to 9. */
   readonly number: number
   readonly parts: MachineParts
-  /** It boots on the disk of the parts itself, which is changed. */
+  /** Whether this is the first boot, which modifies the disk in `parts` instead of a copy. */
   readonly isFirst?: boolean
 }
 
-/** Emulated, on a busy machine: with a fifth of a processor `agent init` beside Docker has taken four minutes. */
+/**
+ * Emulation is slow on a busy host. With a fifth of a CPU, `agent init` next to Docker has taken
+ * four minutes.
+ */
 const bootTimeoutMs = 10 * 60_000
 const commandTimeoutMs = 10 * 60_000
 
@@ -59,7 +63,7 @@ export class Machine {
     this.#sessionPath = join(lab.directory, `${this.name}.session`)
   }
 
-  /** Goes on from the saved state, on a copy of its disk; boots where there is no such state. */
+  /** Resumes from the snapshot on a copy of the disk, or boots if there is no snapshot. */
   async resume(): Promise<void> {
     const { disk, memory } = this.#plan.parts
     const copy = ['qemu-img', 'create', '-q', '-f', 'qcow2', '-F', 'raw', '-b', disk, this.#disk]
@@ -69,16 +73,19 @@ export class Machine {
     const monitor = await this.#start('-incoming', `exec:zstd --decompress --stdout ${memory}`)
     await monitor.awaitMigration(bootTimeoutMs)
     const { netdev, device } = this.#card()
-    await monitor.ask('cont') // It was saved as it stood still.
+    await monitor.ask('cont') // The machine was paused when it was saved.
     await monitor.ask('netdev_add', netdev)
     await monitor.ask('device_add', device)
     await this.awaitUp()
-    // The clock has stood still meanwhile.
+    // The machine's clock stopped when the snapshot was taken.
     const now = (Date.now() / 1000).toFixed(1)
     await this.must(`date --set=@${now}; echo ${this.name} >/etc/hostname; hostname ${this.name}`)
   }
 
-  /** Boots from its disk, with more words for the kernel until it is powered off. */
+  /**
+   * Boots the machine from its disk. The additional kernel parameters apply until it is powered
+   * off.
+   */
   async powerOn(kernelWords = ''): Promise<void> {
     const { netdev, device } = this.#card()
     this.#kernelWords = kernelWords
@@ -86,7 +93,7 @@ export class Machine {
     await this.awaitUp()
   }
 
-  /** A power cut: what is not on the disk is lost. */
+  /** Simulates a power failure. Data that has not reached the disk is lost. */
   async powerOff(): Promise<void> {
     await this.#qemu?.kill()
     await this.#session?.kill()
@@ -94,13 +101,13 @@ export class Machine {
   }
 
   /**
-   * As somebody at its keyboard does; comes back when it has booted again. Returns how long it was on its way
-   * down, in ms.
+   * Runs `reboot` and waits until the machine is up again. Returns the duration of the shutdown in
+   * milliseconds.
    */
   async reboot(): Promise<number> {
     const from = this.console().length
     const began = performance.now()
-    await this.run('reboot') // It may end before it says so.
+    await this.run('reboot') // The connection may close before the command returns.
     const describe = (): string => tail(this.console())
     const wait = { what: `reboot of ${this.name}`, timeoutMs: bootTimeoutMs, describe }
     await waitFor({ ...wait, everyMs: 200 }, () =>
@@ -112,7 +119,7 @@ export class Machine {
     return downMs
   }
 
-  /** Writes its memory there and ends it, without its network card. */
+  /** Removes the network card, saves the machine's memory to `path`, and stops the machine. */
   async save(path: string): Promise<void> {
     const monitor = this.#monitor
     if (monitor === undefined) throw new Error(`machine ${this.name} is powered off`)
@@ -130,16 +137,16 @@ export class Machine {
     await this.#qemu?.ended
   }
 
-  /** Waits until it has booted and lets root in. */
+  /** Waits until the machine has booted and root can log in. */
   async awaitUp(): Promise<void> {
     const describe = (): string => tail(this.console())
     const wait = { what: `machine ${this.name}`, timeoutMs: bootTimeoutMs, describe }
     await waitFor({ ...wait, everyMs: 500 }, () => this.#logIn())
-    // "degraded" is none of our business.
+    // The result is ignored, because a "degraded" system is good enough.
     await this.run('systemctl is-system-running --wait', bootTimeoutMs)
   }
 
-  /** Runs a line of shell on it, as root. */
+  /** Runs a shell command line on the machine as root. */
   run(line: string, timeoutMs = commandTimeoutMs): Promise<Ended> {
     return this.#lab.runOnSwitch(
       ['ssh', ...this.#sshOptions(), `root@${this.address}`, line],
@@ -147,7 +154,7 @@ export class Machine {
     )
   }
 
-  /** The same; throws when it fails, and returns what it printed. */
+  /** Like `run`, but returns the output and throws if the command fails. */
   async must(line: string, timeoutMs?: number): Promise<string> {
     const ended = await this.run(line, timeoutMs)
     if (ended.code === 0) return ended.stdout.trim()
@@ -155,14 +162,14 @@ export class Machine {
     throw new Error(`"${line}" on ${this.name} ${how}:\n${ended.stderr}${ended.stdout}`)
   }
 
-  /** Copies a file to it, as scp does. */
+  /** Copies a file to the machine with scp. */
   async copy(path: string, target: string): Promise<void> {
     const words = ['scp', ...this.#sshOptions(), path, `root@${this.address}:${target}`]
     const ended = await this.#lab.runOnSwitch(words, commandTimeoutMs)
     if (ended.code !== 0) throw new Error(`scp ${path}: ${ended.stderr}`)
   }
 
-  /** What its kernel and its init have said. */
+  /** Returns the console output of the machine's kernel and init. */
   console(): string {
     return this.#qemu?.log() ?? ''
   }
@@ -195,13 +202,14 @@ export class Machine {
   }
 
   /**
-   * One session for all commands, for a log-in takes seconds there. True once it is open; it ends with the
-   * machine, or when that does not answer.
+   * Opens one SSH session for all commands, because each login takes seconds. Returns true once the
+   * session is open. The session closes when the machine stops or no longer responds.
    */
   async #logIn(): Promise<boolean> {
     const target = `root@${this.address}`
     if (this.#session?.isRunning !== true) {
-      rmSync(this.#sessionPath, { force: true }) // One that was killed leaves it, and it is in the way.
+      // A killed session leaves its socket behind, which would block a new session.
+      rmSync(this.#sessionPath, { force: true })
       const alive = ['-o', 'ServerAliveInterval=10', '-o', 'ServerAliveCountMax=6']
       const words = [
         'ssh',

@@ -1,4 +1,4 @@
-// The monitor of a qemu: its machine protocol (QMP), one JSON object a line.
+// A client for the QEMU Machine Protocol (QMP), which sends one JSON object on each line.
 //
 //   -> {"execute":"query-status"}     <- {"return":{"running":true}}     <- {"event":"RESET"}
 
@@ -30,7 +30,8 @@ export class QemuMonitor {
     lines.on('error', () => undefined) // The socket's 'close' follows.
     lines.on('line', (text) => {
       const line = JSON.parse(text) as Line
-      if (!('return' in line) && line.error === undefined) return // A greeting, or an event.
+      // The line is a greeting or an event.
+      if (!('return' in line) && line.error === undefined) return
       const question = this.#questions.shift()
       if (line.error === undefined) question?.resolve(line.return)
       else question?.reject(new Error(`qemu: ${line.error.desc}`))
@@ -40,7 +41,10 @@ export class QemuMonitor {
     })
   }
 
-  /** Waits until qemu listens there. `describe` gives what it has printed, for errors. */
+  /**
+   * Waits until qemu listens on the socket, and connects. `describe` returns qemu's output for
+   * error messages.
+   */
   static async open(path: string, describe: () => string): Promise<QemuMonitor> {
     const what = 'monitor of qemu'
     const socket = await waitFor({ what, timeoutMs: 60_000, describe }, () => connect(path))
@@ -49,7 +53,7 @@ export class QemuMonitor {
     return monitor
   }
 
-  /** Answers come in the order of the commands. */
+  /** Sends a command and returns its result. Responses arrive in the order of the commands. */
   ask(execute: string, words: Readonly<Record<string, unknown>> = {}): Promise<unknown> {
     return new Promise((resolve, reject) => {
       if (this.#socket.destroyed) reject(this.#ended())
@@ -58,7 +62,7 @@ export class QemuMonitor {
     })
   }
 
-  /** Waits until the machine's state has come in, or has been written out. */
+  /** Waits until the machine's snapshot has been loaded or saved. */
   async awaitMigration(timeoutMs: number): Promise<void> {
     await waitFor({ what: 'state of the machine', timeoutMs, everyMs: 100 }, async () => {
       const { status } = (await this.ask('query-migrate')) as { status?: string }

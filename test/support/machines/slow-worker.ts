@@ -1,4 +1,5 @@
-// A leader of usual speed that gives a slow worker its first network and 20 containers.
+// Starts a leader that runs at normal speed and assigns a slow worker its first network and 20
+// containers.
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -15,13 +16,16 @@ const replicas = 20
 export interface SlowScene {
   readonly leader: Agent
   readonly token: string
-  /** Path of the archive that the worker is to load. */
+  /** The path of the image archive that the worker must load. */
   readonly images: string
-  /** Resolves when all run; `describe` is for the case that they do not. */
+  /**
+   * Resolves when all replicas are running. `describe` provides details for the error if they do
+   * not start.
+   */
   readonly startReplicas: (t: Test, describe: () => string | Promise<string>) => Promise<void>
 }
 
-/** The leader is the lab's first host, and runs nothing itself. */
+/** Starts the leader on the lab's first host. The leader is drained, so it runs no tasks. */
 export async function openSlowScene(lab: Lab, agent: string): Promise<SlowScene> {
   const leader = await startAgent(lab.host(0), {
     command: [agent],
@@ -52,7 +56,10 @@ export async function openSlowScene(lab: Lab, agent: string): Promise<SlowScene>
   }
 }
 
-/** By how many ms those of a worker's log were late; it names those of over half a second. */
+/**
+ * Returns the delays in milliseconds of the late heartbeats in a worker's log. The worker logs
+ * delays of over half a second.
+ */
 export function lateHeartbeats(t: Test, log: string): readonly number[] {
   const late = [...log.matchAll(/heartbeat\.late lateMs=(\d+)/g)].map(([, ms]) => Number(ms))
   t.comment(`heartbeats that left over half a second late, by ms: ${late.join(' ') || 'none'}`)

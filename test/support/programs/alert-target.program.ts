@@ -1,5 +1,5 @@
-// A target of alerts: `node alert-target.program.ts ADDRESS PORT`. It prints a line of JSON for each request, and
-// answers 404 below /gone/, else 200.
+// An HTTP server that receives alerts: `node alert-target.program.ts ADDRESS PORT`. It prints each
+// request as a line of JSON, and responds with 404 for paths under /gone/ and with 200 otherwise.
 
 import { createServer } from 'node:http'
 import { text } from 'node:stream/consumers'

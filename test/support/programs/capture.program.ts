@@ -1,6 +1,6 @@
-// Sees every frame that passes a network namespace's devices, as a wiretap does: counts them, and
-// those in which the words can be read. Started in the namespace; SIGTERM ends it with one line of
-// JSON.
+// Captures every frame on the devices of the network namespace in which it runs. It counts all
+// frames, and the frames that contain each given word in clear text. On SIGTERM, it prints the
+// counts as one line of JSON and exits.
 //
 //   node capture.program.ts WORD...
 
@@ -12,7 +12,7 @@ const SOCK_NONBLOCK = 0o4000
 /** htons(ETH_P_ALL). */
 const allProtocols = 0x0300
 const frameBytesMax = 128 * 1024
-/** Frames that are read before other work has its turn. */
+/** The number of frames that are read before yielding to the event loop. */
 const batchMax = 4_096
 
 const words = process.argv.slice(2).map((word) => Buffer.from(word))

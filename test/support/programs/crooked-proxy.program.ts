@@ -1,10 +1,10 @@
-// An HTTP server's answers as they never were: JSON with other values in it, cut off, changed in the middle,
-// late, not at all, or without an end. Stands before a real server, an engine or a registry, and leaves most
-// answers as they are, so that its client comes far enough to be hurt.
+// An HTTP proxy that corrupts the responses of a real engine or registry. A response may get
+// different JSON values, or be truncated, modified, delayed, dropped or left unfinished. Many
+// responses pass unchanged, so that the client gets far enough to exercise its later steps.
 //
-//   node crooked-proxy.program.ts LISTEN TARGET SEED      each a unix socket's path, or HOST:PORT
+//   node crooked-proxy.program.ts LISTEN TARGET SEED      each address is a unix socket's path or HOST:PORT
 //
-// Honest until the process gets SIGUSR2.
+// The proxy corrupts nothing until it receives SIGUSR2.
 
 import { rmSync } from 'node:fs'
 import { createServer, type IncomingMessage, request, type ServerResponse } from 'node:http'

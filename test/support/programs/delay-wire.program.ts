@@ -1,9 +1,10 @@
-// A long thin wire between two Ethernet devices, for kernels that cannot delay packets themselves:
-// `delay-wire.program.ts DEVICE DEVICE BITS_PER_SECOND DELAY_MS LOSS`, in the namespace where the
-// two are to be. Prints "ready" when they are there; they go when the program ends.
+// Simulates a slow link with high latency between two Ethernet devices, for kernels that cannot
+// delay packets. Run `delay-wire.program.ts DEVICE DEVICE BITS_PER_SECOND DELAY_MS LOSS` in the
+// namespace that should contain the devices. The program prints "ready" when the devices exist, and
+// they disappear when it exits.
 //
-//   device a --> queue of 400 ms --> so many bits a second --> lost? --> delay --> device b
-//            <-- and the same the other way                                    <--
+//   device a --> queue of 400 ms --> rate limit --> random loss --> delay --> device b
+//            <-- the same in the other direction                          <--
 
 import { openSync, read, writeSync } from 'node:fs'
 import { checked, libc } from '../../../net/native/ffi.ts'
@@ -13,7 +14,7 @@ const IFF_TAP = 0x0002
 const IFF_NO_PI = 0x1000
 const ifreqBytes = 40
 const ifreqFlagsOffset = 16
-/** The largest frame, with room to spare. */
+/** The size of the largest frame, plus a margin. */
 const frameBytesMax = 2048
 const queueMsMax = 400
 
@@ -23,7 +24,9 @@ interface Line {
   readonly loss: number
 }
 
-/** Makes a device; what is written to the descriptor comes out of it, what goes in is read. */
+/**
+ * Creates a TAP device, and returns the descriptor through which its frames are read and written.
+ */
 function openTap(name: string): number {
   const fd = openSync('/dev/net/tun', 'r+')
   const request = Buffer.alloc(ifreqBytes)
@@ -33,7 +36,9 @@ function openTap(name: string): number {
   return fd
 }
 
-/** Carries frames one way. Each read holds a thread of Node's pool until a frame comes. */
+/**
+ * Forwards frames in one direction. Each read blocks a thread of Node's pool until a frame arrives.
+ */
 function carry(from: number, to: number, { bitsPerMs, delayMs, loss }: Line): void {
   const flying: { readonly frame: Uint8Array; readonly atMs: number }[] = []
   let freeAtMs = 0
@@ -48,7 +53,7 @@ function carry(from: number, to: number, { bitsPerMs, delayMs, loss }: Line): vo
       try {
         writeSync(to, next.frame)
       } catch {
-        // The device is down: so is the wire.
+        // The device is down, so the frame is dropped.
       }
     }
     schedule()
@@ -71,7 +76,7 @@ function carry(from: number, to: number, { bitsPerMs, delayMs, loss }: Line): vo
   const listen = (): void => {
     const frame = Buffer.alloc(frameBytesMax)
     read(from, frame, 0, frameBytesMax, null, (error, count) => {
-      // A device that is down has nothing to say until it is up.
+      // Reads fail while the device is down, so they are retried.
       if (error !== null) setTimeout(listen, 20)
       else {
         take(frame.subarray(0, count))

@@ -1,13 +1,13 @@
-// Traffic between two containers, run in their network namespaces (nsenter --net):
+// Generates traffic between two containers. It runs in their network namespaces (nsenter --net):
 //
-//   flow.program.ts serve PORT              TCP: takes all that comes, answers its SHA-256 at the end;
-//                                           "beat" lines are echoed at once. UDP: echoes each datagram
-//   flow.program.ts send HOST PORT BYTES    sends random bytes by TCP; prints both digests as JSON
-//   flow.program.ts udp HOST PORT COUNT     one datagram after the other; prints how many came back
-//   flow.program.ts get HOST PORT COUNT     so many pages, one after the other, each on a connection of
-//                                           its own; prints which of them said what
-//   flow.program.ts beat HOST PORT [udp]    a beat each 10 ms on one connection until SIGTERM; prints
-//                                           the longest silence in ms, and whether it broke
+//   flow.program.ts serve PORT              TCP: reads all data and responds with its SHA-256, but echoes
+//                                           "beat" lines immediately. UDP: echoes each datagram
+//   flow.program.ts send HOST PORT BYTES    sends random bytes over TCP, and prints both digests as JSON
+//   flow.program.ts udp HOST PORT COUNT     sends datagrams one at a time, and prints how many were echoed
+//   flow.program.ts get HOST PORT COUNT     fetches COUNT pages, each on a new connection, and prints
+//                                           how often each response was seen
+//   flow.program.ts beat HOST PORT [udp]    sends a heartbeat every 10 ms until SIGTERM, and prints the
+//                                           longest gap in ms and whether the connection broke
 
 import { createHash, randomBytes } from 'node:crypto'
 import { createSocket } from 'node:dgram'
@@ -16,7 +16,7 @@ import { connect, createServer } from 'node:net'
 
 const [mode = '', ...words] = process.argv.slice(2)
 const beatMs = 10
-/** What is sent in clear, so that a wiretap could read it. */
+/** A marker in the payload, which a packet capture finds if the traffic is not encrypted. */
 const openWord = 'can-you-read-this'
 
 function say(value: unknown): void {

@@ -1,6 +1,6 @@
-// A web server of its own process, for tests that stop it under load. It answers each request with
-// its name after a while, and ends as a good server does: on SIGTERM the answers under way are
-// finished, each kept connection is told to close with its next answer, then it exits.
+// A web server for tests that stop it under load. It responds to each request with its name after a
+// delay. On SIGTERM, it shuts down gracefully: it finishes the responses in progress, closes each
+// keep-alive connection after its next response, and exits.
 //
 //   node http-backend.ts NAME DELAY_MS      prints its port once it listens
 

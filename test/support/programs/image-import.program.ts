@@ -1,6 +1,7 @@
-// Imports images into a store for as long as it lives, and writes a dot for each: for tests that kill it in the middle.
+// Imports images into a store in an endless loop and prints a dot for each image. Tests kill it
+// during an import.
 //
-//   node image-import.program.ts FOLDER
+//   node image-import.program.ts DIRECTORY
 
 import { systemClock } from '../../../agent/base/clock.ts'
 import { openImageStore } from '../../../agent/containers/images/image-store.ts'

@@ -1,11 +1,12 @@
-// An agent of a later release: loaded before agent/main.ts (node --import), it knows one state level more,
-// and with it a kind of object that today's does not, the parcel. Otherwise it is today's.
+// Simulates an agent of a future release. When it is loaded before agent/main.ts (node --import),
+// it raises the state level by one and adds a new kind of object, the parcel. Everything else is
+// unchanged.
 //
-//   POST /skep/parcels/{id}    stores one         GET /skep/parcels    the ids of all
+//   POST /skep/parcels/{id}    stores a parcel         GET /skep/parcels    lists the IDs of all parcels
 
 import { registerHooks } from 'node:module'
 
-/** File -> a text in it, and what stands there by then. */
+/** Maps each source file to pairs of an original text and its replacement. */
 const changes: Readonly<Record<string, readonly (readonly [string, string])[]>> = {
   '/agent/base/version.ts': [
     ['stateLevel: number = 3', 'stateLevel: number = 4'],

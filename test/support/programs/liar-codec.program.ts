@@ -1,6 +1,6 @@
-// The codec of an agent that lies: what it says to other nodes is changed on its way out, in places that
-// are drawn from LIAR_SEED. Stands in the place of net/wire/codec.ts there (liar.program.ts), and is
-// honest until the process gets SIGUSR2.
+// A codec that corrupts the messages that an agent sends to other nodes, at positions chosen by
+// LIAR_SEED. liar.program.ts substitutes it for net/wire/codec.ts. It corrupts nothing until the
+// process receives SIGUSR2.
 
 import { below, numberedRandom } from '../../../core/base/random.ts'
 import { encode as honest } from '../../../net/wire/codec.ts'
@@ -19,7 +19,7 @@ export function encode(value: unknown): Uint8Array {
   try {
     return honest(spoil(random, value, [5, 15, 50][below(random, 3)] ?? 15))
   } catch {
-    // No value that can be sent at all.
+    // The corrupted value cannot be encoded, so the original is sent.
     return honest(value)
   }
 }

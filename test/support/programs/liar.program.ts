@@ -1,5 +1,5 @@
-// Loaded before an agent (node --import), it makes that a member of its cluster which lies: in all that it
-// says to other nodes, of every kind that an agent has, some of it is wrong.
+// When this file is loaded before an agent (node --import), the agent corrupts some of the messages
+// of every kind that it sends to other nodes.
 
 import { registerHooks } from 'node:module'
 

@@ -1,5 +1,5 @@
-// One manager as a process: see member-client.ts, which starts it and commands it. It ends when its
-// standard input does, so that none is left behind.
+// Runs one manager, which member-client.ts starts and controls. The process exits when its standard
+// input closes, so that it never outlives the test.
 
 import { type Disk, type DiskFile, realDisk } from '../../../agent/storage/disk.ts'
 import type { Command } from '../../../core/command/command.ts'
@@ -16,7 +16,7 @@ const given = JSON.parse(process.argv[2] ?? '{}') as Given
 const [publicKey, privateKey] = given.key.map((text) => new Uint8Array(Buffer.from(text, 'base64')))
 if (publicKey === undefined || privateKey === undefined) throw new Error('no key was given')
 
-/** Until when syncs do not return. */
+/** Disk syncs block until this promise resolves. */
 let stall: Promise<void> = Promise.resolve()
 let isFull = false
 
@@ -71,9 +71,11 @@ const member = await startMember({
   requests: {
     'test.submit': async (member, body) => ({ ...(await member.host.submit(body as Command)) }),
     'test.status': async (member) => statusOf(member),
-    /** Up to date: refused by who cannot know. */
+    /**
+     * A linearizable read. A member that cannot confirm that it is up to date rejects the request.
+     */
     'test.read': async (member) => (await member.host.read()).all('config').length,
-    /** The config of that name, up to date, or null. */
+    /** Returns the config with this name from a linearizable read, or null. */
     'test.config': async (member, body) => {
       const config = (await member.host.read()).named('config', String(body))
       return config === undefined ? null : { ...seenOf(config) }

@@ -1,5 +1,5 @@
-// Loaded before an agent (node --import): at SIGWINCH it collects its garbage, and writes what is left to the
-// file that MEMORY_PROBE names.
+// Measures an agent's live memory when it is loaded before the agent (node --import). On SIGWINCH,
+// it collects garbage and writes the remaining size to the file that MEMORY_PROBE names.
 
 import { renameSync, writeFileSync } from 'node:fs'
 import { collectGarbage } from '../../../net/native/garbage.ts'
@@ -7,7 +7,7 @@ import { collectGarbage } from '../../../net/native/garbage.ts'
 const path = process.env['MEMORY_PROBE'] ?? ''
 
 process.on('SIGWINCH', () => {
-  // Twice: what a first collection has finalized holds others.
+  // Two collections are needed, because finalizers from the first collection release more objects.
   collectGarbage()
   setImmediate(() => {
     collectGarbage()

@@ -1,13 +1,14 @@
-// Load for networks, by system calls so that the load itself costs little: TCP streams, a flood of
-// small UDP datagrams. One word and numbers say what to do; the result is one line of JSON.
+// Generates network load with TCP streams or a flood of small UDP datagrams. It uses system calls
+// directly, so that the generator itself needs little CPU. The first argument selects the mode, and
+// the result is one line of JSON.
 //
-//   stream-sink PORT          takes any number of connections and throws away what comes; "ready"
-//   stream HOST PORT FLOWS SECONDS                -> { bytes, seconds, busyMs } of the whole machine meanwhile
-//   datagram-sink PORT SECONDS                    -> { packets } of the whole time, after "ready"
-//   datagram HOST PORT SECONDS                    -> { packets } sent, 64 bytes each
-//   sum-sink PORT                                 -> { bytes, sha256 } of one connection, after "ready"
-//   sum HOST PORT MEGABYTES                       -> { bytes, sha256 } sent
-//   broadcast HOST PORT COUNT                     -> { packets }
+//   stream-sink PORT                 prints "ready", accepts any number of connections and discards their data
+//   stream HOST PORT FLOWS SECONDS   -> { bytes, seconds, busyMs }, where busyMs covers the whole machine
+//   datagram-sink PORT SECONDS       prints "ready" -> { packets } received
+//   datagram HOST PORT SECONDS       -> { packets } sent, 64 bytes each
+//   sum-sink PORT                    prints "ready" -> { bytes, sha256 } received on one connection
+//   sum HOST PORT MEGABYTES          -> { bytes, sha256 } sent
+//   broadcast HOST PORT COUNT        -> { packets }
 
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
@@ -111,8 +112,10 @@ function stream(plan: {
 }
 
 /**
- * A count of the time in which this machine's processors were not idle, whoever had them: the kernel's work for packets
- * is often no process's. The kernel times idleness, while it only samples the kinds of work.
+ * Returns a counter of the time during which this machine's CPUs were busy. It covers the whole
+ * machine, because the kernel's packet processing is often not charged to any process. It is
+ * derived from idle time, which the kernel measures exactly, whereas the other categories are only
+ * sampled.
  */
 function busyMs(): number {
   const processors = readFileSync('/proc/stat', 'utf8').match(/^cpu\d.*/gm) ?? []
@@ -123,7 +126,7 @@ function busyMs(): number {
   }, 0)
 }
 
-/** Counts what comes until nothing has come for a second. */
+/** Counts datagrams until none has arrived for a second. */
 function datagramSink(port: number, seconds: number): void {
   const fd = socket(SOCK_DGRAM)
   option(fd, SO_RCVBUFFORCE, number(8 * 1024 * 1024))
@@ -173,7 +176,7 @@ function sumSink(port: number): void {
   server.listen(port, '0.0.0.0', () => process.stdout.write('"ready"\n'))
 }
 
-/** Bytes that do not repeat soon, so that what is swapped or lost is seen. */
+/** Sends pseudo-random bytes, so that reordered or lost data changes the digest. */
 async function sum(host: string, port: number, megabytes: number): Promise<void> {
   const hash = createHash('sha256')
   const socket = connect({ host, port })

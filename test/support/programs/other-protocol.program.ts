@@ -1,5 +1,6 @@
-// An agent of another time: loaded before agent/main.ts (node --import), it lets that speak the
-// protocol versions that AGENT_PROTOCOL names, as in 1-2, and is the same agent otherwise.
+// Simulates an older or newer agent. When it is loaded before agent/main.ts (node --import), the
+// agent supports the range of protocol versions in AGENT_PROTOCOL, such as 1-2. Everything else is
+// unchanged.
 
 import { registerHooks } from 'node:module'
 

@@ -1,5 +1,5 @@
-// A data plane in a process of its own, so that each stands in its own network namespace. Told what
-// to do by messages of its parent; ends when the parent does.
+// Runs a data plane in a separate process, so that each plane can have its own network namespace.
+// The parent controls it with IPC messages, and it exits when the parent exits.
 
 import { readFileSync } from 'node:fs'
 import { createServer } from 'node:net'
@@ -12,7 +12,7 @@ import { openTap } from '../../../net/linux/tap.ts'
 import { openDataPlane } from '../../../net/overlay/data-plane.ts'
 import type { DataPlane, PlaneEndpoints } from '../../../net/overlay/plane.ts'
 
-/** What the parent says. Answers carry the number of the question. */
+/** A command from the parent. Each response carries the number of its command. */
 export type PlaneOrder =
   | {
       readonly type: 'open'
@@ -86,7 +86,7 @@ async function open(order: Extract<PlaneOrder, { type: 'open' }>): Promise<numbe
   return plane.port
 }
 
-/** The one port, as far as the plane needs it. */
+/** Listens on the node's TCP port and passes every connection to the plane. */
 function listen(own: DataPlane, port: number): void {
   createServer({ pauseOnConnect: true }, (socket) => {
     own.adoptTcp(takeDescriptor(socket), new Uint8Array(0))

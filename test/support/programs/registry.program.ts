@@ -1,5 +1,5 @@
-// A registry on a host of the lab, in a process of its own, with one small image: prints where it is. The image is made
-// of the archives that are named, or says nothing.
+// Runs a registry with one image on a lab host, and prints its address. The image's layers are the
+// archives named in the arguments, or two small placeholder layers.
 
 import { readFileSync } from 'node:fs'
 import { gzipSync } from 'node:zlib'

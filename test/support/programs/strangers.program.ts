@@ -1,8 +1,10 @@
-// Strangers at the ports of a node: they say what nobody should, in pieces, and leave as they like.
+// Simulates misbehaving clients on a node's ports. They send invalid data in fragments and
+// disconnect at random times.
 //
 //   node strangers.program.ts '{"seed":1,"seconds":2,"tcp":["10.99.0.11:2377"],"udp":[],"token":"SWMTKN-..."}'
 //
-// Those with a token of the cluster come through the handshake first. Prints how many there were.
+// If the plan has a join token, some clients complete the handshake first. The program prints the
+// number of attempts.
 
 import { createSocket } from 'node:dgram'
 import { connect } from 'node:net'
@@ -32,7 +34,7 @@ function noise(bytesMax: number): Buffer {
   return Buffer.from(Array.from({ length: below(random, bytesMax) }, () => below(random, 256)))
 }
 
-/** A question for the address of "web", of type A. */
+/** A DNS query for the A record of "web". */
 const question = Buffer.from('123401000001000000000000037765620000010001', 'hex')
 const words: readonly (() => Buffer)[] = [
   () => noise(1_500),
@@ -40,7 +42,7 @@ const words: readonly (() => Buffer)[] = [
   () => Buffer.alloc(below(random, 60_000)),
   () => Buffer.from('GET / HTTP/1.1\r\nHost: a\r\n\r\n'),
   () => Buffer.from('PROXY TCP4 1.2.3.4 5.6.7.8 9 10\r\n'),
-  // The beginning of a handshake, and of TLS's.
+  // These two imitate the start of Skep's handshake and of a TLS handshake.
   () => Buffer.concat([Buffer.from([0, 32]), Buffer.alloc(32, below(random, 256)), noise(100)]),
   () => Buffer.concat([Buffer.from('1603010200010001fc0303', 'hex'), noise(500)]),
   () => spoilBytes(random, question),
@@ -73,7 +75,7 @@ const join = {
   availability: 'active',
 }
 
-/** Through the handshake as a newcomer, then frames without manners. */
+/** Completes the handshake as a joining node, and then sends frames that violate the protocol. */
 async function intrude(place: string, token: JoinToken): Promise<void> {
   const [host = '', port] = place.split(':')
   const socket = connect({ host, port: Number(port) })
@@ -107,7 +109,7 @@ async function intrude(place: string, token: JoinToken): Promise<void> {
       await sleep(below(random, 10))
     }
   } catch {
-    // It was turned away, or its own words cannot be said.
+    // The node rejected the connection, or the corrupted message could not be encoded.
   }
   socket.destroy()
 }

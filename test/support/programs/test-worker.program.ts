@@ -1,5 +1,5 @@
-// A worker that says what it is told to say: a real join, real handshakes, sessions and streams, and no
-// agent behind them. Its parent commands it over the channel (test-worker.ts); it beats by itself.
+// A scripted worker that performs real joins, handshakes, sessions and streams without an agent.
+// Its parent (test-worker.ts) controls it over IPC. It sends heartbeats automatically.
 
 import { systemClock as clock } from '../../../agent/base/clock.ts'
 import { version } from '../../../agent/base/version.ts'
@@ -18,21 +18,21 @@ import type { Identity, TrustPolicy } from '../../../net/secure/handshake.ts'
 import { parseJoinToken } from '../../../net/secure/join-token.ts'
 import { readAssign } from '../../../net/wire/session-messages.ts'
 
-/** What the parent wants done; each is answered. */
+/** A command from the parent. Every command gets a response. */
 export type Order =
   | { readonly type: 'join'; readonly token: string }
-  /** A request to a manager. */
+  /** Sends a request to a manager. */
   | { readonly type: 'ask'; readonly kind: string; readonly body: unknown }
-  /** A message to a manager. */
+  /** Sends a one-way message to a manager. */
   | { readonly type: 'tell'; readonly kind: string; readonly body: unknown }
-  /** A stream to any node; answered with the first bytes that come. */
+  /** Opens a stream to any node, and returns the first bytes that arrive. */
   | {
       readonly type: 'stream'
       readonly to: { readonly nodeId: NodeId; readonly address: string }
       readonly kind: string
       readonly header: unknown
     }
-  /** What the managers have assigned. */
+  /** Returns what the managers have assigned to this worker. */
   | { readonly type: 'look' }
 
 export interface Assigned {
@@ -78,7 +78,7 @@ function openPeers(
   })
 }
 
-/** Asks for membership with the token, as `agent join` does. */
+/** Joins the cluster with the token, as `agent join` does. */
 async function join(text: string): Promise<NodeId> {
   const { nodeId, keys } = makeJoiningNode(clock)
   const token = parseJoinToken(text)

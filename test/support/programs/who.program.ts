@@ -1,6 +1,6 @@
-// Says who asks: a server for the inside of a container. On TCP port 8080 it answers a page whose
-// first line is the address that the connection came from, and the rest what stood in front of the
-// request; on UDP port 5353 each datagram is answered with its sender's address.
+// A server that runs in a container and reports each client's address. On TCP port 8080, it returns
+// a page with the source address on the first line, followed by any bytes that preceded the HTTP
+// request. On UDP port 5353, it responds to each datagram with the sender's address.
 
 import { createSocket } from 'node:dgram'
 import { createServer } from 'node:net'

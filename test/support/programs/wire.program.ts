@@ -1,9 +1,10 @@
-// A wire with delay, loss and a rate, between two TAPs in two network namespaces: for kernels
-// without netem. Frames come out of one end and go into the other, each as late as it should.
+// Simulates a link with delay, loss and a rate limit between TAP devices in two network namespaces,
+// for kernels without netem. Each frame is read from one device and written to the other when it is
+// due.
 //
 //   node wire.program.ts '{"ends":[{"namespace":"x","name":"eth0"},...],"delayMs":10,...}'
 //
-// Prints "ready"; ends when its parent does.
+// The program prints "ready", and exits when its parent exits.
 
 import { numberedRandom } from '../../../core/base/random.ts'
 import { inNamespace, openNamespace } from '../../../net/linux/namespace.ts'
@@ -22,7 +23,7 @@ interface Frame {
   readonly bytes: Uint8Array
 }
 
-/** One direction. */
+/** The state of one direction of the link. */
 class Way {
   readonly queue: Frame[] = []
   freeMs = 0
@@ -49,7 +50,8 @@ const fds = ends.map(({ namespace, name, mac }) => {
   const tap = inNamespace(openNamespace(`/run/netns/${namespace}`), () =>
     openTap({ name, mtu, ...(mac === undefined ? {} : { mac }) }),
   )
-  // A wire carries packets, not super-frames: the kernel cuts them and sums them before.
+  // Offloads are disabled so that the kernel segments and checksums the packets, as it would for a
+  // physical link.
   checked('TUNSETOFFLOAD', libc().ioctl(tap.fd, TUNSETOFFLOAD, 0n))
   return tap.fd
 })
@@ -95,7 +97,10 @@ function take(index: number): void {
   }
 }
 
-/** Packets that are on the wire itself when it is full: they do not wait in the queue. */
+/**
+ * Returns the number of packets that are in transit on a saturated link. They do not count against
+ * the queue limit.
+ */
 function inFlight(): number {
   return megabitsPerSecond === undefined ? 20_000 : (megabitsPerSecond * 1_000 * delayMs) / 12_000
 }

@@ -1,4 +1,5 @@
-// The agent's ACME client for a test without an agent, trusting one authority by a folder as Docker's certs.d.
+// Opens the agent's ACME client without an agent. The client trusts one ACME server through a
+// directory that is laid out like Docker's certs.d.
 
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -17,7 +18,7 @@ interface Test {
 
 export interface Trusted {
   readonly directoryUrl: string
-  /** PEM. */
+  /** The server's root certificate, in PEM. */
   readonly root: string
 }
 
@@ -55,7 +56,7 @@ export function openClient(
   return { client, http }
 }
 
-/** Registers the key. */
+/** Registers an ACME account with the key. */
 export async function becomeCustomer(client: AcmeClient, key: string): Promise<Customer> {
   const account = { key, url: await client.register({ key }, never) }
   return {

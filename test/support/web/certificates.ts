@@ -1,7 +1,7 @@
-// Certificates for tests of TLS, from 2020 to 2120: an authority that nobody trusts, and what it has signed for
-// reg.example and 127.0.0.1. The keys guard nothing.
+// Certificates for TLS tests, valid from 2020 to 2120: an untrusted CA, and the certificates that
+// it has issued for reg.example and 127.0.0.1. The private keys protect nothing.
 
-/** Signs both of the others. */
+/** The CA that signed the server and client certificates. */
 export const testAuthority = `-----BEGIN CERTIFICATE-----
 MIIBUzCB+6ADAgECAgEBMAoGCCqGSM49BAMCMBkxFzAVBgNVBAMMDnRlc3QtYXV0
 aG9yaXR5MCAXDTIwMDEwMTAwMDAwMFoYDzIxMjAwMTAxMDAwMDAwWjAZMRcwFQYD

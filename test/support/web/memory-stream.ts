@@ -1,21 +1,21 @@
-// A ByteStream whose other side is the test, with a clock that the test sets. As a socket does, it keeps what comes while
-// it is paused, and spoils the bytes of a read afterwards.
+// A ByteStream whose peer and clock are controlled by the test. Like a socket, it buffers incoming
+// data while it is paused, and overwrites each read buffer after delivering it.
 
 import type { ByteStream, ByteStreamUser } from '../../../net/web/connection.ts'
 
 export class MemoryStream implements ByteStream {
   state: 'open' | 'ended' | 'closed' | 'reset' = 'open'
   timeMs = 0
-  /** All that was written, a character for each byte. */
+  /** Everything that was written, with one character for each byte. */
   text = ''
-  /** It is full when `text` is so long. */
+  /** The stream reports backpressure when `text` reaches this length. */
   room = Number.POSITIVE_INFINITY
   isPaused = false
   #user: ByteStreamUser | undefined
   readonly #unread: (Buffer | 'end')[] = []
   readonly #soon: (() => void)[] = []
 
-  /** Of all answers so far. */
+  /** The status codes of all responses so far. */
   get statuses(): readonly number[] {
     return [...this.text.matchAll(/HTTP\/1\.1 (\d{3})/g)].map(([, status]) => Number(status))
   }
@@ -63,7 +63,7 @@ export class MemoryStream implements ByteStream {
     return this.timeMs
   }
 
-  /** One read for each. */
+  /** Delivers each text as a separate read. */
   receive(...texts: readonly string[]): this {
     for (const text of texts) this.#unread.push(Buffer.from(text, 'latin1'))
     return this.settle()
@@ -80,7 +80,7 @@ export class MemoryStream implements ByteStream {
     return this.settle()
   }
 
-  /** Turns until nothing is left to do. */
+  /** Runs pending callbacks and reads until none is left. */
   settle(): this {
     for (;;) {
       for (let act = this.#soon.shift(); act !== undefined; act = this.#soon.shift()) act()

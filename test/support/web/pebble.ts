@@ -1,5 +1,6 @@
-// Pebble, Let's Encrypt's ACME authority for tests, with its name server (pebble-challtestsrv), both of Debian.
-// On the switch of a lab that is the name server of all its machines, and challenges are asked on port 80.
+// Runs Pebble, Let's Encrypt's ACME server for tests, and its DNS server (pebble-challtestsrv),
+// both from Debian. On the switch of a lab, this DNS server serves all hosts, and Pebble validates
+// challenges on port 80.
 //
 //   const pebble = await startPebble(lab)
 //   const agent = await startAgent(lab.host(0), { env: pebble.env })
@@ -16,31 +17,36 @@ import type { Lab } from '../lab.ts'
 import { waitFor } from '../wait.ts'
 import { makeSite } from './site-certificate.ts'
 
-/** Where it runs: a lab, or anything that is like one in this. */
+/** The parts of a lab that Pebble needs in order to run. */
 export type PebblePlace = Pick<Lab, 'directory' | 'startOnSwitch' | 'runOnSwitch'>
 
 export interface PebbleOptions {
-  /** On which all of it listens (default: the switch's). */
+  /** The address on which all servers listen. The default is the switch's address. */
   readonly address?: string
   readonly dnsPort?: number
-  /** On which it asks for challenges. */
+  /** The port on which Pebble validates challenges. */
   readonly httpPort?: number
-  /** How many of a hundred good nonces it refuses (default 5, as Pebble's). */
+  /** The percentage of valid nonces that Pebble rejects. The default is 5, as in Pebble. */
   readonly refusedNonces?: number
-  /** External accounts, id -> key in base64url. With any, nobody else gets an account. */
+  /**
+   * Maps external account IDs to base64url keys. If this is set, only these accounts can register.
+   */
   readonly bindings?: Readonly<Record<string, string>>
 }
 
 export interface Pebble {
   readonly directoryUrl: string
-  /** The root of its own HTTPS, and what makes an agent trust that. */
+  /**
+   * The root certificate of Pebble's HTTPS endpoint, and the environment that makes an agent trust
+   * it.
+   */
   readonly trustPath: string
   readonly env: Readonly<Record<string, string>>
-  /** The root of what it issues. */
+  /** The path of the root of the certificates that Pebble issues. */
   readonly rootPath: string
-  /** In place of the A and AAAA records that the name had. */
+  /** Replaces the A and AAAA records of a name. */
   readonly setAddresses: (name: string, addresses: readonly string[]) => Promise<void>
-  /** How many orders it has taken. */
+  /** Returns the number of orders that Pebble has accepted. */
   readonly countOrders: () => number
   readonly log: () => string
   readonly stop: () => Promise<void>

@@ -1,6 +1,7 @@
-// A small ACME authority in the test's own process, for what Pebble 2.4 lacks: renewal information and `replaces`
-// (RFC 9773), profiles, a rate limit, a clock of its own, and a hand on each request. It checks signatures and nonces,
-// and refuses in Boulder's words.
+// A small ACME server that runs in the test's process and provides what Pebble 2.4 lacks: renewal
+// information and `replaces` (RFC 9773), profiles, a rate limit, an adjustable clock, and a hook
+// for each request. It checks signatures and nonces, and uses the error messages of Boulder, Let's
+// Encrypt's server.
 
 import { createHash, createPublicKey, type JsonWebKey, randomUUID, verify } from 'node:crypto'
 import { closeSync, openSync } from 'node:fs'
@@ -31,7 +32,7 @@ export type Step =
 export interface Reply {
   readonly status: number
   readonly headers?: Readonly<Record<string, string>>
-  /** Sent as JSON, but for a text. */
+  /** A string is sent unchanged, and any other value is sent as JSON. */
   readonly body?: unknown
 }
 
@@ -62,7 +63,7 @@ export interface AuthorityOrder {
   chain?: string
 }
 
-/** What a name answers on port 80 for a path. */
+/** Fetches a path from port 80 of a domain name. */
 type Fetch = (name: string, path: string) => Promise<string>
 
 const hourMs = 3_600_000
@@ -71,21 +72,25 @@ const livesMs: Readonly<Record<string, number>> = {
   shortlived: 160 * hourMs,
 }
 
-/** On loopback. `fetch` stands for the way to the names. */
+/** Starts the server on loopback. The server calls `fetch` to validate challenges. */
 export async function startSmallAuthority(fetch: Fetch): Promise<SmallAuthority> {
   const authority = new SmallAuthority('127.0.0.1', fetch)
   await new Promise<void>((resolve) => authority.server.listen(0, '127.0.0.1', resolve))
   return authority
 }
 
-/** On the switch of a lab. It looks for all names at the address that `where` says then. */
+/**
+ * Starts the server on the switch of a lab. It validates every name at the address that `where`
+ * returns at that time.
+ */
 export function startSmallAuthorityIn(lab: Lab, where: () => string): SmallAuthority {
   const authority = new SmallAuthority(switchAddress, async (name, path) => {
     const curl = ['curl', '-sS', '--noproxy', '*', '--max-time', '20', '-H', `Host: ${name}`]
     return (await lab.runOnSwitch([...curl, `http://${where()}${path}`])).stdout
   })
   const fd = openSync(`/run/netns/${lab.namespace('sw')}`, 'r')
-  // Without a host the socket is made within the call.
+  // Without a host argument, `listen` creates the socket synchronously, and therefore inside the
+  // namespace.
   inNamespace(fd, () => authority.server.listen(0))
   closeSync(fd)
   return authority
@@ -96,23 +101,28 @@ export function problem(status: number, type: string, detail: string): Reply {
 }
 
 export class SmallAuthority {
-  /** Of its HTTPS, and of what it issues. */
+  /** The root of both the server's HTTPS certificate and the certificates that it issues. */
   readonly root: Root = makeRoot('Small authority')
   readonly server: Server
   readonly orders: AuthorityOrder[] = []
   readonly asked: Asked[] = []
-  /** By renewal id; without one it is the last third of the certificate's life. */
+  /**
+   * The renewal windows by renewal ID. The default window starts in the last third of the
+   * certificate's lifetime.
+   */
   readonly windows = new Map<string, { startMs: number; endMs: number }>()
-  /** How far its clock is ahead. */
+  /** How far the server's clock is ahead of the real time. */
   aheadMs = 0
-  /** Of one name. */
+  /** The rate limit, as the number of certificates for one name. */
   certificatesMax = 5
-  /** Stands between a request and its answer. `answer` does what was asked. */
+  /**
+   * Intercepts each request. Calling `answer` performs the request and returns the normal response.
+   */
   intercept: (asked: Asked, answer: () => Reply) => Reply | Promise<Reply> = (_, answer) => answer()
   readonly #address: string
   readonly #fetch: Fetch
   readonly #nonces = new Set<string>()
-  /** By their URLs. */
+  /** The account keys, by account URL. */
   readonly #accounts = new Map<string, JsonWebKey>()
 
   constructor(address: string, fetch: Fetch) {
@@ -132,7 +142,7 @@ export class SmallAuthority {
     return this.asked.filter((each) => each.step === step).length
   }
 
-  /** As one that was set up anew. */
+  /** Deletes all accounts, as if the server had been reinstalled. */
   forgetAccounts(): void {
     this.#accounts.clear()
   }
@@ -286,7 +296,7 @@ export class SmallAuthority {
     const validity = { notBeforeMs, notAfterMs }
     order.chain = certify({ root: this.root, names: [order.name], publicKey, validity })
     order.status = 'valid'
-    // As with Boulder, the certificate is there when the client next asks.
+    // As with Boulder, the certificate becomes available on the client's next poll.
     return this.#show({ ...order, status: 'processing' })
   }
 

@@ -1,9 +1,10 @@
-// Seeded requests of HTTP/1.1, most of them spoilt, with Node's own server (llhttp) as the judge:
+// Fuzzes the HTTP/1.1 parser with seeded, mostly corrupted requests, and compares it with Node's
+// server (llhttp):
 //
-//   bytes --> our client connection --> our task connection --> Node     reads exactly the requests that we have read
-//     '-----------------------------------------------------> Node     takes all that we take, and with the same meaning
+//   bytes --> Skep's client connection --> Skep's task connection --> Node   must read the same requests as Skep
+//     '-------------------------------------------------------------> Node   must agree on all that Skep accepts
 //
-// And how the bytes are cut into reads makes no difference.
+// The result must not depend on how the bytes are split into reads.
 
 import { deepStrictEqual, ok } from 'node:assert'
 import { createServer, type IncomingMessage } from 'node:http'
@@ -16,7 +17,7 @@ import { type Fields, fieldOf, withoutFields } from '../../../net/web/message.ts
 import { chance, pick, spoilBytes } from '../fuzz/spoil.ts'
 import { MemoryStream } from './memory-stream.ts'
 
-/** A request as somebody has read it. */
+/** A request as one of the parsers has read it. */
 interface Read {
   readonly method: string
   readonly target: string
@@ -59,7 +60,10 @@ const splinters = [
 ]
 const smuggled = 'GET /smuggled HTTP/1.1\r\nHost: a.test\r\n\r\n'
 
-/** Throws with what was wrong. Returns how many requests were passed on whole, and whether one was refused. */
+/**
+ * Runs one seed and throws on a mismatch. Returns the number of complete requests forwarded, and
+ * whether one was rejected.
+ */
 export async function fuzzHeads(seed: number): Promise<{ taken: number; isRefused: boolean }> {
   const random = numberedRandom(seed)
   const requests = Array.from({ length: 1 + below(random, 3) }, () => makeRequest(random))
@@ -111,7 +115,7 @@ function makeRequest(random: Random): string {
   return `${chance(random, 10) ? '\r\n' : ''}${[first, ...fields].join('\r\n')}\r\n\r\n${body}`
 }
 
-/** Mostly where readers disagree: beside line ends, colons and blanks. */
+/** Corrupts the text, mostly where parsers disagree: next to line endings, colons and spaces. */
 function spoilText(random: Random, text: string): string {
   if (chance(random, 5)) return spoilBytes(random, Buffer.from(text, 'latin1')).toString('latin1')
   const seams = [...text.matchAll(/[\r\n:; ]/g)].map(({ index }) => index + below(random, 2))
@@ -132,7 +136,10 @@ function cutUp(random: Random, text: string): readonly string[] {
   return pieces
 }
 
-/** `passed`: the bytes that the task has got. It answers each whole request with 204. */
+/**
+ * Parses the input with Skep. `passed` holds the bytes that reached the task, which responds to
+ * each complete request with 204.
+ */
 function readOurselves(pieces: readonly string[]): {
   reads: Read[]
   answers: string
@@ -176,7 +183,10 @@ function readOurselves(pieces: readonly string[]): {
   return { reads, answers: client.text, passed: task.text }
 }
 
-/** `countMax`: Node takes no more than so many, for the last has asked it to close. */
+/**
+ * Parses the input with Node. Node accepts at most `countMax` requests, because the last of them
+ * closes the connection.
+ */
 async function askNode(
   text: string,
 ): Promise<{ reads: Read[]; countMax: number; hasFailed: boolean }> {
@@ -194,7 +204,7 @@ async function askNode(
   })
   const socket = new Duplex({ read: () => undefined, write: (_bytes, _encoding, done) => done() })
   server.emit('connection', socket)
-  // After a request that asks for a switch, Node drops the rest of the same read.
+  // After an upgrade request, Node discards the rest of the same read.
   for (const piece of /upgrade/i.test(text) ? text : [text]) {
     if (!found.hasFailed) socket.emit('data', Buffer.from(piece, 'latin1'))
   }
@@ -224,7 +234,7 @@ function originForm(target: string): string {
   return target.replace(/^https?:\/\/[^/?]*\/?/i, '/')
 }
 
-/** RFC 9110, 7.6.1; and cookies as one field. */
+/** Removes the hop-by-hop fields (RFC 9110, 7.6.1) and merges all cookies into one field. */
 function endToEnd(all: Fields): Fields {
   const valuesOf = (fields: Fields, name: string): readonly string[] =>
     fields.filter((_, at) => at % 2 === 1 && fields[at - 1]?.toLowerCase() === name)

@@ -1,8 +1,10 @@
-// Requests by which proxies and servers were led to disagree, each with its source, and a way to try one on any proxy.
+// Lists known request smuggling cases, each with its source, and provides a function that tries a
+// case on a proxy.
 //
-// An outcome lists the requests that a lenient task has read whole, and then the statuses that the proxy has given by
-// itself. Behind each case comes "GET /last", which shows whether the connection went on. The last column is the outcome
-// of haproxy 3.0.11 (mode http, no options) where that is another than ours.
+// An outcome lists the complete requests that a lenient backend received, followed by the statuses
+// that the proxy generated itself. Each case is followed by "GET /last", which shows whether the
+// connection stayed open. The last column is the outcome with haproxy 3.0.11 (mode http, no
+// options), if it differs from Skep's.
 
 import { once } from 'node:events'
 import { createServer, type Server } from 'node:http'
@@ -137,7 +139,10 @@ export const smugglingCases: readonly Case[] = [
   ['a refused switch, then another host (Envoy CVE-2024-23326)', get(`Connection: Upgrade\r\nUpgrade: websocket\r\n${key}`) + hidden.replace('shop', 'other'), 'GET / +upgrade, last, 404'],
 ]
 
-/** Takes all that Node can be made to take, never switches, and notes each whole request. */
+/**
+ * Returns a server that parses as leniently as Node allows, never upgrades a connection, and
+ * records each complete request.
+ */
 export function lenientServer(seen: string[]): Server {
   const options = { insecureHTTPParser: true, requireHostHeader: false, maxHeaderSize: 1 << 20 }
   const server = createServer(options, (request, response) => {
@@ -158,7 +163,10 @@ export function lenientServer(seen: string[]): Server {
   return server.on('checkExpectation', (...both) => server.emit('request', ...both))
 }
 
-/** Of a proxy on loopback that leads shop.test to a `lenientServer(seen)`, and answers 404 for other names. */
+/**
+ * Returns the outcome of a case for a proxy on loopback. The proxy must route shop.test to
+ * `lenientServer(seen)` and respond with 404 for other names.
+ */
 export async function outcomeOf(port: number, bytes: string, seen: string[]): Promise<string> {
   const socket = connect({ host: '127.0.0.1', port })
   let text = ''

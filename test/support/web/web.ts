@@ -1,5 +1,5 @@
-// The web thread on loopback, behind a real ingress: tables of names, tasks that are Node's own servers, and clients that
-// speak HTTP or raw bytes.
+// Runs the web thread behind a real ingress on loopback. This file also provides host tables, Node
+// servers that act as tasks, and clients that send HTTP or raw bytes.
 
 import { once } from 'node:events'
 import {
@@ -35,7 +35,7 @@ export const testRoot = makeRoot('Test root')
 export interface Web {
   readonly ingress: Ingress
   readonly ports: { readonly http: number; readonly https: number }
-  /** Resolves when the ports listen. */
+  /** Applies the host table, and resolves when the ports are listening. */
   readonly serve: (table: HostTable) => Promise<void>
   readonly ask: (url: string, options?: AskOptions) => Promise<Answer>
 }
@@ -47,7 +47,7 @@ export interface AskOptions {
   readonly agent?: Agent
   /** The client's address. */
   readonly from?: string
-  /** The name in the hello of TLS, if it is not the URL's. */
+  /** The TLS server name (SNI), if it differs from the URL's host. */
   readonly servername?: string
 }
 
@@ -57,7 +57,7 @@ export interface Answer {
   readonly text: string
 }
 
-/** All tasks are on this node. */
+/** A mesh dialer for tests in which all tasks are on this node. */
 export const noMesh: MeshDialer = {
   connect: () => Promise.reject(new Error('there is one node')),
   datagrams: () => {
@@ -65,7 +65,10 @@ export const noMesh: MeshDialer = {
   },
 }
 
-/** An error in the thread's log fails the test, unless it is `expected`. */
+/**
+ * Opens the ingress. An error in the web thread's log fails the test, unless its event name is
+ * `expected`.
+ */
 export async function openWeb(
   t: Test,
   options: {
@@ -116,7 +119,10 @@ export function certificateOf(...names: readonly string[]): SiteCertificate {
   return { ...makeSite({ root: testRoot, names, nowMs: Date.now() }), isStandIn: false }
 }
 
-/** With a certificate; port 80 serves too. Without routes: all leads to the upstream "shop". */
+/**
+ * Returns a site that has a certificate and is also served on port 80. By default, all paths go to
+ * the upstream "shop".
+ */
 export function site(name: string, ...routes: readonly Partial<SiteRoute>[]): HostSite {
   const usual = {
     path: '/',
@@ -137,7 +143,7 @@ export function upstream(
   return { key, serviceName: key, policy: { ...defaultIngressPolicy, ...policy }, backends }
 }
 
-/** shop.test, and these tasks behind it. */
+/** Returns a host table that routes shop.test to these tasks. */
 export function shop(
   backends: readonly IngressBackend[],
   policy: Partial<IngressPolicy> = {},
@@ -145,7 +151,7 @@ export function shop(
   return { sites: [site('shop.test')], upstreams: [upstream('shop', backends, policy)] }
 }
 
-/** Listens on loopback until the test ends, as the task of that name. */
+/** Runs the server on loopback as a task with this name, until the test finishes. */
 export async function asTask(t: Test, name: string, server: Server): Promise<IngressBackend> {
   const sockets = new Set<Socket>()
   server.on('connection', (socket) => sockets.add(socket.on('error', () => undefined)))
@@ -166,7 +172,7 @@ export function httpTask(
   return asTask(t, name, createHttpServer({ maxHeaderSize: 128 * 1024 }, listener))
 }
 
-/** What `echoTask` answers, as JSON. */
+/** The JSON response of `echoTask`. */
 export interface Echo {
   readonly task: string
   readonly method: string
@@ -174,7 +180,7 @@ export interface Echo {
   readonly headers: IncomingHttpHeaders
   readonly trailers: IncomingHttpHeaders
   readonly body: string
-  /** Of the connection that it came by. */
+  /** The source port of the connection on which the request arrived. */
   readonly port: number
 }
 
@@ -204,7 +210,7 @@ export function echoOf({ text }: Answer): Echo {
   return JSON.parse(text)
 }
 
-/** A client that sends bytes, and keeps all that comes. */
+/** A client that sends raw bytes and records everything that it receives. */
 export class RawClient {
   text = ''
   hasEnded = false
@@ -225,7 +231,7 @@ export class RawClient {
     t.teardown(() => this.socket.destroy())
   }
 
-  /** Of all answers so far. */
+  /** The status codes of all responses so far. */
   get statuses(): readonly number[] {
     return [...this.text.matchAll(/HTTP\/1\.1 (\d{3})/g)].map(([, status]) => Number(status))
   }
@@ -246,7 +252,7 @@ export class RawClient {
   }
 }
 
-/** The URL's path is sent as it is written. */
+/** Sends a request without normalizing the URL's path. */
 function ask(ports: Web['ports'], url: string, options: AskOptions): Promise<Answer> {
   const [, scheme, name = '', path = '/'] = /^(https?):\/\/([^/]+)(\/.*)?$/.exec(url) ?? []
   const isSecure = scheme === 'https'
