@@ -21,7 +21,9 @@ const started = performance.now()
 
 async function demo(): Promise<void> {
   if (process.getuid?.() !== 0) {
-    throw new Error('the demo needs root: it starts machines in namespaces. Try: sudo make demo')
+    throw new Error(
+      'the demo needs root, because it creates machines in namespaces; run "sudo make demo"',
+    )
   }
   await installMissing((line) => console.log(`demo: ${line}`), hasEngine ? engineNeeds : [])
   const agentPath = await freshAgent()
@@ -30,9 +32,11 @@ async function demo(): Promise<void> {
   const stage = await openStage(agentPath, story.machines)
   try {
     const places = stage.hosts.map(({ name, address }) => `${name} ${address}`).join(', ')
-    const what = hasEngine ? 'each with a Docker engine' : 'without any engine'
-    console.log(`In namespaces of their own, ${what}: ${places} (${seconds(opened)}).`)
-    console.log(`While this runs, the page is at http://${stage.host().address}:8080/ for`)
+    const what = hasEngine ? 'each with a Docker engine' : 'without Docker'
+    console.log(`Created isolated machines in namespaces, ${what}: ${places} (${seconds(opened)}).`)
+    console.log(
+      `While the demo runs, you can fetch the sample page at http://${stage.host().address}:8080/ with:`,
+    )
     console.log(`  sudo nsenter --net=/run/netns/${stage.host().namespace} curl URL`)
     const proofs: string[] = []
     for (const [index, step] of story.steps.entries()) {
@@ -40,7 +44,7 @@ async function demo(): Promise<void> {
       proofs.push(await perform(stage, step, index + 1))
     }
     const proved = proofs.filter((proof) => proof !== '').join(', ')
-    console.log(`\n${bold('Proved')} in ${seconds(opened)}: ${proved}.`)
+    console.log(`\n${bold('Verified')} in ${seconds(opened)}: ${proved}.`)
   } finally {
     stage.close()
   }
@@ -72,7 +76,7 @@ async function type(stage: Stage, line: Line): Promise<string> {
   const output = withoutProgress(ended.stdout).trimEnd()
   if (output !== '') console.log(output)
   if (ended.code === 0) return ended.stdout
-  const how = ended.timedOut ? 'took too long' : `ended with ${ended.code ?? ended.signal}`
+  const how = ended.timedOut ? 'timed out' : `exited with ${ended.code ?? ended.signal}`
   throw new Error(`"${typed}" ${how}`)
 }
 

@@ -45,22 +45,22 @@ const planted = [
     want: 'core/base/x.ts:2: ...{: write the fields one by one: the compiler does not check a spread for excess properties',
   },
   {
-    name: 'a collection of garbage that would silently do nothing',
+    name: 'a call of globalThis.gc, which would silently do nothing',
     files: { 'test/x.ts': '// X.\nglobalThis.gc?.()\n' },
-    want: 'test/x.ts:2: globalThis.gc: no process has it: use collectGarbage',
+    want: 'test/x.ts:2: globalThis.gc: gc is not exposed; use collectGarbage',
   },
   {
-    name: 'a pattern of Unicode classes that each start would pay for',
+    name: 'a top-level pattern with a Unicode class, which slows every start',
     files: { 'core/base/x.ts': '// X.\nconst word = /\\p{L}+/u\n' },
-    want: 'core/base/x.ts:2: const word = /\\p{: Unicode classes cost each start a millisecond: put the pattern into its function',
+    want: 'core/base/x.ts:2: const word = /\\p{: a Unicode class adds a millisecond to every start; move the pattern into its function',
   },
   {
-    name: 'markup out of a string, in the page',
+    name: 'HTML that the web UI builds from a string',
     files: { 'agent/ui/x.ts': "// X.\nh('p', { 'innerHTML': name })\n" },
-    want: 'agent/ui/x.ts:2: innerHTML: no markup out of strings: use h()',
+    want: 'agent/ui/x.ts:2: innerHTML: do not build HTML from strings; use h()',
   },
   {
-    name: 'core that imports net',
+    name: 'an import of net in core',
     files: {
       'core/raft/log.ts': "// Log.\nimport { x } from '../../net/wire/codec.ts'\n",
       'net/wire/codec.ts': '// Codec.\n',
@@ -68,7 +68,7 @@ const planted = [
     want: 'core/raft/log.ts:2: core/raft may not import net/wire',
   },
   {
-    name: 'an import over several lines, of types only',
+    name: 'a forbidden type-only import that spans several lines',
     files: {
       'agent/cli/x.ts': "// X.\nimport type {\n  A,\n  B,\n} from '../api/server.ts'\n",
       'agent/api/server.ts': '// Server.\n',
@@ -76,7 +76,7 @@ const planted = [
     want: 'agent/cli/x.ts:2: agent/cli may not import agent/api',
   },
   {
-    name: 'a lazy import against the table',
+    name: 'a dynamic import that the import table forbids',
     files: {
       'net/dns/x.ts': "// X.\nexport const f = () => import('../overlay/tap.ts')\n",
       'net/overlay/tap.ts': '// Tap.\n',
@@ -84,89 +84,89 @@ const planted = [
     want: 'net/dns/x.ts:2: net/dns may not import net/overlay',
   },
   {
-    name: 'a folder without a place',
+    name: 'a directory that is not in the import table',
     files: { 'net/misc/x.ts': "// X.\nimport './y.ts'\n", 'net/misc/y.ts': '// Y.\n' },
     want: 'net/misc/x.ts:2: net/misc has no row in the import table',
   },
   {
-    name: 'a package behind its door',
+    name: 'a package that is imported by the wrong file',
     files: { 'net/wire/mux.ts': "// Mux.\nimport { pack } from 'msgpackr'\n" },
-    want: 'net/wire/mux.ts:2: msgpackr belongs to net/wire/codec.ts',
+    want: 'net/wire/mux.ts:2: msgpackr may be imported only by net/wire/codec.ts',
   },
   {
-    name: 'a package without a door',
+    name: 'a package that is not in the table of modules',
     files: { 'agent/base/x.ts': "// X.\nimport pad from 'left-pad'\n" },
-    want: 'agent/base/x.ts:2: left-pad has no door: list the file that may import it',
+    want: 'agent/base/x.ts:2: left-pad is not in the table of modules; list the file that may import it',
   },
   {
-    name: 'ffi outside its door, loaded lazily',
+    name: 'a dynamic import of node:ffi in the wrong file',
     files: { 'net/linux/tap.ts': "// Tap.\nconst ffi = await import('node:ffi')\n" },
-    want: 'net/linux/tap.ts:2: node:ffi belongs to net/native/ffi.ts',
+    want: 'net/linux/tap.ts:2: node:ffi may be imported only by net/native/ffi.ts',
   },
   {
-    name: 'ffi outside its door, asked of the process',
+    name: 'getBuiltinModule of node:ffi in the wrong file',
     files: { 'net/linux/tap.ts': "// Tap.\nconst ffi = process.getBuiltinModule('node:ffi')\n" },
-    want: 'net/linux/tap.ts:2: node:ffi belongs to net/native/ffi.ts',
+    want: 'net/linux/tap.ts:2: node:ffi may be imported only by net/native/ffi.ts',
   },
   {
-    name: 'a socket of Node outside its door',
+    name: 'an import of node:net sockets in the wrong file',
     files: {
       'agent/node/x.ts':
         "// X.\nimport type { Socket } from 'node:net'\nimport { isIP } from 'node:net'\nimport {\n  connect,\n  isIP,\n} from 'node:net'\n",
     },
-    want: 'agent/node/x.ts:4: node:net belongs to net/linux/sockets/tcp-socket.ts',
+    want: 'agent/node/x.ts:4: node:net may be imported only by net/linux/sockets/tcp-socket.ts',
   },
   {
-    name: 'all of node:net, loaded lazily',
+    name: 'a dynamic import of node:net in the wrong file',
     files: { 'net/dns/x.ts': "// X.\nconst net = await import('node:net')\n" },
-    want: 'net/dns/x.ts:2: node:net belongs to net/linux/sockets/tcp-socket.ts',
+    want: 'net/dns/x.ts:2: node:net may be imported only by net/linux/sockets/tcp-socket.ts',
   },
   {
-    name: 'datagrams of Node outside their door',
+    name: 'an import of node:dgram in the wrong file',
     files: { 'agent/node/x.ts': "// X.\nimport { createSocket } from 'node:dgram'\n" },
-    want: 'agent/node/x.ts:2: node:dgram belongs to net/linux/sockets/datagram-socket.ts',
+    want: 'agent/node/x.ts:2: node:dgram may be imported only by net/linux/sockets/datagram-socket.ts',
   },
   {
-    name: 'the clock outside its door',
+    name: 'a call of Date.now in the wrong file',
     files: { 'net/cluster/peers.ts': '// Peers.\nconst at = Date.now()\n' },
-    want: 'net/cluster/peers.ts:2: Date.now: the date belongs to agent/base/clock.ts, agent/ui/page.ts',
+    want: 'net/cluster/peers.ts:2: Date.now: reading the date is allowed only in agent/base/clock.ts, agent/ui/page.ts',
   },
   {
-    name: 'a timer outside its door',
+    name: 'a timer in the wrong directory',
     files: { 'agent/node/x.ts': '// X.\nsetTimeout(f, 5)\n' },
     want:
-      'agent/node/x.ts:2: setTimeout: a timer belongs to agent/base/clock.ts, net/, ' +
+      'agent/node/x.ts:2: setTimeout: a timer is allowed only in agent/base/clock.ts, net/, ' +
       'agent/api/, agent/containers/, agent/cli/, agent/ui/',
   },
   {
-    name: 'randomness outside its doors',
+    name: 'an import of node:crypto in the wrong file',
     files: { 'net/cluster/x.ts': "// X.\nimport { randomBytes } from 'node:crypto'\n" },
     want:
-      'net/cluster/x.ts:2: node:crypto belongs to ' +
+      'net/cluster/x.ts:2: node:crypto may be imported only by ' +
       'agent/base/clock.ts, net/secure/crypto.ts, agent/cli/stacks/version-digest.ts, agent/cli/swarm/swarm-ca.ts',
   },
   {
-    name: 'the console',
+    name: 'a call of console.log',
     files: { 'agent/node/x.ts': "// X.\nconsole.log('here')\n" },
-    want: 'agent/node/x.ts:2: console.log: the console belongs to nobody; write a log line',
+    want: 'agent/node/x.ts:2: console.log: the console is not allowed; use the logger',
   },
   {
-    name: 'the words of a library',
+    name: 'raw error text that bypasses reasonOf',
     files: { 'agent/node/x.ts': "// X.\nlog('warn', 'x.failed', { reason: String(error) })\n" },
-    want: 'agent/node/x.ts:2: String(error): what an error says belongs to core/base/error.ts, agent/main.ts',
+    want: 'agent/node/x.ts:2: String(error): raw error text is allowed only in core/base/error.ts, agent/main.ts',
   },
   {
-    name: 'a file that the power may take',
+    name: 'a file write that is not protected against power failure',
     files: { 'agent/containers/runtime/x.ts': "// X.\nwriteFileSync(path, 'a')\n" },
-    want: 'agent/containers/runtime/x.ts:2: writeFileSync: writing files belongs to agent/storage/, agent/daemon/run-daemon.ts, net/linux/sysctl.ts, net/linux/selinux.ts, agent/containers/runtime/cgroup.ts, agent/containers/runtime/network/network.ts, agent/base/volatile-file.ts, agent/containers/runtime/launcher/launcher.ts, agent/containers/runtime/plan.ts, agent/containers/runtime/network/hosts-entries.ts, agent/worker/task-files.ts, agent/containers/images/layer-record.ts, agent/containers/images/layer-writer.ts, agent/containers/images/spool.ts, agent/containers/images/unpack.worker.ts, agent/containers/runtime/volume-fill.ts, agent/daemon/log-file.ts, agent/cli/process-io.ts, agent/daemon/service-unit.ts, agent/local/selinux.ts, agent/daemon/init-script.ts',
+    want: 'agent/containers/runtime/x.ts:2: writeFileSync: writing files is allowed only in agent/storage/, agent/daemon/run-daemon.ts, net/linux/sysctl.ts, net/linux/selinux.ts, agent/containers/runtime/cgroup.ts, agent/containers/runtime/network/network.ts, agent/base/volatile-file.ts, agent/containers/runtime/launcher/launcher.ts, agent/containers/runtime/plan.ts, agent/containers/runtime/network/hosts-entries.ts, agent/worker/task-files.ts, agent/containers/images/layer-record.ts, agent/containers/images/layer-writer.ts, agent/containers/images/spool.ts, agent/containers/images/unpack.worker.ts, agent/containers/runtime/volume-fill.ts, agent/daemon/log-file.ts, agent/cli/process-io.ts, agent/daemon/service-unit.ts, agent/local/selinux.ts, agent/daemon/init-script.ts',
   },
   {
-    name: 'a launcher that follows a path by itself',
+    name: 'path resolution in the wrong launcher file',
     files: {
       'agent/containers/runtime/x-rows.ts': "// X.\nrows.callPath('openat', [root, path])\n",
     },
     want:
-      'agent/containers/runtime/x-rows.ts:2: .callPath: a path that a launcher follows belongs to ' +
+      'agent/containers/runtime/x-rows.ts:2: .callPath: path resolution in a launcher is allowed only in ' +
       'agent/containers/runtime/launcher/inside-program.ts, agent/containers/runtime/launcher/own-program.ts, agent/containers/runtime/launcher/host-program.ts, ' +
       'agent/containers/runtime/launcher/launch.ts, agent/containers/runtime/launcher/log-program.ts',
   },
@@ -175,62 +175,62 @@ const planted = [
     files: {
       'agent/api/embedded/x.ts': `// X.\nreadFileSync(\`/proc/\${pid}/root/etc/passwd\`)\n`,
     },
-    want: `agent/api/embedded/x.ts:2: /proc/\${pid}/root: a container's root belongs to agent/containers/runtime/stopped-files.ts, agent/containers/runtime/launcher/launcher.ts`,
+    want: `agent/api/embedded/x.ts:2: /proc/\${pid}/root: access to a container's root is allowed only in agent/containers/runtime/stopped-files.ts, agent/containers/runtime/launcher/launcher.ts`,
   },
   {
     name: 'a promise in core',
     files: { 'core/store/x.ts': '// X.\nexport async function f() {}\n' },
-    want: 'core/store/x.ts:2: impure: async',
+    want: 'core/store/x.ts:2: core must be pure and cannot use async',
   },
   {
     name: 'a date in core, inside a template',
     files: { 'core/store/x.ts': `// X.\nconst a = \`at \${new Date(5)} it is\`\n` },
-    want: 'core/store/x.ts:2: impure: Date',
+    want: 'core/store/x.ts:2: core must be pure and cannot use Date',
   },
   {
     name: 'a locale in core',
     files: { 'core/store/x.ts': '// X.\nnames.sort((a, b) => a.localeCompare(b))\n' },
-    want: 'core/store/x.ts:2: impure: .localeCompare',
+    want: 'core/store/x.ts:2: core must be pure and cannot use .localeCompare',
   },
   {
-    name: 'node in core',
+    name: 'an import of a Node module in core',
     files: { 'core/base/x.ts': "// X.\nimport { join } from 'node:path'\n" },
-    want: 'core/base/x.ts:2: impure: import of node:path',
+    want: 'core/base/x.ts:2: core must be pure and cannot import node:path',
   },
   {
-    name: 'no header comment',
+    name: 'a missing header comment',
     files: { 'core/base/x.ts': 'export const x = 1\n' },
     want: 'core/base/x.ts:1: no header comment',
   },
   {
     name: 'an index file',
     files: { 'core/base/index.ts': '// All.\n' },
-    want: 'core/base/index.ts:1: index.ts: name the file after what it holds',
+    want: 'core/base/index.ts:1: index.ts: name the file after its contents',
   },
   {
     name: 'a default export',
     files: { 'core/base/x.ts': '// X.\nexport default 1\n' },
-    want: 'core/base/x.ts:2: export default: no default export: a name is spelt one way',
+    want: 'core/base/x.ts:2: export default: use a named export, so that the name is the same in every file',
   },
   {
-    name: 'an import without its ending',
+    name: 'an import without its file extension',
     files: { 'core/base/x.ts': "// X.\nimport './y'\n" },
     want: 'core/base/x.ts:2: import without .ts',
   },
   {
-    name: 'an open end without an issue',
+    name: 'a TODO without an issue number',
     files: { 'core/base/x.ts': '// X.\n// TODO: later\n' },
-    want: 'core/base/x.ts:2: TODO: write TODO(#issue): what',
+    want: 'core/base/x.ts:2: TODO: write TODO(#issue): description',
   },
   {
-    name: 'a test that runs alone',
+    name: 'a test that uses t.only',
     files: { 'test/core/x.test.ts': "// X.\nt.only('x', f)\n" },
-    want: 'test/core/x.test.ts:2: t.only: a test that runs alone hides the others',
+    want: 'test/core/x.test.ts:2: t.only: this would skip all other tests',
   },
   {
-    name: 'a pure test that waits',
+    name: 'a unit test that sleeps',
     files: { 'test/core/x.test.ts': '// X.\nawait sleep(10)\n' },
-    want: 'test/core/x.test.ts:2: sleep(: these tests wait for nothing',
+    want: 'test/core/x.test.ts:2: sleep(: these tests must not use timers or sleep',
   },
   {
     name: 'files that import each other',
@@ -250,26 +250,26 @@ const planted = [
     want: 'cycle: core/base/a.ts -> core/base/c.ts -> core/base/b.ts -> core/base/a.ts',
   },
   {
-    name: 'a test that imports what is not there',
+    name: 'a test that imports a missing file',
     files: { 'test/core/base/a.test.ts': "// A.\nimport { b } from '../../../core/base/b.ts'\n" },
-    want: 'test/core/base/a.test.ts:2: there is no core/base/b.ts',
+    want: 'test/core/base/a.test.ts:2: core/base/b.ts does not exist',
   },
   {
-    name: 'a test that imports a name of before',
+    name: 'a test that imports a missing export',
     files: {
       'core/base/b.ts': '// B.\nexport const [c, d] = [1, 2]\nexport function newer(): void {}\n',
       'test/core/base/a.test.ts':
         "// A.\nimport { type newer as n, older } from '../../../core/base/b.ts'\n",
     },
-    want: 'test/core/base/a.test.ts:2: core/base/b.ts exports no older',
+    want: 'test/core/base/a.test.ts:2: core/base/b.ts does not export older',
   },
 ]
 
 for (const { name, files, want } of planted) {
-  t.test(`found: ${name}`, async (t) => t.same(tidy(house(files)), [want]))
+  t.test(`the rules report ${name}`, async (t) => t.same(tidy(house(files)), [want]))
 }
 
-t.test('found: files that only import each other', async (t) => {
+t.test('the rules report files that no entry point imports', async (t) => {
   const files = new Map([
     ['agent/main.ts', '// Main.\n'],
     ['agent/base/a.ts', "// A.\nimport './b.ts'\n"],
@@ -278,7 +278,7 @@ t.test('found: files that only import each other', async (t) => {
   t.same(tidy(files), ['agent/base/a.ts: never imported', 'agent/base/b.ts: never imported'])
 })
 
-t.test('words in comments, texts and patterns break no rule', async (t) => {
+t.test('words in comments, strings and regular expressions break no rule', async (t) => {
   const text = [
     '// Date.now() and async are only spoken of here, and so is import "msgpackr".',
     'const text = \'await setTimeout // no comment\' + "console.log(process)"',

@@ -106,7 +106,9 @@ async function packageOf(library: string): Promise<string> {
     const name = /^([^:\s]+)/.exec(stdout)?.[1]
     if (code === 0 && name !== undefined) return name
   }
-  throw new Error(`build: no Debian package has ${library}, so nobody says what it may be used for`)
+  throw new Error(
+    `build: ${library} does not belong to any Debian package, so its licence is unknown`,
+  )
 }
 
 /**
@@ -118,7 +120,7 @@ function settle(elf: Buffer): void {
   const interpreter = image.segments.find((row) => row.type === segmentTypes.interpreter)
   const names = Buffer.from(`${loader}\0${home}\0`)
   if (interpreter === undefined || interpreter.size < names.length) {
-    throw new Error(`build: no room for the name ${loader} in this Node`)
+    throw new Error(`build: the interpreter field of this Node binary is too short for ${loader}`)
   }
   elf.fill(0, interpreter.offset, interpreter.offset + interpreter.size)
   names.copy(elf, interpreter.offset)

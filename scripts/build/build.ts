@@ -35,7 +35,9 @@ async function archive(
 ): Promise<void> {
   const emulator = arch === process.arch ? [] : await emulatorOf(arch)
   if (emulator === undefined) {
-    console.log(`build: no archive, for no libraries of ${arch} are here (qemu-user-static)`)
+    console.log(
+      `build: skipping the archive, because ${arch} programs cannot run here; install qemu-user-static`,
+    )
     return
   }
   await packArchive({ ...of, output: `${of.agentPath}.tar.zst`, emulator })
@@ -71,7 +73,9 @@ async function makeExecutable(plan: {
   const isForeign = plan.arch !== process.arch
   const emulator = isForeign ? await emulatorOf(plan.arch) : undefined
   if (isForeign && emulator === undefined) {
-    console.log(`build: no emulator for ${plan.arch} here (qemu-user-static): without code cache`)
+    console.log(
+      `build: skipping the code cache, because there is no emulator for ${plan.arch}; install qemu-user-static`,
+    )
   }
   const partial = join(plan.work, 'agent.partial')
   const config = join(plan.work, 'sea.json')
@@ -130,7 +134,9 @@ function report(output: string, ms: number): void {
   const megabytes = (bytes / 1e6).toFixed(1)
   console.log(`build: ${output}, ${megabytes} MB, in ${(ms / 1000).toFixed(1)} s`)
   if (bytes > bytesMax) {
-    throw new Error(`build: ${megabytes} MB is over the ${bytesMax / 1e6} MB that we allow`)
+    throw new Error(
+      `build: the executable is ${megabytes} MB, which exceeds the limit of ${bytesMax / 1e6} MB`,
+    )
   }
 }
 

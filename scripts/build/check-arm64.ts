@@ -61,7 +61,7 @@ function runWords(words: readonly string[]): Promise<Ended> {
 
 function must(what: string, ended: Ended): string {
   if (ended.code === 0) return ended.stdout
-  const how = ended.timedOut ? 'ran too long' : `ended with ${ended.code ?? ended.signal}`
+  const how = ended.timedOut ? 'timed out' : `exited with ${ended.code ?? ended.signal}`
   throw new Error(`check-arm64: ${what} ${how}:\n${ended.stdout}${ended.stderr}`)
 }
 

@@ -78,7 +78,9 @@ async function warm(): Promise<void> {
     for (const { words, expected } of commands) {
       const printed = await runCommand(['-H', `unix://${socket}`, ...words])
       if (!printed.includes(expected)) {
-        throw new Error(`code-cache: "${words.join(' ')}" printed no "${expected}": ${printed}`)
+        throw new Error(
+          `code-cache: the output of "${words.join(' ')}" does not contain "${expected}": ${printed}`,
+        )
       }
     }
   } finally {

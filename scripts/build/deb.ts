@@ -57,7 +57,7 @@ if [ "$1" = remove ]; then ${program} stop; fi
   postrm: `#!/bin/sh
 set -e
 if [ "$1" = purge ]; then
-  # What "agent init" has written, unless it starts another copy of the agent.
+  # Remove the unit that "agent init" wrote, unless it starts another copy of the agent.
   if grep -qs '^ExecStart=${program} ' ${ownUnit}; then rm ${ownUnit}; fi
   [ -e ${ownUnit} ] || rm -f ${unitLink}
 fi
@@ -69,7 +69,7 @@ if [ "$1" = purge ] && [ -d /var/lib/skep ]; then
     find runtime -mindepth 1 -maxdepth 1 ! -name volumes -exec rm -rf --one-file-system {} +
   fi
   cd /
-  # Those that are empty.
+  # Remove these directories only if they are empty.
   rmdir /var/lib/skep/runtime/volumes /var/lib/skep/runtime /var/lib/skep 2>/dev/null || true
 fi
 if [ "$1" = purge ] && [ -e ${initScript} ]; then
@@ -128,9 +128,10 @@ Depends: libc6 (>= 2.28), libstdc++6, libgcc-s1
 Section: admin
 Priority: optional
 Description: container orchestrator for small clusters
- Runs services, stacks, encrypted networks and published ports on a few
- machines, with Docker or without. Commands and stack files of Docker Swarm
- work as they are. "agent init" starts a cluster, "agent join" joins one.
+ Skep runs services, stacks, encrypted networks and published ports on a few
+ machines, with or without Docker. Docker Swarm commands and stack files work
+ unchanged. Run "agent init" to create a cluster, or "agent join" to add this
+ machine to an existing cluster.
 `
 }
 

@@ -75,7 +75,7 @@ export class Image {
         address >= row.address &&
         address < row.address + row.size,
     )
-    if (segment === undefined) throw new Error(`build: address ${address} is in no segment`)
+    if (segment === undefined) throw new Error(`build: address ${address} is not in any segment`)
     return address - segment.address + segment.offset
   }
 

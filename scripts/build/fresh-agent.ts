@@ -17,7 +17,7 @@ export async function freshAgent(arch: string = process.arch): Promise<string> {
   if (existsSync(path) && statSync(path).mtimeMs > youngestMs()) return path
   const build = ['--disable-warning=ExperimentalWarning', 'scripts/build/build.ts', '--arch', arch]
   const ended = await run(process.execPath, build, { timeoutMs, cwd: root, echo: true })
-  if (ended.code !== 0) throw new Error(`make build ended with ${ended.code ?? ended.signal}`)
+  if (ended.code !== 0) throw new Error(`make build exited with ${ended.code ?? ended.signal}`)
   return path
 }
 

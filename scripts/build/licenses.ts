@@ -30,6 +30,6 @@ export function part(title: string, text: string): string {
 
 function textIn(directory: string): string {
   const file = readdirSync(directory).find((name) => /^licen[cs]e/i.test(name))
-  if (file === undefined) throw new Error(`build: ${directory} has no licence to go with it`)
+  if (file === undefined) throw new Error(`build: ${directory} has no licence file`)
   return readFileSync(join(directory, file), 'utf8')
 }

@@ -55,4 +55,4 @@ writeFileSync(
   path,
   `${JSON.stringify({ ...lock, packages: Object.fromEntries(packages) }, null, 2)}\n`,
 )
-console.log(`lock: ${missing.size} entries of other platforms added`)
+console.log(`lock: added ${missing.size} entries for other platforms`)

@@ -102,7 +102,7 @@ async function nodeBinary(arch: Architecture, pinned: Pinned): Promise<string> {
   if (integrity !== pinned.integrity) {
     rmSync(partial, { recursive: true })
     throw new Error(
-      `build: ${spec} has ${integrity}, package-lock.json wants ${pinned.integrity}; not used`,
+      `build: ${spec} has the digest ${integrity}, but package-lock.json requires ${pinned.integrity}`,
     )
   }
   await must('tar', ['-xzf', archive, '-C', partial, 'package/bin/node'])
@@ -143,7 +143,7 @@ export async function must(
 ): Promise<string> {
   const ended = await run(command, args, { timeoutMs, env })
   if (ended.code !== 0) {
-    const how = ended.timedOut ? 'ran too long' : `ended with ${ended.code ?? ended.signal}`
+    const how = ended.timedOut ? 'timed out' : `exited with ${ended.code ?? ended.signal}`
     throw new Error(`${command} ${args.join(' ')} ${how}:\n${ended.stdout}${ended.stderr}`)
   }
   return ended.stdout

@@ -54,7 +54,8 @@ export function freeOfLibatomic(elf: Buffer, arch: keyof typeof machines): void 
   const versions = skipVersions(image)
   const address = putIn(image, Buffer.from(machines[arch].code, 'hex'))
   const slots = redirect(image, { versions, address, relative: machines[arch].relative })
-  if (slots === 0) throw new Error(`build: this Node wants ${library}, and nothing of it is used`)
+  if (slots === 0)
+    throw new Error(`build: this Node binary depends on ${library} but uses none of its symbols`)
   const { offset } = image.dynamicSegment
   elf.copyWithin(offset + position * 16, offset + (position + 1) * 16, offset + image.dynamicSize)
 }
@@ -78,7 +79,8 @@ function skipVersions(image: Image): ReadonlySet<number> {
       elf.writeBigUInt64LE(elf.readBigUInt64LE(countAt + 8) - 1n, countAt + 8)
       return versionsAt(elf, at)
     }
-    if (next === 0) throw new Error(`build: ${library} has no versions in this Node`)
+    if (next === 0)
+      throw new Error(`build: this Node binary lists no symbol versions for ${library}`)
     before = at
     at += next
   }
@@ -106,7 +108,9 @@ function putIn(image: Image, code: Buffer): number {
   const next = Math.min(...image.segments.map((row) => row.offset).filter((each) => each >= at))
   const room = elf.subarray(at, next)
   if (room.length < code.length || room.subarray(0, code.length).some((byte) => byte !== 0)) {
-    throw new Error(`build: no room for ${code.length} bytes behind the code of this Node`)
+    throw new Error(
+      `build: there is no space for ${code.length} bytes after the code segment of this Node binary`,
+    )
   }
   code.copy(elf, at)
   elf.writeBigUInt64LE(BigInt(size), segment.headerAt + 32)
@@ -139,7 +143,8 @@ function redirect(
       if (symbol === 0 || !plan.versions.has(elf.readUInt16LE(versionAt))) continue
       const symbolAt = image.offsetOf(image.valueOf(tags.symtab)) + symbol * 24
       const name = image.text(elf.readUInt32LE(symbolAt))
-      if (name !== known) throw new Error(`build: this Node wants ${name} of ${library}, too`)
+      if (name !== known)
+        throw new Error(`build: this Node binary also needs ${name} from ${library}`)
       elf.writeUInt16LE(globalVersion, versionAt)
       elf.writeBigUInt64LE(BigInt(plan.relative), at + 8)
       elf.writeBigInt64LE(BigInt(plan.address), at + 16)

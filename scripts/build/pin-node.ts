@@ -65,13 +65,15 @@ export function withNode({ manifest, lock }: PackageFiles, pin: NodePin): Packag
  */
 async function pinNode(version: string): Promise<void> {
   if (!/^\d+\.\d+\.\d+$/.test(version)) {
-    throw new Error(`${JSON.stringify(version)} is no version: make node VERSION=26.11.0`)
+    throw new Error(
+      `${JSON.stringify(version)} is not a version number; use for example: make node VERSION=26.11.0`,
+    )
   }
   const digests = new Map<Architecture, string>()
   for (const arch of architectures) {
     const spec = `node-linux-${arch}@${version}`
     const digest = (await must('npm', ['view', spec, 'dist.integrity'])).trim()
-    if (!digest.startsWith('sha512-')) throw new Error(`npm's registry has no ${spec}`)
+    if (!digest.startsWith('sha512-')) throw new Error(`the npm registry does not have ${spec}`)
     digests.set(arch, digest)
   }
   const integrity = (arch: Architecture): string => digests.get(arch) ?? ''
@@ -79,7 +81,7 @@ async function pinNode(version: string): Promise<void> {
   for (const name of ['manifest', 'lock'] as const) {
     writeFileSync(paths[name], `${JSON.stringify(files[name], null, 2)}\n`)
   }
-  console.log(`node: ${version} is pinned; make test installs and tries it`)
+  console.log(`node: pinned ${version}; run "make test" to install and test it`)
 }
 
 if (import.meta.main) {

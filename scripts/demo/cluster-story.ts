@@ -35,7 +35,7 @@ export const clusterStory: Story = {
   machines: { hosts: 5, farHosts: 2 },
   steps: [
     {
-      title: 'A cluster of one, and a token for each kind of newcomer',
+      title: 'Create a cluster and print the join tokens for managers and workers',
       lines: ['agent init --no-service', 'agent token manager -q', 'agent token worker -q'],
       check: ([, manager = '', worker = ''], stage) => {
         expect(manager, /^SWMTKN-1-\S+$/m, 'a token for managers')
@@ -46,7 +46,7 @@ export const clusterStory: Story = {
       },
     },
     {
-      title: 'Four machines join, by the token alone; n4 and n5 stand behind a router',
+      title: 'Join four more machines using only a token (n4 and n5 are behind a router)',
       lines: [
         join(2, 'manager'),
         join(4, 'manager'),
@@ -58,14 +58,14 @@ export const clusterStory: Story = {
         const [two = '', four = '', , , nodes = ''] = outputs
         expect(two + four, /(as a manager[\s\S]*){2}/, 'two managers have joined')
         expectCount(nodes, / Ready /g, 5, 'nodes that are ready')
-        expect(nodes, /Leader/, 'one manager leads')
-        expectCount(nodes, / Reachable /g, 2, 'more managers')
-        return 'five nodes on two subnets joined by a word'
+        expect(nodes, /Leader/, 'one manager is the leader')
+        expectCount(nodes, / Reachable /g, 2, 'reachable followers')
+        return 'five nodes on two subnets joined with a token'
       },
     },
     loadImages,
     {
-      title: 'Ten replicas, two on each node; asked of a manager that does not lead',
+      title: 'Create ten replicas, two on each node, through a manager that is not the leader',
       lines: [
         {
           on: 4,
@@ -79,17 +79,17 @@ export const clusterStory: Story = {
         for (const node of ['n1', 'n2', 'n3', 'n4', 'n5']) {
           expectCount(tasks, new RegExp(` ${node} +Running`, 'g'), 2, `tasks on ${node}`)
         }
-        return 'ten replicas spread over them'
+        return 'ten replicas spread across the nodes'
       },
     },
     nameStep(service),
     visitStep({
-      title: 'Every node answers by that name, and curl checks the certificate',
+      title: 'Request the domain from every node, and let curl verify the certificate',
       machines: [1, 2, 3, 4, 5],
-      proof: 'a name with HTTPS on all of them',
+      proof: 'a domain served over HTTPS on every node',
     }),
     {
-      title: 'One network over both subnets: each container finds and reaches all others',
+      title: 'Create an overlay network across both subnets, and ping every container on it',
       lines: [
         'agent network create -d overlay uber-net',
         `agent service create --name uber-svc --network uber-net --replicas 12 ${image}:1.0`,
@@ -100,7 +100,7 @@ export const clusterStory: Story = {
         'agent service rm uber-svc',
       ],
       check: ([, , networks = '', vip = '', far = '', near = '']) => {
-        expect(networks, /uber-net +overlay +swarm/, 'the network is there')
+        expect(networks, /uber-net +overlay +swarm/, 'the network is listed')
         expectCount(vip, /^Address: 10\./gm, 1, 'addresses of the service')
         expectCount(far, /1 packets received/g, 12, 'pings answered on n5')
         expectCount(near, /1 packets received/g, 12, 'pings answered on n1')
@@ -108,7 +108,7 @@ export const clusterStory: Story = {
       },
     },
     {
-      title: 'The leader is killed; visitors of n3 notice nothing, and n2 takes a new order',
+      title: 'Kill the leader: n3 keeps serving requests, and n2 accepts a scale command',
       lines: [
         "kill -9 $(pgrep --full '[a]gent daemon')",
         { on: 2, text: `agent service scale ${service}=15` },
@@ -119,22 +119,22 @@ export const clusterStory: Story = {
         return async () => {
           const { requests, lost, reasons } = await endVisit()
           if (lost > 0) throw new Error(`${lost} of ${requests} requests lost: ${reasons.join()}`)
-          return `${requests} requests while the leader was killed; none lost`
+          return `Clients sent ${requests} requests during the failover, and none was lost.`
         }
       },
       check: ([, scaled = '', nodes = '']) => {
-        expect(scaled, /converged/, 'the next leader scales')
-        expect(nodes, / (n2|n4) .*Leader/, 'n2 or n4 leads')
+        expect(scaled, /converged/, 'the new leader scales the service')
+        expect(nodes, / (n2|n4) .*Leader/, 'n2 or n4 is the leader')
         return 'a killed leader replaced without a lost request'
       },
     },
     visitStep({
-      title: 'The certificate has not died with it',
+      title: 'Check that the remaining nodes still serve the certificate',
       machines: [2, 3, 4, 5],
       proof: '',
     }),
     {
-      title: 'Its agent comes back: its containers ran on, and it joins its own again',
+      title: 'Restart the killed agent: its containers kept running, and it rejoins the cluster',
       lines: [],
       check: async (_outputs, stage) => {
         stage.startAgent(1)
@@ -144,7 +144,7 @@ export const clusterStory: Story = {
       },
     },
     {
-      title: 'A worker loses its power; its tasks run elsewhere',
+      title: 'Power off a worker: its tasks are rescheduled on other nodes',
       lines: [],
       beside: async (stage) => {
         const endVisit = await stage.visit(`http://${stage.host(3).address}:8080/`, 3)
@@ -153,17 +153,17 @@ export const clusterStory: Story = {
           !/ n5 /.test(tasks) && count(tasks, / Running +Running /g) === 15
         console.log(await stage.shellUntil('replacements', listTasks, isReplaced, 2))
         const isDown = (nodes: string): boolean => / n5 +Down /.test(nodes)
-        console.log(await stage.shellUntil('verdict on n5', listNodes, isDown, 2))
+        console.log(await stage.shellUntil('Down status of n5', listNodes, isDown, 2))
         return async () => {
           const { requests, lost, reasons } = await endVisit()
           if (lost > 0) throw new Error(`${lost} of ${requests} requests lost: ${reasons.join()}`)
-          return `${requests} requests on n3 meanwhile; none lost`
+          return `Clients sent ${requests} requests to n3 during the outage, and none was lost.`
         }
       },
-      check: () => "a dead worker's tasks replaced",
+      check: () => "a failed worker's tasks replaced",
     },
     {
-      title: 'And it is gone',
+      title: 'Remove the service, and let a worker leave the cluster',
       lines: [
         { on: 2, text: `agent service rm ${service}` },
         { on: 3, text: 'agent leave' },
@@ -171,7 +171,7 @@ export const clusterStory: Story = {
       ],
       check: ([, left = '']) => {
         expect(left, /Node left the swarm/, 'a worker leaves')
-        return 'removed'
+        return 'the service removed'
       },
     },
   ],

@@ -10,8 +10,8 @@ const rootFile = '~/cluster.crt'
 
 export function nameStep(service: string): Step {
   return {
-    title: 'One label gives it a name and a certificate',
-    told: "No authority is asked here: the cluster's own root signs.",
+    title: 'Add one label to give the service a domain name and a certificate',
+    told: "The demo does not contact a public CA. The cluster's internal CA signs the certificate.",
     lines: [
       'agent swarm update --acme off',
       `agent service update --label-add skep.host=${name} ${service}`,
@@ -19,8 +19,8 @@ export function nameStep(service: string): Step {
       `agent host ca > ${rootFile}`,
     ],
     check: ([, updated = '', list = '']) => {
-      expect(updated, /^https:\/\/web\.lan: certificate .*until /m, 'the update names the page')
-      expect(list, /^web\.lan +web-fe:8080 +of this cluster, until /m, 'the name is listed')
+      expect(updated, /^https:\/\/web\.lan: certificate .*until /m, 'the update prints the URL')
+      expect(list, /^web\.lan +web-fe:8080 +of this cluster, until /m, 'the domain is listed')
       return ''
     },
   }
@@ -47,7 +47,7 @@ export function visitStep(options: {
     lines: [{ on: 1, text }],
     check: ([pages = '']) => {
       expectCount(pages, /version \d\.\d on /g, machines.length, 'pages')
-      expectCount(pages, /https:\/\/web\.lan\/ on /g, machines.length, 'answers by HTTPS')
+      expectCount(pages, /https:\/\/web\.lan\/ on /g, machines.length, 'HTTPS responses')
       return proof
     },
   }

@@ -160,7 +160,7 @@ async function endVisit(visitors: Daemon): Promise<Visits> {
   const line = visitors.log().trim().split('\n').at(-1) ?? ''
   const visits: unknown = JSON.parse(line)
   if (typeof visits !== 'object' || visits === null || !('requests' in visits)) {
-    throw new Error(`the visitors ended with: ${visitors.log()}`)
+    throw new Error(`the clients exited with unexpected output: ${visitors.log()}`)
   }
   return visits as Visits
 }
@@ -168,5 +168,5 @@ async function endVisit(visitors: Daemon): Promise<Visits> {
 async function mustRun(host: Host, command: readonly string[]): Promise<void> {
   const ended = await host.run(command)
   if (ended.code === 0) return
-  throw new Error(`${command.join(' ')} ended with ${ended.code}: ${ended.stderr.trim()}`)
+  throw new Error(`${command.join(' ')} exited with ${ended.code}: ${ended.stderr.trim()}`)
 }

@@ -38,13 +38,13 @@ export interface Step {
 /** Throws unless the output matches the pattern. */
 export function expect(output: string, pattern: RegExp, what: string): void {
   if (!pattern.test(output))
-    throw new Error(`not so: ${what} (looked for ${pattern} in the output)`)
+    throw new Error(`check failed: ${what} (the output does not match ${pattern})`)
 }
 
 /** Throws unless the pattern matches exactly `want` times. */
 export function expectCount(output: string, pattern: RegExp, want: number, what: string): void {
   const found = count(output, pattern)
-  if (found !== want) throw new Error(`${found} ${what} where ${want} were expected`)
+  if (found !== want) throw new Error(`expected ${want} ${what}, but found ${found}`)
 }
 
 /**
@@ -62,10 +62,12 @@ export function expectAnswers(
     throw new Error(`${requests} of ${want.requests} requests were answered`)
   }
   if (rows.length !== want.containers) {
-    throw new Error(`${rows.length} containers answered where ${want.containers} should have`)
+    throw new Error(`${rows.length} containers responded, but ${want.containers} were expected`)
   }
   if (versions.size !== 1 || !versions.has(want.version)) {
-    throw new Error(`versions ${[...versions].join(', ')} answered where ${want.version} should`)
+    throw new Error(
+      `versions ${[...versions].join(', ')} responded, but only ${want.version} was expected`,
+    )
   }
 }
 

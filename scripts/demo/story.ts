@@ -17,7 +17,7 @@ const listServices = 'agent service ls'
  * registry either.
  */
 export const loadImages: Step = {
-  title: 'No Docker here, and no registry: the images come out of files',
+  title: 'Load the images from files, because this machine has neither Docker nor a registry',
   isPossible: () => !hasEngine,
   lines: [
     'agent image load --input /srv/ddd-web-1.0.tar',
@@ -26,7 +26,7 @@ export const loadImages: Step = {
   ],
   check: ([, , list = '']) => {
     expectCount(list, /ddd-web +[12]\.0 /g, 2, 'images')
-    return 'images without Docker'
+    return 'images loaded without Docker'
   },
 }
 
@@ -34,17 +34,17 @@ export const story: Story = {
   machines: { hosts: 1, farHosts: 0 },
   steps: [
     {
-      title: 'One file makes a cluster',
+      title: 'Create a cluster with one command',
       lines: ['agent init', 'agent node ls'],
       check: ([init = '', nodes = '']) => {
-        expect(init, /SWMTKN-1-/, 'agent init prints how others join')
-        expect(nodes, /\* .*Ready.*Active.*Leader/, 'this node is ready and leads')
-        return 'a cluster out of one file'
+        expect(init, /SWMTKN-1-/, 'agent init prints a join token')
+        expect(nodes, /\* .*Ready.*Active.*Leader/, 'this node is ready and is the leader')
+        return 'a cluster created with one executable'
       },
     },
     loadImages,
     {
-      title: 'Five replicas of a page, on port 8080',
+      title: 'Run five replicas of a web server on port 8080',
       lines: [
         `agent service create --name ${service} --publish 8080:8080 --replicas 5 ${image}:1.0`,
         listServices,
@@ -57,7 +57,7 @@ export const story: Story = {
       },
     },
     {
-      title: 'Twenty requests, answered by five containers',
+      title: 'Send twenty requests, which are balanced across the five containers',
       lines: [askTwenty],
       check: ([answers = '']) => {
         expectAnswers(answers, { requests: 20, containers: 5, version: '1.0' })
@@ -66,13 +66,13 @@ export const story: Story = {
     },
     nameStep(service),
     visitStep({
-      title: 'The page by its name: port 80 leads to HTTPS, and curl checks the certificate',
+      title: 'Request the domain: port 80 redirects to HTTPS, and curl verifies the certificate',
       machines: [1],
-      proof: 'a name with HTTPS by one label',
+      proof: 'a domain with HTTPS from one label',
     }),
     {
-      title: 'A container dies; another takes its place',
-      told: "The oldest web server is killed by its process, behind the agent's back.",
+      title: 'Kill a container, and wait for Skep to replace it',
+      told: 'This command kills the process of the oldest web server directly, without going through the agent.',
       lines: ['kill -9 $(pgrep --oldest httpd)'],
       check: async (_outputs, stage) => {
         const isReplaced = (tasks: string): boolean =>
@@ -83,16 +83,16 @@ export const story: Story = {
       },
     },
     {
-      title: 'Five again',
+      title: 'Check that five replicas are running again',
       lines: [`agent service ps ${service}`, listServices],
       check: ([tasks = '', list = '']) => {
-        expect(tasks, /Shutdown\s+Failed/, 'the dead task is told')
+        expect(tasks, /Shutdown\s+Failed/, 'the failed task is listed')
         expect(list, /5\/5/, '5 of 5 replicas run')
         return ''
       },
     },
     {
-      title: 'Ten of them',
+      title: 'Scale the service to ten replicas',
       lines: [`agent service scale ${service}=10`, listServices],
       check: ([, list = '']) => {
         expect(list, /10\/10/, '10 of 10 replicas run')
@@ -100,23 +100,26 @@ export const story: Story = {
       },
     },
     {
-      title: 'From 1.0 to 2.0, two at a time, while visitors keep coming',
+      title: 'Update from 1.0 to 2.0, two tasks at a time, while clients keep sending requests',
       lines: [`agent service update --image ${image}:2.0 --update-parallelism 2 ${service}`],
       beside: async (stage) => {
         const endVisit = await stage.visit(page)
         return async () => {
           const { requests, lost, reasons, versions } = await endVisit()
-          const seen = Object.entries(versions).map(([version, pages]) => `${pages} of ${version}`)
+          const seen = Object.entries(versions).map(
+            ([version, pages]) => `${pages} served by ${version}`,
+          )
           const told = `${requests} requests during the update: ${seen.join(', ')}; ${lost} lost`
           if (lost > 0) throw new Error(`${told}: ${reasons.join('; ')}`)
-          if (Object.keys(versions).length !== 2) throw new Error(`${told}: not both versions`)
+          if (Object.keys(versions).length !== 2)
+            throw new Error(`${told}: the clients did not see both versions`)
           return told
         }
       },
       check: () => 'updated to 2.0 without a lost request',
     },
     {
-      title: 'All ten show the new page',
+      title: 'Check that all ten replicas serve the new version',
       lines: [askTwenty, listServices],
       check: ([answers = '', list = '']) => {
         expectAnswers(answers, { requests: 20, containers: 10, version: '2.0' })
@@ -125,19 +128,23 @@ export const story: Story = {
       },
     },
     {
-      title: 'What it says, and what it is',
+      title: 'Read the logs of the service and inspect its configuration',
       lines: [
         `agent service logs ${service} 2>&1 | grep listening`,
         `agent service inspect --pretty ${service}`,
       ],
       check: ([logs = '', inspected = '']) => {
-        expect(logs, /web-fe\.\d+\.\S+@\S+ +\| ddd-web 2\.0 /, 'logs name task and node')
+        expect(
+          logs,
+          /web-fe\.\d+\.\S+@\S+ +\| ddd-web 2\.0 /,
+          'the logs name the task and the node',
+        )
         expect(inspected, /UpdateStatus:[\s\S]*completed/, 'the update is complete')
         return 'logs and inspect'
       },
     },
     {
-      title: 'The docker command line works on it, too',
+      title: 'Use the docker CLI with the same cluster',
       isPossible: () => isInPath('docker'),
       lines: [
         `docker -H ${socket} service ls`,
@@ -150,14 +157,18 @@ export const story: Story = {
       },
     },
     {
-      title: 'And it is gone',
+      title: 'Remove the service and leave the cluster',
       lines: [`agent service rm ${service}`, listServices, 'agent leave --force'],
       check: async ([, list = ''], stage) => {
         if (list.includes(service)) throw new Error(`${service} is still listed:\n${list}`)
         const left =
           'curl --silent --unix-socket /run/skep/agent.sock http://agent/containers/json?all=1'
-        await stage.shellUntil('end of all containers', left, (output) => output.trim() === '[]')
-        return 'removed to the last container'
+        await stage.shellUntil(
+          'removal of all containers',
+          left,
+          (output) => output.trim() === '[]',
+        )
+        return 'all containers removed'
       },
     },
   ],

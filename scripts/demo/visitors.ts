@@ -37,7 +37,7 @@ function fetchPage(url: string): Promise<string> {
         else reject(new Error(`status ${answer.statusCode}`))
       })
     })
-    asked.on('timeout', () => asked.destroy(new Error(`no answer within ${timeoutMs} ms`)))
+    asked.on('timeout', () => asked.destroy(new Error(`no response within ${timeoutMs} ms`)))
     asked.on('error', reject)
   })
 }
@@ -55,7 +55,7 @@ async function visit(url: string): Promise<void> {
       try {
         const page = await fetchPage(url)
         const version = /version (\S+)/.exec(page)?.[1]
-        if (version === undefined) throw new Error(`not the page: ${page}`)
+        if (version === undefined) throw new Error(`unexpected response: ${page}`)
         if (Object.keys(versions).length === 0) console.log(begun)
         versions[version] = (versions[version] ?? 0) + 1
       } catch (error) {

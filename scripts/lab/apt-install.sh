@@ -1,11 +1,13 @@
 #!/bin/bash
-# apt-install.sh PACKAGE...: installs Debian packages, as root, and starts none of their services: neither
-# now nor at the next boot. Tests start the programs themselves.
+# Usage: apt-install.sh PACKAGE...
+#
+# Installs Debian packages as root, without starting their services now or at the next boot.
+# The tests start the programs themselves.
 set -euo pipefail
 export DEBIAN_FRONTEND=noninteractive
 
-# What packages ask before they start a service (invoke-rc.d). If we are killed it forbids nothing more,
-# and a policy that somebody else has made counts again.
+# Packages consult this policy before they start a service (invoke-rc.d). It blocks services only while this
+# script is running. If the script is killed, the policy defers to the machine's previous policy.
 policy=/usr/sbin/policy-rc.d
 [ ! -e "$policy" ] || mv "$policy" "$policy.before"
 trap 'rm -f "$policy"; [ ! -e "$policy.before" ] || mv "$policy.before" "$policy"' EXIT
@@ -16,7 +18,7 @@ cat >"$policy" <<END
 END
 chmod +x "$policy"
 
-# Servers that our packages bring, by the names of their units. One that was here before stays as it was.
+# These units of the installed packages are disabled. A unit that already existed is left unchanged.
 units=(ssh.service ssh.socket nginx.service haproxy.service)
 before=$(ls /usr/lib/systemd/system /lib/systemd/system 2>/dev/null || true)
 

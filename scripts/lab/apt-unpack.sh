@@ -1,6 +1,8 @@
 #!/bin/bash
-# apt-unpack.sh FOLDER PACKAGE...: puts the files of Debian packages into a folder, as root. The machine gets no user,
-# no unit and no setting by them, only the libraries that they need.
+# Usage: apt-unpack.sh DIRECTORY PACKAGE...
+#
+# Unpacks Debian packages into a directory, as root. Only the libraries that they need are installed,
+# so the packages add no users, units or settings to the machine.
 set -euo pipefail
 folder=$1; shift
 here=$(cd "$(dirname "$0")" && pwd)
@@ -14,5 +16,5 @@ apt-get -o APT::Sandbox::User=root -qq download "$@" </dev/null
 libraries=$(for deb in *.deb; do dpkg-deb --field "$deb" Depends; done | tr , '\n' | awk '$1 ~ /^lib/ { print $1 }')
 [ -z "$libraries" ] || bash "$here/apt-install.sh" --no-upgrade $libraries
 for deb in *.deb; do dpkg-deb --extract "$deb" files; done
-# Whole files or none: a program that is there counts as brought.
+# Hard links make each file appear atomically, because an existing program is assumed to be complete.
 cp --archive --link --force files/. "$folder"

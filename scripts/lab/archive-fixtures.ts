@@ -112,7 +112,7 @@ try {
     directory,
     target,
   )
-  console.log(`${target} is written`)
+  console.log(`wrote ${target}`)
 } finally {
   rmSync(directory, { recursive: true, force: true })
 }

@@ -1,10 +1,12 @@
 #!/bin/bash
-# arm64-disk.sh ROOT FOLDER RESOLV-CONF HOSTS: makes the disk of an arm64 machine with pages of 16 kB, as
-# machine-disk.sh does for x86-64: FOLDER gets disk, kernel, initrd, key, words for the kernel, and a static busybox.
+# Usage: arm64-disk.sh ROOT DIRECTORY RESOLV-CONF HOSTS
 #
-# Its packages are those of Debian, of the release and the mirror of ROOT, whose tools are used, too. They are only
-# unpacked, for nothing here runs what they do when they are installed: busybox is its init, as on a small board.
-# scripts/lab/machines.ts calls it in a mount namespace of its own.
+# Builds the disk of an arm64 machine with 16 kB pages, as machine-disk.sh does for x86-64. It writes the disk,
+# kernel, initrd, SSH key, kernel parameters and a static busybox to DIRECTORY.
+#
+# The Debian release, the mirror and some tools come from the root directory ROOT. The packages are only unpacked,
+# because their installation scripts cannot run on this architecture. busybox serves as init, as on a small board.
+# scripts/lab/machines.ts runs this script in a separate mount namespace.
 set -euo pipefail
 root=$1 folder=$2 resolv=$3 hosts=$4
 ssh-keygen -q -t ed25519 -N '' -C machine -f "$folder/key"
@@ -25,7 +27,7 @@ fetch=(
   busybox-static dash coreutils grep sed dpkg libc-bin kmod procps openssh-server libstdc++6 >/dev/null
 
 packages=$work/cache/archives
-dpkg-deb -x "$packages"/base-files_*.deb "$new" # Its links say where all others go.
+dpkg-deb -x "$packages"/base-files_*.deb "$new" # Its symbolic links must exist before other packages are unpacked.
 mkdir -p "$new/var/lib/dpkg/info" "$new/var/lib/dpkg/updates"
 for package in "$packages"/*.deb; do
   dpkg-deb --fsys-tarfile "$package" | tar -x --keep-directory-symlink -C "$new"
@@ -33,7 +35,7 @@ for package in "$packages"/*.deb; do
   echo
 done >"$new/var/lib/dpkg/status"
 
-# The disk's driver and file system are modules, and what that asks for by name.
+# The initrd needs the modules for the disk driver, for ext4, and for the checksum that ext4 loads by name.
 version=$(ls "$new/usr/lib/modules")
 modules=lib/modules/$version
 mount --bind "$new" "$root/mnt"
@@ -86,7 +88,7 @@ cat >"$new/etc/start" <<'END'
 #!/bin/sh
 export PATH=/usr/sbin:/usr/bin
 busybox mount -t proc proc /proc
-busybox --install -s 2>/dev/null # What is there already stays.
+busybox --install -s 2>/dev/null # Existing programs are not replaced.
 mount -t sysfs sys /sys
 mount -t cgroup2 cgroup2 /sys/fs/cgroup
 mount -t tmpfs -o mode=755 run /run

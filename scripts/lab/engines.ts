@@ -69,7 +69,9 @@ export async function bringRecentClient(): Promise<void> {
   if (isRecentClient()) return
   const client = join((await engineRoot('forky')) ?? '/', 'usr/bin/docker')
   if (!isRecentClient(client)) {
-    throw new Error(`${client} does not run here: install docker's client ${clientMajorMin}`)
+    throw new Error(
+      `${client} does not run on this machine; install version ${clientMajorMin} or later of the Docker client`,
+    )
   }
   mkdirSync(newerPrograms, { recursive: true })
   const part = join(newerPrograms, `docker.${process.pid}`)

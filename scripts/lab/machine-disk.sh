@@ -1,8 +1,9 @@
 #!/bin/bash
-# machine-disk.sh ROOT FOLDER RESOLV-CONF HOSTS: makes of a root folder (scripts/lab/root-directory.sh) the disk of
-# a machine that boots: FOLDER gets disk, kernel, initrd, and the key that opens it by ssh as root; also words for
-# the kernel where it needs some.
-# scripts/lab/machines.ts calls it in a mount namespace of its own; the root folder stays as it is.
+# Usage: machine-disk.sh ROOT DIRECTORY RESOLV-CONF HOSTS
+#
+# Converts a root directory (scripts/lab/root-directory.sh) to a bootable disk, without modifying the root directory.
+# It writes the disk, kernel, initrd, root's SSH key and any additional kernel parameters to DIRECTORY.
+# scripts/lab/machines.ts runs this script in a separate mount namespace.
 set -euo pipefail
 root=$1 folder=$2 resolv=$3 hosts=$4
 ssh-keygen -q -t ed25519 -N '' -C machine -f "$folder/key"
@@ -11,21 +12,21 @@ layers=$folder/layers new=$folder/layers/merged
 mkdir "$layers"
 mount -t tmpfs tmpfs "$layers"
 mkdir "$layers/upper" "$layers/work" "$new"
-# One device for all files: who labels them stays on one.
+# xino=on gives all files the same device number, because setfiles does not cross devices.
 mount -t overlay overlay "$new" -o "lowerdir=$root,upperdir=$layers/upper,workdir=$layers/work,xino=on"
 
 cp "$new"/boot/vmlinuz-* "$folder/kernel"
 cp "$new"/boot/initrd.img-* "$folder/initrd"
 echo machine >"$new/etc/hostname"
-rm -f "$new/etc/resolv.conf" # It may be a link.
+rm -f "$new/etc/resolv.conf" # The file may be a symbolic link.
 cp "$resolv" "$new/etc/resolv.conf"
 cp "$hosts" "$new/etc/hosts"
 echo '/dev/vda / ext4 defaults 0 0' >"$new/etc/fstab"
 install -d -m 700 "$new/root/.ssh"
 cp "$folder/key.pub" "$new/root/.ssh/authorized_keys"
 
-# The network card's last byte is the machine's number, and so its address's: all machines of a kind go on
-# from one saved state, and each gets its card after that.
+# The last byte of the MAC address is the machine's number and selects its IP address. This is necessary because
+# all machines of a kind resume from one snapshot, and each gets its network card afterwards.
 for number in $(seq 9); do
   printf '[Match]\nMACAddress=52:54:00:00:00:0%s\n[Network]\nAddress=10.99.0.20%s/24\nGateway=10.99.0.1\n' \
     "$number" "$number" >"$new/etc/systemd/network/10-card-$number.network"

@@ -38,7 +38,7 @@ export interface MachineKind {
 
 export const machineKinds = {
   debian: {
-    about: 'Debian 13, nothing else',
+    about: 'minimal Debian 13',
     release: 'trixie',
     upsets: [
       'systemctl restart nftables',
@@ -46,7 +46,7 @@ export const machineKinds = {
     ],
   },
   docker: {
-    about: 'Debian 13 with its Docker',
+    about: 'Debian 13 with Docker',
     release: 'trixie',
     packages: ['docker.io', 'docker-cli', 'iptables'],
     upsets: ['systemctl restart docker'],
@@ -86,7 +86,7 @@ export const machineKinds = {
     packages: ['selinux-basics', 'selinux-policy-default'],
   },
   arm64: {
-    about: 'Debian 13 for arm64 with pages of 16 kB, and busybox as init',
+    about: 'Debian 13 for arm64 with 16 kB pages, and busybox as init',
     release: 'trixie',
     architecture: 'arm64',
   },
@@ -169,8 +169,9 @@ const board = [
 
 /** Returns the reason why virtual machines cannot run here, or undefined if they can. */
 export function machineLack(): string | undefined {
-  if (process.getuid?.() !== 0) return 'needs root, for the network and the disks of its machines'
-  return process.arch === 'x64' ? undefined : 'its machines are x86-64, and emulated only there'
+  if (process.getuid?.() !== 0)
+    return 'needs root to create the network and disks of the virtual machines'
+  return process.arch === 'x64' ? undefined : 'the virtual machines run only on an x86-64 host'
 }
 
 export function partsIn(path: string, name: MachineName): MachineParts {
@@ -209,12 +210,12 @@ export async function machineParts(
   const path = join(directory, `${name}-${made.digest('hex').slice(0, 12)}`)
   if (!existsSync(path)) {
     prepareDirectory(directory)
-    say(`building a machine, once: ${about}`)
+    say(`building a virtual machine (first run only): ${about}`)
     const node = [process.execPath, '--disable-warning=ExperimentalWarning']
     const words = [`${path}.lock`, ...node, bootProgram, path, root, name]
     const ended = await run('flock', words, { timeoutMs })
     if (ended.code !== 0 || !existsSync(path)) {
-      const why = ended.timedOut ? 'it took too long' : `${ended.stderr}${ended.stdout}`.trim()
+      const why = ended.timedOut ? 'the build timed out' : `${ended.stderr}${ended.stdout}`.trim()
       throw new Error(`the machine "${about}" cannot be built: ${why}`)
     }
   }

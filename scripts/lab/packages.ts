@@ -154,7 +154,9 @@ export async function installMissing(
   const missing = await missingPackages(more)
   if (missing.length === 0) return
   if (!isInPath('apt-get')) {
-    throw new Error(`missing here: ${missing.join(', ')} (names of Debian packages); install them`)
+    throw new Error(
+      `apt-get is not available; install the equivalents of these Debian packages: ${missing.join(', ')}`,
+    )
   }
   say(`installing ${missing.join(', ')}`)
   await install(missing)
@@ -204,6 +206,6 @@ async function runApt(
   const path = join(import.meta.dirname, script)
   const ended = await run('bash', [path, ...words, ...packages], { timeoutMs })
   if (ended.code === 0) return
-  const why = ended.timedOut ? 'it took too long' : ended.stderr.trim()
+  const why = ended.timedOut ? 'the installation timed out' : ended.stderr.trim()
   throw new Error(`apt-get cannot install ${packages.join(' ')}: ${why}`)
 }

@@ -1,13 +1,15 @@
 #!/bin/bash
-# root-directory.sh FOLDER RELEASE BASE PACKAGE...: makes FOLDER the root folder of that Debian release with
-# these packages, on top of what the root folder BASE has, if not ''. scripts/lab/root-directory.ts calls it, under a lock and in namespaces of its own: mounts
-# and processes that it leaves end with it. FOLDER appears only when all is in it.
+# Usage: root-directory.sh DIRECTORY RELEASE BASE PACKAGE...
 #
-# Mirror, proxy, passwords and keyring are those of this machine's apt.
+# Builds a root directory of a Debian release with the given packages. If BASE is not '', the build starts from a copy
+# of that root directory. DIRECTORY appears only when it is complete. scripts/lab/root-directory.ts runs this script
+# under a lock and in separate namespaces, so that no mounts or processes outlive it.
+#
+# The mirror, proxy, credentials and keyring come from this machine's apt configuration.
 set -euo pipefail
 folder=$1 release=$2 base=$3
 shift 3
-[ ! -d "$folder" ] || exit 0 # Another process has built it while we waited for the lock.
+[ ! -d "$folder" ] || exit 0 # Another process built the directory during the wait for the lock.
 part=$folder.part
 export DEBIAN_FRONTEND=noninteractive LC_ALL=C
 
@@ -16,12 +18,12 @@ mirror() {
     sed -n 's|^Debian/Debian ||p' | head -n 1
 }
 mirror=$(mirror)
-if [ -z "$mirror" ]; then # The origin stands in the lists, which a fresh machine has not got.
+if [ -z "$mirror" ]; then # The origin comes from the package lists, which a fresh machine does not have yet.
   apt-get update -qq >/dev/null
   mirror=$(mirror)
 fi
 if [ -z "$mirror" ]; then
-  echo "apt of this machine has no sources of Debian's main archive: add them to /etc/apt" >&2
+  echo "apt has no source for Debian's main archive; add one in /etc/apt" >&2
   exit 1
 fi
 
@@ -30,7 +32,7 @@ mkdir -p "$part"
 if [ -n "$base" ]; then
   cp -a --reflink=auto "$base/." "$part"
 else
-  # A debootstrap that is older than the release does not know its name; all are built alike.
+  # An old debootstrap does not know the names of newer releases, but all releases can use the script for sid.
   scripts=$(mktemp -d)
   trap 'rm -rf "$scripts"' EXIT
   cp -r /usr/share/debootstrap/. "$scripts"
@@ -40,9 +42,9 @@ else
 fi
 
 mount -t proc proc "$part/proc"
-printf '#!/bin/sh\nexit 101\n' >"$part/usr/sbin/policy-rc.d" # No package starts its service.
+printf '#!/bin/sh\nexit 101\n' >"$part/usr/sbin/policy-rc.d" # This prevents packages from starting services.
 chmod +x "$part/usr/sbin/policy-rc.d"
-echo force-unsafe-io >"$part/etc/dpkg/dpkg.cfg.d/unsafe-io" # The whole is synced at the end.
+echo force-unsafe-io >"$part/etc/dpkg/dpkg.cfg.d/unsafe-io" # Everything is synced once at the end.
 echo "deb $mirror $release main" >"$part/etc/apt/sources.list"
 settings=$part/etc/apt/apt.conf.d/00machine
 apt-config dump | grep -E '^(Acquire|APT::Sandbox)::' |

@@ -54,7 +54,7 @@ export async function rootDirectory(
   plan: RootDirectoryPlan,
   say: (line: string) => void = console.error,
 ): Promise<string> {
-  if (process.getuid?.() !== 0) throw new Error('building a root folder needs root')
+  if (process.getuid?.() !== 0) throw new Error('building a root directory requires root')
   const packages = [...new Set(plan.packages)].sort()
   const made = createHash('sha256').update(readFileSync(buildScript)).update(packages.join(' '))
   if (plan.base !== undefined) made.update(plan.base)
@@ -64,7 +64,9 @@ export async function rootDirectory(
   if (!existsSync(path)) {
     prepareDirectory(rootDirectories)
     await installMissing(say, [{ program: 'debootstrap', debianPackage: 'debootstrap' }])
-    say(`building a root folder of Debian ${plan.release}, once: ${packages.join(', ')}`)
+    say(
+      `building a root directory of Debian ${plan.release} (first run only): ${packages.join(', ')}`,
+    )
     const ended = await run(
       'flock',
       [
@@ -76,8 +78,8 @@ export async function rootDirectory(
       { timeoutMs: buildTimeoutMs },
     )
     if (ended.code !== 0 || !existsSync(path)) {
-      const why = ended.timedOut ? 'it took too long' : `${ended.stderr}${ended.stdout}`.trim()
-      throw new Error(`the root folder of Debian ${plan.release} cannot be built: ${why}`)
+      const why = ended.timedOut ? 'the build timed out' : `${ended.stderr}${ended.stdout}`.trim()
+      throw new Error(`the root directory of Debian ${plan.release} cannot be built: ${why}`)
     }
   }
   const now = new Date()
@@ -101,6 +103,6 @@ export function prepareDirectory(directory: string): void {
   if (bavail * bsize >= freeBytesMin) return
   const [free, needed] = [bavail * bsize, freeBytesMin].map((bytes) => (bytes / 1e9).toFixed(1))
   throw new Error(
-    `${directory} has ${free} GB free of ${needed} that are needed: make room there, or name a folder in SKEP_CACHE`,
+    `${directory} has ${free} GB free, but ${needed} GB are needed; free some space, or set SKEP_CACHE to another directory`,
   )
 }

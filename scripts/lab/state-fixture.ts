@@ -126,7 +126,7 @@ try {
   })
   await docker('stop', '--time', '1', 'old-attached')
   await docker('node', 'update', '--availability', 'drain', 'n1')
-  await waitFor({ ...wait, what: 'end of the tasks' }, async () => {
+  await waitFor({ ...wait, what: 'shutdown of the tasks' }, async () => {
     return (await docker('ps', '--format', '{{.Names}}')) === 'old-runs'
   })
   const parts = join(lab.directory, 'fixture')

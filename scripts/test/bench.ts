@@ -25,7 +25,9 @@ function benchFiles(): string[] {
 
 async function main(named: readonly string[]): Promise<void> {
   if (process.getuid?.() !== 0) {
-    throw new Error('needs root: it starts engines in namespaces. Try: sudo make bench')
+    throw new Error(
+      'the benchmarks need root, because they start engines in namespaces; run "sudo make bench"',
+    )
   }
   endGroupsOnSignal()
   await installMissing((line) => console.log(`bench: ${line}`), engineNeeds)
@@ -39,7 +41,9 @@ async function main(named: readonly string[]): Promise<void> {
     if (ended.code !== 0) failed.push(file)
     over.push(...ended.stdout.split('\n').filter((line) => line.endsWith(overBudget)))
   }
-  console.log(over.length === 0 ? '\nno figure is over its budget' : `\n${over.join('\n')}`)
+  console.log(
+    over.length === 0 ? '\nAll results are within their budgets.' : `\n${over.join('\n')}`,
+  )
   if (failed.length > 0) throw new Error(`failed: ${failed.join(', ')}`)
 }
 

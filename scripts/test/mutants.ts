@@ -43,7 +43,7 @@ function plant(mutant: Mutant): string {
     const places = text.split(find).length - 1
     if (places !== 1) {
       throw new Error(
-        `${mutant.name}: the text to change stands ${places} times in ${file}: ${find}`,
+        `${mutant.name}: the text to replace must occur once in ${file}, but occurs ${places} times: ${find}`,
       )
     }
     writeFileSync(
@@ -66,7 +66,7 @@ function hunt(tree: string, seeds: { first: number; count: number }): Outcome | 
   const { stdout, stderr } = spawnSync(process.execPath, args, { encoding: 'utf8' })
   const match = /seed (\d+) fails.*\n {2}(.*)/.exec(stdout)
   if (match === null) {
-    if (!/ run, 0 failed/.test(stdout)) throw new Error(`the simulator broke: ${stdout}${stderr}`)
+    if (!/ run, 0 failed/.test(stdout)) throw new Error(`the simulator crashed: ${stdout}${stderr}`)
     return undefined
   }
   return { seed: Number(match[1]), failure: match[2] ?? '' }
@@ -93,7 +93,9 @@ for (const mutant of chosen) {
   const name = mutant.name.padEnd(28)
   if (outcome === undefined || sound !== undefined) {
     const why =
-      sound === undefined ? 'survives' : `no verdict: the sound tree fails ${sound.seed} too,`
+      sound === undefined
+        ? 'survives'
+        : `inconclusive: the unmodified tree also fails seed ${sound.seed},`
     const scenario = findScenario(tree)
     if (scenario === undefined) survivors.push(mutant)
     else {
@@ -119,6 +121,6 @@ console.log(
 for (const kind of kinds)
   if (!killedClasses.has(kind)) console.log(`class ${kind} survives: ${classes[kind]}`)
 for (const { name, harmless } of survivors) {
-  console.log(`${name} survives: ${harmless ?? 'it must be found'}`)
+  console.log(`${name} survives: ${harmless ?? 'the tests must be extended to detect it'}`)
 }
 process.exitCode = survivors.some(({ harmless }) => harmless === undefined) ? 1 : 0

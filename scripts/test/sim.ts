@@ -74,7 +74,7 @@ function run(): void {
 
 function tellFailure(seed: number, virtualMs: number, failure: string): void {
   const lines = [
-    `seed ${seed} fails after ${(virtualMs / 1000).toFixed(1)} virtual s`,
+    `seed ${seed} fails after ${(virtualMs / 1000).toFixed(1)} virtual seconds`,
     `  ${failure}`,
     `  repeat: node scripts/test/sim.ts --seed ${seed} --trace`,
   ]
@@ -113,13 +113,15 @@ function sum(path: string): void {
 function printShrunk(seed: number): void {
   if (runPlan(drawPlan(seed)).failure === undefined) {
     console.log(
-      'whole managers fail (test/sim/managers.ts): they have no plan that could be smaller',
+      'The failure is in the simulation of complete managers (test/sim/managers.ts), which has no plan to shrink.',
     )
     return
   }
   const { plan, result, runs } = shrink(drawPlan(seed))
   const before = drawPlan(seed).faults.length
-  console.log(`${before} faults made ${plan.faults.length} in ${runs} runs: ${result.failure}`)
+  console.log(
+    `Reduced ${before} faults to ${plan.faults.length} in ${runs} runs: ${result.failure}`,
+  )
   console.log(JSON.stringify(plan, undefined, 1))
   runPlan(plan, (line) => console.log(line))
 }

@@ -23,7 +23,8 @@ async function main(seconds: number): Promise<void> {
     ...(existsSync(join(root, simulator)) ? [simulator] : []),
     ...files.filter((name) => name.endsWith('.soak.ts')).map((name) => join(directory, name)),
   ]
-  if (programs.length === 0) throw new Error('soak: neither a simulator nor test/soak is here')
+  if (programs.length === 0)
+    throw new Error('soak: found neither the simulator nor any file in test/soak')
   const share = Math.ceil(seconds / programs.length)
   const failed: string[] = []
   for (const program of programs) {
@@ -42,6 +43,6 @@ async function main(seconds: number): Promise<void> {
 const { values } = parseArgs({ options: { seconds: { type: 'string', default: '300' } } })
 const seconds = Number(values.seconds)
 if (!Number.isFinite(seconds) || seconds <= 0) {
-  throw new Error(`soak: SECONDS=${values.seconds} is not a number above 0`)
+  throw new Error(`soak: SECONDS=${values.seconds} is not a positive number`)
 }
 await main(seconds)

@@ -2,7 +2,7 @@
 // summarize its failures.
 //
 //   TAP version 14
-//       ok 1 - inside a subtest        indented: checked only for SKIP and TODO
+//       ok 1 - inside a subtest        indented: checked only for SKIP and TODO directives
 //   ok 1 - a test # time=3ms           counted
 //   not ok 2 - another                 counted
 //   1..2                               the plan; if it is missing, the file exited early

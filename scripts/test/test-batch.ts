@@ -27,7 +27,7 @@ const tests = new Map<string, Test>()
  */
 export function testOf(file: string): Test {
   const test = tests.get(file)
-  if (test === undefined) throw new Error(`${file} is none of the files of this batch`)
+  if (test === undefined) throw new Error(`${file} is not part of this batch`)
   return test
 }
 

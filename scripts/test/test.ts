@@ -174,7 +174,7 @@ async function runJobs(
   }
   await Promise.all(Array.from({ length: how.concurrency }, worker))
   for (const { job, first } of retried) {
-    console.log(`     ${job.name} is run again`)
+    console.log(`     running ${job.name} again`)
     const again = report(job.name, await endOf(job))
     if (again.failed === 0) shakyFiles.push(first)
     outcomes.push(again.failed > 0 || isCi ? again : { ...again, failed: 1 })
@@ -188,9 +188,11 @@ async function endOf(job: Job): Promise<JobEnd> {
     ? readTap(ended.stdout)
     : { passed: ended.code === 0 ? 1 : 0, failed: 0, skipped: 0, problem: undefined }
   const problem = ended.timedOut
-    ? `ran longer than ${job.timeoutMs / secondMs} s and was ended`
+    ? `timed out after ${job.timeoutMs / secondMs} s`
     : (tap.problem ??
-      (ended.code === 0 || tap.failed > 0 ? undefined : `ended with ${ended.code ?? ended.signal}`))
+      (ended.code === 0 || tap.failed > 0
+        ? undefined
+        : `exited with ${ended.code ?? ended.signal}`))
   const output = `${ended.stdout}${ended.stderr}`
   return { ms: ended.ms, output, tap: { ...tap, problem } }
 }
@@ -335,7 +337,7 @@ async function runSteps(steps: readonly Step[]): Promise<void> {
   const sum = total(outcomes)
   if (isCi && sum.skipped > 0) console.log('CI=true: skipped tests count as failures')
   if (lacking !== undefined) console.log(lacking)
-  console.log(`${((performance.now() - started) / secondMs).toFixed(1)} s in all`)
+  console.log(`${((performance.now() - started) / secondMs).toFixed(1)} s in total`)
   console.log(formatCounts(sum))
   if (sum.passed + sum.failed === 0) console.log('No test ran, so the run has failed.')
   const isGreen = sum.failed === 0 && (!isCi || sum.skipped === 0)

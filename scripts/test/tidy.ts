@@ -274,12 +274,12 @@ const clock = 'agent/base/clock.ts'
 const nameDoors: readonly NameDoor[] = [
   {
     pattern: /\bDate\.now\b|\bnew Date\(\)|\bDate\(\)/,
-    what: 'the date',
+    what: 'reading the date',
     doors: [clock, 'agent/ui/page.ts'],
   },
   {
     pattern: /\bperformance\.(now|timeOrigin)\b|\bprocess\.hrtime\b/,
-    what: 'the clock',
+    what: 'reading the clock',
     doors: [clock, 'net/linux/clock.ts', 'agent/ui/follow.ts'],
   },
   {
@@ -300,7 +300,7 @@ const nameDoors: readonly NameDoor[] = [
     // Error messages from Node and the kernel are written for programmers, so reasonOf translates
     // them for users. Only an error that terminates the process is printed unchanged.
     pattern: /instanceof Error \? \w+\.message : |(?<![.\w])String\((error|cause)\)/,
-    what: 'what an error says',
+    what: 'raw error text',
     doors: ['core/base/error.ts', 'agent/main.ts'],
   },
   {
@@ -342,7 +342,7 @@ const nameDoors: readonly NameDoor[] = [
     // A launcher resolves paths as root of the host. The first file opens container paths,
     // including symbolic links, and the other files open host paths.
     pattern: /\.callPath\b/,
-    what: 'a path that a launcher follows',
+    what: 'path resolution in a launcher',
     doors: ['inside-program', 'own-program', 'host-program', 'launch', 'log-program'].map(
       (name) => `agent/containers/runtime/launcher/${name}.ts`,
     ),
@@ -354,7 +354,7 @@ const textDoors: readonly NameDoor[] = [
   {
     // Below its root directory, a container controls where a path resolves to.
     pattern: /\/proc\/(self\/fd\/)?\$\{[^}]*\}\/(root|cwd)\b/,
-    what: "a container's root",
+    what: "access to a container's root",
     // The second file only reads the current directory of one of Skep's launchers.
     doors: [
       'agent/containers/runtime/stopped-files.ts',
@@ -376,17 +376,20 @@ const impure = new RegExp(
 )
 
 const banned: readonly { readonly pattern: RegExp; readonly why: string }[] = [
-  { pattern: /\bexport default\b/, why: 'no default export: a name is spelt one way' },
-  { pattern: /\bexport \*/, why: 'no export *: a name is found by one grep' },
-  { pattern: /\b(as|:) any\b|<any>/, why: 'no any' },
+  {
+    pattern: /\bexport default\b/,
+    why: 'use a named export, so that the name is the same in every file',
+  },
+  { pattern: /\bexport \*/, why: 'list the exported names, so that grep finds them' },
+  { pattern: /\b(as|:) any\b|<any>/, why: 'the type any is not allowed' },
   {
     pattern: /\.\.\.\s*\{/,
     why: 'write the fields one by one: the compiler does not check a spread for excess properties',
   },
-  { pattern: /\b(t|test)\.only\b/, why: 'a test that runs alone hides the others' },
+  { pattern: /\b(t|test)\.only\b/, why: 'this would skip all other tests' },
   {
     pattern: /\bt\.testdir\b/,
-    why: 'it is named after all files of a batch, too long; use scratchDirectory',
+    why: 'its name includes every file of a batch and gets too long; use scratchDirectory',
   },
 ]
 
@@ -399,10 +402,10 @@ const markupMakers =
 
 /** These patterns are also banned in comments. */
 const bannedInText: readonly { readonly pattern: RegExp; readonly why: string }[] = [
-  { pattern: /@ts-(ignore|nocheck)/, why: 'types are not switched off' },
+  { pattern: /@ts-(ignore|nocheck)/, why: 'do not disable type checking' },
   {
     pattern: /\bFIXME\b|\bXXX\b|\bTODO(?=[:(]|$)(?!\(#\d+\): \S)/,
-    why: 'write TODO(#issue): what',
+    why: 'write TODO(#issue): description',
   },
 ]
 
@@ -476,7 +479,7 @@ function checkHead(path: string, text: SourceText): string[] {
   const findings: string[] = []
   if (!/^(\/\/|\/\*)/.test(first ?? '')) findings.push(`${path}:1: no header comment`)
   if (/(^|\/)index\.ts$/.test(path)) {
-    findings.push(`${path}:1: index.ts: name the file after what it holds`)
+    findings.push(`${path}:1: index.ts: name the file after its contents`)
   }
   return findings
 }
@@ -494,18 +497,19 @@ function checkLines(path: string, text: SourceText): string[] {
         report(pattern.exec(text.lines[index] ?? ''), why)
     }
     if (path.startsWith('agent/ui/')) {
-      report(markupMakers.exec(text.lines[index] ?? ''), 'no markup out of strings: use h()')
+      report(markupMakers.exec(text.lines[index] ?? ''), 'do not build HTML from strings; use h()')
     } else if (productTops.some((top) => path.startsWith(top))) {
-      const why = 'Unicode classes cost each start a millisecond: put the pattern into its function'
+      const why =
+        'a Unicode class adds a millisecond to every start; move the pattern into its function'
       report(/^(export )?const \w+ = \/.*\\[pP]\{/.exec(text.lines[index] ?? ''), why)
     }
     if (path !== 'net/native/garbage.ts') {
-      report(/\bglobal(This)?\.gc\b/.exec(code), 'no process has it: use collectGarbage')
+      report(/\bglobal(This)?\.gc\b/.exec(code), 'gc is not exposed; use collectGarbage')
     }
     if (pureTests.some((directory) => path.startsWith(directory))) {
       report(
         /(?<![.\w])(setTimeout|setInterval|sleep)\(/.exec(code),
-        'these tests wait for nothing',
+        'these tests must not use timers or sleep',
       )
     }
   })
@@ -518,7 +522,7 @@ function checkProductLines(path: string, text: SourceText): string[] {
     const report = (what: string): void => void findings.push(`${path}:${index + 1}: ${what}`)
     const named = path.startsWith('core/') ? impure.exec(code) : null
     if (named !== null) {
-      report(`impure: ${named[0]}`)
+      report(`core must be pure and cannot use ${named[0]}`)
       return
     }
     // A line that contains only a comment is ignored.
@@ -529,7 +533,9 @@ function checkProductLines(path: string, text: SourceText): string[] {
     ]
     for (const { match, what, doors } of found) {
       if (match === null || isOneOf(path, doors)) continue
-      report(`${match[0]}: ${what} belongs to ${doors.join(', ') || 'nobody; write a log line'}`)
+      const rule =
+        doors.length > 0 ? `allowed only in ${doors.join(', ')}` : 'not allowed; use the logger'
+      report(`${match[0]}: ${what} is ${rule}`)
     }
   })
   return findings
@@ -554,11 +560,11 @@ function checkImport(path: string, { path: target, isType, names }: Import): str
     target === 'node:net' && names.length > 0 && names.every((name) => /^isIP/.test(name))
   const isHarmless = (isPure || (isType && target.startsWith('node:'))) && !path.startsWith('core/')
   if (isHarmless || doors?.includes(path) === true) return []
-  if (doors !== undefined) return [`${target} belongs to ${doors.join(', ')}`]
-  if (path.startsWith('core/')) return [`impure: import of ${target}`]
+  if (doors !== undefined) return [`${target} may be imported only by ${doors.join(', ')}`]
+  if (path.startsWith('core/')) return [`core must be pure and cannot import ${target}`]
   return target.startsWith('node:')
     ? []
-    : [`${target} has no door: list the file that may import it`]
+    : [`${target} is not in the table of modules; list the file that may import it`]
 }
 
 /**
@@ -649,9 +655,9 @@ function lostImports(texts: ReadonlyMap<string, SourceText>): string[] {
       if (!path.startsWith('test/') || !/^\.{1,2}\/.*\.ts$/.test(target) || isLazy) return []
       const to = normalize(join(dirname(path), target))
       const text = texts.get(to)
-      if (text === undefined) return [`${path}:${line}: there is no ${to}`]
+      if (text === undefined) return [`${path}:${line}: ${to} does not exist`]
       const lost = importedNames(names).filter((name) => !exportsOf(to, text).has(name))
-      return lost.map((name) => `${path}:${line}: ${to} exports no ${name}`)
+      return lost.map((name) => `${path}:${line}: ${to} does not export ${name}`)
     }),
   )
 }
