@@ -16,9 +16,9 @@ try {
   const { atMs, body } = await awaitRequest('/hook')
   const downAtMs = Date.parse((JSON.parse(body) as { since: string }).since)
   printMeasurements('Alerts', [
-    { what: 'from a killed node to the message', value: (atMs - killedAtMs) / 1000, unit: 's' },
-    { what: '  until it is called down', value: (downAtMs - killedAtMs) / 1000, unit: 's' },
-    { what: '  beyond the 60 s that it is given', value: atMs - downAtMs - 60_000, unit: 'ms' },
+    { what: 'from killing a node to the alert', value: (atMs - killedAtMs) / 1000, unit: 's' },
+    { what: '  until the node is marked Down', value: (downAtMs - killedAtMs) / 1000, unit: 's' },
+    { what: '  beyond the grace period of 60 s', value: atMs - downAtMs - 60_000, unit: 'ms' },
   ])
 } finally {
   lab.close()

@@ -83,7 +83,8 @@ await withContenders(async ({ ours, swarm }) => {
     })
   }
   const [mine, theirs] = [speeds.get('ours'), speeds.get('swarm')]
-  if (mine === undefined || theirs === undefined) throw new Error('not both were measured')
+  if (mine === undefined || theirs === undefined)
+    throw new Error('one of the two measurements is missing')
   const measurement = (
     what: string,
     key: keyof Speeds,

@@ -150,7 +150,7 @@ async function beside(mux: Mux): Promise<void> {
   await filling
   times.sort((left, right) => left - right)
   const at = (part: number): string => (times[Math.floor(times.length * part)] ?? 0).toFixed(2)
-  report('ping beside a full stream', `p50 ${at(0.5)} ms  p99 ${at(0.99)} ms`)
+  report('ping during a saturating stream', `p50 ${at(0.5)} ms  p99 ${at(0.99)} ms`)
 }
 
 await handshakes()

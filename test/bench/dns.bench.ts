@@ -83,7 +83,7 @@ async function load(host: Host, plan: { pid: number; window: number; of: number 
     answered = JSON.parse(ended.stdout)
   })
   if (answered.answered === 0 || answered.failed > 0) {
-    throw new Error(`${answered.failed} of ${answered.answered} answers were none`)
+    throw new Error(`${answered.failed} of ${answered.answered} responses were errors or empty`)
   }
   return { perSecond: answered.perSecond, cpuUs: (1000 * cpuMs) / answered.answered }
 }
@@ -133,7 +133,10 @@ try {
       measurement('cpuUs', 'CPU for an answer', 'us'),
     )
   }
-  printMeasurements(`names of a container, ${names} on its network, ${rounds} rounds`, measurements)
+  printMeasurements(
+    `DNS for a container, ${names} names on its network, ${rounds} rounds`,
+    measurements,
+  )
 } finally {
   lab.close()
 }

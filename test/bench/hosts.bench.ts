@@ -56,7 +56,13 @@ const file = (base: string): string => join(far.directory, base)
 const small = { unit: 'us', path: '/small' } as const
 const large = { unit: 'ms', count: 4, max: 1.1 } as const
 const loads: readonly Load[] = [
-  { ...small, what: 'request, HTTP/1.1, kept', count: 20_000, words: ['--h1', '-c50'], max: 1.2 },
+  {
+    ...small,
+    what: 'request, HTTP/1.1, keep-alive',
+    count: 20_000,
+    words: ['--h1', '-c50'],
+    max: 1.2,
+  },
   { ...small, what: 'request, HTTP/2', count: 20_000, words: ['-c5', '-m10'], max: 1.3 },
   {
     ...small,
@@ -291,16 +297,16 @@ try {
       ...(ours === here && rival.name === 'haproxy' ? { budget: { of: 'ratio', max } } : {}),
     }))
   printMeasurements(
-    'a name with its task on this node: CPU, memory',
+    'a domain with its task on this node: CPU, memory',
     rivals.flatMap((rival) => beside(here, rival)),
   )
   printMeasurements('its task on another node: both agents together', [
     ...beside(across, present(rivals[0], 'haproxy')),
     ...beside(across, port).slice(0, 1),
   ])
-  printMeasurements('the first name, beside the same agent before it', [
+  printMeasurements('the first domain, compared with the same agent before it', [
     {
-      what: 'anonymous memory, more',
+      what: 'additional anonymous memory',
       unit: 'MB',
       value: withName.MB - without.MB,
       budget: { of: 'value', max: 9 },

@@ -78,7 +78,7 @@ try {
   const others = {
     Swarm: await startCluster(lab.hosts.slice(5), (host) => startEngine(host)),
     'bare loop': await startFloor(lab.host(0), 'bare'),
-    'sealed loop': await startFloor(lab.host(0), 'sealed'),
+    'encrypted loop': await startFloor(lab.host(0), 'sealed'),
   }
   const measurements: Measurement[] = []
   for (const pauseMs of [settleMs, laterMs]) {
@@ -99,7 +99,8 @@ try {
   const leads = ['node', 'inspect', '--format', '{{.ManagerStatus.Leader}}', 'self']
   for (const { socket } of [ours, others.Swarm]) {
     const isLeader = (await mustDocker({ host: `unix://${socket}` }, ...leads)) === 'true'
-    if (!isLeader) throw new Error(`${socket} leads no more: the machine was too busy`)
+    if (!isLeader)
+      throw new Error(`${socket} is no longer the leader, because the machine was too busy`)
   }
   printMeasurements('CPU of an idle leader of five nodes', measurements)
 } finally {

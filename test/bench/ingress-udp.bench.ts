@@ -15,8 +15,8 @@ const rounds = 3
 const loadMs = 1_000
 const port = 5_353
 const loads = [
-  { kind: 'udp', name: 'one port for all' },
-  { kind: 'udp-fresh', name: 'a port for each' },
+  { kind: 'udp', name: 'one source port' },
+  { kind: 'udp-fresh', name: 'a new source port for each request' },
 ] as const
 const command = [
   ...[process.execPath, '--disable-warning=ExperimentalWarning'],

@@ -64,8 +64,8 @@ const loads: Readonly<Record<string, Load>> = {
     rivals: [...relays, 'direct'],
     hasFloor: true,
     rows: [
-      { what: 'CPU of a request, kept', ...cpuOfOne, budget: goal },
-      { what: 'requests, kept connections', ...rate },
+      { what: 'CPU of a request, keep-alive', ...cpuOfOne, budget: goal },
+      { what: 'requests, keep-alive connections', ...rate },
       { what: 'p50', unit: 'us', of: ({ p50Us }) => p50Us },
       { what: 'p99', unit: 'us', of: ({ p99Us }) => p99Us },
     ],
@@ -109,7 +109,7 @@ const loads: Readonly<Record<string, Load>> = {
         of: ({ cpuUs, bytes }) => (cpuUs * largeMB * 1_000) / bytes,
         budget: { rival: 'haproxy', here: 0.5, across: 1.5 },
       },
-      { what: 'large answers', unit: 'Gbit/s', of: ({ bytes }) => (8 * bytes) / 1e9 },
+      { what: 'large responses', unit: 'Gbit/s', of: ({ bytes }) => (8 * bytes) / 1e9 },
     ],
   },
   udp: {

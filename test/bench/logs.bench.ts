@@ -74,11 +74,11 @@ try {
       what: `${megabytes} MB of lines, from another node`,
       value: megabytes / ours,
       unit: 'MB/s',
-      beside: { name: 'its engine itself', value: megabytes / own },
+      beside: { name: 'directly from the engine', value: megabytes / own },
     },
-    { what: 'CPU of both agents, of each second', value: (cpuMs / 1_000 / ours) * 100, unit: '%' },
-    { what: 'memory of the manager, at most more', value: grown(0), unit: 'MB' },
-    { what: 'memory of the worker, at most more', value: grown(1), unit: 'MB' },
+    { what: 'CPU usage of both agents', value: (cpuMs / 1_000 / ours) * 100, unit: '%' },
+    { what: 'peak memory growth of the manager', value: grown(0), unit: 'MB' },
+    { what: 'peak memory growth of the worker', value: grown(1), unit: 'MB' },
   ]
   printMeasurements('Logs', measurements)
 } finally {

@@ -36,7 +36,7 @@ function memoryMeasurements(what: string, memory: Memory, maxMB: number): Measur
 /** Waits until the daemon has released its pages, which halves its resident memory. */
 async function untilTrimmed(pid: number): Promise<void> {
   const before = memoryOf(pid).rssBytes
-  await waitFor({ what: 'memory given back', timeoutMs: 60_000, everyMs: 250 }, () => {
+  await waitFor({ what: 'release of memory', timeoutMs: 60_000, everyMs: 250 }, () => {
     return memoryOf(pid).rssBytes < before * 0.8
   })
 }
@@ -52,10 +52,10 @@ async function createServices(ours: Ring['ours'], names: readonly string[]): Pro
 
 async function measure(ours: Ring['ours']): Promise<Measurement[]> {
   const pid = ours.agent.pid
-  if (pid === undefined) throw new Error('the agent has ended')
+  if (pid === undefined) throw new Error('the agent has exited')
   const measurements: Measurement[] = []
   await sleep(2_000)
-  measurements.push(...memoryMeasurements('no service, before giving back', memoryOf(pid), 24))
+  measurements.push(...memoryMeasurements('no service, before releasing memory', memoryOf(pid), 24))
   await untilTrimmed(pid)
   measurements.push(...memoryMeasurements('no service, idle', memoryOf(pid), 24))
   const published = { name: 'page', image: pageImage, replicas: 1, publishedPort: 8080 }

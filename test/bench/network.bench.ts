@@ -128,7 +128,7 @@ async function firstByte({ client, hosts }: Pair): Promise<number> {
 
 /** Measures a node with a hundred networks and ten containers, each attached to ten networks. */
 async function manyNetworks({ client, hosts, pid }: Pair): Promise<readonly Measurement[]> {
-  if (pid === undefined) throw new Error('the agent has ended')
+  if (pid === undefined) throw new Error('the agent has exited')
   const startedMs = performance.now()
   const ids: string[] = []
   for (let index = 0; index < networksMany; index++) {
@@ -210,10 +210,10 @@ function manyEndpoints(): readonly Measurement[] {
   }
   const kilobytes = (value: unknown): number => encode(value).length / 1000
   return [
-    { what: `${endpointsMany} endpoints told at once`, value: kilobytes(whole), unit: 'kB' },
-    { what: 'one of them told', value: kilobytes(one), unit: 'kB' },
-    measurement('all laid over nothing', () => applyOverlay(emptyOverlay, whole, true)),
-    measurement('one more laid over all', () => applyOverlay(state, one, false)),
+    { what: `message with ${endpointsMany} endpoints`, value: kilobytes(whole), unit: 'kB' },
+    { what: 'message with one endpoint', value: kilobytes(one), unit: 'kB' },
+    measurement('all applied to an empty state', () => applyOverlay(emptyOverlay, whole, true)),
+    measurement('one applied to the full state', () => applyOverlay(state, one, false)),
     measurement('all set in the switch', () => fill(endpoints)),
     measurement('one set in the switch', () => fill(endpoints.slice(0, 1))),
   ]

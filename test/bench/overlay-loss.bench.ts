@@ -69,7 +69,7 @@ async function main(): Promise<void> {
     await waitForPaths(planes, 'tcp', 30_000)
     await add('by TCP')
     printMeasurements(
-      `overlay over a line of 200 Mbit/s, 20 ms, ${loss * 100} % loss`,
+      `overlay over a link of 200 Mbit/s, 20 ms, ${loss * 100} % loss`,
       measurements,
     )
     await Promise.all(planes.map((plane) => plane.close()))

@@ -53,11 +53,11 @@ const loops = [sealedLoop, clearLoop]
 /** The result rows, in the order in which they are printed. */
 const rows = {
   one: ['TCP, 1 flow', 'Gbit/s'],
-  cpu: ['CPU a Gbit', 'ms'],
+  cpu: ['CPU per Gbit', 'ms'],
   paced: ['TCP, 1 flow, paced by bbr', 'Gbit/s'],
-  pacedCpu: ['CPU a Gbit, paced by bbr', 'ms'],
-  uncut: ['TCP, 1 flow, nothing cut', 'Gbit/s'],
-  uncutCpu: ['CPU a Gbit, nothing cut', 'ms'],
+  pacedCpu: ['CPU per Gbit, paced by bbr', 'ms'],
+  uncut: ['TCP, 1 flow, unsegmented', 'Gbit/s'],
+  uncutCpu: ['CPU per Gbit, unsegmented', 'ms'],
   p50: ['ping back to back', 'us'],
   p99: ['ping back to back, p99', 'us'],
   often: ['ping every 2 ms', 'us'],

@@ -106,6 +106,6 @@ const watch = createMachineWatch({
 const hour = (): void => {
   for (let look = 0; look < 120; look++, steadyMs += 30_000) watch.look()
 }
-printMeasurements("A node's look at its machine", [
+printMeasurements("A node's periodic check of its machine", [
   { what: 'CPU in an hour', value: cpuMs(hour), unit: 'ms' },
 ])

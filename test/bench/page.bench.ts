@@ -91,4 +91,4 @@ try {
 } finally {
   await desk.close()
 }
-printMeasurements('The page', measurements)
+printMeasurements('Web UI', measurements)

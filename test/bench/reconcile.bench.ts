@@ -98,13 +98,13 @@ const measurements = (what: string, key: keyof Costs): readonly Measurement[] =>
     beside: { name: `among ${sizes[0]}`, value: few[key].us },
     budget: { of: 'ratio', max: 2 },
   },
-  { what: '  entries of the log', value: many[key].entries, unit: '' },
+  { what: '  log entries', value: many[key].entries, unit: '' },
 ]
 printMeasurements('one service changes', [
   ...measurements('scaled by one', 'scaled'),
   ...measurements('another label', 'relabelled'),
   {
-    what: `another label, among ${waiting} that wait`,
+    what: `another label, among ${waiting} pending services`,
     value: stuck.relabelled.us,
     unit: 'us',
     beside: { name: `among ${sizes[0]}`, value: few.relabelled.us },

@@ -119,7 +119,7 @@ async function measureRunc(rootfs: string): Promise<RuncTimes> {
     // exit.
     const options = { cwd: directory, stdio: 'ignore' } as const
     const { status } = spawnSync('runc', ['--root', join(directory, 'state'), ...args], options)
-    if (status !== 0) throw new Error(`runc ${args.join(' ')} ended with ${status}`)
+    if (status !== 0) throw new Error(`runc ${args.join(' ')} exited with ${status}`)
   }
   try {
     cpSync(rootfs, join(directory, 'rootfs'), { recursive: true, verbatimSymlinks: true })
@@ -262,7 +262,7 @@ try {
       beside: { name: 'runc kill', value: runc.stop },
     },
     {
-      what: 'one more program in it',
+      what: 'exec in a running container',
       value: execMs,
       unit: 'ms',
       beside: { name: 'docker', value: dockerExecMs },
@@ -274,7 +274,7 @@ try {
       beside: { name: 'runc exec', value: runc.exec },
     },
     {
-      what: 'memory kept for each, kB',
+      what: 'supervisor memory for each, kB',
       value: ours.keptKb,
       unit: '',
       beside: { name: 'shim', value: theirs.keptKb },

@@ -76,7 +76,7 @@ await withContenders(async ({ lab, ours, swarm }) => {
       budget: { of: 'ratio', max: 1 },
     },
     {
-      what: 'entries of the log',
+      what: 'log entries',
       value: typical('ours', 'entries'),
       unit: '',
       beside: { name: 'swarm', value: typical('swarm', 'entries') },

@@ -189,7 +189,7 @@ async function meteredLink(lab: Lab): Promise<readonly Measurement[]> {
   return [
     { what: 'metered node of 20 tasks, bytes with headers', value: alone, unit: '/s' },
     {
-      what: 'more while it is looked at',
+      what: 'additional bytes while a client watches',
       value: watched - alone,
       unit: '/s',
       budget: { of: 'value', max: 100 },
@@ -205,7 +205,7 @@ const labs = [
 try {
   const read = await readings(labs[0])
   labs[0].close()
-  printMeasurements('Figures', [...read, ...memory, ...(await meteredLink(labs[1]))])
+  printMeasurements('Resource usage', [...read, ...memory, ...(await meteredLink(labs[1]))])
 } finally {
   for (const lab of labs) lab.close()
 }

@@ -157,14 +157,14 @@ const safeNodes = 2
 
 const scenarios: readonly Scenario[] = [
   { what: 'a new version', act: (trial) => trial.update('--image', pageImageNew) },
-  { what: 'one that ends at once', act: (trial) => trial.update('--args', 'false') },
+  { what: 'a version that exits immediately', act: (trial) => trial.update('--args', 'false') },
   {
-    what: 'one that ends after 7 s, of 3 copies',
+    what: 'a version that exits after 7 s, 3 replicas',
     service: ['--replicas', '3', '--update-delay', '10s'],
     act: (trial) => trial.update('--args', 'sh -c "/start.sh & sleep 7"'),
   },
   {
-    what: 'one that never gets healthy',
+    what: 'a version that never becomes healthy',
     act: (trial) =>
       trial.update(
         ...['--health-cmd', 'false', '--health-interval', '1s', '--health-retries', '3'],
@@ -176,7 +176,7 @@ const scenarios: readonly Scenario[] = [
     act: (trial) => trial.rollback(),
   },
   {
-    what: 'drain of the only copy',
+    what: 'drain of the only replica',
     act: async (trial) => {
       const [from] = await trial.places()
       const name = from?.name ?? ''
@@ -189,7 +189,7 @@ const scenarios: readonly Scenario[] = [
     },
   },
   {
-    what: 'a node dies in the middle, of 3 copies',
+    what: 'a node dies during the update, 3 replicas',
     isAskedOfSafe: true,
     service: ['--replicas', '3'],
     act: async (trial) => {
@@ -280,7 +280,7 @@ const measurements = scenarios.flatMap(({ what }, index): readonly Measurement[]
       budget: { of: 'value', max: what.includes('dies') ? 2 : 0 },
     },
     {
-      what: '  until it has ended',
+      what: '  duration',
       value: own.seconds,
       unit: 's',
       beside: { name: 'Swarm', value: other.seconds },

@@ -90,8 +90,8 @@ function codec(): void {
   const table: readonly (readonly [name: string, run: () => unknown])[] = [
     ['encode an append of 3 entries', () => encode(message)],
     ['decode it, checked', () => decode(packed)],
-    ['seal 4 KiB', () => seal(key, block)],
-    ['open 4 KiB', () => open(key, sealed)],
+    ['encrypt 4 KiB', () => seal(key, block)],
+    ['decrypt 4 KiB', () => open(key, sealed)],
   ]
   for (const [name, run] of table) {
     const startedAt = performance.now()

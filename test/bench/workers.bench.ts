@@ -113,7 +113,7 @@ async function nodesOf({ client }: Manager): Promise<readonly NodeJson[]> {
 
 async function leaderOf(all: readonly Manager[], without?: Manager): Promise<Manager> {
   const asked = all.find((manager) => manager !== without)
-  if (asked === undefined) throw new Error('nobody to ask')
+  if (asked === undefined) throw new Error('there is no manager to query')
   return waitFor({ what: 'a leader', timeoutMs: 60_000, everyMs: 20 }, async () => {
     const nodes = await nodesOf(asked).catch(() => [])
     const name = nodes.find((node) => node.ManagerStatus?.Leader)?.Description.Hostname
@@ -244,7 +244,7 @@ async function measureJoins(cluster: Cluster): Promise<Measurement[]> {
     { what: 'all join: CPU of the leader', value: leaderMs / 1000, unit: 's' },
     { what: 'all join: CPU of the two other managers', value: othersMs / 1000, unit: 's' },
     { what: 'all join: CPU of the crowd', value: (state.cpuMs - before.cpuMs) / 1000, unit: 's' },
-    { what: "all join: of all that in V8's threads", value: allV8Ms / 1000, unit: 's' },
+    { what: "all join: CPU in V8's threads", value: allV8Ms / 1000, unit: 's' },
     { what: 'all join: sent by the managers', value: bytes / 1e6, unit: 'MB' },
   ]
 }
@@ -336,7 +336,7 @@ async function measureKills(
   const budget = { of: 'value', max: 0 } as const
   return [
     { what: 'leader kill -9 -> all Ready again', value: median(back) / 1000, unit: 's' },
-    { what: 'workers called Down meanwhile', value: down, unit: '', budget },
+    { what: 'workers marked Down meanwhile', value: down, unit: '', budget },
   ]
 }
 
@@ -356,7 +356,7 @@ async function measure(workers: number, kills: number): Promise<readonly Measure
     if (parts.includes('rest')) measurements.push(...(await measureRest(cluster, 'no tasks')))
     if (parts.includes('place')) {
       measurements.push(...(await measurePlacing(cluster)))
-      if (parts.includes('rest')) measurements.push(...(await measureRest(cluster, 'with them')))
+      if (parts.includes('rest')) measurements.push(...(await measureRest(cluster, 'with tasks')))
     }
     if (parts.includes('kill')) measurements.push(...(await measureKills(cluster, kills)))
     for (const { client } of all) client.close()
@@ -425,5 +425,5 @@ if (parts.includes('curve')) {
     const beside = { name: String(workersFew), value: few[at]?.value ?? Number.NaN }
     return unit === '' ? [] : [{ what, value, unit, beside }]
   })
-  printMeasurements(`The curve of nodes: ${workersMost} workers beside ${workersFew}`, curve)
+  printMeasurements(`Scaling with nodes: ${workersMost} workers compared with ${workersFew}`, curve)
 }

@@ -208,7 +208,7 @@ async function compare(
   return [
     { ...measurement('objects created', '/s', perSecond), budget: plan.budget },
     measurement('a write, median', 'us', (all) => percentileUs(all, 0.5)),
-    measurement('a write, one in a hundred', 'us', (all) => percentileUs(all, 0.99)),
+    measurement('a write, p99', 'us', (all) => percentileUs(all, 0.99)),
     ...(['leader', 'followers', 'clients'] as const).map((of) =>
       measurement(
         `CPU of a write, ${of}`,

@@ -12,8 +12,8 @@ t.setTimeout(600_000)
 
 /** Returns the reason why arm64 programs cannot be emulated here, or false if they can. */
 function reasonToSkip(): string | false {
-  if (process.arch !== 'x64') return 'this machine is the other one: see dist/agent'
-  if (process.getuid?.() !== 0) return 'needs root for a host of its own'
+  if (process.arch !== 'x64') return 'this machine is arm64, so dist/agent is tested natively'
+  if (process.getuid?.() !== 0) return 'needs root to create a lab host'
   const qemu = spawnSync('qemu-aarch64-static', ['--version'])
   return qemu.status === 0 ? false : 'needs the package qemu-user-static'
 }
@@ -23,7 +23,7 @@ t.test('dist/agent-arm64 runs under emulation', { skip: reasonToSkip() }, async 
   t.equal(built.status, 0, built.output)
   t.ok(statSync(join(root, 'dist/agent-arm64')).size <= bytesMax)
   const elf = new Image(readFileSync(join(root, 'dist/agent-arm64')))
-  t.same(hiddenWrites(elf), [], 'it runs on pages of 16 and 64 kB, too')
+  t.same(hiddenWrites(elf), [], 'the segment layout also works with 16 kB and 64 kB pages')
   const check = await checkArm64()
   t.match(check.version, /^\S+/)
   if (check.absent.length === 0) t.match(check.nodes, 'Leader')

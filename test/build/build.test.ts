@@ -12,7 +12,7 @@ import { build, bytesMax, root } from './run-build.ts'
 // The build can take longer than tap's default limit of 30 seconds.
 t.setTimeout(600_000)
 
-t.test('dist/agent is one file of at most 125 MB that tells its version', async (t) => {
+t.test('dist/agent is one file of at most 125 MB that prints its version', async (t) => {
   const built = build(process.arch)
   t.equal(built.status, 0, built.output)
   const path = join(root, 'dist/agent')
@@ -20,23 +20,27 @@ t.test('dist/agent is one file of at most 125 MB that tells its version', async 
   const ended = spawnSync(path, ['version'], { encoding: 'utf8', cwd: '/' })
   const { version } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
   t.match(ended.stdout, version)
-  t.equal(ended.stderr, '', 'no warning: of experiments, or of a rejected code cache')
+  t.equal(
+    ended.stderr,
+    '',
+    'there is no warning about experimental features or a rejected code cache',
+  )
   t.equal(ended.status, 0)
   const help = spawnSync(path, ['stack', 'deploy', '--help'], { encoding: 'utf8', cwd: '/' })
   t.match(
     help,
     { status: 0, stdout: '--compose-file' },
-    'a command that the cache was not warmed with',
+    'a command that is not in the code cache also works',
   )
   t.equal(help.stderr, '')
   const common = ['dl', 'm', 'stdc++', 'gcc_s', 'pthread', 'c']
   const wanted = new Image(readFileSync(path)).needed.map(
     (name) => /^(lib|ld-)?(.+?)\.so/.exec(name)?.[2],
   )
-  t.same(wanted.slice(0, -1), common, 'no library that a bare Debian does not have')
+  t.same(wanted.slice(0, -1), common, 'it needs only libraries that a minimal Debian has')
 })
 
-t.test('it tells the licences of all that it was bundled from', async (t) => {
+t.test('the executable prints the licences of all bundled packages', async (t) => {
   const ended = spawnSync(join(root, 'dist/agent'), ['licenses'], { encoding: 'utf8' })
   t.match(ended, { status: 0, stderr: '' })
   const { dependencies } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
@@ -44,7 +48,7 @@ t.test('it tells the licences of all that it was bundled from', async (t) => {
   t.same(
     titles.map(([, name]) => name),
     [...Object.keys(dependencies).sort(), 'Node.js'],
-    'one for each package, and no other',
+    'there is exactly one licence for each package',
   )
   for (const [, name, line] of titles) t.match(line, /\S/, `${name} has a text`)
   for (const part of ['Apache License', 'OpenSSL', 'ICU']) t.match(ended.stdout, part)
@@ -62,18 +66,27 @@ t.test('the daemon and the commands are separate programs behind a small entry',
 
 const isRoot = process.getuid?.() === 0
 
-t.test('out of its archive it runs where no library is', { skip: !isRoot }, async (t) => {
-  const directory = mkdtempSync(`${tmpdir()}/skep-archive-`)
-  t.teardown(() => rmSync(directory, { recursive: true, force: true }))
-  const archive = join(root, 'dist/agent.tar.zst')
-  const unpacked = spawnSync('tar', ['--zstd', '-xf', archive, '-C', directory], {
-    encoding: 'utf8',
-  })
-  t.equal(unpacked.status, 0, unpacked.stderr)
-  const ended = spawnSync('chroot', [directory, '/opt/skep/agent', 'version'], { encoding: 'utf8' })
-  t.match(ended, { status: 0, stderr: '' })
-  const own = readFileSync(join(root, 'dist/LICENSE'), 'utf8')
-  const licences = readFileSync(join(directory, 'opt/skep/LICENSE'), 'utf8')
-  t.ok(licences.startsWith(own), "it has the executable's licences")
-  t.ok(/^libc6\b/m.test(licences.slice(own.length)), 'and those of its libraries')
-})
+t.test(
+  'the agent from the archive runs on a system without shared libraries',
+  { skip: !isRoot },
+  async (t) => {
+    const directory = mkdtempSync(`${tmpdir()}/skep-archive-`)
+    t.teardown(() => rmSync(directory, { recursive: true, force: true }))
+    const archive = join(root, 'dist/agent.tar.zst')
+    const unpacked = spawnSync('tar', ['--zstd', '-xf', archive, '-C', directory], {
+      encoding: 'utf8',
+    })
+    t.equal(unpacked.status, 0, unpacked.stderr)
+    const ended = spawnSync('chroot', [directory, '/opt/skep/agent', 'version'], {
+      encoding: 'utf8',
+    })
+    t.match(ended, { status: 0, stderr: '' })
+    const own = readFileSync(join(root, 'dist/LICENSE'), 'utf8')
+    const licences = readFileSync(join(directory, 'opt/skep/LICENSE'), 'utf8')
+    t.ok(licences.startsWith(own), "the archive contains the executable's licences")
+    t.ok(
+      /^libc6\b/m.test(licences.slice(own.length)),
+      'the archive contains the licences of the libraries',
+    )
+  },
+)

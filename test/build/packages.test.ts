@@ -12,7 +12,7 @@ import { waitFor } from '../support/wait.ts'
 
 const root = join(import.meta.dirname, '../..')
 const timeoutMs = 10 * 60_000
-const skip = process.getuid?.() === 0 ? false : 'needs root for machines of its own'
+const skip = process.getuid?.() === 0 ? false : 'needs root to create lab hosts'
 
 t.setTimeout(20 * 60_000)
 
@@ -28,7 +28,7 @@ async function must(
 ): Promise<string> {
   const ended = await on.run(words, timeoutMs)
   if (ended.code === 0) return ended.stdout.trim()
-  throw new Error(`${words.join(' ')} ended with ${ended.code}:\n${ended.stderr || ended.stdout}`)
+  throw new Error(`${words.join(' ')} exited with ${ended.code}:\n${ended.stderr || ended.stdout}`)
 }
 
 function runHere([program = '', ...args]: readonly string[]): ReturnType<typeof run> {
@@ -85,12 +85,15 @@ t.test('apt installs the package, and removes it', { skip }, async (t) => {
   const findPage = ['pgrep', '-f', '^/busybox httpd']
   const page = await must(findPage, host)
   await must(install, host)
-  t.equal(await must(findPage, host), page, 'containers run on')
+  t.equal(await must(findPage, host), page, 'containers keep running during a reinstallation')
   const about = ['skep.service', 'man1/agent-service-create.1.gz', 'completions/agent', 'copyright']
   const files = await must(['dpkg', '-L', 'skep'], host)
   for (const file of about) t.match(files, file)
   const copyright = await must(['cat', '/usr/share/doc/skep/copyright'], host)
-  t.ok(copyright === (await must(['/usr/bin/agent', 'licenses'], host)), 'all licences are in it')
+  t.ok(
+    copyright === (await must(['/usr/bin/agent', 'licenses'], host)),
+    'the copyright file contains all licences',
+  )
   await must(['/usr/bin/agent', 'volume', 'create', 'kept'], host)
   // These are the files that `agent init --listen-addr ...` creates on a machine with systemd.
   const units = '/etc/systemd/system'
@@ -100,17 +103,21 @@ t.test('apt installs the package, and removes it', { skip }, async (t) => {
   await must(['sh', '-ec', enable], host)
   const findUnits = ['find', units, '-name', 'skep*']
   await must(['apt-get', 'remove', '--yes', 'skep'], host)
-  t.not((await host.run(findPage)).code, 0, 'containers end with it')
-  t.equal((await host.run(['test', '-e', '/var/lib/skep/node.state'])).code, 0, 'its state stays')
-  t.match(await must(findUnits, host), 'multi-user.target.wants', 'and it stays enabled')
+  t.not((await host.run(findPage)).code, 0, 'removing the package stops the containers')
+  t.equal(
+    (await host.run(['test', '-e', '/var/lib/skep/node.state'])).code,
+    0,
+    'removing the package keeps the state',
+  )
+  t.match(await must(findUnits, host), 'multi-user.target.wants', 'the unit stays enabled')
   await must(['apt-get', 'purge', '--yes', 'skep'], host)
-  t.equal(await must(findUnits, host), '', 'a purge leaves no unit, and no link to one')
+  t.equal(await must(findUnits, host), '', 'a purge removes the unit and its link')
   const left = await must(['find', '/var/lib/skep', '-maxdepth', '3'], host)
   t.match(left, /\/runtime\/volumes\/kept$/m, 'volumes stay after a purge')
-  t.notMatch(left, /node\.state|images/, 'and nothing else')
+  t.notMatch(left, /node\.state|images/, 'a purge removes the state and the images')
 })
 
-t.test('npm installs it, packed and from a git address', { skip }, async (t) => {
+t.test('npm installs the agent from a tarball and from a git URL', { skip }, async (t) => {
   const host = lab.host(1)
   gitConfig = join(host.directory, 'gitconfig')
   writeFileSync(gitConfig, '[safe]\n  directory = *\n')

@@ -84,7 +84,7 @@ export function checkEntries(checkers: Checkers, raft: Raft, entries: readonly E
     const known = checkers.entries.get(key)
     if (known === undefined) checkers.entries.set(key, { data: entry.data, prevTerm })
     else if (known.data !== entry.data || known.prevTerm !== prevTerm) {
-      fail('log matching', `${raft.id} has another entry (${entry.index}, ${entry.term})`)
+      fail('log matching', `${raft.id} has a different entry (${entry.index}, ${entry.term})`)
     }
     prevTerm = entry.term
   }
@@ -111,7 +111,7 @@ export function checkCommitted(checkers: Checkers, raft: Raft, entries: readonly
       if (known.term !== entry.term || known.data !== entry.data) {
         fail(
           'state machine safety',
-          `${member} commits another entry ${entry.index}: term ${entry.term}, not ${known.term}`,
+          `${member} commits a different entry ${entry.index}: term ${entry.term}, not ${known.term}`,
         )
       }
       continue
@@ -158,6 +158,6 @@ export function checkState(
   const known = checkers.states[state.index]
   if (known === undefined) checkers.states[state.index] = state.hash
   else if (known !== state.hash) {
-    fail('state machine safety', `${member} has another state at ${state.index}`)
+    fail('state machine safety', `${member} has a different state at ${state.index}`)
   }
 }

@@ -112,7 +112,8 @@ export function restore(image: Image): Restored {
   const { hardState, file, entries, baseIndex, commit } = image
   const restored = { ...hardState, commit: Math.max(hardState.commit, commit) }
   const snapshot = file?.snapshot
-  if (snapshot !== undefined && baseIndex > snapshot.index) throw new Error('a gap behind snapshot')
+  if (snapshot !== undefined && baseIndex > snapshot.index)
+    throw new Error('a gap after the snapshot')
   return { hardState: restored, snapshot, entries: [...entries] }
 }
 

@@ -29,7 +29,7 @@ function isLinearizable(operations: readonly Operation[]): boolean {
   return search(operations, undefined)
 }
 
-t.test('the judge agrees with a search', async (t) => {
+t.test('the register checker agrees with a brute-force search', async (t) => {
   const dice = makeDice(numberedRandom(7))
   const verdicts = { good: 0, bad: 0 }
   for (let round = 0; round < 6000; round++) {
@@ -76,87 +76,102 @@ const nothing = { seen: undefined }
 /** One operation. A missing outcome means that no response arrived. */
 type Row = readonly [begin: number, end: number, act: Act, outcome?: Outcome]
 
-t.test('a refusal needs a moment at which it is right', async (t) => {
-  const made: Row = [0, 1, create('a'), 'done']
-  const cases: readonly {
-    readonly name: string
-    readonly rows: readonly Row[]
-    readonly isTrue: boolean
-  }[] = [
-    { name: 'taken', rows: [made, [2, 3, create('b'), 'already-exists']], isTrue: true },
-    { name: 'taken by nobody', rows: [[2, 3, create('b'), 'already-exists']], isTrue: false },
-    {
-      name: 'taken by one that is lost, and seen to be free later',
-      rows: [
-        [0, 1, create('a')],
-        [2, 3, create('b'), 'already-exists'],
-        [4, 5, read, nothing],
-      ],
-      isTrue: false,
-    },
-    {
-      name: 'taken by one that is lost, and free later since somebody removed it',
-      rows: [
-        [0, 1, create('a')],
-        [2, 3, create('b'), 'already-exists'],
-        [2, 3, remove(seen('a')), 'done'],
-        [4, 5, read, nothing],
-      ],
-      isTrue: true,
-    },
-    {
-      name: 'taken after it was removed',
-      rows: [made, [2, 3, remove(seen('a')), 'done'], [4, 5, create('b'), 'already-exists']],
-      isTrue: false,
-    },
-    {
-      name: 'taken while it is removed',
-      rows: [made, [2, 5, remove(seen('a')), 'done'], [4, 6, create('b'), 'already-exists']],
-      isTrue: true,
-    },
-    {
-      name: 'out of sequence, and no other change',
-      rows: [made, [2, 3, update(seen('a'), 'b'), 'out-of-sequence']],
-      isTrue: false,
-    },
-    {
-      name: 'out of sequence by a change that is lost, and seen not to be there later',
-      rows: [
-        made,
-        [2, 3, update(seen('a'), 'b')],
-        [4, 5, update(seen('a'), 'c'), 'out-of-sequence'],
-        [6, 7, read, { seen: seen('a') }],
-      ],
-      isTrue: false,
-    },
-    {
-      name: 'both of two changes of one version',
-      rows: [made, [2, 5, update(seen('a'), 'b'), 'done'], [3, 6, update(seen('a'), 'c'), 'done']],
-      isTrue: false,
-    },
-    {
-      name: 'not found, and seen later',
-      rows: [made, [2, 3, remove(seen('a')), 'not-found'], [4, 5, read, { seen: seen('a') }]],
-      isTrue: false,
-    },
-    {
-      name: 'not found, another one of that name is there',
-      rows: [
-        made,
-        [2, 3, remove(seen('a')), 'done'],
-        [4, 5, create('b'), 'done'],
-        [6, 7, remove(seen('a')), 'not-found'],
-        [8, 9, read, { seen: seen('b') }],
-      ],
-      isTrue: true,
-    },
-    { name: 'seen, and never written', rows: [[0, 1, read, { seen: seen('a') }]], isTrue: false },
-  ]
-  for (const { name, rows, isTrue } of cases) {
-    const operations = rows.map(([begin, end, act, outcome]): ObjectOperation => {
-      return { name: 'x', act, outcome, begin, end }
-    })
-    const untruth = findObjectAnomaly(operations)
-    t.equal(untruth === undefined, isTrue, `${name}: ${untruth ?? 'true'}`)
-  }
-})
+t.test(
+  'a rejection is valid only if it was correct at some moment during the request',
+  async (t) => {
+    const made: Row = [0, 1, create('a'), 'done']
+    const cases: readonly {
+      readonly name: string
+      readonly rows: readonly Row[]
+      readonly isTrue: boolean
+    }[] = [
+      { name: 'taken', rows: [made, [2, 3, create('b'), 'already-exists']], isTrue: true },
+      {
+        name: 'already-exists although nothing was created',
+        rows: [[2, 3, create('b'), 'already-exists']],
+        isTrue: false,
+      },
+      {
+        name: 'already-exists after an unanswered create, but the name is free later',
+        rows: [
+          [0, 1, create('a')],
+          [2, 3, create('b'), 'already-exists'],
+          [4, 5, read, nothing],
+        ],
+        isTrue: false,
+      },
+      {
+        name: 'already-exists after an unanswered create, and the object is then removed',
+        rows: [
+          [0, 1, create('a')],
+          [2, 3, create('b'), 'already-exists'],
+          [2, 3, remove(seen('a')), 'done'],
+          [4, 5, read, nothing],
+        ],
+        isTrue: true,
+      },
+      {
+        name: 'already-exists after the removal',
+        rows: [made, [2, 3, remove(seen('a')), 'done'], [4, 5, create('b'), 'already-exists']],
+        isTrue: false,
+      },
+      {
+        name: 'already-exists during the removal',
+        rows: [made, [2, 5, remove(seen('a')), 'done'], [4, 6, create('b'), 'already-exists']],
+        isTrue: true,
+      },
+      {
+        name: 'out-of-sequence without any other update',
+        rows: [made, [2, 3, update(seen('a'), 'b'), 'out-of-sequence']],
+        isTrue: false,
+      },
+      {
+        name: 'out-of-sequence after an unanswered update that a later read does not see',
+        rows: [
+          made,
+          [2, 3, update(seen('a'), 'b')],
+          [4, 5, update(seen('a'), 'c'), 'out-of-sequence'],
+          [6, 7, read, { seen: seen('a') }],
+        ],
+        isTrue: false,
+      },
+      {
+        name: 'two updates of the same version both succeed',
+        rows: [
+          made,
+          [2, 5, update(seen('a'), 'b'), 'done'],
+          [3, 6, update(seen('a'), 'c'), 'done'],
+        ],
+        isTrue: false,
+      },
+      {
+        name: 'not-found, but a later read sees the object',
+        rows: [made, [2, 3, remove(seen('a')), 'not-found'], [4, 5, read, { seen: seen('a') }]],
+        isTrue: false,
+      },
+      {
+        name: 'not-found while a different object has the same name',
+        rows: [
+          made,
+          [2, 3, remove(seen('a')), 'done'],
+          [4, 5, create('b'), 'done'],
+          [6, 7, remove(seen('a')), 'not-found'],
+          [8, 9, read, { seen: seen('b') }],
+        ],
+        isTrue: true,
+      },
+      {
+        name: 'a read sees an object that was never created',
+        rows: [[0, 1, read, { seen: seen('a') }]],
+        isTrue: false,
+      },
+    ]
+    for (const { name, rows, isTrue } of cases) {
+      const operations = rows.map(([begin, end, act, outcome]): ObjectOperation => {
+        return { name: 'x', act, outcome, begin, end }
+      })
+      const untruth = findObjectAnomaly(operations)
+      t.equal(untruth === undefined, isTrue, `${name}: ${untruth ?? 'true'}`)
+    }
+  },
+)

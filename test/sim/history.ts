@@ -41,7 +41,7 @@ export function findAnomaly(operations: readonly Operation[]): string | undefine
   for (const read of operations) {
     if (read.kind === 'write' || read.endMs === Number.POSITIVE_INFINITY) continue
     const cluster = clusters.get(read.value)
-    if (cluster === undefined) return `a read saw ${read.value}, which nobody wrote`
+    if (cluster === undefined) return `a read saw ${read.value}, which was never written`
     if (read.endMs < cluster.write.beginMs) return `a read saw ${read.value} before it was written`
     cluster.reads.push(read)
   }

@@ -5,6 +5,6 @@ import { simulateFreshSeeds } from './fresh-seeds.ts'
 
 t.setTimeout(0) // The runner limits the time of the file.
 
-t.test('more clusters under faults are safe, converge and serve', async (t) =>
+t.test('simulated clusters with further seeds stay safe, converge and serve requests', async (t) =>
   simulateFreshSeeds(t, 50),
 )

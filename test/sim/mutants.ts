@@ -27,46 +27,46 @@ export interface Mutant {
 export const classes: Readonly<Record<number, string>> = {
   1: 'an entry of an older term is committed by counting replicas (figure 8)',
   2: 'a vote is not durable before the reply',
-  3: "a candidate's own vote is not durable before it counts or asks",
+  3: "a candidate's own vote is not durable before it is counted or votes are requested",
   4: 'two votes in a term',
   5: 'the vote is kept when the term grows',
   6: 'a vote for a shorter or older log',
   7: 'a follower acknowledges before its append is durable',
   8: 'a leader counts its own entry before it is durable',
   9: 'the sync is skipped',
-  10: 'the log is cut though nothing conflicts',
+  10: 'the log is truncated although nothing conflicts',
   11: 'the previous entry is not checked',
   12: 'the last index is acknowledged instead of what the append covers',
   13: "the leader's commit index is taken without regard to what the append covers",
   14: 'a message of an older term is accepted',
-  15: 'an old refusal moves next below match',
+  15: 'a stale rejection moves next below match',
   16: 'a read without a quorum',
-  17: 'a read before an entry of the own term is committed',
-  18: 'an old answer confirms a new read',
+  17: "a read before an entry of the leader's term is committed",
+  18: 'a stale response confirms a new read',
   19: 'a read before its index is applied',
   20: 'a lease by the local clock',
-  21: 'a membership change before an entry of the own term is committed (2015)',
+  21: "a membership change before an entry of the leader's term is committed (2015)",
   22: 'two membership changes at a time',
-  23: 'a configuration in force at apply, or not rolled back',
+  23: 'a configuration takes effect only when applied, or is not rolled back',
   24: 'a removed leader counts itself, or a leaving server never campaigns',
   25: 'a new leader ignores an uncommitted configuration',
   26: 'a snapshot without the configuration in force at its index',
   27: 'a snapshot moves the state back',
   28: 'a snapshot drops a matching tail, or keeps a conflicting one',
-  29: 'pieces of two snapshots are mixed, or resumed at a wrong offset',
+  29: 'chunks of two snapshots are mixed, or resumed at a wrong offset',
   30: 'no pre-vote, no check-quorum, or no stickiness',
-  31: 'a pre-vote refusal does not spread the term',
+  31: 'a pre-vote rejection does not propagate the term',
   33: 'index and state are not saved together',
-  34: 'a torn tail taken for damage, or damage for a torn tail',
+  34: 'a torn tail is mistaken for corruption, or corruption for a torn tail',
   35: 'a wiped member votes under its old id',
-  36: 'a majority is half',
+  36: 'half of the voters count as a majority',
   37: 'a storage completion counts after a truncation (ABA)',
   38: 'the state machine is not deterministic',
   39: 'messages of another epoch are accepted',
-  40: 'a start acts before its incarnation is durable',
+  40: 'a restarted member acts before its incarnation is durable',
   41: 'an operation is not what the fault model allows (found by this simulator)',
-  42: 'a disk put back within one start is believed',
-  43: 'a refusal rests on what is not committed, or on a leadership that is over',
+  42: 'a disk that was restored from a backup of the same start is trusted',
+  43: 'a rejection is based on uncommitted state, or on leadership that has been lost',
 }
 
 const inMachine = (file: string, find: string, replace: string): Edit => ({
@@ -87,8 +87,8 @@ const inHost = (file: string, find: string, replace: string): Edit => ({
 })
 
 const noSuchAppend =
-  'an append that fits begins where the logs meet and holds the first entry that differs, so no ' +
-  'tail is left behind it (core/raft/README.md); the unit tests of a follower send one by hand'
+  'an accepted append starts where the logs agree and contains the first entry that differs, so no ' +
+  'conflicting tail follows it (core/raft/README.md); the unit tests of a follower construct such an append'
 
 const noVoteAssertion = at(
   'state',

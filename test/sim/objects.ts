@@ -60,7 +60,7 @@ export function findObjectAnomaly(operations: readonly ObjectOperation[]): strin
     const history = upTo(own, untrue?.end ?? Infinity)
       .map(describe)
       .slice(-shownMax)
-    return `${untrue === undefined ? own[0]?.name : describe(untrue)} cannot be, after ${history.join('; ')}`
+    return `${untrue === undefined ? own[0]?.name : describe(untrue)} is impossible after ${history.join('; ')}`
   }
   return undefined
 }

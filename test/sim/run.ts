@@ -77,7 +77,7 @@ export function runPlan(plan: Plan, trace?: (line: string) => void): Result {
 function runUntil(world: World, isDone: () => boolean): void {
   while (!isDone()) {
     const happening = world.queue.pop()
-    if (happening === undefined) fail('liveness', 'nothing will ever happen again')
+    if (happening === undefined) fail('liveness', 'the event queue is empty')
     world.now = world.queue.time()
     happen(world, happening)
   }

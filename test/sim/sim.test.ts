@@ -7,20 +7,25 @@ import { runSeed } from './run.ts'
 
 t.setTimeout(0) // The runner limits the time of the file.
 
-t.test('clusters under faults are safe, converge and serve', async (t) => simulateFreshSeeds(t, 10))
+t.test('simulated clusters under faults stay safe, converge and serve requests', async (t) =>
+  simulateFreshSeeds(t, 10),
+)
 
-t.test('answers of whole managers are true under faults, refusals too', async (t) => {
-  let refused = 0
-  // Each of these seeds takes about 1% of the time of a full seed.
-  for (let seed = first; seed < first + 100; seed++) {
-    const { failure, counts } = runManagers(seed)
-    refused += counts.get('managers.already-exists') ?? 0
-    if (failure === undefined) continue
-    t.fail(`seed ${seed}: ${failure}; repeat: node scripts/test/sim.ts --seed ${seed} --trace`)
-    return
-  }
-  t.ok(refused > 1_000, `${refused} names were taken`)
-})
+t.test(
+  'the responses of complete managers are linearizable under faults, including rejections',
+  async (t) => {
+    let refused = 0
+    // Each of these seeds takes about 1% of the time of a full seed.
+    for (let seed = first; seed < first + 100; seed++) {
+      const { failure, counts } = runManagers(seed)
+      refused += counts.get('managers.already-exists') ?? 0
+      if (failure === undefined) continue
+      t.fail(`seed ${seed}: ${failure}; repeat: node scripts/test/sim.ts --seed ${seed} --trace`)
+      return
+    }
+    t.ok(refused > 1_000, `${refused} creates were rejected because the name was in use`)
+  },
+)
 
 t.test('the same seed gives the same run', async (t) => {
   const [one, two] = [runSeed(first), runSeed(first)]

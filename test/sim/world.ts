@@ -413,7 +413,7 @@ function stopNode(world: World, node: Node, reason: string): void {
   node.isStopped = true
   if (reason === 'outdated') {
     if (!node.isLost)
-      fail('incarnation', `${node.id} is refused as outdated, but its disk is sound`)
+      fail('incarnation', `${node.id} is rejected as outdated, but its disk is intact`)
   } else if (!isRemoved(node)) {
     fail('removal', `${node.id} learns that it is removed, but it is not`)
   }

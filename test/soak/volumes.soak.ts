@@ -18,4 +18,4 @@ do {
   }
   seed++
 } while (only === undefined && performance.now() < end)
-console.log(`volumes: ${seed - first} stories, nothing found`)
+console.log(`volumes: ${seed - first} seeds, nothing found`)

@@ -20,5 +20,5 @@ try {
   process.exit(1)
 }
 console.log(
-  `web heads: ${seed - first} seeds from ${first}, ${taken} requests taken, nothing found`,
+  `web heads: ${seed - first} seeds from ${first}, ${taken} requests accepted, nothing found`,
 )

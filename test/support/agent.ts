@@ -113,10 +113,10 @@ export class Agent {
     )
     this.#daemon = daemon
     const timeoutMs = this.#options.startTimeoutMs ?? defaultStartTimeoutMs
-    const what = `answer of the agent on ${this.host.name}`
+    const what = `response from the agent on ${this.host.name}`
     const describe = (): string => tail(daemon.log())
     await waitFor({ what, timeoutMs, describe }, async () => {
-      if (!daemon.isRunning) throw new Error('it has ended')
+      if (!daemon.isRunning) throw new Error('the agent has exited')
       const answer = await this.request({ path: '/_ping' })
       return answer.status === 200
     })
@@ -149,7 +149,7 @@ export class Agent {
 
   /** Deletes the node's state directory. The daemon must not be running. */
   wipe(): void {
-    if (this.pid !== undefined) throw new Error(`the agent on ${this.host.name} still runs`)
+    if (this.pid !== undefined) throw new Error(`the agent on ${this.host.name} is still running`)
     rmSync(this.stateDirectory, { recursive: true, force: true })
   }
 
@@ -173,7 +173,7 @@ export class Agent {
   async mustCli(...args: readonly string[]): Promise<string> {
     const ended = await this.cli(...args)
     if (ended.code !== 0) {
-      throw new Error(`agent ${args.join(' ')} ended with ${ended.code}: ${ended.stderr.trim()}`)
+      throw new Error(`agent ${args.join(' ')} exited with ${ended.code}: ${ended.stderr.trim()}`)
     }
     return ended.stdout.trim()
   }

@@ -76,7 +76,8 @@ export function checkAnswer(
   if (undocumentedStatuses.includes(`${route} ${answer.status}`)) return []
   const schema = statuses[answer.status]
   if (schema === undefined) return [`${route}: status ${answer.status} is not in the document`]
-  if (schema === null) return answer.body === '' ? [] : [`${route}: a body where none belongs`]
+  if (schema === null)
+    return answer.body === '' ? [] : [`${route}: the response must not have a body`]
   if (schema.type === 'string' && !answer.body.startsWith('"')) return []
   const documents = route === 'GET /events' ? answer.body.trim().split('\n') : [answer.body]
   return documents.flatMap((document) => checkValue(JSON.parse(document), schema, ''))
@@ -96,10 +97,10 @@ function checkValue(value: unknown, given: Schema, path: string): readonly strin
   }
   const values = schema.enum?.concat(undocumentedValues)
   if (values !== undefined && !values.includes(value)) {
-    return [`${path}: ${JSON.stringify(value)} is none of ${values.join(', ')}`]
+    return [`${path}: ${JSON.stringify(value)} is not one of ${values.join(', ')}`]
   }
   if (schema.format === 'dateTime' && !/^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d/.test(String(value))) {
-    return [`${path}: ${JSON.stringify(value)} is no time`]
+    return [`${path}: ${JSON.stringify(value)} is not a timestamp`]
   }
   if (Array.isArray(value)) {
     const items = schema.items ?? {}

@@ -93,7 +93,7 @@ export class Daemon {
   }
 
   async #awaitEnd(timeoutMs: number): Promise<DaemonEnd> {
-    const what = `end of ${this.name}`
+    const what = `exit of ${this.name}`
     return waitFor(
       { what, timeoutMs, everyMs: 10, describe: () => tail(this.log()) },
       () => this.#end,

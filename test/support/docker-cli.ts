@@ -41,7 +41,7 @@ export async function docker(call: DockerCall, ...args: readonly string[]): Prom
 export async function mustDocker(call: DockerCall, ...args: readonly string[]): Promise<string> {
   const ended = await docker(call, ...args)
   if (ended.code !== 0) {
-    throw new Error(`docker ${args.join(' ')} ended with ${ended.code}: ${ended.stderr.trim()}`)
+    throw new Error(`docker ${args.join(' ')} exited with ${ended.code}: ${ended.stderr.trim()}`)
   }
   return ended.stdout.trim()
 }

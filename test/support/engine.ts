@@ -77,7 +77,7 @@ export class Engine {
       ...(this.#options.flags ?? []),
     ])
     this.#daemon = daemon
-    const what = `answer of the engine on ${this.host.name}`
+    const what = `response from the engine on ${this.host.name}`
     const describe = (): string => tail(daemon.log())
     await waitFor({ what, timeoutMs: startTimeoutMs, describe }, async () => {
       if (!daemon.isRunning) return false

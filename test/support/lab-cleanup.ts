@@ -76,7 +76,7 @@ export function leftovers(label: string): string[] {
     ...list(netnsDirectory)
       .filter((name) => isOf(name, label))
       .map((name) => `network namespace ${name}`),
-    ...(existsSync(directoryOf(label)) ? [`folder ${directoryOf(label)}`] : []),
+    ...(existsSync(directoryOf(label)) ? [`directory ${directoryOf(label)}`] : []),
   ]
 }
 
@@ -95,7 +95,7 @@ function killProcesses(label: string): void {
     if (pids.length === 0) return
     if (performance.now() > deadline) {
       const names = pids.map((pid) => `${pid} (${commandOf(pid)})`)
-      throw new Error(`processes of ${label} outlive SIGKILL: ${names.join(', ')}`)
+      throw new Error(`processes of ${label} survived SIGKILL: ${names.join(', ')}`)
     }
     for (const pid of pids) {
       try {

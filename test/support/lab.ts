@@ -5,7 +5,7 @@
 //                LABEL-sw: the switches, and the router between them
 //            br0 10.99.0.1, fd99::1   <--- routes --->   br1 10.98.0.1, fd98::1
 //           /        |         \                            |
-//        p1 |     p2 |       p3 |     ports: cut(), mend()  | p4   (far hosts)
+//        p1 |     p2 |       p3 |     ports: cut(), repair()| p4   (far hosts)
 //      eth0 |   eth0 |     eth0 |                      eth0 |
 //     10.99.0.11   .12        .13                    10.98.0.14    (LABEL-n1, -n2, ...)
 //
@@ -68,7 +68,8 @@ let labsOpened = 0
  */
 export async function openLab(options: LabOptions): Promise<Lab> {
   useOwnPrograms()
-  if (process.getuid?.() !== 0) throw new Error('a lab needs root: it makes network namespaces')
+  if (process.getuid?.() !== 0)
+    throw new Error('a lab needs root, because it creates network namespaces')
   removeStale()
   const lab = new Lab(options)
   try {
@@ -107,7 +108,7 @@ export class Lab {
     this.#addSwitch()
     const { hosts, isolation = 'machine', farHosts = 0, congestion, root } = options
     if (root !== undefined && isolation !== 'machine') {
-      throw new Error('only machines can have a root folder of their own')
+      throw new Error("only hosts with isolation 'machine' can have their own root directory")
     }
     this.hosts = Array.from({ length: hosts }, (_, index) => {
       const underlay = index < hosts - farHosts ? near : far
@@ -311,7 +312,9 @@ export class Host {
   async powerOff(): Promise<void> {
     const init = this.#init
     if (init === undefined)
-      throw new Error(`host ${this.name} has no power switch: ${this.isolation}`)
+      throw new Error(
+        `host ${this.name} cannot be powered off, because its isolation is ${this.isolation}`,
+      )
     await init.kill()
   }
 

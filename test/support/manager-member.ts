@@ -113,7 +113,7 @@ export async function startMember(options: MemberOptions): Promise<Member> {
     identity: () => identity,
     trust: cluster.trust,
     admitGuest: () => {
-      throw new Error('nobody joins here')
+      throw new Error('this member does not accept joins')
     },
     handlers: {
       messages: transport.handlers.messages,
@@ -155,7 +155,7 @@ export async function startMember(options: MemberOptions): Promise<Member> {
     await storage.begin(number === 1 ? bootstrapState({ membership, epoch }) : joinState(epoch))
   }
   const { restored } = storage
-  if (restored === undefined) throw new Error('the storage has begun')
+  if (restored === undefined) throw new Error('the storage was not initialized')
   const random = seededRandom(clock.randomBytes(16))
   const limits = { ...raftLimits, ...options.limits }
   raft = createRaft(

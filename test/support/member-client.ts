@@ -134,7 +134,7 @@ function openClient(cluster: ClusterKeys): Peers {
     identity: () => identity,
     trust: cluster.trust,
     admitGuest: () => {
-      throw new CodedError('permission-denied', 'nobody joins here')
+      throw new CodedError('permission-denied', 'the test client does not accept joins')
     },
     handlers: { messages: {}, requests: {}, streams: {}, guests: {} },
     agentVersion: 'test',
@@ -161,7 +161,7 @@ async function startProcess(
   const lines: string[] = []
   const port = await new Promise<number>((resolve, reject) => {
     child.once('exit', (code) => {
-      reject(new Error(`member ${options.number} ended with ${code}: ${lines.join('\n')}`))
+      reject(new Error(`member ${options.number} exited with ${code}: ${lines.join('\n')}`))
     })
     createInterface({ input: child.stdout }).on('line', (line) => {
       lines.push(line)

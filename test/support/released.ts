@@ -18,11 +18,11 @@ export async function releasedLack(): Promise<string | undefined> {
   const words = [...git, 'cat-file', '-e', `${releasedCommit}^{commit}`]
   const asked = await run('git', words, { timeoutMs: 10_000 }).catch(() => undefined)
   if (asked?.code === 0) return undefined
-  const source = `the sources of the released agent are taken out of git (commit ${releasedCommit})`
+  const source = `the sources of the released agent come from git (commit ${releasedCommit})`
   if (asked === undefined) return `${source}: install git`
   return existsSync(join(root, '.git'))
-    ? `${source}, which has not got it: git fetch --unshallow`
-    : `${source}, and this folder is no clone: clone the repository`
+    ? `${source}, but this clone lacks that commit: git fetch --unshallow`
+    : `${source}, but this directory is not a clone: clone the repository`
 }
 
 /**

@@ -51,7 +51,7 @@ export class TestWorker {
       this.#waiting.delete(answer.number)
     })
     this.#child.on('exit', () => {
-      const error = { code: 'unavailable', message: 'the test worker has ended' } as const
+      const error = { code: 'unavailable', message: 'the test worker has exited' } as const
       for (const [number, settle] of this.#waiting) settle({ number, error })
     })
   }

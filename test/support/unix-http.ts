@@ -47,7 +47,7 @@ export function request(ask: Ask): Promise<Answer> {
       },
     )
     outgoing.on('timeout', () => {
-      outgoing.destroy(new Error(`${ask.method ?? 'GET'} ${ask.path}: no answer in time`))
+      outgoing.destroy(new Error(`${ask.method ?? 'GET'} ${ask.path}: timed out`))
     })
     outgoing.on('error', reject)
     outgoing.end(bytes)

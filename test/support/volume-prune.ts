@@ -41,23 +41,35 @@ export async function checkVolumePrune(t: Test, { socket, image }: PruneStage): 
   await make('p-db', 'p-spare')
   const used = await must('create', '--volume', '/data', image, 'true')
   const first = await leave()
-  t.same(await prune('/v1.44'), [first], 'names are spared, and what a container has')
+  t.same(await prune('/v1.44'), [first], 'named volumes and volumes in use are kept')
   const second = await leave()
-  t.same(await prune(''), [second], 'also by who names no version')
+  t.same(await prune(''), [second], 'a request without a version behaves the same')
   const third = await leave()
   t.same(await prune('/v1.44', { 'label!': ['com.docker.volume.anonymous', 'x'] }), [third])
-  t.same(await prune('/v1.44', { label: ['is=p-db'] }), [], 'a label is no name')
+  t.same(
+    await prune('/v1.44', { label: ['is=p-db'] }),
+    [],
+    'a label filter does not select named volumes',
+  )
   t.same(await left(), ['p-db', 'p-spare'])
 
   const spared = { all: ['true'], 'label!': ['is=p-db'] }
-  t.same(await prune('/v1.44', spared), ['p-spare'], 'all means all, but for a label')
+  t.same(
+    await prune('/v1.44', spared),
+    ['p-spare'],
+    'the filter all removes named volumes, unless a label excludes them',
+  )
   await make('p-old')
-  t.same(await prune('/v1.41', { 'label!': ['is=p-db'] }), ['p-old'], 'and so did 1.41')
+  t.same(
+    await prune('/v1.41', { 'label!': ['is=p-db'] }),
+    ['p-old'],
+    'API 1.41 removes named volumes by default',
+  )
   t.match(await prune('/v1.44', { until: ['24h'] }), /^400 .*invalid filter/)
   t.match(await prune('/v1.44', { all: ['perhaps'] }), /^400 .*invalid filter/)
   t.same(await left(), ['p-db'])
 
   await must('rm', '--volumes', used)
-  t.same(await prune('/v1.44'), [], 'rm --volumes has taken its own')
+  t.same(await prune('/v1.44'), [], 'rm --volumes has already removed the anonymous volume')
   await must('volume', 'rm', 'p-db')
 }

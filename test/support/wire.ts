@@ -47,7 +47,7 @@ export async function startWire(options: WireOptions): Promise<Wire> {
   process.once('exit', () => child.kill('SIGKILL'))
   await new Promise<void>((resolve, reject) => {
     child.stdout?.once('data', () => resolve())
-    child.once('exit', (code) => reject(new Error(`the wire ended with ${code}`)))
+    child.once('exit', (code) => reject(new Error(`the wire program exited with ${code}`)))
   })
   // The child exits with this process, and must not keep this process alive.
   child.stdout?.destroy()

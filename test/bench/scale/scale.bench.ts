@@ -139,9 +139,9 @@ async function measure(subject: Subject, nodes: readonly SizedNode[]): Promise<v
   const part = subject.perPart === 1 ? 'one' : `${subject.perPart}`
   const floors = subject.floorMs && subject.sizes.map(subject.floorMs)
   printCurves(subject.title, subject.sizes, [
-    { what: 'all made', unit: 'ms', values: made.map(median), concerns: 'all' },
+    { what: 'all created', unit: 'ms', values: made.map(median), concerns: 'all' },
     {
-      what: `${part} removed and made again`,
+      what: `${part} removed and created again`,
       unit: 'ms',
       values: changed.map(median),
       concerns: 'one',
@@ -149,7 +149,7 @@ async function measure(subject: Subject, nodes: readonly SizedNode[]): Promise<v
     },
     // Background work grows with the size: a file is rewritten at most once a second, and upkeep
     // scans everything in at most 2% of the time.
-    { what: '  with all that is done meanwhile', unit: 'ms', values: whole, concerns: 'all' },
+    { what: '  including background work', unit: 'ms', values: whole, concerns: 'all' },
     { what: subject.useName, unit: 'us', values: used.map(median), concerns: 'one' },
     { what: 'all listed', unit: 'ms', values: listed.map(median), concerns: 'all' },
     { what: 'the agent restarted', unit: 'ms', values: restarted.map(median), concerns: 'all' },

@@ -186,7 +186,7 @@ function serveTask(): void {
 if (role === 'both') serveBoth()
 else if (role === 'clients') serveClients()
 else if (role === 'task') serveTask()
-else throw new Error(`both, clients or task, not ${role}`)
+else throw new Error(`the role must be both, clients or task, not ${role}`)
 console.log('listening')
 for (;;) {
   const count = epoll.wait(1_000)

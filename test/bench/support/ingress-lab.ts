@@ -232,7 +232,7 @@ async function startDockerProxy(clients: Clients, engine: Engine): Promise<Relay
     (pid) =>
       programOf(pid).endsWith('docker-proxy') && networkOf(pid) === networkOf(engine.pid ?? 0),
   )
-  if (pids.length === 0) throw new Error('no docker-proxy runs')
+  if (pids.length === 0) throw new Error('docker-proxy is not running')
   return { name: 'docker-proxy', host: '127.0.0.1', port, udpPort, pids }
 }
 

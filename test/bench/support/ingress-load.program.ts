@@ -96,4 +96,4 @@ if (what === 'udp' || isFresh) {
 } else if (what === 'idle') await openIdle(where, numbers[2] ?? 0)
 else if (what === 'idle-tls') await openIdle(where, numbers[2] ?? 0, words[3])
 else if (what === 'echo') echo(numbers[0] ?? 0)
-else throw new Error(`udp, udp-fresh, idle, idle-tls or echo, not ${what}`)
+else throw new Error(`the mode must be udp, udp-fresh, idle, idle-tls or echo, not ${what}`)

@@ -14,7 +14,9 @@ export class LeanClient {
     this.#socket = connect(path)
     this.#socket.on('data', (chunk: Buffer) => this.#read(chunk))
     this.#socket.on('error', (error) => this.#waiting?.reject(error))
-    this.#socket.on('close', () => this.#waiting?.reject(new Error(`${path} hung up`)))
+    this.#socket.on('close', () =>
+      this.#waiting?.reject(new Error(`${path} closed the connection`)),
+    )
   }
 
   /** Resolves when the response is complete, and rejects unless its status is 2xx. */
@@ -37,7 +39,7 @@ export class LeanClient {
     const head = this.#received.toString('latin1', 0, headBytes)
     const length = /\r\ncontent-length: (\d+)/i.exec(head)?.[1]
     if (length === undefined) {
-      this.#waiting?.reject(new Error(`an answer without a length: ${head}`))
+      this.#waiting?.reject(new Error(`the response has no Content-Length: ${head}`))
       return
     }
     if (this.#received.length < headBytes + Number(length)) return

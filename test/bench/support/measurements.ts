@@ -1,6 +1,6 @@
 // Prints the results of a benchmark, each with its baseline and its budget.
 //
-//   ratio   what                     ours   beside           budget
+//   ratio   what                     ours   baseline         budget
 //   1.07x   agent version, wall   28.1 ms   hello: 26.3 ms   <= 1.5x
 //           idle, anonymous       41.2 MB                    <= 36 MB   OVER BUDGET
 //
@@ -62,7 +62,7 @@ export function printMeasurements(title: string, measurements: readonly Measurem
   }
 }
 
-const columns: readonly string[] = ['ratio', 'what', 'ours', 'beside', 'budget', '']
+const columns: readonly string[] = ['ratio', 'what', 'ours', 'baseline', 'budget', '']
 const rightAligned: ReadonlySet<number> = new Set([0, 2])
 
 function cellsOf(measurement: Measurement): string[] {

@@ -97,7 +97,7 @@ function deliver(at: number): void {
   const length = view.getUint32(at, true)
   const frame = memory.locate(at + headBytes)
   if (isSealed && !opener.open(memory.locate(at + 4), frame, length, frame + length)) {
-    throw new Error('a unit does not open')
+    throw new Error('a unit cannot be decrypted')
   }
   calls.call(write, tap, frame, length)
 }

@@ -55,7 +55,8 @@ export class ScaleNode {
 
   get pid(): number {
     const { pid } = this.agent
-    if (pid === undefined) throw new Error(`the agent has ended:\n${this.agent.log().slice(-2000)}`)
+    if (pid === undefined)
+      throw new Error(`the agent has exited:\n${this.agent.log().slice(-2000)}`)
     return pid
   }
 
@@ -104,7 +105,7 @@ export class ScaleNode {
   }
 
   async #rest(): Promise<void> {
-    await waitFor({ what: 'rest of the agent', timeoutMs, everyMs: 0 }, async () => {
+    await waitFor({ what: 'idle agent', timeoutMs, everyMs: 0 }, async () => {
       const before = cpuMs(this.pid)
       await sleep(restMs)
       return cpuMs(this.pid) - before < restMs / 10
@@ -114,7 +115,7 @@ export class ScaleNode {
   /** Runs a program on the node's host and returns its output. Throws if the program fails. */
   async run(command: readonly string[]): Promise<string> {
     const { code, stdout, stderr } = await this.agent.host.run(command)
-    if (code !== 0) throw new Error(`${command.join(' ')} ended with ${code}: ${stderr}`)
+    if (code !== 0) throw new Error(`${command.join(' ')} exited with ${code}: ${stderr}`)
     return stdout
   }
 }

@@ -70,7 +70,7 @@ const networks: Subject = {
       return true
     })
   },
-  useName: 'a question to DNS',
+  useName: 'a DNS query',
   use: (node, part) => askNames(node, { from: serviceOf(part), name: serviceOf(part) }),
 }
 
@@ -132,7 +132,7 @@ const names: Subject = {
     await node.settle(['asker'])
   },
   plan: async (_node, part) => ({ name: serviceOf(part), replicas: 0, networks: ['large'] }),
-  useName: 'a question to DNS',
+  useName: 'a DNS query',
   use: (node, part) => askNames(node, { from: 'asker', name: serviceOf(part) }),
 }
 
@@ -149,7 +149,7 @@ const neighbors: Subject = {
   prepare: makeLargeNetwork,
   floorMs: bareChangeMs,
   plan: async (_node, part) => ({ name: serviceOf(part), networks: ['large'] }),
-  useName: 'a question to DNS',
+  useName: 'a DNS query',
   use: (node, part) => askNames(node, { from: serviceOf(0), name: serviceOf(part) }),
 }
 
@@ -199,6 +199,7 @@ async function askNames(
   const words = ['127.0.0.11', name, '1', `${questionsMs}`]
   const output = await node.run([...enter, process.execPath, program, ...words])
   const { answered, failed } = JSON.parse(output) as { answered: number; failed: number }
-  if (answered === 0 || failed > 0) throw new Error(`${failed} of ${answered} answers were none`)
+  if (answered === 0 || failed > 0)
+    throw new Error(`${failed} of ${answered} responses were errors or empty`)
   return answered
 }

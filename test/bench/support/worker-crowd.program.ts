@@ -182,7 +182,7 @@ function openPeers(
     identity,
     trust: trust ?? { roleOf: () => undefined, clusterKeys: () => [] },
     admitGuest: () => {
-      throw new CodedError('unavailable', 'a worker lets nobody in')
+      throw new CodedError('unavailable', 'a worker does not accept joins')
     },
     handlers: { messages: rows.messages, requests: {}, streams: {}, guests: {} },
     agentVersion: version,

@@ -4,18 +4,34 @@ import t from 'tap'
 import { readBatch, readFailures, readTap } from '../../../scripts/test/tap.ts'
 
 const cases = [
-  { name: 'points and plan', given: 'ok 1 - a\nnot ok 2 - b\n1..2\n', want: [1, 1, 0] },
+  {
+    name: 'passed and failed points are counted',
+    given: 'ok 1 - a\nnot ok 2 - b\n1..2\n',
+    want: [1, 1, 0],
+  },
   {
     name: 'points of subtests are not counted',
     given: '    ok 1\nok 1 - a\n1..1',
     want: [1, 0, 0],
   },
-  { name: 'a skipped point', given: 'ok 1 - a # SKIP no root\n1..1', want: [0, 0, 1] },
-  { name: 'a skip inside a subtest', given: '    ok 1 # SKIP\nok 1 - a\n1..1', want: [1, 0, 1] },
-  { name: 'an unfinished point', given: 'not ok 1 - a # TODO\n1..1', want: [0, 0, 1] },
-  { name: 'a file that skips itself', given: '1..0 # no kernel support', want: [0, 0, 1] },
   {
-    name: 'a word that only looks like a skip',
+    name: 'a SKIP point counts as skipped',
+    given: 'ok 1 - a # SKIP no root\n1..1',
+    want: [0, 0, 1],
+  },
+  {
+    name: 'a SKIP inside a subtest counts as skipped',
+    given: '    ok 1 # SKIP\nok 1 - a\n1..1',
+    want: [1, 0, 1],
+  },
+  { name: 'a TODO point counts as skipped', given: 'not ok 1 - a # TODO\n1..1', want: [0, 0, 1] },
+  {
+    name: 'a file with an empty plan counts as skipped',
+    given: '1..0 # no kernel support',
+    want: [0, 0, 1],
+  },
+  {
+    name: 'an escaped # does not start a SKIP directive',
     given: 'ok 1 - skips \\# skip\n1..1',
     want: [1, 0, 0],
   },
@@ -28,7 +44,7 @@ for (const { name, given, want } of cases) {
   })
 }
 
-t.test('a file that ends before its plan has a problem', async (t) => {
+t.test('a file that exits before completing its plan is reported', async (t) => {
   t.match(readTap('ok 1 - a\n').problem, 'no TAP plan')
   t.match(readTap('ok 1 - a\n1..2\n').problem, 'planned 2 tests, ran 1')
   t.match(readTap('ok 1 - a\nBail out! disk\n1..1').problem, 'Bail out! disk')
@@ -70,7 +86,7 @@ ok 2 - test/core/b.test.ts # time=2ms
     ok 1 - the last word before a crash
 `
 
-t.test('a batch is taken apart, without the file that did not come to its end', async (t) => {
+t.test('a batch is split by file, and an unfinished file is omitted', async (t) => {
   const files = readBatch(batch)
   t.same([...files.keys()], ['test/core/a.test.ts', 'test/core/b.test.ts'])
   const [a, b] = [...files.values()]
@@ -79,14 +95,14 @@ t.test('a batch is taken apart, without the file that did not come to its end', 
   t.match(b, { ms: 2, tap: { passed: 0, failed: 0, skipped: 1, problem: undefined } })
 })
 
-t.test('a file that fails though none of its tests does has a problem', async (t) => {
+t.test('a file that fails outside its tests is reported', async (t) => {
   const [file] = readBatch(
     '# Subtest: a.test.ts\n    ok 1\n    1..1\nnot ok 1 - a.test.ts # time=1ms',
   )
   t.match(file?.[1].tap, { failed: 0, problem: 'failed outside its tests' })
 })
 
-t.test('of failures the innermost is told, with its place and its difference', async (t) => {
+t.test('the innermost failure is reported with its location and diff', async (t) => {
   const output = readBatch(batch).get('test/core/a.test.ts')?.output ?? ''
   t.strictSame(readFailures(output), [
     {

@@ -7,21 +7,24 @@ import { coreTests, findTestFiles, unitTestsWithPrograms } from '../../../script
 
 const root = join(import.meta.dirname, '../../..')
 
-t.test('without root it lists what it leaves out, and says what runs that', async (t) => {
-  // The test only fakes getuid, because a real unprivileged user may not be able to read this
-  // checkout.
-  const asOther = ['--import', 'data:text/javascript,process.getuid=()=>1000']
-  const { CI: _ci, ...env } = process.env
-  const ended = spawnSync(process.execPath, [...asOther, 'scripts/test/test.ts', 'e2e'], {
-    cwd: root,
-    env,
-    encoding: 'utf8',
-    timeout: 120_000,
-  })
-  t.match(ended.stdout, /^skip .* test\/e2e\/machines\.test\.ts \(needs root\)$/m)
-  t.match(ended.stdout, '"sudo make test-full" runs them')
-  t.not(ended.status, 0, 'nothing has run, and that is no success')
-})
+t.test(
+  'without root, the runner lists the skipped files and names the command that runs them',
+  async (t) => {
+    // The test only fakes getuid, because a real unprivileged user may not be able to read this
+    // checkout.
+    const asOther = ['--import', 'data:text/javascript,process.getuid=()=>1000']
+    const { CI: _ci, ...env } = process.env
+    const ended = spawnSync(process.execPath, [...asOther, 'scripts/test/test.ts', 'e2e'], {
+      cwd: root,
+      env,
+      encoding: 'utf8',
+      timeout: 120_000,
+    })
+    t.match(ended.stdout, /^skip .* test\/e2e\/machines\.test\.ts \(needs root\)$/m)
+    t.match(ended.stdout, '"sudo make test-full" runs them')
+    t.not(ended.status, 0, 'a run without any test fails')
+  },
+)
 
 function list(...args: readonly string[]): string[] {
   const words = ['scripts/test/test.ts', '--list', ...args]

@@ -126,11 +126,11 @@ async function fuzzHandshake(seed: number): Promise<void> {
   // Bytes that are appended to a message are read as the start of the next message, and corrupt
   // that message instead.
   const isFooled = dialed !== undefined && !(isOnlyLonger && victim >= 2)
-  if (isFooled) throw new Error('the dialer took a changed handshake for a good one')
+  if (isFooled) throw new Error('the dialer accepted a modified handshake')
   // The acceptor sends the last message of the handshake, so it cannot detect a change to that
   // message.
   const isBlind = accepted !== undefined && victim < 3 && !(isOnlyLonger && victim >= 1)
-  if (isBlind) throw new Error('the acceptor took a changed handshake for a good one')
+  if (isBlind) throw new Error('the acceptor accepted a modified handshake')
   for (const end of [left, right, leftEnd, rightEnd]) end.destroy()
 }
 
@@ -156,7 +156,8 @@ async function fuzzRecords(seed: number): Promise<void> {
     }
   })
   const isPrefix = got.every((plain, index) => Buffer.from(plain).equals(plains[index] ?? key))
-  if (!isPrefix || got.length > plains.length) throw new Error('a record came that was not sent')
+  if (!isPrefix || got.length > plains.length)
+    throw new Error('received a record that was not sent')
 }
 
 async function fuzzParsers(seed: number): Promise<void> {
@@ -227,7 +228,7 @@ async function fuzzFrames(seed: number): Promise<void> {
   }
   if (mux.openCount() !== 0) throw new Error('something outlived its connection')
   for (let count = 0; count < 3; count++) await turn()
-  if (waits.size > 0) throw new Error(`${[...waits].join(', ')}: still waited for`)
+  if (waits.size > 0) throw new Error(`${[...waits].join(', ')}: still pending`)
 }
 
 function makeMux(options: {
@@ -289,7 +290,8 @@ async function fuzzConversation(seed: number): Promise<void> {
       const side = sides[below(random, 2)] ?? sides[0]
       const body = 'y'.repeat(below(random, 60_000))
       const reply = await onlyCoded(() => side.request('echo', body, { timeoutMs: 1_000 }))
-      if (reply !== undefined && reply !== body) throw new Error('another reply came')
+      if (reply !== undefined && reply !== body)
+        throw new Error('the reply differs from the request')
     },
     async () => {
       const stream = await onlyCoded(async () => sides[0].openStream('echo', null))
@@ -299,7 +301,8 @@ async function fuzzConversation(seed: number): Promise<void> {
       const back: Uint8Array[] = []
       for await (const bytes of stream as MuxStream) back.push(bytes)
       await writing
-      if (!Buffer.concat(back).equals(out)) throw new Error('other bytes came back')
+      if (!Buffer.concat(back).equals(out))
+        throw new Error('the echoed bytes differ from the sent bytes')
     },
   ]
   const deliver = (): boolean =>
@@ -318,13 +321,15 @@ async function fuzzConversation(seed: number): Promise<void> {
   })
   for (let idle = 0; !isDone || idle < 3; idle++) {
     if (deliver()) idle = 0
-    if (idle > 20) throw new Error('the conversation stands still')
+    if (idle > 20) throw new Error('the exchange has stalled')
     await turn()
   }
   if (faults.length > 0) throw faults[0]
   const inOrder = received.every((number, index) => number === index)
-  if (!inOrder || received.length !== sent) throw new Error(`${received.length} of ${sent} came`)
-  if (sides.some((mux) => mux.openCount() !== 0)) throw new Error('something stays open')
+  if (!inOrder || received.length !== sent)
+    throw new Error(`${received.length} of ${sent} messages arrived`)
+  if (sides.some((mux) => mux.openCount() !== 0))
+    throw new Error('a request or stream is still open')
 }
 
 async function writeInPieces(stream: MuxStream, bytes: Uint8Array, random: Random): Promise<void> {

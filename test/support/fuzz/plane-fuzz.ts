@@ -71,7 +71,7 @@ export function fuzzPlane(seed: number, rounds: number): { delivered: number; re
     for (const bytes of pieces) take(bench, bytes)
     bench.inbound.flush()
     if (bench.network.tally.receivedPackets !== before + 1) {
-      throw new Error(`seed ${seed}: a good group is not delivered any more`)
+      throw new Error(`seed ${seed}: a valid group is no longer delivered`)
     }
   }
   bench.sender.free()

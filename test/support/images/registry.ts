@@ -15,7 +15,7 @@ export async function startRegistry(host: Host): Promise<Daemon> {
   const http = { addr: '127.0.0.1:5000' }
   writeFileSync(config, JSON.stringify({ version: 0.1, storage, http }))
   const registry = host.start('registry', ['docker-registry', 'serve', config])
-  await waitFor({ what: 'answer of the registry', timeoutMs: 20_000 }, async () => {
+  await waitFor({ what: 'response from the registry', timeoutMs: 20_000 }, async () => {
     return (await host.run(['curl', '-s', 'http://127.0.0.1:5000/v2/'])).code === 0
   })
   return registry

@@ -158,7 +158,7 @@ export class Machine {
   async must(line: string, timeoutMs?: number): Promise<string> {
     const ended = await this.run(line, timeoutMs)
     if (ended.code === 0) return ended.stdout.trim()
-    const how = ended.timedOut ? 'took too long' : `ended with ${ended.code}`
+    const how = ended.timedOut ? 'timed out' : `exited with ${ended.code}`
     throw new Error(`"${line}" on ${this.name} ${how}:\n${ended.stderr}${ended.stdout}`)
   }
 

@@ -75,7 +75,7 @@ export class QemuMonitor {
   }
 
   #ended(): Error {
-    return new Error(`qemu has ended: ${this.#describe()}`)
+    return new Error(`qemu has exited: ${this.#describe()}`)
   }
 }
 

@@ -62,6 +62,8 @@ export async function openSlowScene(lab: Lab, agent: string): Promise<SlowScene>
  */
 export function lateHeartbeats(t: Test, log: string): readonly number[] {
   const late = [...log.matchAll(/heartbeat\.late lateMs=(\d+)/g)].map(([, ms]) => Number(ms))
-  t.comment(`heartbeats that left over half a second late, by ms: ${late.join(' ') || 'none'}`)
+  t.comment(
+    `delays of heartbeats that were sent over half a second late, in ms: ${late.join(' ') || 'none'}`,
+  )
   return late
 }

@@ -43,7 +43,7 @@ registerHooks({
     if (path === undefined) return loaded
     let source = Buffer.from(loaded.source as Uint8Array).toString()
     for (const [before, after] of changes[path] ?? []) {
-      if (!source.includes(before)) throw new Error(`${path} has no "${before}" any more`)
+      if (!source.includes(before)) throw new Error(`${path} no longer contains "${before}"`)
       source = source.replace(before, () => after)
     }
     return { ...loaded, source }

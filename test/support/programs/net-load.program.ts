@@ -42,7 +42,7 @@ const say = (answer: object): void => void process.stdout.write(`${JSON.stringif
 
 function address(host: string, port: number): Uint8Array {
   const raw = encodeDualStackAddress(4, { host, port })
-  if (raw === undefined) throw new Error(`${host} is no IPv4 address`)
+  if (raw === undefined) throw new Error(`${host} is not an IPv4 address`)
   return raw
 }
 

@@ -12,7 +12,8 @@ registerHooks({
     const loaded = nextLoad(url, context)
     if (!url.endsWith('/net/wire/messages.ts')) return loaded
     const text = Buffer.from(loaded.source as Uint8Array).toString()
-    if (!present.test(text)) throw new Error('the versions stand elsewhere by now')
+    if (!present.test(text))
+      throw new Error('net/wire/messages.ts no longer defines protocolVersions')
     const source = text.replace(present, `protocolVersions = { min: ${min}, max: ${max} }`)
     return { ...loaded, source }
   },

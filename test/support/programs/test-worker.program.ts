@@ -69,7 +69,7 @@ function openPeers(
     agentVersion: version,
     log: () => {},
     admitGuest: () => {
-      throw new CodedError('unavailable', 'a worker lets nobody in')
+      throw new CodedError('unavailable', 'a worker does not accept joins')
     },
     handlers: { messages, requests: {}, streams: {}, guests: {} },
     onFault: (error) => {

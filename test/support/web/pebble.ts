@@ -82,7 +82,7 @@ export async function startPebble(
   const directoryUrl = `https://${address}:${ports.acme}/dir`
   const rootPath = join(directory, 'issuing-root.pem')
   const describe = (): string => [pebble, dns].map((each: Daemon) => tail(each.log())).join('\n')
-  await waitFor({ what: 'answer of Pebble', timeoutMs: 60_000, describe }, async () => {
+  await waitFor({ what: 'response from Pebble', timeoutMs: 60_000, describe }, async () => {
     await curl('--output', rootPath, `https://${address}:${ports.management}/roots/0`)
     await change('clear-a', { host: 'nobody.example' })
     return await curl(directoryUrl)

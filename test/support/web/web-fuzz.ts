@@ -72,21 +72,32 @@ export async function fuzzHeads(seed: number): Promise<{ taken: number; isRefuse
 
   const ours = readOurselves([text])
   const cut = readOurselves(cutUp(random, text))
-  deepStrictEqual([cut.reads, cut.answers], [ours.reads, ours.answers], said('the cuts matter'))
+  deepStrictEqual(
+    [cut.reads, cut.answers],
+    [ours.reads, ours.answers],
+    said('the result depends on how the bytes are split'),
+  )
 
   const direct = await askNode(text)
   for (const [at, read] of ours.reads.slice(0, direct.countMax).entries()) {
     const theirs = direct.reads[at]
-    ok(theirs !== undefined && (theirs.isWhole || !read.isWhole), said(`Node refuses number ${at}`))
+    ok(
+      theirs !== undefined && (theirs.isWhole || !read.isWhole),
+      said(`Node rejects request ${at}`),
+    )
     const meant = { ...theirs, target: originForm(theirs.target), fields: endToEnd(theirs.fields) }
     const unfinished = read.isWhole ? {} : { body: read.body, trailers: [], isWhole: false }
-    deepStrictEqual(read, { ...meant, ...unfinished }, said(`Node reads number ${at} otherwise`))
+    deepStrictEqual(
+      read,
+      { ...meant, ...unfinished },
+      said(`Node parses request ${at} differently`),
+    )
   }
 
   const passed = await askNode(cut.passed)
   const reads = passed.reads.map((read) => ({ ...read, fields: endToEnd(read.fields) }))
-  ok(!passed.hasFailed, said('Node refuses what we write'))
-  deepStrictEqual(reads, ours.reads, said('the task reads other requests'))
+  ok(!passed.hasFailed, said('Node rejects the forwarded requests'))
+  deepStrictEqual(reads, ours.reads, said('the task receives different requests'))
   const taken = ours.reads.filter(({ isWhole }) => isWhole).length
   return { taken, isRefused: /HTTP\/1.1 [45]/.test(ours.answers) }
 }
