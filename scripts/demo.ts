@@ -1,12 +1,13 @@
-// The main story, told on this machine by the real thing: `make demo`, as root. `make demo CLUSTER=1`
-// tells that of a cluster on five machines.
+// Demonstrates Skep on this machine with the real agent. Run `make demo` as root for one node, or
+// `make demo CLUSTER=1` for a cluster of five nodes.
 //
-// It brings what is missing, builds the agent, opens a stage (scripts/demo/stage.ts), and types the
-// lines of the story (scripts/demo/*story.ts) one after the other, checking each step. It fails
-// loudly at the first step that is not as told. The stage is cleared in any case, on Ctrl-C too.
+// The script installs missing packages, builds the agent and creates isolated machines
+// (scripts/demo/stage.ts). It then runs and checks the steps in scripts/demo/*story.ts, and stops
+// with an error at the first step that fails. The machines are always removed afterwards, even
+// after Ctrl-C.
 //
-// Where a Docker engine is installed each machine of the stage has one; elsewhere none is brought, and
-// the agents run the containers themselves.
+// If Docker is installed, each machine gets its own Docker engine. Otherwise the demo does not
+// install Docker, and the agents use the built-in runtime.
 
 import { styleText } from 'node:util'
 import { freshAgent } from './build/fresh-agent.ts'
@@ -20,7 +21,9 @@ const started = performance.now()
 
 async function demo(): Promise<void> {
   if (process.getuid?.() !== 0) {
-    throw new Error('the demo needs root: it starts machines in namespaces. Try: sudo make demo')
+    throw new Error(
+      'the demo needs root, because it creates machines in namespaces; run "sudo make demo"',
+    )
   }
   await installMissing((line) => console.log(`demo: ${line}`), hasEngine ? engineNeeds : [])
   const agentPath = await freshAgent()
@@ -29,9 +32,11 @@ async function demo(): Promise<void> {
   const stage = await openStage(agentPath, story.machines)
   try {
     const places = stage.hosts.map(({ name, address }) => `${name} ${address}`).join(', ')
-    const what = hasEngine ? 'each with a Docker engine' : 'without any engine'
-    console.log(`In namespaces of their own, ${what}: ${places} (${seconds(opened)}).`)
-    console.log(`While this runs, the page is at http://${stage.host().address}:8080/ for`)
+    const what = hasEngine ? 'each with a Docker engine' : 'without Docker'
+    console.log(`Created isolated machines in namespaces, ${what}: ${places} (${seconds(opened)}).`)
+    console.log(
+      `While the demo runs, you can fetch the sample page at http://${stage.host().address}:8080/ with:`,
+    )
     console.log(`  sudo nsenter --net=/run/netns/${stage.host().namespace} curl URL`)
     const proofs: string[] = []
     for (const [index, step] of story.steps.entries()) {
@@ -39,13 +44,13 @@ async function demo(): Promise<void> {
       proofs.push(await perform(stage, step, index + 1))
     }
     const proved = proofs.filter((proof) => proof !== '').join(', ')
-    console.log(`\n${bold('Proved')} in ${seconds(opened)}: ${proved}.`)
+    console.log(`\n${bold('Verified')} in ${seconds(opened)}: ${proved}.`)
   } finally {
     stage.close()
   }
 }
 
-/** Types the lines of a step; throws when a line fails or the check is not met. */
+/** Runs the command lines of a step. Throws if a command or the step's check fails. */
 async function perform(stage: Stage, step: Step, number: number): Promise<string> {
   const title = `${number}. ${step.title}`
   console.log(`\n${bold(title)}  ${styleText('dim', `at ${seconds(started)}`)}`)
@@ -71,11 +76,11 @@ async function type(stage: Stage, line: Line): Promise<string> {
   const output = withoutProgress(ended.stdout).trimEnd()
   if (output !== '') console.log(output)
   if (ended.code === 0) return ended.stdout
-  const how = ended.timedOut ? 'took too long' : `ended with ${ended.code ?? ended.signal}`
+  const how = ended.timedOut ? 'timed out' : `exited with ${ended.code ?? ended.signal}`
   throw new Error(`"${typed}" ${how}`)
 }
 
-/** Progress is a picture that moves; on paper only its last state is worth reading. */
+/** Removes the progress lines, which are useful only while a terminal redraws them. */
 function withoutProgress(output: string): string {
   const moving = /^(overall progress: |\d+\/\d+: |verify: Waiting )/
   return output

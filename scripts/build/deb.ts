@@ -1,8 +1,10 @@
-// dist/skep_VERSION_ARCH.deb: the executable as a Debian package, with its unit, completions, manual pages
-// and licences. `apt install ./skep_*.deb` brings it, `agent init` or `agent join` starts it.
+// Builds dist/skep_VERSION_ARCH.deb, a Debian package with the executable, its systemd unit, shell
+// completions, man pages and licences. `apt install ./skep_*.deb` installs the agent, and `agent
+// init` or `agent join` starts it.
 //
-// An upgrade restarts the agent, and containers run on. A removal ends them and keeps the state, so that
-// the node is back with the next installation; a purge takes the state, but for volumes.
+// Upgrading the package restarts the agent while the containers keep running. Removing the package
+// stops the containers but keeps the state, so the node returns after the next installation.
+// Purging the package deletes all state except volumes.
 
 import { copyFileSync, mkdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -18,21 +20,24 @@ const dist = join(root, 'dist')
 const program = '/usr/bin/agent'
 const debianNames: Readonly<Record<Architecture, string>> = { x64: 'amd64', arm64: 'arm64' }
 
-/** Where each shell looks for completions. */
+/** The path at which each shell looks for completions. */
 const completions = {
   bash: '/usr/share/bash-completion/completions/agent',
   zsh: '/usr/share/zsh/vendor-completions/_agent',
   fish: '/usr/share/fish/vendor_completions.d/agent.fish',
 } as const
 
-/** Written by `agent init` where no systemd runs (agent/daemon/init-script.ts). */
+/** `agent init` writes this script on machines without systemd (agent/daemon/init-script.ts). */
 const initScript = '/etc/init.d/skep'
-/** Written by `agent init` with flags for the daemon, and by its `systemctl enable` (agent/daemon/service-unit.ts). */
+/**
+ * `agent init` writes this unit when it is given daemon flags, and creates the link with `systemctl
+ * enable` (agent/daemon/service-unit.ts).
+ */
 const ownUnit = '/etc/systemd/system/skep.service'
 const unitLink = '/etc/systemd/system/multi-user.target.wants/skep.service'
 const hasSystemd = '[ -d /run/systemd/system ]'
 
-/** Run by dpkg, with what it does as the first word. */
+/** dpkg runs these scripts with the current action as the first argument. */
 const maintainerScripts: Readonly<Record<string, string>> = {
   postinst: `#!/bin/sh
 set -e
@@ -52,7 +57,7 @@ if [ "$1" = remove ]; then ${program} stop; fi
   postrm: `#!/bin/sh
 set -e
 if [ "$1" = purge ]; then
-  # What "agent init" has written, unless it starts another copy of the agent.
+  # Remove the unit that "agent init" wrote, unless it starts another copy of the agent.
   if grep -qs '^ExecStart=${program} ' ${ownUnit}; then rm ${ownUnit}; fi
   [ -e ${ownUnit} ] || rm -f ${unitLink}
 fi
@@ -64,7 +69,7 @@ if [ "$1" = purge ] && [ -d /var/lib/skep ]; then
     find runtime -mindepth 1 -maxdepth 1 ! -name volumes -exec rm -rf --one-file-system {} +
   fi
   cd /
-  # Those that are empty.
+  # Remove these directories only if they are empty.
   rmdir /var/lib/skep/runtime/volumes /var/lib/skep/runtime /var/lib/skep 2>/dev/null || true
 fi
 if [ "$1" = purge ] && [ -e ${initScript} ]; then
@@ -101,7 +106,7 @@ async function pack(arch: Architecture): Promise<void> {
     add('/DEBIAN/control', control({ version, arch, bytes }))
     for (const [name, text] of Object.entries(maintainerScripts))
       add(`/DEBIAN/${name}`, text, 0o755)
-    // More effort would take a minute for a tenth.
+    // Stronger compression would take a minute and save only 10%.
     await must('dpkg-deb', ['--root-owner-group', '-Zxz', '-z1', '--build', work, output])
     console.log(`package: ${output}, ${(statSync(output).size / 1e6).toFixed(1)} MB`)
   } finally {
@@ -123,9 +128,10 @@ Depends: libc6 (>= 2.28), libstdc++6, libgcc-s1
 Section: admin
 Priority: optional
 Description: container orchestrator for small clusters
- Runs services, stacks, encrypted networks and published ports on a few
- machines, with Docker or without. Commands and stack files of Docker Swarm
- work as they are. "agent init" starts a cluster, "agent join" joins one.
+ Skep runs services, stacks, encrypted networks and published ports on a few
+ machines, with or without Docker. Docker Swarm commands and stack files work
+ unchanged. Run "agent init" to create a cluster, or "agent join" to add this
+ machine to an existing cluster.
 `
 }
 

@@ -1,5 +1,6 @@
-// What both stories tell of host names: one label, and the page answers by name and by HTTPS. The name is a private
-// one, so the cluster's own root signs for it; curl is told where it leads, as DNS would.
+// The steps about domains that both demos share. One label makes the service available under a
+// domain name over HTTPS. The name is private, so the cluster's internal CA signs the certificate.
+// curl is given the node's address directly, because the name is not in DNS.
 
 import type { Stage } from './stage.ts'
 import { expect, expectCount, type Step } from './step.ts'
@@ -9,8 +10,8 @@ const rootFile = '~/cluster.crt'
 
 export function nameStep(service: string): Step {
   return {
-    title: 'One label gives it a name and a certificate',
-    told: "No authority is asked here: the cluster's own root signs.",
+    title: 'Add one label to give the service a domain name and a certificate',
+    told: "The demo does not contact a public CA. The cluster's internal CA signs the certificate.",
     lines: [
       'agent swarm update --acme off',
       `agent service update --label-add skep.host=${name} ${service}`,
@@ -18,14 +19,17 @@ export function nameStep(service: string): Step {
       `agent host ca > ${rootFile}`,
     ],
     check: ([, updated = '', list = '']) => {
-      expect(updated, /^https:\/\/web\.lan: certificate .*until /m, 'the update names the page')
-      expect(list, /^web\.lan +web-fe:8080 +of this cluster, until /m, 'the name is listed')
+      expect(updated, /^https:\/\/web\.lan: certificate .*until /m, 'the update prints the URL')
+      expect(list, /^web\.lan +web-fe:8080 +of this cluster, until /m, 'the domain is listed')
       return ''
     },
   }
 }
 
-/** Opens the page on the machines of these numbers: by HTTP, which leads on to HTTPS. */
+/**
+ * Returns a step that requests the page from the given machines over HTTP and follows the redirect
+ * to HTTPS.
+ */
 export function visitStep(options: {
   readonly title: string
   readonly machines: readonly number[]
@@ -43,7 +47,7 @@ export function visitStep(options: {
     lines: [{ on: 1, text }],
     check: ([pages = '']) => {
       expectCount(pages, /version \d\.\d on /g, machines.length, 'pages')
-      expectCount(pages, /https:\/\/web\.lan\/ on /g, machines.length, 'answers by HTTPS')
+      expectCount(pages, /https:\/\/web\.lan\/ on /g, machines.length, 'HTTPS responses')
       return proof
     },
   }

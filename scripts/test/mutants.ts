@@ -1,10 +1,12 @@
-// Plants each bug of test/sim/mutants.ts in a copy of the tree and lets the simulator hunt it.
+// Applies each bug of test/sim/mutants.ts to a copy of the source tree, and checks that the
+// simulator detects it.
 //
 //   node scripts/test/mutants.ts [--only NAME,NAME] [--seeds N] [--first SEED]
 //
-// A kill counts only if the unchanged tree passes the seed that killed. The table names the seed,
-// how many seeds it took, and the rule that was broken. What survives the seeds is tried on the
-// text scenarios. Exits 1 if a bug survives both, and it is not said why it does no harm.
+// A mutant counts as killed only if the unmodified tree passes the same seed. The output shows the
+// seed, the number of seeds tried and the violated invariant. A mutant that survives all seeds is
+// run against the text scenarios. The script exits with 1 if a mutant survives both and is not
+// marked as harmless.
 
 import { spawnSync } from 'node:child_process'
 import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -24,7 +26,10 @@ const { values } = parseArgs({
 const root = join(import.meta.dirname, '../..')
 const workspace = mkdtempSync(join(tmpdir(), 'skep-mutants-'))
 
-/** Copies what the simulator needs, with the edits of the mutant. */
+/**
+ * Copies the files that the simulator needs, applies the mutant's edits, and returns the path of
+ * the copy.
+ */
 function plant(mutant: Mutant): string {
   const tree = join(workspace, mutant.name)
   for (const directory of ['core', 'test/sim', 'test/core/machine', 'test/core/raft', 'scripts']) {
@@ -38,7 +43,7 @@ function plant(mutant: Mutant): string {
     const places = text.split(find).length - 1
     if (places !== 1) {
       throw new Error(
-        `${mutant.name}: the text to change stands ${places} times in ${file}: ${find}`,
+        `${mutant.name}: the text to replace must occur once in ${file}, but occurs ${places} times: ${find}`,
       )
     }
     writeFileSync(
@@ -54,20 +59,20 @@ interface Outcome {
   readonly failure: string
 }
 
-/** The first seed that fails, or undefined. */
+/** Returns the first seed that fails, or undefined if all seeds pass. */
 function hunt(tree: string, seeds: { first: number; count: number }): Outcome | undefined {
   const script = join(tree, 'scripts/test/sim.ts')
   const args = [script, '--seed', `${seeds.first}`, '--count', `${seeds.count}`]
   const { stdout, stderr } = spawnSync(process.execPath, args, { encoding: 'utf8' })
   const match = /seed (\d+) fails.*\n {2}(.*)/.exec(stdout)
   if (match === null) {
-    if (!/ run, 0 failed/.test(stdout)) throw new Error(`the simulator broke: ${stdout}${stderr}`)
+    if (!/ run, 0 failed/.test(stdout)) throw new Error(`the simulator crashed: ${stdout}${stderr}`)
     return undefined
   }
   return { seed: Number(match[1]), failure: match[2] ?? '' }
 }
 
-/** The first scenario that tells the mutant from the sound tree. */
+/** Returns the first scenario in which the mutant behaves differently from the unmodified tree. */
 function findScenario(tree: string): string | undefined {
   const script = join(tree, 'test/core/raft/compare.program.ts')
   const { stdout } = spawnSync(process.execPath, [script], { encoding: 'utf8' })
@@ -88,7 +93,9 @@ for (const mutant of chosen) {
   const name = mutant.name.padEnd(28)
   if (outcome === undefined || sound !== undefined) {
     const why =
-      sound === undefined ? 'survives' : `no verdict: the sound tree fails ${sound.seed} too,`
+      sound === undefined
+        ? 'survives'
+        : `inconclusive: the unmodified tree also fails seed ${sound.seed},`
     const scenario = findScenario(tree)
     if (scenario === undefined) survivors.push(mutant)
     else {
@@ -114,6 +121,6 @@ console.log(
 for (const kind of kinds)
   if (!killedClasses.has(kind)) console.log(`class ${kind} survives: ${classes[kind]}`)
 for (const { name, harmless } of survivors) {
-  console.log(`${name} survives: ${harmless ?? 'it must be found'}`)
+  console.log(`${name} survives: ${harmless ?? 'the tests must be extended to detect it'}`)
 }
 process.exitCode = survivors.some(({ harmless }) => harmless === undefined) ? 1 : 0

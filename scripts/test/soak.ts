@@ -1,8 +1,9 @@
-// Long runs: the simulator with new seeds, and every file of test/soak, for a given time in all.
+// Runs the simulator with new seeds, and then every file of test/soak, for a given total time:
+// `node scripts/test/soak.ts --seconds 3600`.
 //
-// `node scripts/test/soak.ts --seconds 3600`. The time is shared out evenly; a file of test/soak finds
-// its share in SOAK_SECONDS, uses it up, and exits with 1 after it has printed how to repeat what it
-// found. The simulator prints its seed when it fails.
+// The time is divided evenly. Each file of test/soak reads its share from SOAK_SECONDS and runs for
+// that long. If it finds a failure, it prints how to reproduce the failure and exits with 1. The
+// simulator prints the seed that failed.
 
 import { existsSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
@@ -12,7 +13,7 @@ import { endGroupsOnSignal, run } from '../process.ts'
 const root = join(import.meta.dirname, '../..')
 const directory = 'test/soak'
 const simulator = 'scripts/test/sim.ts'
-/** On top of its share: to start, and to end what it is in the middle of. */
+/** The extra time that a program gets for starting up and finishing its last iteration. */
 const slackMs = 5 * 60_000
 
 async function main(seconds: number): Promise<void> {
@@ -22,7 +23,8 @@ async function main(seconds: number): Promise<void> {
     ...(existsSync(join(root, simulator)) ? [simulator] : []),
     ...files.filter((name) => name.endsWith('.soak.ts')).map((name) => join(directory, name)),
   ]
-  if (programs.length === 0) throw new Error('soak: neither a simulator nor test/soak is here')
+  if (programs.length === 0)
+    throw new Error('soak: found neither the simulator nor any file in test/soak')
   const share = Math.ceil(seconds / programs.length)
   const failed: string[] = []
   for (const program of programs) {
@@ -41,6 +43,6 @@ async function main(seconds: number): Promise<void> {
 const { values } = parseArgs({ options: { seconds: { type: 'string', default: '300' } } })
 const seconds = Number(values.seconds)
 if (!Number.isFinite(seconds) || seconds <= 0) {
-  throw new Error(`soak: SECONDS=${values.seconds} is not a number above 0`)
+  throw new Error(`soak: SECONDS=${values.seconds} is not a positive number`)
 }
 await main(seconds)

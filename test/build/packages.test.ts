@@ -1,5 +1,5 @@
-// The agent as people's tools install it: by apt, and by npm from a packed package and from a git address. Each
-// comes to a service that answers, on a machine that has neither this checkout nor Docker in use.
+// Installs the agent as users do: with apt, and with npm from a tarball and from a git URL. Each
+// installation must be able to run a service without using this checkout or Docker.
 
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -12,7 +12,7 @@ import { waitFor } from '../support/wait.ts'
 
 const root = join(import.meta.dirname, '../..')
 const timeoutMs = 10 * 60_000
-const skip = process.getuid?.() === 0 ? false : 'needs root for machines of its own'
+const skip = process.getuid?.() === 0 ? false : 'needs root to create lab hosts'
 
 t.setTimeout(20 * 60_000)
 
@@ -28,7 +28,7 @@ async function must(
 ): Promise<string> {
   const ended = await on.run(words, timeoutMs)
   if (ended.code === 0) return ended.stdout.trim()
-  throw new Error(`${words.join(' ')} ended with ${ended.code}:\n${ended.stderr || ended.stdout}`)
+  throw new Error(`${words.join(' ')} exited with ${ended.code}:\n${ended.stderr || ended.stdout}`)
 }
 
 function runHere([program = '', ...args]: readonly string[]): ReturnType<typeof run> {
@@ -36,15 +36,19 @@ function runHere([program = '', ...args]: readonly string[]): ReturnType<typeof 
   return run(program, args, { timeoutMs, cwd: '/', env })
 }
 
-/** git reads no repository of another user's, as this checkout may be, but by such a word. */
+/**
+ * git reads a repository that another user owns, as may be the case here, only if this
+ * configuration allows it.
+ */
 let gitConfig = '/dev/null'
 
-/** Starts a cluster with it, and a service that answers on port 8080. */
+/** Creates a cluster with the given executable, and waits until a service responds on port 8080. */
 async function serve(host: Host, agent: string): Promise<void> {
   const agentMust = (...words: readonly string[]) => must([agent, ...words], host)
   const files = join(host.directory, 'files')
   mkdirSync(join(files, 'www'), { recursive: true })
-  // The root of these machines is an overlay, and containers cannot have theirs on one.
+  // The root of these hosts is an overlay file system, which cannot hold the overlays of
+  // containers.
   mkdirSync(join(host.directory, 'state'))
   await must(['mkdir', '-p', '/var/lib/skep'], host)
   await must(['mount', '--bind', join(host.directory, 'state'), '/var/lib/skep'], host)
@@ -81,14 +85,17 @@ t.test('apt installs the package, and removes it', { skip }, async (t) => {
   const findPage = ['pgrep', '-f', '^/busybox httpd']
   const page = await must(findPage, host)
   await must(install, host)
-  t.equal(await must(findPage, host), page, 'containers run on')
+  t.equal(await must(findPage, host), page, 'containers keep running during a reinstallation')
   const about = ['skep.service', 'man1/agent-service-create.1.gz', 'completions/agent', 'copyright']
   const files = await must(['dpkg', '-L', 'skep'], host)
   for (const file of about) t.match(files, file)
   const copyright = await must(['cat', '/usr/share/doc/skep/copyright'], host)
-  t.ok(copyright === (await must(['/usr/bin/agent', 'licenses'], host)), 'all licences are in it')
+  t.ok(
+    copyright === (await must(['/usr/bin/agent', 'licenses'], host)),
+    'the copyright file contains all licences',
+  )
   await must(['/usr/bin/agent', 'volume', 'create', 'kept'], host)
-  // As `agent init --listen-addr ...` leaves them where systemd runs.
+  // These are the files that `agent init --listen-addr ...` creates on a machine with systemd.
   const units = '/etc/systemd/system'
   const enable = `mkdir -p ${units}/multi-user.target.wants; cd ${units}
     sed 's/ daemon$/& --listen-addr :2378/' /usr/lib/systemd/system/skep.service >skep.service
@@ -96,17 +103,21 @@ t.test('apt installs the package, and removes it', { skip }, async (t) => {
   await must(['sh', '-ec', enable], host)
   const findUnits = ['find', units, '-name', 'skep*']
   await must(['apt-get', 'remove', '--yes', 'skep'], host)
-  t.not((await host.run(findPage)).code, 0, 'containers end with it')
-  t.equal((await host.run(['test', '-e', '/var/lib/skep/node.state'])).code, 0, 'its state stays')
-  t.match(await must(findUnits, host), 'multi-user.target.wants', 'and it stays enabled')
+  t.not((await host.run(findPage)).code, 0, 'removing the package stops the containers')
+  t.equal(
+    (await host.run(['test', '-e', '/var/lib/skep/node.state'])).code,
+    0,
+    'removing the package keeps the state',
+  )
+  t.match(await must(findUnits, host), 'multi-user.target.wants', 'the unit stays enabled')
   await must(['apt-get', 'purge', '--yes', 'skep'], host)
-  t.equal(await must(findUnits, host), '', 'a purge leaves no unit, and no link to one')
+  t.equal(await must(findUnits, host), '', 'a purge removes the unit and its link')
   const left = await must(['find', '/var/lib/skep', '-maxdepth', '3'], host)
   t.match(left, /\/runtime\/volumes\/kept$/m, 'volumes stay after a purge')
-  t.notMatch(left, /node\.state|images/, 'and nothing else')
+  t.notMatch(left, /node\.state|images/, 'a purge removes the state and the images')
 })
 
-t.test('npm installs it, packed and from a git address', { skip }, async (t) => {
+t.test('npm installs the agent from a tarball and from a git URL', { skip }, async (t) => {
   const host = lab.host(1)
   gitConfig = join(host.directory, 'gitconfig')
   writeFileSync(gitConfig, '[safe]\n  directory = *\n')

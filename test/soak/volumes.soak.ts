@@ -1,4 +1,4 @@
-// Volume stories with ever new seeds for SOAK_SECONDS. What is found is repeated by
+// Runs random volume scenarios with new seeds for SOAK_SECONDS. To reproduce a failure, run:
 //
 //   node test/soak/volumes.soak.ts SEED
 
@@ -18,4 +18,4 @@ do {
   }
   seed++
 } while (only === undefined && performance.now() < end)
-console.log(`volumes: ${seed - first} stories, nothing found`)
+console.log(`volumes: ${seed - first} seeds, nothing found`)

@@ -1,4 +1,5 @@
-// Fuzzes heads and chunked bodies of HTTP/1.1 for SOAK_SECONDS with ever new seeds. What it finds is repeated by
+// Fuzzes HTTP/1.1 headers and chunked bodies with new seeds for SOAK_SECONDS. To reproduce a
+// failure, run:
 //
 //   node test/soak/web-heads.soak.ts SEED
 
@@ -19,5 +20,5 @@ try {
   process.exit(1)
 }
 console.log(
-  `web heads: ${seed - first} seeds from ${first}, ${taken} requests taken, nothing found`,
+  `web heads: ${seed - first} seeds from ${first}, ${taken} requests accepted, nothing found`,
 )

@@ -1,4 +1,4 @@
-// A real image registry on a host of the lab, for what asks one: digests, pulls, pushes.
+// Runs a real image registry on a lab host, for tests that resolve digests, pull or push.
 
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -15,7 +15,7 @@ export async function startRegistry(host: Host): Promise<Daemon> {
   const http = { addr: '127.0.0.1:5000' }
   writeFileSync(config, JSON.stringify({ version: 0.1, storage, http }))
   const registry = host.start('registry', ['docker-registry', 'serve', config])
-  await waitFor({ what: 'answer of the registry', timeoutMs: 20_000 }, async () => {
+  await waitFor({ what: 'response from the registry', timeoutMs: 20_000 }, async () => {
     return (await host.run(['curl', '-s', 'http://127.0.0.1:5000/v2/'])).code === 0
   })
   return registry
