@@ -20,7 +20,7 @@ export function nameStep(service: string): Step {
     ],
     check: ([, updated = '', list = '']) => {
       expect(updated, /^https:\/\/web\.lan: certificate .*until /m, 'the update prints the URL')
-      expect(list, /^web\.lan +web-fe:8080 +of this cluster, until /m, 'the domain is listed')
+      expect(list, /^web\.lan +web-fe:8080 +from the internal CA, until /m, 'the domain is listed')
       return ''
     },
   }
