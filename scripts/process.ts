@@ -7,7 +7,7 @@ import { spawn } from 'node:child_process'
  * The result of a program. If `timedOut` is true, `signal` is the signal that was sent at the time
  * limit.
  */
-export interface Ended {
+export interface ProcessResult {
   readonly code: number | null
   readonly signal: NodeJS.Signals | null
   readonly timedOut: boolean
@@ -35,7 +35,11 @@ const groups = new Set<number>()
  * Runs `command` and waits for it to exit. Rejects only if the command cannot start, never because
  * of its exit code.
  */
-export function run(command: string, args: readonly string[], options: RunOptions): Promise<Ended> {
+export function run(
+  command: string,
+  args: readonly string[],
+  options: RunOptions,
+): Promise<ProcessResult> {
   return new Promise((resolve, reject) => {
     const started = performance.now()
     const child = spawn(command, args, {
@@ -99,7 +103,7 @@ export function run(command: string, args: readonly string[], options: RunOption
 /**
  * Installs signal handlers that stop all running process groups when this process is asked to stop.
  */
-export function endGroupsOnSignal(): void {
+export function stopGroupsOnSignal(): void {
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
     process.once(signal, () => {
       for (const pid of groups) signalGroup(pid, 'SIGTERM')

@@ -17,7 +17,7 @@ t.test('the sources break no rule', async (t) => {
 })
 
 /** Returns a small repository in which an entry file imports all the given files. */
-function house(files: Readonly<Record<string, string>>): ReadonlyMap<string, string> {
+function repositoryOf(files: Readonly<Record<string, string>>): ReadonlyMap<string, string> {
   const imports = Object.keys(files).map((path) => `import '../${path}'\n`)
   const entry = ['scripts/entry.ts', `// Reaches all of them.\n${imports.join('')}`] as const
   return new Map([entry, ...Object.entries(files)])
@@ -266,7 +266,7 @@ const planted = [
 ]
 
 for (const { name, files, want } of planted) {
-  t.test(`the rules report ${name}`, async (t) => t.same(tidy(house(files)), [want]))
+  t.test(`the rules report ${name}`, async (t) => t.same(tidy(repositoryOf(files)), [want]))
 }
 
 t.test('the rules report files that no entry point imports', async (t) => {
@@ -290,5 +290,5 @@ t.test('words in comments, strings and regular expressions break no rule', async
     '   still inside: crypto */',
     'export const named = row.process + row.crypto',
   ].join('\n')
-  t.same(tidy(house({ 'core/base/a.ts': text, 'core/base/b.ts': '// B.\n' })), [])
+  t.same(tidy(repositoryOf({ 'core/base/a.ts': text, 'core/base/b.ts': '// B.\n' })), [])
 })

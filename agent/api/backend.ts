@@ -229,11 +229,11 @@ export interface JoinCall {
 
 export interface LogFollower {
   readonly signal: AbortSignal
-  readonly onMissed: (missed: MissedLog) => void
+  readonly onMissed: (missed: UnavailableLog) => void
 }
 
 /** Describes a node whose logs could not be read completely. */
-export interface MissedLog {
+export interface UnavailableLog {
   readonly nodeId: NodeId
   /** A task on that node. The warning about the missing logs is attributed to this task. */
   readonly taskId: TaskId

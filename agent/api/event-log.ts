@@ -6,9 +6,9 @@ import type { Node } from '../../core/object/node.ts'
 import type { ClusterObject } from '../../core/object/object.ts'
 import type { Service } from '../../core/object/service.ts'
 import {
-  describeHappening,
+  describeTaskEvent,
   type TaskAction,
-  type TaskHappening,
+  type TaskEventRecord,
   TaskHistory,
 } from '../../core/status/task-event.ts'
 import type { Applied } from '../../core/store/change.ts'
@@ -64,7 +64,7 @@ export function createEventLog(backend: Pick<ControlApi, 'watch' | 'nowMs' | 'st
           for (const listener of [...taskListeners]) listener(event)
         }
       }
-      for (const event of toldEvents(one)) {
+      for (const event of alertEvents(one)) {
         if (told.push(event) > eventsKept) told.shift()
         for (const listener of [...taskListeners]) listener(event)
       }
@@ -101,7 +101,7 @@ export function createEventLog(backend: Pick<ControlApi, 'watch' | 'nowMs' | 'st
 /** Converts task changes to events. Returns no events if this node is not currently a manager. */
 function taskEvents(
   backend: Pick<ControlApi, 'nowMs' | 'stale'>,
-  happenings: readonly TaskHappening[],
+  happenings: readonly TaskEventRecord[],
 ): readonly ClusterEvent[] {
   try {
     const { view } = backend.stale()
@@ -111,7 +111,7 @@ function taskEvents(
       type: 'task',
       id: happening.id,
       atMs: happening.atMs,
-      ...describeHappening(view, happening, circumstances),
+      ...describeTaskEvent(view, happening, circumstances),
     }))
   } catch (error) {
     if (error instanceof CodedError) return []
@@ -120,7 +120,7 @@ function taskEvents(
 }
 
 /** Returns an event for each alert target to which a new message was delivered. */
-function toldEvents({ before, after }: Applied): readonly ClusterEvent[] {
+function alertEvents({ before, after }: Applied): readonly ClusterEvent[] {
   if (before?.kind !== 'cluster' || after?.kind !== 'cluster') return []
   return (after.told?.targets ?? []).flatMap(({ id, last }) => {
     const earlier = before.told?.targets.find((each) => each.id === id)?.last

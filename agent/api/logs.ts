@@ -17,7 +17,7 @@ import { isOlder } from '../base/api-version.ts'
 import { drained } from '../base/drained.ts'
 import { encodeFrame } from '../base/log-frames.ts'
 import type { LogOptions } from '../containers/executor.ts'
-import type { MissedLog, TaskLogEntry } from './backend.ts'
+import type { TaskLogEntry, UnavailableLog } from './backend.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
 import { readTime } from './events.ts'
 import { isOn, param } from './http/request-context.ts'
@@ -98,7 +98,7 @@ interface LogRequest {
  */
 interface Reader {
   readonly signal: AbortSignal
-  readonly onMissed: (missed: MissedLog) => void
+  readonly onMissed: (missed: UnavailableLog) => void
 }
 
 async function streamLogs(call: ClusterRequestContext, asked: LogRequest): Promise<void> {
@@ -112,8 +112,8 @@ async function streamLogs(call: ClusterRequestContext, asked: LogRequest): Promi
   try {
     if (asked.options.follow) await follow(call, asked)
     else {
-      const missed: MissedLog[] = []
-      const onMissed = (node: MissedLog): number => missed.push(node)
+      const missed: UnavailableLog[] = []
+      const onMissed = (node: UnavailableLog): number => missed.push(node)
       await copyLogs(call, asked, { tasks: asked.tasks, reader: { signal, onMissed } })
       if (!signal.aborted) await warnOf(call, asked, missed)
     }
@@ -171,7 +171,7 @@ function formatOf(
 async function warnOf(
   call: ClusterRequestContext,
   asked: LogRequest,
-  missed: readonly MissedLog[],
+  missed: readonly UnavailableLog[],
 ): Promise<void> {
   const [first] = missed
   if (first === undefined) return

@@ -66,7 +66,7 @@ export async function updateNode(call: ClusterRequestContext): Promise<void> {
   const view = await backend.read()
   const spec = parseNodeSpec(body)
   const { id } = findNode(view, param(call))
-  const { warnings } = await submitWhenCounted(call, { type: 'node.update', id, version, spec })
+  const { warnings } = await submitNodeUpdate(call, { type: 'node.update', id, version, spec })
   for (const warning of warnings) call.api.log('warn', 'node.warning', { node: id, warning })
   sendWarnings(call, warnings)
 }
@@ -76,7 +76,7 @@ export async function updateNode(call: ClusterRequestContext): Promise<void> {
  * promoted manager counts towards quorum only once it has the Raft log, and until then no other
  * manager can be demoted.
  */
-async function submitWhenCounted(
+async function submitNodeUpdate(
   call: ClusterRequestContext,
   command: Extract<Command, { type: 'node.update' }>,
 ): Promise<CommandAnswer> {

@@ -113,13 +113,13 @@ export const routes: readonly Route<Shared>[] = [
   {
     method: 'POST',
     path: '/skep/alerts/{secret}/test',
-    handle: async (call) => (await alerts()).tellTarget(call),
+    handle: async (call) => (await alerts()).sendTestAlert(call),
   },
   // This is the former name of the route above, which released clients still use.
   {
     method: 'POST',
     path: '/skep/alerts/{secret}/tell',
-    handle: async (call) => (await alerts()).tellTarget(call),
+    handle: async (call) => (await alerts()).sendTestAlert(call),
   },
   { method: 'GET', path: '/skep/hosts', handle: async (call) => (await hosts()).listHosts(call) },
   {

@@ -16,7 +16,7 @@ import type { ApiContext } from './cluster-context.ts'
 import { createEventLog } from './event-log.ts'
 import { createHttpListener } from './http/http-listener.ts'
 import { answerRequest, type Failure, type HttpApi, statusOf } from './http/request-handler.ts'
-import { checkPath, giveToGroup, removeStale } from './http/socket-file.ts'
+import { checkPath, removeStale, setSocketPermissions } from './http/socket-file.ts'
 import { checkVersion, offeredVersion, pathOf, splitVersion } from './http/version.ts'
 import { EngineProxy } from './proxy/engine.ts'
 import { passThrough, passUpgrade, refuseUpgrade } from './proxy/pass-through.ts'
@@ -90,7 +90,7 @@ export function createApiServer(options: ApiServerOptions): ApiServer {
       checkPath(options.socketPath)
       await removeStale(options.socketPath)
       await listener.listen(options.socketPath)
-      giveToGroup(options.socketPath)
+      setSocketPermissions(options.socketPath)
       events.start()
       void engine.facts()
     },

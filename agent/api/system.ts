@@ -136,9 +136,11 @@ export async function info(call: ClusterRequestContext): Promise<void> {
   const { swarm, warnings } = await swarmInfo(call)
   const engineWarnings = Array.isArray(document['Warnings']) ? document['Warnings'] : []
   const { backend } = call.api
-  const lacks = [...backend.damages(), ...backend.kernelLacks(), ...keyLacks(backend)].map(
-    (text) => `WARNING: ${text}`,
-  )
+  const lacks = [
+    ...backend.damages(),
+    ...backend.kernelLacks(),
+    ...missingKeyWarnings(backend),
+  ].map((text) => `WARNING: ${text}`)
   const all = [...engineWarnings, ...lacks, ...warnings]
   sendJson(call, 200, {
     ...document,
@@ -152,7 +154,7 @@ export async function info(call: ClusterRequestContext): Promise<void> {
  * Returns a warning if HTTPS keys are missing. That happens on a locked manager, and after a
  * restart on a node that may not store the keys on disk.
  */
-function keyLacks(backend: ControlApi): readonly string[] {
+function missingKeyWarnings(backend: ControlApi): readonly string[] {
   const [first, ...more] = backend.namesWithoutKey().toSorted()
   if (first === undefined) return []
   const names = more.length === 0 ? first : `${first} and ${more.length} more`

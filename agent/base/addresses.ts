@@ -17,7 +17,7 @@ const inward = /^(lo|docker|br-|veth|virbr|cni|flannel|skep0|sk-|st-|sv[0-9a-f]{
  * Reports whether other machines may be able to reach the interface. Container interfaces of any
  * engine are excluded.
  */
-export function leadsOutward(name: string): boolean {
+export function isExternalInterface(name: string): boolean {
   return !inward.test(name)
 }
 
@@ -65,7 +65,7 @@ function resolveInterface(name: string): string {
  */
 export function defaultAddress(): string {
   const outward = Object.entries(networkInterfaces()).flatMap(([name, addresses = []]) =>
-    leadsOutward(name)
+    isExternalInterface(name)
       ? addresses
           .filter((each) => !each.internal && !each.address.startsWith('fe80:'))
           .map((each) => ({ name, ...each }))

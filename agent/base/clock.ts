@@ -40,21 +40,21 @@ export interface Clock {
 const timerMsMax = 2 ** 31 - 1
 
 /** The callbacks deferred to the end of this event loop iteration. */
-let putOff: (() => void)[] = []
+let deferred: (() => void)[] = []
 /** The callbacks deferred to the next iteration. */
-let putOffAgain: (() => void)[] = []
+let deferredToNextTurn: (() => void)[] = []
 let isInTimer = false
 
 /** Runs the deferred callbacks, including any that they defer with `soon`. */
-function runPutOff(): void {
-  for (let at = 0; at < putOff.length; at++) putOff[at]?.()
-  putOff = putOffAgain
-  putOffAgain = []
-  if (putOff.length > 0) setImmediate(runPutOff)
+function runDeferred(): void {
+  for (let at = 0; at < deferred.length; at++) deferred[at]?.()
+  deferred = deferredToNextTurn
+  deferredToNextTurn = []
+  if (deferred.length > 0) setImmediate(runDeferred)
 }
 
-function putOffSoon(callback: () => void): void {
-  if (putOff.push(callback) === 1 && !isInTimer) setImmediate(runPutOff)
+function deferSoon(callback: () => void): void {
+  if (deferred.push(callback) === 1 && !isInTimer) setImmediate(runDeferred)
 }
 
 /**
@@ -62,13 +62,13 @@ function putOffSoon(callback: () => void): void {
  * iteration per heartbeat.
  */
 function runTimer(callback: () => void): void {
-  if (putOff.length > 0) return callback()
+  if (deferred.length > 0) return callback()
   isInTimer = true
   try {
     callback()
   } finally {
     isInTimer = false
-    if (putOff.length > 0) runPutOff()
+    if (deferred.length > 0) runDeferred()
   }
 }
 
@@ -124,10 +124,10 @@ export const systemClock: Clock = {
     // Without ref(), Node keeps its empty list of timers for that duration and wakes up for it.
     return () => clearTimeout(timer.ref())
   },
-  soon: putOffSoon,
+  soon: deferSoon,
   nextTurn: (callback) => {
-    putOffAgain.push(callback)
-    if (putOff.length === 0) putOffSoon(() => {})
+    deferredToNextTurn.push(callback)
+    if (deferred.length === 0) deferSoon(() => {})
   },
   randomBytes: (count) => {
     // Load node:crypto on first use, because loading it takes longer than the rest of a short

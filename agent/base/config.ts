@@ -20,7 +20,7 @@ import {
   parseInsecureRegistry,
   parseMirror,
   type RegistrySettings,
-  withoutLogin,
+  withoutCredentials,
 } from './registry-settings.ts'
 
 export interface DaemonConfig {
@@ -121,7 +121,7 @@ function readEach<T>(
 
 function invalid(flag: DaemonFlag, value: string, why: string): CodedError {
   // Remove credentials from URLs, because a service's output is stored in the system log.
-  const shown = value.includes('://') ? withoutLogin(value) : value
+  const shown = value.includes('://') ? withoutCredentials(value) : value
   return new CodedError('invalid-argument', `invalid argument "${shown}" for --${flag}: ${why}`)
 }
 

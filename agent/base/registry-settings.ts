@@ -36,7 +36,7 @@ export function parseMirror(text: string): string {
 }
 
 /** Removes the user name and password from a URL, so that it is safe to display. */
-export function withoutLogin(url: string): string {
+export function withoutCredentials(url: string): string {
   return url.replace(/^(.*:\/\/)?.*@/s, '$1...@')
 }
 

@@ -23,11 +23,13 @@ export function isListening(path: string): Promise<boolean> {
       resolve(isThere)
     }
     socket.once('connect', () => end(true))
-    socket.once('error', ({ code = '' }: NodeJS.ErrnoException) => end(!nobody.includes(code)))
+    socket.once('error', ({ code = '' }: NodeJS.ErrnoException) =>
+      end(!notListeningCodes.includes(code)),
+    )
   })
 }
 
-const nobody = ['ENOENT', 'ENOTDIR', 'ECONNREFUSED']
+const notListeningCodes = ['ENOENT', 'ENOTDIR', 'ECONNREFUSED']
 
 /** Wraps the write end of a pipe. The socket takes ownership of the descriptor. */
 export function writePipe(fd: number): Socket {

@@ -5,7 +5,7 @@
 import type { Clock } from './clock.ts'
 
 /** Returns a function whose promise resolves when the caller may proceed. */
-export function createTurnstile(clock: Pick<Clock, 'after'>, most: number): () => Promise<void> {
+export function createTurnLimiter(clock: Pick<Clock, 'after'>, most: number): () => Promise<void> {
   const waiting: (() => void)[] = []
   let passed = 0
   const next = (): void => {

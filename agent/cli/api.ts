@@ -11,7 +11,7 @@ import { defined } from '../../core/base/defined.ts'
 import { CodedError, type ErrorCode, hasCode } from '../../core/base/error.ts'
 import { readText } from '../../net/base/streams.ts'
 import { apiVersionMin, commandVersionMax, compareVersions } from '../base/api-version.ts'
-import type { Conversation } from './client/http-upgrade.ts'
+import type { UpgradedConnection } from './client/http-upgrade.ts'
 import { HttpClient, type HttpResponse, type HttpTarget } from './client/unix-http.ts'
 import { connectFailure, parseHost } from './daemon-host.ts'
 
@@ -33,7 +33,7 @@ export interface ApiRequest {
 }
 
 /** A response body, both as text and as a parsed value. */
-export interface RawAnswer<T> {
+export interface RawResponse<T> {
   readonly value: T
   readonly text: string
 }
@@ -81,7 +81,7 @@ export class ApiClient {
   }
 
   /** Works like `get`, but also returns the response text. */
-  async getRaw<T>(path: string, request: ApiRequest = {}): Promise<RawAnswer<T>> {
+  async getRaw<T>(path: string, request: ApiRequest = {}): Promise<RawResponse<T>> {
     const answer = await this.stream('GET', path, request)
     return decode<T>(await readText(answer.body), path)
   }
@@ -95,13 +95,13 @@ export class ApiClient {
    * Upgrades a request to a bidirectional byte stream. Throws the daemon's error if it rejects the
    * upgrade.
    */
-  async upgrade(path: string, body?: unknown): Promise<Conversation> {
+  async upgrade(path: string, body?: unknown): Promise<UpgradedConnection> {
     const target = parseHost(this.host)
     const request = { path: `/v${await this.version()}${path}`, body }
-    const { openConversation } = await import('./client/http-upgrade.ts')
+    const { openUpgradedConnection: openConversation } = await import('./client/http-upgrade.ts')
     const answer = await openConversation(target, request)
     if ('socket' in answer) return answer
-    throw await refusal(answer.status, answer.text.trim())
+    throw await responseError(answer.status, answer.text.trim())
   }
 
   delete<T>(path: string, request: ApiRequest = {}): Promise<T> {
@@ -121,8 +121,8 @@ export class ApiClient {
   async stream(method: string, path: string, request: ApiRequest = {}): Promise<HttpResponse> {
     checkName(path)
     const answer =
-      (await this.#firstAnswer(method, path, request)) ??
-      (await this.#ask(method, `/v${await this.version()}${path}`, request))
+      (await this.#firstResponse(method, path, request)) ??
+      (await this.#request(method, `/v${await this.version()}${path}`, request))
     const stale = Number(answer.headers['skep-stale'] ?? Number.NaN)
     if (!Number.isNaN(stale)) this.#staleMs = Math.max(this.#staleMs ?? 0, stale)
     if (answer.status >= 400) throw await daemonError(answer)
@@ -133,13 +133,13 @@ export class ApiClient {
    * Sends a command's first GET request without negotiating a version. Returns undefined if the
    * caller must negotiate a version and send the request itself.
    */
-  async #firstAnswer(
+  async #firstResponse(
     method: string,
     path: string,
     request: ApiRequest,
   ): Promise<HttpResponse | undefined> {
     if (this.#version !== undefined || method !== 'GET') return undefined
-    const answer = await this.#ask(method, path, request)
+    const answer = await this.#request(method, path, request)
     const { 'api-version': version, 'skep-version': agent, 'skep-node': node } = answer.headers
     if (version === undefined || compareVersions(version, commandVersionMax) > 0) {
       answer.leave()
@@ -154,7 +154,7 @@ export class ApiClient {
     return answer
   }
 
-  #ask(method: string, path: string, request: ApiRequest): Promise<HttpResponse> {
+  #request(method: string, path: string, request: ApiRequest): Promise<HttpResponse> {
     const { body: bytes } = request
     const isBytes = bytes instanceof Uint8Array
     return this.#send({
@@ -224,7 +224,7 @@ function formatQuery(query: Query): string {
   return `?${pairs.map(([name, value]) => `${name}=${encodeURIComponent(value ?? '')}`).join('&')}`
 }
 
-function decode<T>(text: string, path: string): RawAnswer<T> {
+function decode<T>(text: string, path: string): RawResponse<T> {
   try {
     // The JSON is not validated, because the daemon is trusted to follow its own API and the fields
     // in api-json.ts are optional.
@@ -241,10 +241,10 @@ function decode<T>(text: string, path: string): RawAnswer<T> {
 }
 
 async function daemonError(answer: HttpResponse): Promise<CodedError> {
-  return refusal(answer.status, (await readText(answer.body)).trim())
+  return responseError(answer.status, (await readText(answer.body)).trim())
 }
 
-async function refusal(status: number, text: string): Promise<CodedError> {
+async function responseError(status: number, text: string): Promise<CodedError> {
   let message = text
   try {
     const body: unknown = JSON.parse(text)

@@ -124,7 +124,10 @@ function byName(commands: readonly AnyCommand[]): readonly AnyCommand[] {
 }
 
 function wrapParagraph(text: string, columns: number): string {
-  return wrapText(text, { indent: 0, columns: Math.max(roomMin, Math.min(columns, proseWidthMax)) })
+  return wrapText(text, {
+    indent: 0,
+    columns: Math.max(wrapWidthMin, Math.min(columns, proseWidthMax)),
+  })
 }
 
 function aliasesOf(path: string, aliases: readonly string[] = []): readonly string[] {
@@ -176,18 +179,18 @@ export function flagText(flag: Flag): string {
  */
 const slop = 5
 /** The narrowest column in which text is wrapped. */
-const roomMin = 24
+const wrapWidthMin = 24
 
 function wrapText(text: string, page: { indent: number; columns: number }): string {
   let { indent } = page
   let first = ''
-  if (page.columns - indent < roomMin) {
+  if (page.columns - indent < wrapWidthMin) {
     indent = 16
     first = `\n${' '.repeat(indent)}`
   }
   const room = page.columns - indent - slop
   const margin = `\n${' '.repeat(indent)}`
-  if (room + slop < roomMin) return text.replaceAll('\n', first)
+  if (room + slop < wrapWidthMin) return text.replaceAll('\n', first)
   const lines: string[] = []
   for (let rest = text; rest !== '' || lines.length === 0; ) {
     const [line, after] = splitLine(rest, room)

@@ -23,7 +23,7 @@ export async function confirm({ stdin, stdout }: CliIo, warning: string): Promis
  * Prompts for a secret. Echo is turned off before the prompt appears, because the user may paste
  * the secret immediately.
  */
-export async function askSecretly({ stdin, stdout }: CliIo, question: string): Promise<string> {
+export async function promptForSecret({ stdin, stdout }: CliIo, question: string): Promise<string> {
   const typed = stdin.readSecretLine()
   stdout.write(question)
   const secret = await typed

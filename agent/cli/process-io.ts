@@ -31,15 +31,15 @@ export function processIo(tools: CliTools): CliIo {
       return () => process.off('SIGINT', handler)
     },
     onSignal: (handler) => {
-      for (const signal of endingSignals) process.on(signal, handler)
+      for (const signal of terminatingSignals) process.on(signal, handler)
       return () => {
-        for (const signal of endingSignals) process.off(signal, handler)
+        for (const signal of terminatingSignals) process.off(signal, handler)
       }
     },
   }
 }
 
-const endingSignals = ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT', 'SIGUSR2'] as const
+const terminatingSignals = ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT', 'SIGUSR2'] as const
 
 /** The exit code that a shell reports for a program killed by a closed pipe: 128 + SIGPIPE. */
 const exitCodeOfPipe = 141
@@ -173,7 +173,7 @@ async function* streamFile(path: string): AsyncGenerator<Uint8Array> {
 }
 
 /** The exit code for each signal that cancels a command, which is 128 plus the signal's number. */
-const givenUp = { SIGHUP: 129, SIGINT: 130, SIGTERM: 143 } as const
+const signalExitCodes = { SIGHUP: 129, SIGINT: 130, SIGTERM: 143 } as const
 
 async function saveFile(path: string, bytes: AsyncIterable<Uint8Array>): Promise<void> {
   const files = await import('node:fs/promises')
@@ -185,11 +185,11 @@ async function saveFile(path: string, bytes: AsyncIterable<Uint8Array>): Promise
     if (isPlain) rmSync(partial, { force: true })
   }
   // The partial file is removed if the user cancels the command.
-  const leave = (signal: keyof typeof givenUp): never => {
+  const leave = (signal: keyof typeof signalExitCodes): never => {
     forget()
-    process.exit(givenUp[signal])
+    process.exit(signalExitCodes[signal])
   }
-  const signals = Object.keys(givenUp)
+  const signals = Object.keys(signalExitCodes)
   for (const signal of signals) process.on(signal, leave)
   try {
     const file = await files.open(partial, isPlain ? 'wx' : 'w', 0o600)
@@ -230,7 +230,7 @@ function processInput(): CliInput {
       }
     },
     setRaw: async () => {
-      const { passOutput } = await import('./client/raw-terminal.ts')
+      const { disableOutputProcessing: passOutput } = await import('./client/raw-terminal.ts')
       process.stdin.setRawMode(true)
       passOutput(process.stdin.fd)
       return () => process.stdin.setRawMode(false)

@@ -160,7 +160,7 @@ export interface StandaloneRuntime {
    * Returns the runtime's network for an overlay, which is needed to forward API requests to the
    * runtime.
    */
-  readonly side: (id: NetworkId, signal: AbortSignal) => Promise<RuntimeSide | undefined>
+  readonly side: (id: NetworkId, signal: AbortSignal) => Promise<RuntimeOverlay | undefined>
 }
 
 export interface StandaloneEndpoint {
@@ -172,7 +172,7 @@ export interface StandaloneEndpoint {
 }
 
 /** The network that represents an overlay in the runtime. */
-export interface RuntimeSide {
+export interface RuntimeOverlay {
   readonly engineId: string
   /**
    * The network's name. Before API 1.44, Docker uses the name instead of the ID to match a MAC

@@ -91,7 +91,7 @@ export function createImagePulls(options: {
       const wanted = { image, auth: task.registryAuth }
       const result = isAsking
         ? await registries.pull(wanted, { isHere: found !== undefined, signal })
-        : notAsked(task, found)
+        : resultWithoutPull(task, found)
       if (image.digest !== undefined || (isAsking && result.failure === undefined)) return result
       const fetch = (other: ImageReference) => findOrFetch(other, signal)
       const meant = await withoutRegistry(image, { id: task.imageId, found, fetch })
@@ -104,7 +104,7 @@ export function createImagePulls(options: {
  * Returns the result for a task that does not query a registry, which is a failure unless the image
  * is present.
  */
-function notAsked({ spec }: Task, found: FoundImage | undefined): PullResult {
+function resultWithoutPull({ spec }: Task, found: FoundImage | undefined): PullResult {
   if (found !== undefined) return {}
   const why = 'no node has the image, and the pull policy "never" prevents pulling it'
   return { failure: `No such image: ${spec.container.image}: ${why}; load the image on any node` }
@@ -121,7 +121,7 @@ export function missingImage(task: Task, failure: string | undefined): CodedErro
     return new CodedError('not-found', `No such image: ${image}`, { detail: { image } })
   }
   const owner = task.hasClusterLogin === true ? 'cluster' : 'service'
-  const text = explainPull(image, { failure, login: sentLogin(task.registryAuth), owner })
+  const text = explainPull(image, { failure, login: sentCredentials(task.registryAuth), owner })
   return new CodedError('not-found', text, { detail: { image, pullFailure: failure } })
 }
 
@@ -129,7 +129,7 @@ export function missingImage(task: Task, failure: string | undefined): CodedErro
  * Returns the credentials that were sent to the registry. A header that cannot be parsed counts as
  * no credentials.
  */
-function sentLogin(header: string | undefined): RegistryLogin | undefined {
+function sentCredentials(header: string | undefined): RegistryLogin | undefined {
   try {
     return parseRegistryAuth(header)
   } catch {

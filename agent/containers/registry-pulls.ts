@@ -12,7 +12,7 @@ import type { PullResult, PullSource, WantedImage } from './pull-source.ts'
 /** How long an unreachable registry is skipped for images that are already present. */
 const unreachableMs = 60_000
 /** How long to wait for a registry's first response before using the local image. */
-const patienceMs = 3_000
+const firstResponseMsMax = 3_000
 /** The limit on concurrent pulls. The engine separately limits concurrent layer downloads. */
 const pullsMax = 8
 
@@ -61,7 +61,7 @@ export class RegistryPulls {
     try {
       const result = untilAborted(pull.result, AbortSignal.any([signal, leaving.signal]))
       if (!isHere) return await result
-      return await Promise.race([result, this.#giveUp(wanted, pull, leaving.signal)])
+      return await Promise.race([result, this.#failIfUnresponsive(wanted, pull, leaving.signal)])
     } finally {
       leaving.abort()
       pull.waiters -= 1
@@ -78,11 +78,15 @@ export class RegistryPulls {
    * Resolves with a failure if the registry does not respond in time. Otherwise it resolves with
    * the result of the pull.
    */
-  async #giveUp({ image }: WantedImage, pull: Pull, leaving: AbortSignal): Promise<PullResult> {
+  async #failIfUnresponsive(
+    { image }: WantedImage,
+    pull: Pull,
+    leaving: AbortSignal,
+  ): Promise<PullResult> {
     const { clock, log } = this.#options
-    await clock.sleep(patienceMs, leaving)
+    await clock.sleep(firstResponseMsMax, leaving)
     if (pull.isAnswered || leaving.aborted) return await pull.result
-    const failure = `${image.domain} did not respond within ${patienceMs / 1000} seconds`
+    const failure = `${image.domain} did not respond within ${firstResponseMsMax / 1000} seconds`
     if (!this.#isUnreachable(image.domain)) {
       log('info', 'image.local-used', { ...image, reason: failure })
     }

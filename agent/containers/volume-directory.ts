@@ -37,7 +37,7 @@ export type DirectoryState =
   /** The agent cannot see the engine's directories, so it must rely on the engine's list. */
   | { readonly type: 'hidden' }
 
-export function isThere(
+export function isPresent(
   { hadFiles, folderId: directoryId }: KnownVolume,
   { isListed, observed }: { readonly isListed: boolean; readonly observed: DirectoryState },
 ): boolean {
@@ -55,7 +55,7 @@ export function isRemoved({ rootId }: KnownVolume, observed: DirectoryState): bo
 }
 
 /** Returns the updated record of an existing volume. */
-export function recall(
+export function updatedRecord(
   before: KnownVolume | undefined,
   directory: string,
   observed: DirectoryState,
@@ -67,7 +67,7 @@ export function recall(
   return { folder: directory, folderId: directoryId, rootId, hadFiles: hasFiles || hadFiles, tasks }
 }
 
-export async function lookAt(directory: string): Promise<DirectoryState> {
+export async function inspectDirectory(directory: string): Promise<DirectoryState> {
   if (directory === '') return { type: 'hidden' }
   const root = dirname(dirname(directory))
   const rootId = await identify(root).catch(() => undefined)
@@ -91,7 +91,7 @@ export async function lookAt(directory: string): Promise<DirectoryState> {
  * Returns the creation time of a directory, or undefined if it is inaccessible or the file system
  * does not record that time.
  */
-export async function birthOf(directory: string): Promise<number | undefined> {
+export async function creationTimeOf(directory: string): Promise<number | undefined> {
   const birthtimeMs = await stat(directory).then(
     (stats) => stats.birthtimeMs,
     () => 0,

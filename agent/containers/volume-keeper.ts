@@ -34,12 +34,12 @@ import type { Clock } from '../base/clock.ts'
 import type { DurableFiles } from '../storage/durable-files.ts'
 import type { ListedVolumes, NamedVolumes } from './executor.ts'
 import {
-  birthOf,
+  creationTimeOf,
+  inspectDirectory,
+  isPresent,
   isRemoved,
-  isThere,
   type KnownVolume,
-  lookAt,
-  recall,
+  updatedRecord,
 } from './volume-directory.ts'
 
 /** The volume operations of a runtime. */
@@ -123,9 +123,9 @@ export class VolumeKeeper implements NamedVolumes {
    * The volumes that the user removed on this node. Tasks may recreate them without permission from
    * the managers.
    */
-  readonly #givenUp: Set<string>
+  readonly #removedByUser: Set<string>
   /** Serializes operations, because two tasks may need the same volume. */
-  readonly #turn = createSemaphore(1)
+  readonly #mutex = createSemaphore(1)
   #listed: ReadonlyMap<string, FoundVolume> = new Map()
   /**
    * The volumes whose files this engine cannot find, because another engine created them or the
@@ -133,9 +133,9 @@ export class VolumeKeeper implements NamedVolumes {
    */
   readonly #foreign = new Set<string>()
   /** The creation times of the listed volumes. */
-  #births: ReadonlyMap<string, number> = new Map()
+  #creationTimes: ReadonlyMap<string, number> = new Map()
   /** The list that was last reported to a caller. */
-  #told: ListedVolumes | undefined
+  #lastReported: ListedVolumes | undefined
   #lookMs = lookMsMin
   /** Triggers another check. If `isToList` is true, the engine is queried too. */
   #wake: (isToList: boolean) => void = () => undefined
@@ -145,12 +145,12 @@ export class VolumeKeeper implements NamedVolumes {
     const { known, givenUp } = load(options.memory)
     this.#options = options
     this.#known = new Map(known)
-    this.#givenUp = new Set(givenUp)
+    this.#removedByUser = new Set(givenUp)
   }
 
   async look(signal: AbortSignal): Promise<ListedVolumes> {
-    this.#told = this.#format(await this.#turn.run(() => this.#survey(signal), signal))
-    return this.#told
+    this.#lastReported = this.#format(await this.#mutex.run(() => this.#survey(signal), signal))
+    return this.#lastReported
   }
 
   async *watch(signal: AbortSignal): AsyncIterable<ListedVolumes> {
@@ -159,13 +159,13 @@ export class VolumeKeeper implements NamedVolumes {
     void this.#follow(signal)
     try {
       for await (const isToList of queue) {
-        const work = (): Promise<Survey> => (isToList ? this.#survey(signal) : this.#judge())
+        const work = (): Promise<Survey> => (isToList ? this.#survey(signal) : this.#classify())
         // Nothing is reported while the engine is unreachable. `changes` triggers another check
         // when it returns.
-        const survey = await this.#turn.run(work, signal).catch(() => undefined)
+        const survey = await this.#mutex.run(work, signal).catch(() => undefined)
         const found = survey && this.#format(survey)
-        if (found === undefined || equal(found, this.#told)) continue
-        this.#told = found
+        if (found === undefined || equal(found, this.#lastReported)) continue
+        this.#lastReported = found
         yield found
       }
     } finally {
@@ -177,11 +177,12 @@ export class VolumeKeeper implements NamedVolumes {
     for (const name of names) {
       this.#known.delete(name)
       // Deleting and adding the name moves it to the end of the set.
-      this.#givenUp.delete(name)
-      this.#givenUp.add(name)
+      this.#removedByUser.delete(name)
+      this.#removedByUser.add(name)
     }
-    const excess = this.#givenUp.size - limits.volumesPerNodeMax
-    for (const name of [...this.#givenUp].slice(0, Math.max(0, excess))) this.#givenUp.delete(name)
+    const excess = this.#removedByUser.size - limits.volumesPerNodeMax
+    for (const name of [...this.#removedByUser].slice(0, Math.max(0, excess)))
+      this.#removedByUser.delete(name)
     await this.#save()
     this.#wake(true)
   }
@@ -193,7 +194,7 @@ export class VolumeKeeper implements NamedVolumes {
   async place(task: Task, signal: AbortSignal): Promise<PlacedVolumes> {
     const { volumes = [] } = task
     if (volumes.length === 0) return new Map()
-    return await this.#turn.run(() => this.#place(task, volumes, signal), signal)
+    return await this.#mutex.run(() => this.#place(task, volumes, signal), signal)
   }
 
   /**
@@ -216,7 +217,7 @@ export class VolumeKeeper implements NamedVolumes {
   async #replaced(placed: PlacedVolumes): Promise<readonly string[]> {
     const names: string[] = []
     for (const [name, { folder: directory, folderId: directoryId }] of placed) {
-      const observed = await lookAt(directory)
+      const observed = await inspectDirectory(directory)
       if (observed.type === 'seen' && observed.directoryId !== directoryId) names.push(name)
     }
     return names
@@ -230,7 +231,7 @@ export class VolumeKeeper implements NamedVolumes {
     const { source } = this.#options
     const survey = await this.#survey(signal)
     const { listed, there } = survey
-    this.#checkLeave(task.id, { volumes, survey })
+    this.#checkPermission(task.id, { volumes, survey })
     const placed = new Map<string, KnownVolume>()
     for (const { name, isNew } of volumes) {
       if (listed.get(name)?.isRemote === true) continue
@@ -242,28 +243,28 @@ export class VolumeKeeper implements NamedVolumes {
         await source.remove(name, signal)
         throw missingError(name)
       }
-      const observed = await lookAt(directory)
+      const observed = await inspectDirectory(directory)
       if (!there.has(name)) await this.#sync(directory)
-      const known = recall(this.#known.get(name), directory, observed)
+      const known = updatedRecord(this.#known.get(name), directory, observed)
       const isNoted = !isNew || known.tasks.includes(task.id)
       const tasks = [...known.tasks, task.id].slice(-tasksMax)
       placed.set(name, isNoted ? known : { ...known, tasks })
     }
     if (this.#note(placed)) await this.#save()
     this.#lookMs = lookMsMin
-    this.#lookLater(lookMsMin)
+    this.#scheduleCheck(lookMsMin)
     return placed
   }
 
   /** Throws for the first volume that is absent and that the task may not create. */
-  #checkLeave(
+  #checkPermission(
     id: TaskId,
     { volumes, survey }: { readonly volumes: readonly TaskVolume[]; readonly survey: Survey },
   ): void {
     const { names, missing } = this.#format(survey)
     const isDiskAway = names.length === 0 && missing.length > 0
     for (const { name, isNew } of volumes) {
-      if (survey.there.has(name) || this.#givenUp.has(name)) continue
+      if (survey.there.has(name) || this.#removedByUser.has(name)) continue
       if (!isNew || isDiskAway || missing.includes(name)) throw missingError(name)
       // The managers do not grant this permission again, so the task's replacement will wait for
       // the volume.
@@ -275,13 +276,13 @@ export class VolumeKeeper implements NamedVolumes {
   async #survey(signal: AbortSignal): Promise<Survey> {
     const found = await this.#options.source.list(signal)
     const births = found.map(async ({ name, home = '' }) => {
-      const birthMs = home === '' ? undefined : await birthOf(home)
+      const birthMs = home === '' ? undefined : await creationTimeOf(home)
       return birthMs === undefined ? [] : [[name, birthMs] as const]
     })
-    this.#births = new Map((await Promise.all(births)).flat())
+    this.#creationTimes = new Map((await Promise.all(births)).flat())
     this.#listed = new Map(found.map((volume) => [volume.name, volume]))
     await this.#noteUnclaimed()
-    return await this.#judge()
+    return await this.#classify()
   }
 
   /**
@@ -292,21 +293,24 @@ export class VolumeKeeper implements NamedVolumes {
     const found = new Map<string, KnownVolume>()
     for (const { name, directory } of this.#listed.values()) {
       const known = this.#known.get(name)
-      const createdAtMs = this.#births.get(name)
+      const createdAtMs = this.#creationTimes.get(name)
       if (directory === undefined || createdAtMs === undefined) continue
       // The record of a volume that a task has used is never replaced here.
       const { unclaimed } = known ?? {}
       const isAnew = unclaimed !== undefined && unclaimed.createdAtMs !== createdAtMs
       const hasRoom = this.#known.size + found.size < limits.volumesPerNodeMax
       if (!isAnew && (known !== undefined || !hasRoom)) continue
-      const observed = await lookAt(directory)
+      const observed = await inspectDirectory(directory)
       if (observed.type !== 'seen') continue
-      found.set(name, { ...recall(undefined, directory, observed), unclaimed: { createdAtMs } })
+      found.set(name, {
+        ...updatedRecord(undefined, directory, observed),
+        unclaimed: { createdAtMs },
+      })
     }
     if (this.#note(found)) this.#saveSoon()
   }
 
-  async #judge(): Promise<Survey> {
+  async #classify(): Promise<Survey> {
     const listed = this.#listed
     const there = new Set(listed.keys())
     const missing: string[] = []
@@ -316,13 +320,13 @@ export class VolumeKeeper implements NamedVolumes {
     let isForgotten = false
     for (const [name, known] of this.#known) {
       const directory = listed.get(name)?.directory ?? known.folder
-      const observed = await lookAt(directory)
+      const observed = await inspectDirectory(directory)
       const isForeign = this.#foreign.has(name) && !listed.has(name)
-      if (!isForeign && isThere(known, { isListed: listed.has(name), observed })) {
+      if (!isForeign && isPresent(known, { isListed: listed.has(name), observed })) {
         there.add(name)
         const { unclaimed } = known
         const now = {
-          ...recall(known, directory, observed),
+          ...updatedRecord(known, directory, observed),
           ...defined({ unclaimed }),
         }
         if (!equal(now, known)) changed.set(name, now)
@@ -338,12 +342,12 @@ export class VolumeKeeper implements NamedVolumes {
     for (const name of removed.slice(0, excess)) this.#known.delete(name)
     if (this.#note(changed) || isForgotten) this.#saveSoon()
     const mostMs = missing.length > 0 ? missingLookMsMax : emptyLookMsMax
-    if (missing.length > 0 || hasEmpty) this.#lookLater(Math.min(this.#lookMs, mostMs))
+    if (missing.length > 0 || hasEmpty) this.#scheduleCheck(Math.min(this.#lookMs, mostMs))
     this.#lookMs = Math.min(this.#lookMs * 2, mostMs)
     return { listed, there, missing }
   }
 
-  #lookLater(ms: number): void {
+  #scheduleCheck(ms: number): void {
     this.#cancelLook?.()
     this.#cancelLook = this.#options.clock.after(ms, () => this.#wake(false))
   }
@@ -357,7 +361,7 @@ export class VolumeKeeper implements NamedVolumes {
     const isOwn = (known: KnownVolume | undefined): boolean =>
       known !== undefined && known.unclaimed === undefined
     const own = [...there].filter((name) => isOwn(this.#known.get(name)))
-    const all = [...new Set([...own, ...this.#givenUp, ...there])]
+    const all = [...new Set([...own, ...this.#removedByUser, ...there])]
     // Other volume drivers may allow longer names than the managers accept.
     const cut = (names: readonly string[]): readonly string[] =>
       names
@@ -369,7 +373,7 @@ export class VolumeKeeper implements NamedVolumes {
       names,
       present: names.flatMap((name) => {
         if (!there.has(name)) return []
-        const createdAtMs = this.#births.get(name)
+        const createdAtMs = this.#creationTimes.get(name)
         return [{ name, ...defined({ createdAtMs }) }]
       }),
       remote: cut(all.filter(isRemote)),
@@ -393,7 +397,8 @@ export class VolumeKeeper implements NamedVolumes {
   #note(volumes: ReadonlyMap<string, KnownVolume>): boolean {
     let isChanged = false
     for (const [name, known] of volumes) {
-      isChanged = this.#givenUp.delete(name) || !equal(known, this.#known.get(name)) || isChanged
+      isChanged =
+        this.#removedByUser.delete(name) || !equal(known, this.#known.get(name)) || isChanged
       this.#known.set(name, known)
     }
     return isChanged
@@ -411,7 +416,7 @@ export class VolumeKeeper implements NamedVolumes {
 
   #text(): string {
     const volumes = Object.fromEntries(this.#known)
-    return JSON.stringify({ volumes, givenUp: [...this.#givenUp] })
+    return JSON.stringify({ volumes, givenUp: [...this.#removedByUser] })
   }
 
   /**

@@ -119,7 +119,7 @@ export async function openEmbedded({
       })
     },
     lacks: runtime.lacks,
-    rest: () => runtime.networks.rest(),
+    rest: () => runtime.networks.releaseIfIdle(),
     repair: () => runtime.networks.repair(),
     stopAll: (signal) => runtime.containers.stopAll(signal),
     close: async () => {

@@ -14,7 +14,7 @@ import type { NodeId } from '../../core/base/id.ts'
 import type { Applied } from '../../core/store/change.ts'
 import type { JoinCall, RecoverCall, RestoreCall } from '../api/backend.ts'
 import { formatHostPort } from '../base/addresses.ts'
-import { giveUpState } from '../keys/identity.ts'
+import { discardUnreadableState } from '../keys/identity.ts'
 import { restoreBackup } from '../node/backup.ts'
 import { createCluster } from '../node/create-cluster.ts'
 import { type JoiningNode, joinCluster, makeJoiningNode } from '../node/join-cluster.ts'
@@ -186,7 +186,7 @@ export class LocalNode {
       } else {
         // Require --force, because the unreadable node may be the cluster's only manager.
         if (!force) throw new CodedError('unavailable', this.#failure)
-        await giveUpState(stateDirectory, damages)
+        await discardUnreadableState(stateDirectory, damages)
       }
       this.#node = undefined
       this.#failure = undefined

@@ -40,9 +40,9 @@ export interface TrimOptions {
 }
 
 /** The interval between checks for idleness. */
-export const lookEveryMs = 10_000
+export const idleCheckMs = 10_000
 /** The agent counts as idle below 4% of a core. An idle leader of five nodes uses 1% to 2%. */
-const quietCpuMs = lookEveryMs / 25
+const quietCpuMs = idleCheckMs / 25
 /**
  * Memory is released again after this much CPU time, because releasing costs about 30 ms itself. An
  * idle leader reaches this amount after a few minutes.
@@ -58,16 +58,16 @@ const anonymousPattern = /^Anonymous:\s+(\d+) kB$/
  */
 export function startTrimming(options: TrimOptions): () => void {
   const cpuUsedMs = options.cpuUsedMs ?? ownCpuMs
-  const giveBack = options.giveBack ?? giveBackMemory
+  const giveBack = options.giveBack ?? releaseMemory
   let lastLookMs = cpuUsedMs()
   // Startup counts as a burst of work.
   let hasWorked = true
   let lastTrimMs = lastLookMs
-  let cancel = options.clock.after(lookEveryMs, look)
+  let cancel = options.clock.after(idleCheckMs, look)
   return () => cancel()
 
   function look(): void {
-    cancel = options.clock.after(lookEveryMs, look)
+    cancel = options.clock.after(idleCheckMs, look)
     const nowMs = cpuUsedMs()
     const isQuiet = nowMs - lastLookMs < quietCpuMs
     lastLookMs = nowMs
@@ -93,7 +93,7 @@ export function startTrimming(options: TrimOptions): () => void {
  * about 30 ms of CPU time and works only on Linux. Throws internal if a system call fails, which
  * leaves the process unharmed.
  */
-export function giveBackMemory(): Trimmed {
+export function releaseMemory(): Trimmed {
   const rssBytesBefore = process.memoryUsage.rss()
   collectGarbage()
   libc().malloc_trim(0n)

@@ -37,10 +37,10 @@ const pauseMsMin = 1_000
  * The pause is at least this multiple of the last check's duration, up to `restMsMax`. The agent's
  * own changes also trigger checks, and a check gets slower with each container and network.
  */
-const pausePerLook = 50
+const pauseFactor = 50
 const restMsMax = 10_000
 /** The pause returns to its minimum after this long without a repair. */
-const peaceMs = 300_000
+const backoffResetMs = 300_000
 
 /** Starts the loop and returns a function that stops it. */
 export function startRepairLoop({ clock, log, repairers, watch }: RepairLoopOptions): () => void {
@@ -85,7 +85,7 @@ export function startRepairLoop({ clock, log, repairers, watch }: RepairLoopOpti
         failures.push(error.message)
       }
     }
-    restMs = Math.min(restMsMax, (clock.steadyMs() - lookedAtMs) * pausePerLook)
+    restMs = Math.min(restMsMax, (clock.steadyMs() - lookedAtMs) * pauseFactor)
     const reason = failures.join('; ')
     if (reason !== '' && reason !== failure) log('warn', 'upkeep.failed', { reason })
     failure = reason
@@ -93,7 +93,7 @@ export function startRepairLoop({ clock, log, repairers, watch }: RepairLoopOpti
       log('warn', 'upkeep.mended', { what: repaired.join(', ') })
       pauseMs = Math.min(lookMsMax, pauseMs * 2)
       repairedAtMs = lookedAtMs
-    } else if (lookedAtMs - repairedAtMs > peaceMs) pauseMs = pauseMsMin
+    } else if (lookedAtMs - repairedAtMs > backoffResetMs) pauseMs = pauseMsMin
   }
 }
 

@@ -24,7 +24,7 @@ const silenceStarts = 5
  * The interval between notifications. It is added to the timeout, because the last notification may
  * be this old when a hang begins.
  */
-const speakMs = 5_000
+const notifyIntervalMs = 5_000
 
 /**
  * `socketPath` and `watchdogUsec` come from the environment that systemd sets (see
@@ -48,9 +48,12 @@ export function startWatchdog(options: WatchdogOptions): () => void {
   )
   let cancel = (): void => undefined
   const speak = (): void => {
-    cancel = clock.after(speakMs, speak)
+    cancel = clock.after(notifyIntervalMs, speak)
     try {
-      notifyService(socketPath, [`WATCHDOG_USEC=${(silenceMs + speakMs) * 1000}`, 'WATCHDOG=1'])
+      notifyService(socketPath, [
+        `WATCHDOG_USEC=${(silenceMs + notifyIntervalMs) * 1000}`,
+        'WATCHDOG=1',
+      ])
     } catch (error) {
       log('warn', 'watchdog.not-told', { reason: reasonOf(error) })
     }

@@ -20,7 +20,7 @@ const memoryFileSystems = [0x01021994, 0x858458f6]
 /** Node does not expose ST_RDONLY, so the mount options are checked instead. */
 const readOnlyOption = /(^|,)ro(,|$)/
 
-export interface Whereabouts {
+export interface MachinePaths {
   readonly stateDirectory: string
   readonly agentSocket: string
   readonly dockerSocket: string
@@ -30,13 +30,13 @@ export interface Whereabouts {
   readonly agentWarnings: readonly string[]
 }
 
-export async function readMachineFacts(at: Whereabouts): Promise<MachineFacts> {
+export async function readMachineFacts(at: MachinePaths): Promise<MachineFacts> {
   const [isAgentThere, isDockerThere] = [existsSync(at.agentSocket), existsSync(at.dockerSocket)]
   const hasAgent = await isListening(at.agentSocket)
   const hasDocker = await isListening(at.dockerSocket)
   const holder = hasAgent ? undefined : findPortHolder(at.port)
   return {
-    ...readLastingFacts(at.stateDirectory),
+    ...readStaticFacts(at.stateDirectory),
     isRoot: process.getuid?.() === 0,
     init: at.init,
     ...(holder === undefined ? {} : { portHolder: { port: at.port, ...holder } }),
@@ -51,7 +51,7 @@ export async function readMachineFacts(at: Whereabouts): Promise<MachineFacts> {
  * Reads the facts that do not depend on the caller or on running processes. A running agent reads
  * them periodically.
  */
-export function readLastingFacts(
+export function readStaticFacts(
   stateDirectory: string,
 ): Omit<MachineFacts, 'isRoot' | 'init' | 'closedPorts' | 'docker' | 'agent' | 'agentWarnings'> {
   const clock = isClockSynchronized()

@@ -15,7 +15,7 @@ import {
 } from '../../core/object/node.ts'
 import type { Clock } from '../base/clock.ts'
 import { examine, type MachineFacts } from './examine.ts'
-import { readLastingFacts } from './machine-facts.ts'
+import { readStaticFacts } from './machine-facts.ts'
 
 export interface MachineWatchOptions {
   readonly stateDirectory: string
@@ -38,13 +38,13 @@ export interface MachineWatch {
 }
 
 const fullPercent = 90
-const roomyPercent = 85
+const recoveredPercent = 85
 /**
  * A full disk is reported again only after its usage has changed by `stepPercent` points and
- * `retellMs` has passed.
+ * `reportIntervalMs` has passed.
  */
 const stepPercent = 2
-const retellMs = 5 * minuteMs
+const reportIntervalMs = 5 * minuteMs
 /**
  * The interval between checks. It is long because the results change only after a reboot or a
  * repair.
@@ -57,7 +57,7 @@ export function createMachineWatch(options: MachineWatchOptions): MachineWatch {
   let diskAtMs = -Infinity
   let examinedAtMs = -Infinity
   const findingsOf = (agentWarnings: readonly string[], isFull: boolean): readonly Finding[] => {
-    const lasting = readLastingFacts(stateDirectory)
+    const lasting = readStaticFacts(stateDirectory)
     // The free-space rule is disabled for a full disk, so that the problem is not reported twice.
     const disk = isFull ? { ...lasting.disk, freeBytes: Infinity } : lasting.disk
     const running = { isRoot: true, agent: 'answers', docker: 'absent', closedPorts: [] } as const
@@ -103,11 +103,11 @@ export function nextFullDisk(
   toldAgoMs: number,
 ): FullDisk | undefined {
   if (told === undefined) return use.percent >= fullPercent ? use : undefined
-  if (use.percent < roomyPercent) return undefined
+  if (use.percent < recoveredPercent) return undefined
   const hasMoved =
     Math.abs(use.percent - told.percent) >= stepPercent ||
     (use.percent === 100) !== (told.percent === 100)
-  return hasMoved && toldAgoMs >= retellMs ? use : told
+  return hasMoved && toldAgoMs >= reportIntervalMs ? use : told
 }
 
 /**

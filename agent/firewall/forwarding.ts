@@ -58,18 +58,18 @@ const virtualPorts: readonly (string | undefined)[] = ['veth', 'tun', 'tap']
 export const forwardingFile = 'forwarding.json'
 
 /** Maps each changed sysctl to its original value. */
-type Former = Readonly<Record<string, string>>
+type OriginalSettings = Readonly<Record<string, string>>
 
-interface FormerFile {
+interface OriginalSettingsFile {
   readonly boot: string
-  readonly former: Former
+  readonly former: OriginalSettings
 }
 
 export class Forwarding {
   readonly #path: string
   readonly #versions: readonly IpVersion[]
   #bridges: readonly string[] = []
-  #former: Former
+  #original: OriginalSettings
   /** The IP versions for which containers need forwarding. */
   #opened: readonly IpVersion[] = []
   /** The number of rules that were last written to Skep's table. */
@@ -88,7 +88,7 @@ export class Forwarding {
   constructor(path: string, versions: readonly IpVersion[] = [4, 6]) {
     this.#path = path
     this.#versions = versions
-    this.#former = loadFormer(path)
+    this.#original = loadOriginal(path)
   }
 
   /** Sets the complete list of bridges whose containers may reach the outside. */
@@ -113,11 +113,11 @@ export class Forwarding {
     // boot, the links saved during the previous boot are used.
     const links = closed.includes(6)
       ? listSysctls(links6).map((link) => `${links6}/${link}${listens}`)
-      : Object.keys(this.#former).filter((name) => name.endsWith(listens))
+      : Object.keys(this.#original).filter((name) => name.endsWith(listens))
     const listening = links.filter((name) => readSysctl(name) === '1')
     if (closed.length + listening.length === 0) return false
-    this.#saveFormer({
-      ...this.#former,
+    this.#saveOriginal({
+      ...this.#original,
       ...Object.fromEntries(listening.map((name) => [name, '1'])),
       ...Object.fromEntries(closed.map((version) => [switches[version], '0'])),
     })
@@ -136,7 +136,7 @@ export class Forwarding {
     const isBare = this.#ruleCount > 0 && countRules([table]) < this.#ruleCount
     if (isBare) this.#writeRules()
     const isShut = this.#others !== undefined && describeForwarding() !== this.#others
-    if (isShut) this.#passOthers()
+    if (isShut) this.#openOtherFirewalls()
     const isTrusted = this.#others === undefined || this.#firewalld.trust(this.#bridges)
     return [
       ...(isClosed ? ['forwarding'] : []),
@@ -158,10 +158,10 @@ export class Forwarding {
     for (const version of this.#ours()) {
       if (!kept.includes(version)) setSysctl(switches[version], '0')
     }
-    for (const name of kept.includes(6) ? [] : Object.keys(this.#former)) {
+    for (const name of kept.includes(6) ? [] : Object.keys(this.#original)) {
       if (name.endsWith(listens) && readSysctl(name) === '2') setSysctl(name, '1')
     }
-    this.#saveFormer(Object.fromEntries(kept.map((version) => [switches[version], '0'])))
+    this.#saveOriginal(Object.fromEntries(kept.map((version) => [switches[version], '0'])))
     this.#bridges = []
     this.#writeRules()
     return kept
@@ -169,28 +169,31 @@ export class Forwarding {
 
   /** Returns the IP versions for which Skep enabled forwarding. */
   #ours(): readonly IpVersion[] {
-    return this.#versions.filter((version) => this.#former[switches[version]] === '0')
+    return this.#versions.filter((version) => this.#original[switches[version]] === '0')
   }
 
-  #saveFormer(former: Former): void {
-    this.#former = former
+  #saveOriginal(former: OriginalSettings): void {
+    this.#original = former
     if (Object.keys(former).length === 0) {
       rmSync(this.#path, { force: true })
       return
     }
-    writeVolatile(this.#path, JSON.stringify({ boot: bootId(), former } satisfies FormerFile))
+    writeVolatile(
+      this.#path,
+      JSON.stringify({ boot: bootId(), former } satisfies OriginalSettingsFile),
+    )
   }
 
   #writeRules(): void {
     this.#ruleCount = this.#replaceRules()
-    this.#passOthers()
+    this.#openOtherFirewalls()
   }
 
   /**
    * Lets container traffic through other firewalls. This is skipped with Docker, which does so for
    * its own bridges.
    */
-  #passOthers(): void {
+  #openOtherFirewalls(): void {
     if (!this.#versions.includes(4) || !linuxFeatures().hasNftables) return
     acceptForwarded(this.#bridges)
     this.#firewalld.trust(this.#bridges)
@@ -325,9 +328,11 @@ function isNeeded(version: IpVersion, bridges: readonly Link[]): boolean {
 /**
  * Loads the host's original settings. After a reboot, only the accept_ra entries are still valid.
  */
-function loadFormer(path: string): Former {
+function loadOriginal(path: string): OriginalSettings {
   try {
-    const { boot, former = {} } = JSON.parse(readFileSync(path, 'utf8')) as Partial<FormerFile>
+    const { boot, former = {} } = JSON.parse(
+      readFileSync(path, 'utf8'),
+    ) as Partial<OriginalSettingsFile>
     if (boot === bootId()) return former
     return Object.fromEntries(Object.entries(former).filter(([name]) => name.endsWith(listens)))
   } catch {

@@ -5,7 +5,7 @@ import { type JsonRecord, list, parseJson, record, text } from '../../core/base/
 import { parseTime } from '../../core/base/time.ts'
 import type { Validity } from '../../core/object/certificate.ts'
 import type { AuthorityAnswer } from './authority-http.ts'
-import { makeProblem, OrderFailure, type Problem, unanswered } from './order-failure.ts'
+import { makeProblem, OrderFailure, type Problem, unreachableFailure } from './order-failure.ts'
 
 export interface Directory {
   readonly newNonce: string
@@ -111,9 +111,10 @@ export function readRefusal(answer: AuthorityAnswer): OrderFailure {
   const said = problemIn(fieldsOf(answer))
   // A load balancer in front of the ACME server may send 429 without a problem document.
   const problem = said ?? (status === 429 ? makeProblem(tooMany) : undefined)
-  if (problem === undefined) return unanswered(`it responded with status ${status}`, { status })
+  if (problem === undefined)
+    return unreachableFailure(`it responded with status ${status}`, { status })
   if (status >= 500)
-    return unanswered(`it responded with status ${status}: ${problem.detail}`, { status })
+    return unreachableFailure(`it responded with status ${status}: ${problem.detail}`, { status })
   const retryAfterMs = readRetryAfterMs(answer)
   const wait = retryAfterMs === undefined ? {} : { retryAfterMs }
   return new OrderFailure({ ...problem, ...wait }, { status })
@@ -154,7 +155,7 @@ export function readUrl(value: unknown, what: string): string {
 }
 
 export function notAcme(what: string): OrderFailure {
-  return unanswered(`its response is not valid ACME: ${what}`)
+  return unreachableFailure(`its response is not valid ACME: ${what}`)
 }
 
 function fieldsOf({ body }: AuthorityAnswer): JsonRecord {

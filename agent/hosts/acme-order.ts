@@ -48,7 +48,7 @@ const patientPolls = 12
  * core retries the same order after these problems. If such a problem has invalidated the order,
  * the order is reported as lost instead.
  */
-const passingProblems = ['serverInternal', 'rateLimited', 'badNonce']
+const transientProblems = ['serverInternal', 'rateLimited', 'badNonce']
 
 /**
  * Completes the order and returns a chain that matches its key and name. Throws OrderFailure, or
@@ -168,7 +168,7 @@ function challengeFailure({ status, challenge }: Authorization): OrderFailure | 
 }
 
 function endedBy(error: Problem | undefined, seen: { isOfChallenge: boolean }): OrderFailure {
-  const isLost = error === undefined || passingProblems.includes(error.problem)
+  const isLost = error === undefined || transientProblems.includes(error.problem)
   return isLost ? new OrderFailure({ type: 'order-lost' }) : new OrderFailure(error, seen)
 }
 

@@ -3,17 +3,17 @@
 
 import { reasonOf } from '../../core/base/error.ts'
 import {
-  type OutboundAnswer,
   OutboundHttp,
   type OutboundHttpOptions,
   type OutboundLimits,
   type OutboundRequest,
+  type OutboundResponse,
 } from '../outbound/outbound-http.ts'
-import { unanswered } from './order-failure.ts'
+import { unreachableFailure } from './order-failure.ts'
 
 /** A request to the ACME server. Its body, if any, is a JWS. */
 export type AuthorityRequest = Omit<OutboundRequest, 'headers'>
-export type AuthorityAnswer = OutboundAnswer
+export type AuthorityAnswer = OutboundResponse
 export type AuthorityHttpOptions = OutboundHttpOptions
 
 const limits: OutboundLimits = {
@@ -38,13 +38,14 @@ export class AuthorityHttp {
    */
   async send(url: URL, asked: AuthorityRequest): Promise<AuthorityAnswer> {
     // RFC 8555, 6.1 requires HTTPS.
-    if (url.protocol !== 'https:') throw unanswered('it returned a URL that does not use HTTPS')
+    if (url.protocol !== 'https:')
+      throw unreachableFailure('it returned a URL that does not use HTTPS')
     const headers = asked.body === undefined ? {} : { 'Content-Type': 'application/jose+json' }
     try {
       return await this.#http.send(url, { ...asked, headers })
     } catch (error) {
       asked.signal.throwIfAborted()
-      throw unanswered(reasonOf(error))
+      throw unreachableFailure(reasonOf(error))
     }
   }
 

@@ -20,7 +20,7 @@ import { AuthorityHttp } from './authority-http.ts'
 import { addressesToCheck, awaitNodes } from './challenge-check.ts'
 import { isExampleForDefault } from './example-names.ts'
 import { lookUpName } from './name-lookup.ts'
-import { makeProblem, OrderFailure, unanswered } from './order-failure.ts'
+import { makeProblem, OrderFailure, unreachableFailure } from './order-failure.ts'
 
 type Job<Type> = Extract<CertificateJob, { readonly type: Type }>
 export type StepJob = Job<'register' | 'order' | 'complete'>
@@ -35,7 +35,7 @@ export interface AuthorityJobsOptions {
 }
 
 /** The connections and clients that are kept while jobs run, and briefly afterwards. */
-interface Line {
+interface AcmeConnections {
   readonly http: AuthorityHttp
   /** The ACME clients by directory URL. */
   readonly clients: Map<string, AcmeClient>
@@ -54,7 +54,7 @@ export class AuthorityJobs {
    * reject concurrent registrations.
    */
   readonly #registrations = createSemaphore(1)
-  #line: Line | undefined
+  #line: AcmeConnections | undefined
   #users = 0
   #cancelIdle: (() => void) | undefined
 
@@ -69,7 +69,7 @@ export class AuthorityJobs {
     const { clock, log } = this.#options
     const { name, turn } = job
     return await withDeadline(
-      { clock, timeoutMs: stepTimeoutMs, reason: unanswered('timeout') },
+      { clock, timeoutMs: stepTimeoutMs, reason: unreachableFailure('timeout') },
       async (deadline) => {
         const signal = AbortSignal.any([stopped, deadline])
         try {
@@ -87,7 +87,11 @@ export class AuthorityJobs {
           log(isExpected ? 'warn' : 'error', 'acme.failed', { name, step: job.type, reason })
           // Record every failure in the Raft log, even an unexpected one. Otherwise the step would
           // be retried without a delay.
-          const fault = await explain(isExpected ? error : unanswered(reason), name, stopped)
+          const fault = await explain(
+            isExpected ? error : unreachableFailure(reason),
+            name,
+            stopped,
+          )
           return { type: 'certificate.failed', name, turn, fault }
         }
       },

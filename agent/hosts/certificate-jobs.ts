@@ -41,7 +41,7 @@ const repeatMs = 30_000
 const watchesAtOnceMax = 4
 /** The longest delay before retrying a failed request for renewal information. */
 const adviceAgainMsMax = 3_600_000
-const passingCodes = [
+const transientCodes = [
   'no-leader',
   'timeout',
   'unavailable',
@@ -198,7 +198,7 @@ export class CertificateJobs {
         await ask()
         return
       } catch (error) {
-        if (!hasCode(error, ...passingCodes)) throw error
+        if (!hasCode(error, ...transientCodes)) throw error
         await this.#options.clock.sleep(againMs, signal)
       }
     }

@@ -1,7 +1,7 @@
 // Defines the error for a failed ACME step. The error only describes what happened, and core
 // decides when to retry. Text from the ACME server is reduced to one short line here.
 
-import { shownText } from '../../core/base/text.ts'
+import { sanitizeText } from '../../core/base/text.ts'
 import type { OrderFault } from '../../core/object/certificate.ts'
 
 export type Problem = Extract<OrderFault, { readonly type: 'problem' }>
@@ -29,13 +29,16 @@ export class OrderFailure extends Error {
   }
 }
 
-export function unanswered(reason: string, seen: { readonly status?: number } = {}): OrderFailure {
-  return new OrderFailure({ type: 'unreachable', reason: shownText(reason, reasonMax) }, seen)
+export function unreachableFailure(
+  reason: string,
+  seen: { readonly status?: number } = {},
+): OrderFailure {
+  return new OrderFailure({ type: 'unreachable', reason: sanitizeText(reason, reasonMax) }, seen)
 }
 
 export function makeProblem(words: { readonly problem: string; readonly detail: string }): Problem {
-  const problem = shownText(words.problem, problemMax)
-  return { type: 'problem', problem, detail: shownText(words.detail, detailMax) }
+  const problem = sanitizeText(words.problem, problemMax)
+  return { type: 'problem', problem, detail: sanitizeText(words.detail, detailMax) }
 }
 
 /** Returns the ACME problem type of an error, or undefined for any other error. */

@@ -113,7 +113,7 @@ const workerFiles = ['assignments', 'files', 'overlay', 'mesh', 'volumes.json'].
  * Erases the state of a node that cannot be opened. Unreadable files are set aside. The containers of its tasks
  * remain, because they can no longer be identified.
  */
-export async function giveUpState(directory: string, damages: Damages): Promise<void> {
+export async function discardUnreadableState(directory: string, damages: Damages): Promise<void> {
   const remedy = 'this file was set aside by "agent leave": delete it when you no longer need it'
   const readers = {
     [pathOf(directory)]: () => loadIdentity(directory),
@@ -150,7 +150,7 @@ const initMsMax = 10 * 60_000
 /** Erases a node whose creation was interrupted, and reports whether there was one. */
 export async function eraseUnfinished(directory: string): Promise<boolean> {
   if (!existsSync(unfinishedPathOf(directory))) return false
-  if (hasGoneOn(directory)) {
+  if (wasUsedSinceMarker(directory)) {
     await markFinished(directory)
     return false
   }
@@ -159,7 +159,7 @@ export async function eraseUnfinished(directory: string): Promise<boolean> {
 }
 
 /** The first release ignores the marker, so a user who downgraded may have created a cluster since. */
-function hasGoneOn(directory: string): boolean {
+function wasUsedSinceMarker(directory: string): boolean {
   const begunMs = statSync(unfinishedPathOf(directory)).mtimeMs
   const log = join(directory, 'raft')
   const files = existsSync(log) ? readdirSync(log).map((name) => join(log, name)) : []

@@ -11,7 +11,7 @@ import type { DataKeys } from '../storage/data-key.ts'
 import {
   addDataKey,
   dropDataKeys,
-  type KeyPlace,
+  type KeyLocation,
   loadManagerKeys,
   makeManagerKeys,
   type NextKey,
@@ -28,21 +28,21 @@ export interface SealedStorage extends Pick<RaftStorage, 'changeKey'> {
 }
 
 export class ManagerKeys {
-  readonly #place: KeyPlace
+  readonly #place: KeyLocation
   #keys: StoredManagerKeys | undefined
   /** The unlock key with which the file is currently encrypted. */
   #unlockKey: Uint8Array | undefined
   /** The last queued change. Changes run one at a time. */
   #last: Promise<unknown> = Promise.resolve()
 
-  private constructor(place: KeyPlace, keys: StoredManagerKeys | undefined) {
+  private constructor(place: KeyLocation, keys: StoredManagerKeys | undefined) {
     this.#place = place
     this.#keys = keys
   }
 
   /** Generates and saves keys for the first manager of a cluster. Throws disk-full. */
   static async createFirst(
-    place: KeyPlace,
+    place: KeyLocation,
     clusterKey: KeyPair,
     unlockKey: Uint8Array | undefined,
   ): Promise<ManagerKeys> {
@@ -57,13 +57,13 @@ export class ManagerKeys {
    * Saves keys for a node that is becoming a manager. The cluster's signing key arrives later with
    * the Raft log.
    */
-  static async make(place: KeyPlace, keys = makeManagerKeys()): Promise<ManagerKeys> {
+  static async make(place: KeyLocation, keys = makeManagerKeys()): Promise<ManagerKeys> {
     await saveManagerKeys(place, { keys, unlockKey: undefined })
     return new ManagerKeys(place, keys)
   }
 
   /** Loads the keys from the state directory. Encrypted keys stay locked. Throws damaged-data. */
-  static async load(place: KeyPlace): Promise<ManagerKeys> {
+  static async load(place: KeyLocation): Promise<ManagerKeys> {
     const found = await loadManagerKeys(place)
     if (found.type === 'absent') {
       throw new CodedError(

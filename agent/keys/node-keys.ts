@@ -6,7 +6,7 @@ import { CodedError } from '../../core/base/error.ts'
 import { keyInCertificate } from '../../net/secure/certificate.ts'
 import { isEqual, type KeyPair } from '../../net/secure/crypto.ts'
 import {
-  type KeyPlace,
+  type KeyLocation,
   loadNodeKeys,
   makeNodeKeys,
   type NextKey,
@@ -15,10 +15,10 @@ import {
 } from '../storage/keystore.ts'
 
 export class NodeKeys {
-  readonly #place: KeyPlace
+  readonly #place: KeyLocation
   #stored: StoredNodeKeys
 
-  private constructor(place: KeyPlace, stored: StoredNodeKeys) {
+  private constructor(place: KeyLocation, stored: StoredNodeKeys) {
     this.#place = place
     this.#stored = stored
   }
@@ -28,7 +28,7 @@ export class NodeKeys {
    * join.
    */
   static async make(
-    place: KeyPlace,
+    place: KeyLocation,
     { nowMs, keys }: { readonly nowMs: number; readonly keys?: KeyPair },
   ): Promise<NodeKeys> {
     const stored = makeNodeKeys(nowMs, keys)
@@ -37,7 +37,7 @@ export class NodeKeys {
   }
 
   /** Loads the keys from the state directory. Throws damaged-data. */
-  static async load(place: KeyPlace): Promise<NodeKeys> {
+  static async load(place: KeyLocation): Promise<NodeKeys> {
     const stored = await loadNodeKeys(place)
     if (stored !== undefined) return new NodeKeys(place, stored)
     throw new CodedError(

@@ -11,9 +11,9 @@ import type { CommandContext } from '../cli/command.ts'
 import { writeLine } from '../cli/messages.ts'
 import { tarEnd, tarFile } from '../containers/images/tar/tar-writer.ts'
 import { examine } from '../doctor/examine.ts'
-import { readMachineFacts, type Whereabouts } from '../doctor/machine-facts.ts'
+import { type MachinePaths, readMachineFacts } from '../doctor/machine-facts.ts'
 
-export type DoctorPlaces = Omit<Whereabouts, 'agentWarnings'>
+export type DoctorPlaces = Omit<MachinePaths, 'agentWarnings'>
 
 /**
  * Prints the findings, and returns exit code 1 if there is a problem. Warnings do not affect the
@@ -50,7 +50,7 @@ export async function findingsWithoutAgent(places: DoctorPlaces): Promise<readon
  * Returns a warning about the most severe problem, if any, for commands that start an agent on this
  * machine.
  */
-export async function worstFault(places: DoctorPlaces): Promise<string | undefined> {
+export async function worstProblem(places: DoctorPlaces): Promise<string | undefined> {
   const facts = await readMachineFacts({ ...places, agentWarnings: [] })
   const [worst] = examine({ ...facts, agent: 'absent' }) // A killed agent leaves its socket behind.
   if (worst?.level !== 'fault') return undefined

@@ -105,7 +105,7 @@ export async function checkPort(listenOn: string, { stateDirectory }: DaemonConf
 }
 
 /** Undoes `ensureDaemon` after the machine has failed to become a node. */
-export async function dismissDaemon(options: EnsureDaemonOptions): Promise<void> {
+export async function undoEnsureDaemon(options: EnsureDaemonOptions): Promise<void> {
   const { flags, clock, say } = options
   // A service that this command did not install belongs to another agent and must stay.
   if (typeof serviceFor(options) !== 'string') removeBootService()

@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os'
 import { Readable } from 'node:stream'
 import { constants, createGzip, createZstdCompress } from 'node:zlib'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
-import { codeOf, systemWords } from '../../core/base/system-faults.ts'
+import { codeOf, describeErrorCode } from '../../core/base/system-faults.ts'
 import type { ImageArchives } from '../cli/cli-io.ts'
 import { readArchive } from '../containers/images/image-archive.ts'
 import { parseImageDocument } from '../containers/images/image-config.ts'
@@ -107,7 +107,7 @@ async function fileOf(
       const text = `cannot write a temporary copy of the image to ${tmpdir()} (${reasonOf(error)}): set TMPDIR to another directory`
       throw new CodedError('invalid-argument', text, { cause: error })
     }
-    const words = error instanceof CodedError ? undefined : systemWords(errno)
+    const words = error instanceof CodedError ? undefined : describeErrorCode(errno)
     if (words === undefined || typeof name !== 'string') throw error
     throw new CodedError('invalid-argument', `open ${name}: ${words}`)
   }

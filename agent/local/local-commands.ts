@@ -154,7 +154,7 @@ const uninstallRow: CliCommand = {
     ...stateFlagRows,
   ],
   run: async (call) => {
-    const flags = await oneAgent(call)
+    const flags = await selectedAgentFlags(call)
     await askToUninstall(call)
     const { uninstall } = await import('./uninstall.ts')
     await uninstall({
@@ -178,7 +178,7 @@ const stopRow: CliCommand = {
   run: async (call) => {
     const { parseDaemonConfig, formatDaemonFlags } = await import('../base/config.ts')
     const { stopWithContainers } = await import('../daemon/stop-daemon.ts')
-    const config = parseDaemonConfig(formatDaemonFlags(await oneAgent(call)))
+    const config = parseDaemonConfig(formatDaemonFlags(await selectedAgentFlags(call)))
     await stopWithContainers({
       stateDirectory: config.stateDirectory,
       socketPath: config.socketPath,
@@ -236,7 +236,7 @@ const statusRow: CliCommand = {
   ],
   run: async (call) => {
     if (call.flags.isSet('test-alert')) {
-      const { tellTarget } = await import('../cli/status/tell.ts')
+      const { sendTestAlert: tellTarget } = await import('../cli/status/tell.ts')
       return tellTarget(call)
     }
     const { showStatus } = await import('../cli/status/status.ts')
@@ -373,7 +373,11 @@ function startingAgent(
   load: () => Promise<StartingCommand>,
 ): Pick<CliCommand, 'isAgentStarter' | 'run'> {
   const run: CliCommand['run'] = async (call) => {
-    const { checkPort, dismissDaemon, ensureDaemon } = await import('./ensure-daemon.ts')
+    const {
+      checkPort,
+      undoEnsureDaemon: dismissDaemon,
+      ensureDaemon,
+    } = await import('./ensure-daemon.ts')
     const given = socketValues(call)
     const listen = given['listen-addr']
     const flags =
@@ -388,7 +392,7 @@ function startingAgent(
       await command.check(call)
       if (command.needsPort === true) await checkPort(listenOn, config)
       await checkMetricsAddress(config)
-      const { worstFault } = await import('./doctor.ts')
+      const { worstProblem: worstFault } = await import('./doctor.ts')
       const worst = await worstFault(await placesOf(config))
       if (worst !== undefined) writeLine(call.io.stderr, `WARNING: ${worst}`)
     }
@@ -466,7 +470,7 @@ function socketValues(call: CommandContext): DaemonFlagValues {
  * Works like `socketValues` for commands that stop an agent. It also makes sure that the state
  * directory and the socket belong to the same agent.
  */
-async function oneAgent(call: CommandContext): Promise<DaemonFlagValues> {
+async function selectedAgentFlags(call: CommandContext): Promise<DaemonFlagValues> {
   const values = socketValues(call)
   const { socketOfAgent } = await import('../daemon/stop-daemon.ts')
   const named = values.socket?.replace(/^unix:\/\//, '')

@@ -4,7 +4,7 @@
 import { lstatSync, realpathSync, statSync } from 'node:fs'
 import { posix } from 'node:path'
 import { CodedError } from '../../core/base/error.ts'
-import { codeOf, systemWords } from '../../core/base/system-faults.ts'
+import { codeOf, describeErrorCode } from '../../core/base/system-faults.ts'
 import type { LocalFiles } from '../cli/cli-io.ts'
 import { LayerDirectory, partsOf } from '../containers/images/layer-directory.ts'
 import { LayerWriter } from '../containers/images/layer-writer.ts'
@@ -88,6 +88,6 @@ function inDirectory<T>(path: string, open: (path: string) => T): T {
   } catch (error) {
     const code = codeOf(error)
     if (code === '' || error instanceof CodedError) throw error
-    throw new CodedError('invalid-argument', `open ${path}: ${systemWords(code) ?? code}`)
+    throw new CodedError('invalid-argument', `open ${path}: ${describeErrorCode(code) ?? code}`)
   }
 }

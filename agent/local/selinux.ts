@@ -48,7 +48,7 @@ export function startableProgram(program: string, host = thisHost): string {
   const { isEnforcing, labelOf, place } = host
   const mayStart = (path: string): boolean => /:(bin|usr|\w+_exec)_t(:|$)/.test(labelOf(path) ?? '')
   if (!isEnforcing() || mayStart(program)) return program
-  if (existsSync(place) && !isSameText(place, program)) {
+  if (existsSync(place) && !hasSameContent(place, program)) {
     const text = `SELinux does not let systemd start programs in ${dirname(program)}, and ${place} is a different program: run "cp ${program} ${place}", then "${place} init" or "${place} join"`
     throw new CodedError('conflict', text)
   }
@@ -61,7 +61,7 @@ export function startableProgram(program: string, host = thisHost): string {
 }
 
 /** Compares two files in chunks, because the executable is larger than 100 MB. */
-function isSameText(left: string, right: string): boolean {
+function hasSameContent(left: string, right: string): boolean {
   if (statSync(left).size !== statSync(right).size) return false
   const files = [openSync(left, 'r'), openSync(right, 'r')]
   try {

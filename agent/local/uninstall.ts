@@ -60,7 +60,7 @@ export async function uninstall(options: UninstallOptions): Promise<void> {
   await removeSelinuxModule({ ...runtime, say })
   const volumes = hasVolumes ? [] : namedVolumes(runtime)
   for (const path of removed) {
-    removeBut(path, new Set(volumes.map((name) => join(runtime.directory, 'volumes', name))))
+    removeExcept(path, new Set(volumes.map((name) => join(runtime.directory, 'volumes', name))))
   }
   if (socketPath === defaultSocket) removeIfEmpty(dirname(socketPath))
   if (volumes.length > 0) {
@@ -76,11 +76,11 @@ export async function uninstall(options: UninstallOptions): Promise<void> {
 }
 
 /** Removes a file or a directory tree, except for the paths in `kept`. */
-function removeBut(path: string, kept: ReadonlySet<string>): void {
+function removeExcept(path: string, kept: ReadonlySet<string>): void {
   if (kept.has(path)) return
   const isAbove = [...kept].some((each) => each.startsWith(`${path}/`))
   if (!isAbove) removeAll(path)
-  else for (const name of readdirSync(path)) removeBut(join(path, name), kept)
+  else for (const name of readdirSync(path)) removeExcept(join(path, name), kept)
 }
 
 /**

@@ -4,7 +4,7 @@
 
 import type { Log } from '../../core/base/log-record.ts'
 import type { ManagerMachine } from '../../core/machine/manager.ts'
-import type { TellEffect } from '../../core/machine/manager-events.ts'
+import type { NotifyEffect } from '../../core/machine/manager-events.ts'
 import { isAlertTarget } from '../../core/object/alert.ts'
 import type { ClusterObject } from '../../core/object/object.ts'
 import type { Clock } from '../base/clock.ts'
@@ -21,11 +21,11 @@ export interface AlertsOptions {
 }
 
 export interface Alerts {
-  readonly tell: (effect: TellEffect) => void
+  readonly tell: (effect: NotifyEffect) => void
   readonly close: () => void
 }
 
-export function keepAlerts({ machine, host, clock, log, onFatal }: AlertsOptions): Alerts {
+export function startAlerts({ machine, host, clock, log, onFatal }: AlertsOptions): Alerts {
   let notifier: Notifier | undefined
   let isClosed = false
   const load = async (): Promise<void> => {
@@ -47,7 +47,7 @@ export function keepAlerts({ machine, host, clock, log, onFatal }: AlertsOptions
   return {
     tell: ({ deliveryId, target, message }) => {
       notifier
-        ?.tell(target, message)
+        ?.deliver(target, message)
         .then((fault) => host.dispatch({ type: 'told', nowMs: clock.nowMs(), deliveryId, fault }))
         .catch(onFatal)
     },

@@ -91,7 +91,7 @@ export function certificateHandlers(
         from: ['manager', 'worker'],
         handle: async (peer, body) => {
           const keys = readCertify(body)
-          checkReach(peer, keys)
+          checkMayChangeManagerKey(peer, keys)
           return certifyNext(manager(), { id: peer.nodeId, keys, nowMs: clock.nowMs() })
         },
       },
@@ -100,7 +100,7 @@ export function certificateHandlers(
         handle: async (peer, body) => {
           checkChanges(peer.nodeId)
           const { keys, from: claimed } = readRekey(body)
-          checkReach(peer, keys)
+          checkMayChangeManagerKey(peer, keys)
           const { key } = peer.certificate
           // Use the key that authenticated this connection, regardless of which key the request
           // names.
@@ -118,7 +118,7 @@ export function certificateHandlers(
  * Rejects an attempt to obtain a manager key with a worker key. A locked manager keeps its worker
  * key unencrypted on disk, so that key must not grant manager access.
  */
-function checkReach({ role, nodeId }: MemberPeer, { manager }: NodePublicKeys): void {
+function checkMayChangeManagerKey({ role, nodeId }: MemberPeer, { manager }: NodePublicKeys): void {
   if (manager === undefined || role === 'manager') return
   const text = `node ${nodeId} authenticated with its worker key, which cannot be used to change a manager key`
   throw new CodedError('permission-denied', text)

@@ -14,7 +14,7 @@ export interface HostCertificates {
   readonly close: () => void
 }
 
-export function keepHostCertificates(options: HostCertificatesOptions): HostCertificates {
+export function startHostCertificates(options: HostCertificatesOptions): HostCertificates {
   const { host, onFatal } = options
   let jobs: CertificateJobs | undefined
   let isLoading = false

@@ -14,7 +14,7 @@ import { isEnded, isWanted, type Task } from '../../core/object/task.ts'
 import { type ImageReference, parseImage } from '../../core/spec/image.ts'
 import type { View } from '../../core/store/view.ts'
 import { field, flag, id, struct, text } from '../../net/wire/check.ts'
-import { askManagers, type ManagerAsk } from '../peers/ask-managers.ts'
+import { askManagers, type ManagerRequestOptions } from '../peers/ask-managers.ts'
 import type { ImagePermits } from '../peers/node-images.ts'
 import type { LeaderClient } from './leader-client.ts'
 
@@ -30,7 +30,7 @@ const readRequest = struct(kind, { nodeId: id<NodeId>, image: text(nameTextMax) 
 const readIsGiven = field('permit', 'isGiven', flag)
 
 export function createImagePermits(
-  options: Omit<ManagerAsk, 'timeoutMs'> & {
+  options: Omit<ManagerRequestOptions, 'timeoutMs'> & {
     /** Returns this node's leader client, or undefined if this node is not a manager. */
     readonly leaderClient: () => Pick<LeaderClient, 'read' | 'stale'> | undefined
   },

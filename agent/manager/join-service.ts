@@ -100,7 +100,7 @@ const answerMsMax = 2_500
 export function createJoinService(parts: JoinServiceParts): JoinService {
   const tokens = createTokenCheck(parts.leaderClient, parts.clock)
   return {
-    admitGuest: (secret) => inTime(parts.clock, tokens.atHandshake(secret)),
+    admitGuest: (secret) => withLeaderTimeout(parts.clock, tokens.atHandshake(secret)),
     handlers: {
       join: (node, body) => admit(node, { ...parts, tokens, request: readJoinRequest(body) }),
     },
@@ -129,7 +129,7 @@ async function admit(
     ...defined({ stateLevel: request.stateLevel }),
   }
   const submitted = tokens.atRequest(secret).then(() => leaderClient.submit(command))
-  const { warnings } = await inTime(clock, submitted)
+  const { warnings } = await withLeaderTimeout(clock, submitted)
   for (const warning of warnings) log('warn', 'join.warning', { node: id, warning })
   const cluster = clusterOf(machine)
   const sign = (as: CertificateRole, publicKey: Uint8Array): Uint8Array =>
@@ -168,7 +168,7 @@ async function checkReachable(managerAddress: string, { peers }: JoinServicePart
  * Waits for the leader's response. It times out before the joining node does, so that the node
  * learns the reason for the failure.
  */
-function inTime<T>(clock: Clock, answer: Promise<T>): Promise<T> {
+function withLeaderTimeout<T>(clock: Clock, answer: Promise<T>): Promise<T> {
   return new Promise((resolve, reject) => {
     const cancel = clock.after(answerMsMax, () => reject(noLeader()))
     answer.then(resolve, reject).finally(cancel)

@@ -8,10 +8,10 @@ import type { Log } from '../../core/base/log-record.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
 import type { Assignments } from '../../core/dispatch/protocol.ts'
 import type { ManagerEffect, ManagerEvent, ManagerMachine } from '../../core/machine/manager.ts'
-import type { TellEffect } from '../../core/machine/manager-events.ts'
+import type { NotifyEffect } from '../../core/machine/manager-events.ts'
 import type { ClusterObject } from '../../core/object/object.ts'
 import { timingOf } from '../../core/object/traffic-profile.ts'
-import { joinOperations } from '../../core/raft/join-operations.ts'
+import { mergeOperations } from '../../core/raft/join-operations.ts'
 import type {
   Outgoing,
   Snapshot,
@@ -45,7 +45,7 @@ export interface ManagerHostOptions {
   readonly assign: (nodeId: NodeId, assignments: Assignments) => void
   readonly endSession: (nodeId: NodeId) => void
   /** Sends an alert notification. Required once alert handling has been added to the machine. */
-  readonly tell?: (effect: TellEffect) => void
+  readonly tell?: (effect: NotifyEffect) => void
   /** Called when the leader changes or is lost, and when this manager becomes ready to lead. */
   readonly onLeader: () => void
   /** Called when this Raft member can no longer take part in the cluster. */
@@ -253,7 +253,7 @@ export class ManagerHost {
     return new Promise((resolve, reject) => {
       const untilMs = clock.steadyMs() + requestMsMax
       this.#requests.set(requestId, { what, untilMs, resolve, reject })
-      this.#cancelDeadline ??= clock.after(requestMsMax, () => this.#giveUpLate())
+      this.#cancelDeadline ??= clock.after(requestMsMax, () => this.#rejectExpiredRequests())
       this.#batch((nowMs) => event(requestId, nowMs))
     })
   }
@@ -262,13 +262,13 @@ export class ManagerHost {
    * Rejects the requests whose deadline has passed. All requests have the same timeout, so one
    * timer for the oldest request is enough.
    */
-  #giveUpLate(): void {
+  #rejectExpiredRequests(): void {
     this.#cancelDeadline = undefined
     const { clock } = this.#options
     for (const [requestId, { what, untilMs, reject }] of this.#requests) {
       const leftMs = untilMs - clock.steadyMs()
       if (leftMs >= 1) {
-        this.#cancelDeadline = clock.after(leftMs, () => this.#giveUpLate())
+        this.#cancelDeadline = clock.after(leftMs, () => this.#rejectExpiredRequests())
         return
       }
       this.#requests.delete(requestId)
@@ -344,7 +344,8 @@ export class ManagerHost {
    */
   #saveAll(): void {
     if (this.#unsaved.length === 0) return
-    for (const joined of joinOperations(this.#unsaved.splice(0), joinedBytesMax)) this.#save(joined)
+    for (const joined of mergeOperations(this.#unsaved.splice(0), joinedBytesMax))
+      this.#save(joined)
   }
 
   #save(operation: StorageOperation): void {

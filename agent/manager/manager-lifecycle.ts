@@ -14,9 +14,9 @@ import type { Restored } from '../../core/raft/types.ts'
 import type { Applied } from '../../core/store/change.ts'
 import type { NodeIdentity } from '../keys/identity.ts'
 import { ManagerKeys } from '../keys/manager-keys.ts'
-import { type Damage, type Damages, faultOf, isUnreadable } from '../storage/damage.ts'
+import { type Damage, type Damages, isUnreadable, reasonWithoutRemedy } from '../storage/damage.ts'
 import { realDisk } from '../storage/disk.ts'
-import { type KeyPlace, removeManagerKeys } from '../storage/keystore.ts'
+import { type KeyLocation, removeManagerKeys } from '../storage/keystore.ts'
 import { forgetStarts } from '../storage/starts.ts'
 import { markStateDirectory } from '../storage/state-directory.ts'
 import { addHandlers, type Handlers, type HandlerTable, removeHandlers } from './handler-table.ts'
@@ -33,7 +33,7 @@ import {
  * and returns undefined. The node then does not vote and acts only as a worker.
  */
 export async function findManagerKeys(
-  place: KeyPlace,
+  place: KeyLocation,
   { damages }: { readonly damages: Damages },
 ): Promise<ManagerKeys | undefined> {
   try {
@@ -55,7 +55,7 @@ export function managerDamage(defaultPath: string, error: unknown): Damage {
   const path = typeof detail['path'] === 'string' ? detail['path'] : defaultPath
   return hasCode(error, 'not-supported') || detail['hasOwnRemedy'] === true
     ? { path, reason: reasonOf(error), remedy: withoutVote }
-    : { path, reason: faultOf(error), remedy: managerRemedy }
+    : { path, reason: reasonWithoutRemedy(error), remedy: managerRemedy }
 }
 
 const withoutVote = 'this manager does not vote, but its containers keep running'
@@ -192,7 +192,7 @@ export class ManagerLifecycle {
         const isClusters = applied.some(
           ({ before, after }) => (after ?? before)?.kind === 'cluster',
         )
-        if (this.#isCaughtUp && isClusters) this.#followQuietly()
+        if (this.#isCaughtUp && isClusters) this.#followLockInBackground()
       },
     })
     this.#manager = manager
@@ -260,14 +260,16 @@ export class ManagerLifecycle {
 
   #followLater(): void {
     this.#cancelSealing?.()
-    this.#cancelSealing = this.#options.clock.after(sealAgainMs, () => this.#followQuietly())
+    this.#cancelSealing = this.#options.clock.after(sealAgainMs, () =>
+      this.#followLockInBackground(),
+    )
   }
 
   /**
    * Runs `followLock` in the background. Errors are ignored here because they have already been
    * logged.
    */
-  #followQuietly(): void {
+  #followLockInBackground(): void {
     this.followLock().catch(() => undefined)
   }
 
@@ -347,7 +349,7 @@ export class ManagerLifecycle {
       try {
         await manager.leaderClient.read()
         this.#isCaughtUp = true
-        this.#followQuietly()
+        this.#followLockInBackground()
         return
       } catch (error) {
         if (!(error instanceof CodedError)) return onFatal(error)

@@ -27,10 +27,10 @@ import { realDisk } from '../storage/disk.ts'
 import { openRaftStorage, type RaftStorage } from '../storage/raft-storage.ts'
 import { recordStart } from '../storage/starts.ts'
 import { levelsOf } from '../storage/state-directory.ts'
-import { type Alerts, keepAlerts } from './alerts.ts'
+import { type Alerts, startAlerts } from './alerts.ts'
 import { type DiskSpaceWatcher, watchDiskSpace } from './disk-space.ts'
 import type { Handlers } from './handler-table.ts'
-import { type HostCertificates, keepHostCertificates } from './host-certificates.ts'
+import { type HostCertificates, startHostCertificates } from './host-certificates.ts'
 import { LeaderClient } from './leader-client.ts'
 import { ManagerHost } from './manager-host.ts'
 import { createNodeTags, type NodeTags } from './node-tags.ts'
@@ -208,7 +208,7 @@ export class Manager {
         return members.map(({ id }) => id).filter((id) => machine.isReachable(id))
       },
     })
-    this.#certificates = keepHostCertificates({
+    this.#certificates = startHostCertificates({
       nodeId,
       host: this.host,
       leaderClient: this.leaderClient,
@@ -217,7 +217,7 @@ export class Manager {
       isDiskFull: space.isFull,
       onFatal: options.onFatal,
     })
-    this.#alerts = keepAlerts({ machine, host: this.host, clock, log, onFatal: options.onFatal })
+    this.#alerts = startAlerts({ machine, host: this.host, clock, log, onFatal: options.onFatal })
     space.follow(storage, (isFull) => this.#followSpace(isFull, options))
   }
 

@@ -155,9 +155,9 @@ export function createMemberTablePublisher(
  * Caches the last signed table of each machine, so that nodes that join in the same commit share
  * one table.
  */
-const lastSigned = new WeakMap<ManagerMachine, TableOfLog>()
+const lastSigned = new WeakMap<ManagerMachine, SignedTable>()
 
-export interface TableOfLog {
+export interface SignedTable {
   readonly table: MemberTable
   readonly signed: Uint8Array
 }
@@ -166,7 +166,7 @@ export interface TableOfLog {
  * Returns the signed table for everything that this manager has applied. Throws `unavailable` if
  * the cluster state is not loaded.
  */
-export function signTableOf(machine: ManagerMachine): TableOfLog {
+export function signTableOf(machine: ManagerMachine): SignedTable {
   const last = lastSigned.get(machine)
   if (last?.table.index === machine.appliedIndex) return last
   const cluster = clusterOf(machine)

@@ -32,7 +32,7 @@ import {
 } from '../../net/wire/session-messages.ts'
 import { createAllowance, createLimit } from '../base/allowance.ts'
 import type { Clock } from '../base/clock.ts'
-import { createTurnstile } from '../base/turn-limiter.ts'
+import { createTurnLimiter } from '../base/turn-limiter.ts'
 import { createHeartbeatBatcher } from './heartbeat-batcher.ts'
 import { type Admission, LeaderSessions, type LeaderSessionsOptions } from './leader-sessions.ts'
 
@@ -120,7 +120,7 @@ export class SessionRouter {
       clock,
       relay: (to, body: RelayedHeartbeats) => this.#relay(to, 'relay.beats', body),
     })
-    this.#waitToOpen = createTurnstile(clock, opensAtOnce)
+    this.#waitToOpen = createTurnLimiter(clock, opensAtOnce)
     this.handlers = {
       requests: { ...this.#nodeRequests(), ...this.#relayRequests() },
       messages: this.#messages(),

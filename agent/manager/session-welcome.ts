@@ -78,7 +78,7 @@ function managerCertificate(
   { trust, machine, clock }: SessionWelcomeOptions,
 ): { readonly managerCertificate?: Uint8Array } {
   const { manager, description } = open
-  if (manager === undefined || !isManagers(id, manager.key, trust)) return {}
+  if (manager === undefined || !mayHaveManagerCertificate(id, manager.key, trust)) return {}
   if ((description.stateLevel ?? 1) < levelInUse(machine.view)) return {}
   const node = { id, role: 'manager', key: manager.key, nowMs: clock.nowMs() } as const
   return { managerCertificate: certify(clusterOf(machine), machine, node) }
@@ -89,7 +89,7 @@ function managerCertificate(
  * any holder of such a certificate, so the member table must list the node as a manager. A node
  * that already has a different manager key must rotate it through certificate-service.ts.
  */
-function isManagers(id: NodeId, key: Uint8Array, trust: Trust): boolean {
+function mayHaveManagerCertificate(id: NodeId, key: Uint8Array, trust: Trust): boolean {
   const { role, keys } = trust.member(id) ?? {}
   return role === 'manager' && (keys?.manager === undefined || isEqual(keys.manager, key))
 }

@@ -47,7 +47,7 @@ import { removeVips, vipBatch } from '../../net/vip/vip-rules.ts'
 import { vipStep } from '../../net/vip/vip-step.ts'
 
 /** A container's network namespace, networks and DNS settings. */
-export interface ServicePlace {
+export interface ContainerNetworkConfig {
   /** The ID of the task or attachment, which is also the ID of its endpoints. */
   readonly taskId: string
   /** The path of the container's network namespace, such as "/proc/PID/ns/net". */
@@ -69,7 +69,7 @@ export interface ServicePlace {
 }
 
 export interface ContainerDnsOptions {
-  readonly place: ServicePlace
+  readonly place: ContainerNetworkConfig
   readonly state: OverlayState
   /** Returns the current VIPs of a network. */
   readonly planOf: (id: NetworkId) => VipPlan
@@ -85,7 +85,7 @@ export interface DnsSockets {
 }
 
 export class ContainerDns {
-  readonly place: ServicePlace
+  readonly place: ContainerNetworkConfig
   readonly respond: DnsResponder
   readonly #log: Log
   readonly #planOf: ContainerDnsOptions['planOf']
@@ -380,7 +380,10 @@ export function openDnsSockets(at: SocketAddress): DnsSockets {
   }
 }
 
-function networksOf({ networks }: ServicePlace, state: OverlayState): readonly NetworkState[] {
+function networksOf(
+  { networks }: ContainerNetworkConfig,
+  state: OverlayState,
+): readonly NetworkState[] {
   return networks.flatMap((id) => state.networks.get(id) ?? [])
 }
 

@@ -21,11 +21,11 @@ import { emptyOverlay, type OverlayState } from '../../core/dispatch/overlay.ts'
 import { Forwarder, type Resolver } from '../../net/dns/forward.ts'
 import { dnsPort, engineResolver, usualResolvers } from '../../net/dns/redirect.ts'
 import { normalDomains, type ResolvConf } from '../../net/dns/resolv-conf.ts'
-import { type Asker, createResponder, type DnsResponder } from '../../net/dns/responder.ts'
+import { createResponder, type DnsResponder, type QuerySource } from '../../net/dns/responder.ts'
 import type { ZoneView } from '../../net/dns/zone.ts'
 import { type NetworkVips, noVips, planVips } from '../../net/vip/vip.ts'
 import type { Clock } from '../base/clock.ts'
-import { ContainerDns, gatewaysOf, type ServicePlace } from './container-dns.ts'
+import { ContainerDns, type ContainerNetworkConfig, gatewaysOf } from './container-dns.ts'
 import { GatewayDns } from './gateway-dns.ts'
 import { hostResolvConf } from './host-resolvers.ts'
 
@@ -44,7 +44,7 @@ export interface ContainerServices {
    * errno and attaches nothing. If descriptors or memory ran out, it also retries every few
    * seconds.
    */
-  readonly attach: (place: ServicePlace) => Promise<void>
+  readonly attach: (place: ContainerNetworkConfig) => Promise<void>
   /** Removes DNS and VIPs from a container. Does nothing if the task is not attached. */
   readonly detach: (taskId: string) => void
   /** Applies a new network state. All namespaces are up to date when this function returns. */
@@ -73,7 +73,7 @@ export function createContainerServices(options: ContainerServicesOptions): Cont
   }
 }
 
-type Asking = Pick<ServicePlace, 'taskId' | 'resolvers' | 'search' | 'hasEngineNames'>
+type Asking = Pick<ContainerNetworkConfig, 'taskId' | 'resolvers' | 'search' | 'hasEngineNames'>
 
 /** Resolver addresses that are redirected to this agent inside a container. */
 const redirected: ReadonlySet<string> = new Set(usualResolvers)
@@ -92,7 +92,7 @@ class NodeServices {
   readonly #hostResolvConf: () => ResolvConf
   readonly #containers = new Map<string, ContainerDns>()
   /** Containers that could not be attached yet and will be retried. */
-  readonly #waiting = new Map<string, ServicePlace>()
+  readonly #waiting = new Map<string, ContainerNetworkConfig>()
   readonly #unattached = new Map<string, UnattachedContainer>()
   readonly #vips = new Map<NetworkId, NetworkVips>()
   readonly #gateways: GatewayDns
@@ -113,7 +113,7 @@ class NodeServices {
     this.#gateways = new GatewayDns({ log, responderOf: (id) => this.#responderOf(id) })
   }
 
-  attach(place: ServicePlace): void {
+  attach(place: ContainerNetworkConfig): void {
     // The namespace's rules are replaced in one step, so they do not have to be removed first.
     this.#containers.get(place.taskId)?.leave()
     this.#containers.delete(place.taskId)
@@ -128,7 +128,7 @@ class NodeServices {
     }
   }
 
-  #open(place: ServicePlace): void {
+  #open(place: ContainerNetworkConfig): void {
     const container = new ContainerDns({
       place,
       state: this.#state,
@@ -191,7 +191,7 @@ class NodeServices {
     })
   }
 
-  #openAgain(place: ServicePlace): void {
+  #openAgain(place: ContainerNetworkConfig): void {
     try {
       this.#waiting.delete(place.taskId)
       this.#open(place)
@@ -218,8 +218,8 @@ class NodeServices {
 
   // Creates the DNS responder for one container.
 
-  #makeResponder(asker: Pick<Asker, 'view' | 'whenVipsStand'>, place: Asking): DnsResponder {
-    const whole: Asker = {
+  #makeResponder(asker: Pick<QuerySource, 'view' | 'whenVipsStand'>, place: Asking): DnsResponder {
+    const whole: QuerySource = {
       ...asker,
       forward: (query, transport) =>
         this.#forwarder.ask(query, {

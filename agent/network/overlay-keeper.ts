@@ -225,7 +225,7 @@ class Keeper {
       // A network that is no longer in the state is about to be removed and needs no repair.
       const found = state === undefined ? 'whole' : links.repair()
       if (state === undefined || found === 'whole') return []
-      if (found === undefined) this.#makeAnew(id, state)
+      if (found === undefined) this.#recreate(id, state)
       return [`links of network ${state.network.name}`]
     })
   }
@@ -272,7 +272,7 @@ class Keeper {
         this.#isDirty = false
         const { networks, nodes } = this.#state
         if (networks.size > 0 && this.#plane === undefined) await this.#openPlane()
-        this.#tellNodes(nodes)
+        this.#updateNodes(nodes)
         for (const [id, network] of networks) this.#keep(id, network)
       }
     } catch (error) {
@@ -283,7 +283,7 @@ class Keeper {
     }
   }
 
-  #tellNodes(nodes: OverlayState['nodes']): void {
+  #updateNodes(nodes: OverlayState['nodes']): void {
     if (this.#plane === undefined || nodes === this.#toldNodes) return
     this.#plane.setNodes([...nodes.values()].filter(({ id }) => id !== this.#options.ownId))
     this.#toldNodes = nodes
@@ -309,7 +309,7 @@ class Keeper {
       this.#faults.delete(id)
     } catch (error) {
       if (this.#local.has(id) && !isAgain && hasErrno(error, 'ENODEV')) {
-        return this.#makeAnew(id, state)
+        return this.#recreate(id, state)
       }
       const why = reasonOf(error)
       if (this.#faults.get(id) === why) return
@@ -320,7 +320,7 @@ class Keeper {
   }
 
   /** Recreates a network whose bridge or TAP device was removed by another program. */
-  #makeAnew(id: NetworkId, state: NetworkState): void {
+  #recreate(id: NetworkId, state: NetworkState): void {
     this.#options.log('warn', 'overlay.links-lost', { network: state.network.name })
     this.#plane?.removeNetwork(state.network.vni)
     this.#local.delete(id)
@@ -354,7 +354,7 @@ class Keeper {
       return
     }
     const all = [...endpoints.values()].filter((endpoint) => {
-      const isFit = isFitEndpoint(endpoint)
+      const isFit = isValidEndpoint(endpoint)
       if (isFit || before?.get(endpoint.id) === endpoint) return isFit
       // Skip the invalid endpoint, so that one node's bad report does not break the network for all
       // other nodes.
@@ -481,7 +481,7 @@ class Keeper {
  * Reports whether an endpoint has a unicast MAC address and valid IP addresses, as the kernel and
  * the data plane require.
  */
-const isFitEndpoint = memoized(({ mac, addresses }: OverlayEndpoint): boolean => {
+const isValidEndpoint = memoized(({ mac, addresses }: OverlayEndpoint): boolean => {
   const [first] = parseMac(mac) ?? []
   const isOfOne = first !== undefined && (first & 1) === 0
   return isOfOne && addresses.every((address) => parseIp(address) !== undefined)

@@ -78,7 +78,7 @@ export function createStandaloneContainers(
 }
 
 /** An attachment on this node, as listed in the overlay state. */
-interface Own {
+interface LocalAttachment {
   readonly id: AttachmentId
   readonly networkId: NetworkId
   readonly endpoint: OverlayEndpoint
@@ -99,7 +99,7 @@ class Keeper {
    */
   readonly #missing = new Map<AttachmentId, number>()
   #state: OverlayState = emptyOverlay
-  #own: readonly Own[] = []
+  #own: readonly LocalAttachment[] = []
   #watching: Promise<void> | undefined
   #cancelLook: (() => void) | undefined
   #looking: Promise<void> = Promise.resolve()
@@ -128,7 +128,7 @@ class Keeper {
     this.#own = ownAttachments(state, this.#options.ownId)
     if (this.#own.length === 0 && before.length === 0) return
     this.#watching ??= this.#watch()
-    this.#look(lookDelayMs)
+    this.#scheduleCompare(lookDelayMs)
   }
 
   // Allocating addresses
@@ -141,7 +141,7 @@ class Keeper {
     request: Omit<AttachRequest, 'containerId'>,
   ): Promise<ConnectedEndpoint | undefined> {
     const { runtime } = this.#options
-    if (await runtime.hasOwnNetwork(request.network, this.#soon())) return undefined
+    if (await runtime.hasOwnNetwork(request.network, this.#engineTimeoutSignal())) return undefined
     const random = Buffer.from(this.#options.clock.randomBytes(8)).toString('hex')
     try {
       return await this.#attach({ ...request, containerId: `pending-${random}` })
@@ -157,8 +157,8 @@ class Keeper {
     this.#pending.add(id)
     try {
       await this.#known(network)
-      await keeper.ready([network.id], this.#soon())
-      const side = await runtime.side(network.id, this.#soon())
+      await keeper.ready([network.id], this.#engineTimeoutSignal())
+      const side = await runtime.side(network.id, this.#engineTimeoutSignal())
       if (side === undefined) {
         const text = `network ${network.name} does not exist in this node's container engine`
         throw new CodedError('failed-precondition', text)
@@ -175,8 +175,8 @@ class Keeper {
 
   async #connect({ networkId, container, config }: ConnectRequest): Promise<void> {
     const { runtime } = this.#options
-    const { id, name } = await runtime.find(container, this.#soon())
-    const found = (await runtime.list(this.#soon())).find((each) => each.id === id)
+    const { id, name } = await runtime.find(container, this.#engineTimeoutSignal())
+    const found = (await runtime.list(this.#engineTimeoutSignal())).find((each) => each.id === id)
     if (found?.endpoints.some((endpoint) => endpoint.networkId === networkId) === true) {
       const text = `endpoint with name ${name} already exists in network ${networkId}`
       throw new CodedError('forbidden', text)
@@ -184,7 +184,7 @@ class Keeper {
     const endpoint = readEndpointConfig(config)
     const place = await this.#attach({ ...endpoint, network: networkId, containerId: id, name })
     try {
-      await runtime.connect(id, { ...place, settings: config }, this.#soon())
+      await runtime.connect(id, { ...place, settings: config }, this.#engineTimeoutSignal())
     } catch (error) {
       await place.settle(undefined)
       throw error
@@ -194,12 +194,16 @@ class Keeper {
 
   async #disconnect({ networkId, container, isForced }: DisconnectRequest): Promise<void> {
     const { runtime } = this.#options
-    const side = await runtime.side(networkId, this.#soon())
+    const side = await runtime.side(networkId, this.#engineTimeoutSignal())
     if (side === undefined) {
       throw new CodedError('not-found', `container ${container} is not on network ${networkId}`)
     }
-    await runtime.disconnect(container, { engineId: side.engineId, isForced }, this.#soon())
-    this.#look(lookDelayMs)
+    await runtime.disconnect(
+      container,
+      { engineId: side.engineId, isForced },
+      this.#engineTimeoutSignal(),
+    )
+    this.#scheduleCompare(lookDelayMs)
   }
 
   /**
@@ -227,7 +231,7 @@ class Keeper {
       log('warn', 'attachment.not-told', { attachment: id, error: reasonOf(error) })
     }
     this.#pending.delete(id)
-    this.#look(lookDelayMs)
+    this.#scheduleCompare(lookDelayMs)
   }
 
   // Comparing attachments with the engine's containers
@@ -237,7 +241,7 @@ class Keeper {
     const { signal } = this.#closing
     while (!signal.aborted) {
       try {
-        for await (const _change of runtime.changes(signal)) this.#look(lookDelayMs)
+        for await (const _change of runtime.changes(signal)) this.#scheduleCompare(lookDelayMs)
       } catch (error) {
         if (signal.aborted) return
         log('debug', 'attachment.no-events', { error: reasonOf(error) })
@@ -246,7 +250,7 @@ class Keeper {
     }
   }
 
-  #look(waitMs: number): void {
+  #scheduleCompare(waitMs: number): void {
     if (this.#closing.signal.aborted) return
     this.#cancelLook ??= this.#options.clock.after(waitMs, () => {
       this.#cancelLook = undefined
@@ -259,13 +263,13 @@ class Keeper {
     const own = this.#own
     if (own.length === 0 && this.#served.size === 0) return
     try {
-      const found = await runtime.list(this.#soon())
+      const found = await runtime.list(this.#engineTimeoutSignal())
       this.#serve(found)
       for (const attachment of own) await this.#follow(attachment, found)
     } catch (error) {
       if (this.#closing.signal.aborted) return
       log('warn', 'attachment.not-compared', { error: reasonOf(error) })
-      this.#look(retryMs)
+      this.#scheduleCompare(retryMs)
     }
   }
 
@@ -295,7 +299,7 @@ class Keeper {
   }
 
   async #follow(
-    { id, networkId, endpoint }: Own,
+    { id, networkId, endpoint }: LocalAttachment,
     found: readonly StandaloneContainer[],
   ): Promise<void> {
     if (this.#pending.has(id)) return
@@ -336,17 +340,17 @@ class Keeper {
     const sinceMs = this.#missing.get(id) ?? nowMs
     this.#missing.set(id, sinceMs)
     if (nowMs - sinceMs >= missingMs) return this.#missing.delete(id)
-    this.#look(missingMs)
+    this.#scheduleCompare(missingMs)
     return false
   }
 
-  #soon(): AbortSignal {
+  #engineTimeoutSignal(): AbortSignal {
     return AbortSignal.any([this.#closing.signal, AbortSignal.timeout(engineMsMax)])
   }
 }
 
 /** Returns the attachments of this node's standalone containers. */
-function ownAttachments(state: OverlayState, ownId: NodeId): readonly Own[] {
+function ownAttachments(state: OverlayState, ownId: NodeId): readonly LocalAttachment[] {
   return [...state.networks].flatMap(([networkId, { endpoints }]) =>
     [...endpoints.values()]
       .filter(({ nodeId, serviceId }) => nodeId === ownId && serviceId === undefined)

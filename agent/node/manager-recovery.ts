@@ -63,7 +63,7 @@ export class ManagerRecovery {
     } else {
       await openManager({ initialState }).catch((error: unknown) => {
         if (initialState !== undefined) throw error
-        this.#doWithoutVote(error)
+        this.#reportUnreadableLog(error)
       })
     }
   }
@@ -81,7 +81,7 @@ export class ManagerRecovery {
     // Clear rejections received while the manager was locked, because they say nothing about the
     // state of its log.
     membership.managerTrouble = undefined
-    await openManager().catch((error: unknown) => this.#doWithoutVote(error))
+    await openManager().catch((error: unknown) => this.#reportUnreadableLog(error))
     onUnlocked()
     membership.reconnect()
     const { managerTrouble } = membership
@@ -114,7 +114,7 @@ export class ManagerRecovery {
    * Reports an unreadable Raft log or related file, and leaves the manager closed so that it cannot
    * vote.
    */
-  #doWithoutVote(error: unknown): void {
+  #reportUnreadableLog(error: unknown): void {
     if (!isUnreadable(error)) throw error
     const { stateDirectory, membership, damages } = this.#options
     const damage = managerDamage(`${stateDirectory}/raft`, error)

@@ -58,7 +58,7 @@ export class Membership {
   /** The reason why this node's manager is not working, or undefined if it works. */
   managerTrouble: string | undefined
   #expelled: string | undefined
-  #isDoubted = false
+  #isRejectedAsManager = false
   /** The managers that have rejected this node since its last successful session. */
   readonly #refusers = new Set<NodeId>()
   #isLeaving = false
@@ -77,14 +77,14 @@ export class Membership {
    * Whether a peer has rejected this node as a manager. Until that is resolved, the node connects
    * as a worker.
    */
-  get isDoubted(): boolean {
-    return this.#isDoubted
+  get isRejectedAsManager(): boolean {
+    return this.#isRejectedAsManager
   }
 
   /** Clears earlier rejections after this manager has recovered the cluster. */
   recovered(): void {
     this.managerTrouble = undefined
-    this.#isDoubted = false
+    this.#isRejectedAsManager = false
     this.reconnect()
   }
 
@@ -120,8 +120,8 @@ export class Membership {
     if (welcome.table.length > 0) trust.take(welcome.table)
     rotation.setMaxAge(welcome.keyMsMax)
     this.change(() => certificates.takeCertificate(certificate))
-    if (this.#isDoubted && this.#isStillManager()) {
-      this.#isDoubted = false
+    if (this.#isRejectedAsManager && this.#isStillManager()) {
+      this.#isRejectedAsManager = false
       this.reconnect()
     }
     if (managerCertificate === undefined || this.#identity.manager !== undefined) return
@@ -166,10 +166,10 @@ export class Membership {
       if (isAnother) return
     }
     const isManager = this.#identity.manager !== undefined && lifecycle.keys?.isLocked === false
-    if (isManager && !this.#isDoubted) {
+    if (isManager && !this.#isRejectedAsManager) {
       // The node may have been demoted while it was offline. Reconnect as a worker to receive the
       // current member table.
-      this.#isDoubted = true
+      this.#isRejectedAsManager = true
       log('warn', 'manager.doubted', { by, reason: error.message })
       this.reconnect()
       return
@@ -238,7 +238,7 @@ export class Membership {
     await lifecycle.close()
     await lifecycle.clear()
     await followLock()
-    this.#isDoubted = false
+    this.#isRejectedAsManager = false
     this.managerTrouble = undefined
     const { manager: _manager, ...worker } = this.#identity
     await certificates.setIdentity(worker)

@@ -568,7 +568,7 @@ export class ClusterNode {
       },
       onStopped: (reason) => this.#membership.managerStopped(reason),
       onSealed: () => this.#followSealing(),
-      isDoubted: () => this.#membership.isDoubted,
+      isDoubted: () => this.#membership.isRejectedAsManager,
       isClosing: () => this.#closing.signal.aborted,
     })
   }
@@ -643,7 +643,7 @@ export class ClusterNode {
   #channelIdentity(): Identity {
     const { clusterId, nodeId, clusterKey, successions, manager } = this.identity
     const isOpen = this.#managerKeys?.isLocked === false
-    const isManager = manager !== undefined && isOpen && !this.#membership.isDoubted
+    const isManager = manager !== undefined && isOpen && !this.#membership.isRejectedAsManager
     return {
       clusterId,
       nodeId,

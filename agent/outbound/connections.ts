@@ -9,7 +9,7 @@ import { codeOf } from '../../core/base/system-faults.ts'
 import { untilAborted } from '../../net/base/abort.ts'
 import { ignoreErrors } from '../../net/linux/sockets/tcp-socket.ts'
 import { type ProxySettings, proxyFor } from './proxy-rules.ts'
-import type { Way } from './registry-faults.ts'
+import type { RequestRoute } from './registry-faults.ts'
 import { certificatesDirectory, type HostTrust, secureContextFor } from './registry-hosts.ts'
 import { connectBySocks } from './socks.ts'
 
@@ -28,11 +28,11 @@ export interface ConnectionPolicy {
   /** The pool is emptied before it would exceed this number of origins. */
   readonly originsMax?: number
   /** Decides whether a host may be used without a valid certificate. By default, no host may. */
-  readonly trustOf?: (way: Way) => Promise<HostTrust>
+  readonly trustOf?: (way: RequestRoute) => Promise<HostTrust>
 }
 
 /** The connection to one origin. Its HTTP agent opens and reuses the sockets. */
-export interface Connection extends Way {
+export interface Connection extends RequestRoute {
   readonly agent: Agent
   readonly isInsecure: boolean
 }

@@ -12,7 +12,7 @@ import {
   parseInsecureRegistry,
   parseMirror,
   type RegistrySettings,
-  withoutLogin,
+  withoutCredentials,
 } from '../base/registry-settings.ts'
 import type { ConnectionSettings } from './connections.ts'
 import { proxySettingsOf } from './proxy-rules.ts'
@@ -43,7 +43,7 @@ export function registryOptions(
       try {
         return parse(text(value))
       } catch (error) {
-        fail(`${key}: ${withoutLogin(JSON.stringify(value))} ${reasonOf(error)}`)
+        fail(`${key}: ${withoutCredentials(JSON.stringify(value))} ${reasonOf(error)}`)
         return []
       }
     })

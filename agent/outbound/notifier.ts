@@ -5,13 +5,13 @@ import { faultOfStatus, requestOf } from '../../core/alert/request.ts'
 import { hasCode, reasonOf } from '../../core/base/error.ts'
 import { limits } from '../../core/base/limits.ts'
 import type { Log } from '../../core/base/log-record.ts'
-import { shownText } from '../../core/base/text.ts'
+import { sanitizeText } from '../../core/base/text.ts'
 import { type AlertMessage, alertLabel, type TargetFault } from '../../core/object/alert.ts'
 import type { SecretSpec } from '../../core/object/secret.ts'
 import { urlOfTarget } from '../../core/spec/alert-target.ts'
 import { registryOptions } from './docker-settings.ts'
 import { OutboundHttp, type OutboundHttpOptions } from './outbound-http.ts'
-import { placeOf } from './proxy-rules.ts'
+import { hostAndPortOf } from './proxy-rules.ts'
 
 export interface NotifierOptions extends Omit<OutboundHttpOptions, 'proxies'> {
   readonly log: Log
@@ -41,7 +41,7 @@ export class Notifier {
    * Sends an alert, or a heartbeat if `message` is undefined. Returns the failure, or undefined on
    * success. It never throws.
    */
-  async tell(
+  async deliver(
     target: SecretSpec,
     message: AlertMessage | undefined,
   ): Promise<TargetFault | undefined> {
@@ -52,7 +52,7 @@ export class Notifier {
       const { status } = await this.#http.send(url, { ...request, signal: this.#closing.signal })
       return faultOfStatus(status)
     } catch (error) {
-      const reason = shownText(withoutHost(reasonOf(error), url), reasonCharactersMax)
+      const reason = sanitizeText(withoutHost(reasonOf(error), url), reasonCharactersMax)
       return { reason, isRefusal: hasCode(error, 'invalid-argument') }
     }
   }
@@ -68,7 +68,7 @@ export class Notifier {
  * secret. Messages never contain other parts of the URL.
  */
 function withoutHost(reason: string, url: URL): string {
-  const { host, port } = placeOf(url)
+  const { host, port } = hostAndPortOf(url)
   const letters = host.replaceAll('.', '\\.')
   const name = new RegExp(`(?<![\\w.-])\\[?${letters}\\]?(:${port})?(?![\\w-]|[.:]\\w)`, 'g')
   return reason.replace(name, (_, withPort) => (withPort === undefined ? 'HOST' : 'HOST:PORT'))

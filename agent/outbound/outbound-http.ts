@@ -31,7 +31,7 @@ export interface OutboundRequest {
   readonly signal: AbortSignal
 }
 
-export interface OutboundAnswer {
+export interface OutboundResponse {
   readonly status: number
   readonly headers: IncomingHttpHeaders
   readonly body: string
@@ -69,7 +69,7 @@ export class OutboundHttp {
    * Returns the response, whatever its status. Throws unavailable with a short reason if there is no response, or the
    * signal's reason.
    */
-  async send(url: URL, request: OutboundRequest): Promise<OutboundAnswer> {
+  async send(url: URL, request: OutboundRequest): Promise<OutboundResponse> {
     const { answerMsMax, answerBytesMax } = this.#limits
     const { clock } = this.#options
     // ACME requires a User-Agent (RFC 8555, 6.1).
@@ -120,7 +120,7 @@ export class OutboundHttp {
 async function readAnswer(
   answer: IncomingMessage,
   answerBytesMax: number,
-): Promise<OutboundAnswer> {
+): Promise<OutboundResponse> {
   const { statusCode: status = 0, headers } = answer
   if (answerBytesMax === 0) {
     answer.destroy()

@@ -14,7 +14,7 @@ import {
   sameIp,
 } from '../../core/base/address.ts'
 import { CodedError } from '../../core/base/error.ts'
-import { withoutLogin } from '../base/registry-settings.ts'
+import { withoutCredentials } from '../base/registry-settings.ts'
 
 export interface ProxySettings {
   /** The proxy for HTTPS requests, as a URL or as the HOST:PORT of an HTTP proxy. */
@@ -43,7 +43,7 @@ export function proxyFor(url: URL, settings: ProxySettings): URL | undefined {
   const proxy = URL.parse(hasScheme ? given : `http://${given}`)
   if (proxy !== null && isUsable(proxy)) return proxy
   const name = url.protocol === 'https:' ? 'HTTPS_PROXY' : 'HTTP_PROXY'
-  const text = `${name}=${withoutLogin(given)} is not a valid proxy; use http://HOST:PORT, https:// or socks5://`
+  const text = `${name}=${withoutCredentials(given)} is not a valid proxy; use http://HOST:PORT, https:// or socks5://`
   const help = /[%#/?].*@/.test(given.replace('://', ''))
     ? '; in the credentials, write % # / ? as %25 %23 %2F %3F'
     : ''
@@ -62,13 +62,13 @@ function isUsable({ protocol, hostname, username, password }: URL): boolean {
 /**
  * Returns the host and port of a URL. The default port is filled in, and IPv6 brackets are removed.
  */
-export function placeOf(url: URL): { readonly host: string; readonly port: string } {
+export function hostAndPortOf(url: URL): { readonly host: string; readonly port: string } {
   const host = url.hostname.replace(/^\[|\]$/g, '')
   return { host, port: url.port || (ports[url.protocol] ?? '') }
 }
 
 function isDirect(url: URL, list: string): boolean {
-  const { host, port } = placeOf(url)
+  const { host, port } = hostAndPortOf(url)
   const ip = parseIp(host)
   if (host === 'localhost' || (ip !== undefined && isLoopback(ip))) return true
   return list.split(',').some((entry) => matches(entry.trim().toLowerCase(), { host, port, ip }))

@@ -1,11 +1,11 @@
 // Converts network, TLS and proxy errors from a registry request to messages that suggest a remedy.
 
 import { reasonOf } from '../../core/base/error.ts'
-import { codeOf, describeUnreached } from '../../core/base/system-faults.ts'
+import { codeOf, describeUnreachable } from '../../core/base/system-faults.ts'
 import { certificatesDirectory } from './registry-hosts.ts'
 
 /** The destination of a request, and the proxy that it used. */
-export interface Way {
+export interface RequestRoute {
   readonly url: URL
   readonly proxy: URL | undefined
 }
@@ -27,12 +27,12 @@ const expired: Readonly<Record<string, string>> = {
 const wantsCertificate = /ALERT_(CERTIFICATE_REQUIRED|BAD_CERTIFICATE|UNKNOWN_CA|HANDSHAKE_FAILURE)/
 
 /** Describes why a request received no response. */
-export function faultOf(error: unknown, { url, proxy }: Way): string {
+export function describeRequestError(error: unknown, { url, proxy }: RequestRoute): string {
   const code = codeOf(error)
   const directory = `${certificatesDirectory}/${url.host}`
   const by = proxy === undefined ? '' : ` through the proxy ${proxy.host}`
   if (proxy !== undefined && code === 'ERR_PROXY_TUNNEL') return refusalOf(error, { url, proxy })
-  const unreached = describeUnreached(code, { host: url.host, proxy: proxy?.host })
+  const unreached = describeUnreachable(code, { host: url.host, proxy: proxy?.host })
   if (unreached !== undefined) return unreached
   if (certificates[code] !== undefined) {
     return `${url.host} is not trusted: ${certificates[code]}; copy the CA certificate to ${directory}/ca.crt`

@@ -10,7 +10,7 @@ import type { SecureContext } from 'node:tls'
 import { containsIp, type Ip, isLoopback, parseCidr, parseIp } from '../../core/base/address.ts'
 import { CodedError, reasonOf, shortReasonOf } from '../../core/base/error.ts'
 import { startWorker } from '../../net/base/assets.ts'
-import { placeOf } from './proxy-rules.ts'
+import { hostAndPortOf } from './proxy-rules.ts'
 
 /** Where Docker looks for certificates of private registries. */
 export const certificatesDirectory = '/etc/docker/certs.d'
@@ -33,7 +33,7 @@ export async function trustOf(
   url: URL,
   { insecure, isDialled }: { readonly insecure: readonly string[]; readonly isDialled: boolean },
 ): Promise<HostTrust> {
-  const { host, port } = placeOf(url)
+  const { host, port } = hostAndPortOf(url)
   const bracketed = url.hostname
   // An entry without a port matches only the default port.
   const names = [`${bracketed}:${port}`, ...(url.port === '' ? [bracketed] : [])]
@@ -98,7 +98,7 @@ interface GivenFiles {
  * port.
  */
 function givenFor(url: URL, directory: string): GivenFiles {
-  const { port } = placeOf(url)
+  const { port } = hostAndPortOf(url)
   const directories = new Set(
     [url.host, `${url.hostname}:${port}`].map((name) => `${directory}/${name}`),
   )

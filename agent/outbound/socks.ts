@@ -10,7 +10,7 @@ import type { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import { dialTcp } from '../../net/linux/sockets/tcp-socket.ts'
-import { placeOf } from './proxy-rules.ts'
+import { hostAndPortOf } from './proxy-rules.ts'
 
 const usualPort = '1080'
 /** The timeout for each reply from the proxy. */
@@ -45,7 +45,7 @@ async function open(
   proxy: URL,
   { host, port }: { readonly host: string; readonly port: number },
 ): Promise<Socket> {
-  const place = placeOf(proxy)
+  const place = hostAndPortOf(proxy)
   const socket = dialTcp({ host: place.host, port: Number(place.port || usualPort) })
   socket.setTimeout(silenceMsMax, () => socket.destroy(new Error('the connection timed out')))
   const fail = (why: string): CodedError =>

@@ -5,7 +5,7 @@ import { CodedError, hasCode } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
 
-export interface ManagerAsk {
+export interface ManagerRequestOptions {
   readonly ownId: NodeId
   readonly peers: Pick<Peers, 'request' | 'peer'>
   readonly managers: () => readonly NodeId[]
@@ -23,7 +23,7 @@ const retriedCodes = ['unavailable', 'timeout', 'no-leader', 'locked', 'unimplem
  * such as `unavailable` if no manager can respond.
  */
 export async function askManagers(
-  { ownId, peers, managers, timeoutMs }: ManagerAsk,
+  { ownId, peers, managers, timeoutMs }: ManagerRequestOptions,
   kind: string,
   body: unknown,
 ): Promise<unknown> {

@@ -119,7 +119,7 @@ type Member = ReturnType<NodeImagesOptions['members']>[number]
 class ImageFetcher {
   readonly #options: NodeImagesOptions
   /** Nodes that offered an image but failed to send it. */
-  readonly #unwilling = new Set<NodeId>()
+  readonly #failedSenders = new Set<NodeId>()
 
   constructor(options: NodeImagesOptions) {
     this.#options = options
@@ -156,7 +156,7 @@ class ImageFetcher {
     const managers = others.filter(({ role }) => role === 'manager')
     const workers = image.digest === undefined ? [] : others.filter(({ role }) => role === 'worker')
     const all = [...managers, ...rotated(workers, clock.steadyMs())].slice(0, askedInAllMax)
-    const isUnwilling = ({ id }: Member): number => Number(this.#unwilling.has(id))
+    const isUnwilling = ({ id }: Member): number => Number(this.#failedSenders.has(id))
     return all.toSorted((a, b) => isUnwilling(a) - isUnwilling(b))
   }
 
@@ -189,13 +189,13 @@ class ImageFetcher {
       const isTrusted = role === 'manager'
       const content = contentOf(offer, isTrusted ? undefined : clock)
       await images.take(content, { image, isTrusted, signal })
-      this.#unwilling.delete(nodeId)
+      this.#failedSenders.delete(nodeId)
       const ms = Math.round(clock.steadyMs() - startMs)
       log('info', 'image.from-node', { image: name, node: nodeId, ms })
       return true
     } catch (error) {
       signal.throwIfAborted()
-      this.#unwilling.add(nodeId)
+      this.#failedSenders.add(nodeId)
       log('warn', 'image.not-from-node', { image: name, node: nodeId, reason: reasonOf(error) })
       return false
     } finally {

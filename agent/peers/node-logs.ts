@@ -178,7 +178,7 @@ async function* readOnce(
   try {
     const all = decodeLogLines(stream)
     // A followed log has no timeout, because it may be quiet for days.
-    for await (const lines of log.follow ? all : inTime(all, { stream, nodeId, clock })) {
+    for await (const lines of log.follow ? all : withIdleTimeout(all, { stream, nodeId, clock })) {
       yield lines.flatMap((line) => (asked.has(line.taskId) ? [{ ...line, nodeId }] : []))
     }
   } finally {
@@ -190,7 +190,7 @@ async function* readOnce(
  * Yields the items of a stream. If the next item takes too long, it resets the stream and throws
  * `timeout`.
  */
-async function* inTime<T>(
+async function* withIdleTimeout<T>(
   items: AsyncIterable<T>,
   from: {
     readonly stream: MuxStream

@@ -23,7 +23,7 @@ export function isUnreadable(error: unknown): boolean {
 }
 
 /** Returns an error's description without the suggested remedy that its message may include. */
-export function faultOf(error: unknown): string {
+export function reasonWithoutRemedy(error: unknown): string {
   const reason = error instanceof CodedError ? error.detail['reason'] : undefined
   return typeof reason === 'string' ? reason : reasonOf(error)
 }
@@ -61,7 +61,7 @@ export class Damages {
    * Warnings about files that were left in place. They are not saved, because the next start finds
    * those files again.
    */
-  readonly #standing = new Set<string>()
+  readonly #unmovedWarnings = new Set<string>()
 
   constructor(options: DamagesOptions) {
     const { disk, recordPath } = options
@@ -83,7 +83,7 @@ export class Damages {
    */
   report({ path, reason, remedy }: Damage): void {
     this.#options.log('error', 'storage.unreadable', { path, reason, remedy })
-    this.#standing.add(`${path} cannot be read (${reason}): ${remedy}`)
+    this.#unmovedWarnings.add(`${path} cannot be read (${reason}): ${remedy}`)
   }
 
   /**
@@ -119,7 +119,7 @@ export class Damages {
 
   /** Returns the current warnings for the operator. */
   texts(): readonly string[] {
-    return [...this.#present().map(({ text }) => text), ...this.#standing]
+    return [...this.#present().map(({ text }) => text), ...this.#unmovedWarnings]
   }
 
   #present(): readonly SetAsideFile[] {

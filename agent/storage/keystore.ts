@@ -81,7 +81,7 @@ export type LoadedManagerKeys =
   | { readonly type: 'open'; readonly keys: StoredManagerKeys; readonly isSealed: boolean }
 
 /** The location of the key files. */
-export interface KeyPlace {
+export interface KeyLocation {
   readonly disk: Disk
   /** The state directory. */
   readonly directory: string
@@ -119,7 +119,7 @@ export function makeNodeKeys(madeAtMs: number, keys: KeyPair = makeExchangeKeys(
 }
 
 /** Loads the worker's keys, or returns undefined if there are none. Throws `damaged-data`. */
-export async function loadNodeKeys(place: KeyPlace): Promise<StoredNodeKeys | undefined> {
+export async function loadNodeKeys(place: KeyLocation): Promise<StoredNodeKeys | undefined> {
   const path = `${place.directory}/${nodeKeyName}`
   const found = await loadState(place.disk, path)
   if (found.type === 'absent') return undefined
@@ -138,7 +138,7 @@ export async function loadNodeKeys(place: KeyPlace): Promise<StoredNodeKeys | un
 }
 
 /** Saves the worker's keys atomically. Throws `disk-full`. */
-export async function saveNodeKeys(place: KeyPlace, nodeKeys: StoredNodeKeys): Promise<void> {
+export async function saveNodeKeys(place: KeyLocation, nodeKeys: StoredNodeKeys): Promise<void> {
   const { keys, madeAtMs, storageKey, next } = nodeKeys
   const value = { privateKey: keys.privateKey, madeAtMs, storageKey, next: plainNext(next) }
   await saveState(place.disk, `${place.directory}/${nodeKeyName}`, { value })
@@ -154,7 +154,7 @@ export function makeManagerKeys(clusterKey?: KeyPair): StoredManagerKeys {
  * `damaged-data` if the file is invalid. The unlock key is ignored if the file is not encrypted.
  */
 export async function loadManagerKeys(
-  place: KeyPlace,
+  place: KeyLocation,
   unlockKey?: Uint8Array,
 ): Promise<LoadedManagerKeys> {
   const path = `${place.directory}/${managerKeyName}`
@@ -169,7 +169,7 @@ export async function loadManagerKeys(
 
 /** Saves the manager's keys atomically, encrypted if an unlock key is given. Throws `disk-full`. */
 export async function saveManagerKeys(
-  place: KeyPlace,
+  place: KeyLocation,
   {
     keys,
     unlockKey,
@@ -188,7 +188,7 @@ export async function saveManagerKeys(
 }
 
 /** Removes the manager key file when this node stops being a manager. */
-export async function removeManagerKeys(place: KeyPlace): Promise<void> {
+export async function removeManagerKeys(place: KeyLocation): Promise<void> {
   await place.disk.remove(`${place.directory}/${managerKeyName}`)
   await place.disk.syncDirectory(place.directory)
 }

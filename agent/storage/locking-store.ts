@@ -12,13 +12,13 @@
 
 import { reasonOf } from '../../core/base/error.ts'
 import { memoized } from '../../core/base/maps.ts'
-import { clearTask, withKnownParts } from '../../core/dispatch/clear-task.ts'
+import { redactTask, withKnownParts } from '../../core/dispatch/clear-task.ts'
 import { noMeshChange } from '../../core/dispatch/mesh.ts'
 import { emptyOverlay } from '../../core/dispatch/overlay.ts'
 import {
   applySites,
-  clearSites,
   noSites,
+  redactSites,
   type SiteState,
   sitesOf,
 } from '../../core/dispatch/sites.ts'
@@ -53,7 +53,7 @@ export function createLockingStore(options: LockingStoreOptions): LockingStore {
   let whole = openWhole()
   let last: StoredWorkerMemory | undefined
   // This is memoized because the store rewrites a file whenever it receives a different object.
-  const clearOnce = memoized((sites: SiteState) => applySites(noSites, clearSites(sitesOf(sites))))
+  const clearOnce = memoized((sites: SiteState) => applySites(noSites, redactSites(sitesOf(sites))))
 
   const store = (memory: StoredWorkerMemory): void => {
     last = memory
@@ -62,7 +62,7 @@ export function createLockingStore(options: LockingStoreOptions): LockingStore {
       return
     }
     const { sites, ...rest } = memory
-    const open = { ...rest, tasks: memory.tasks.map(clearTask), files: [] }
+    const open = { ...rest, tasks: memory.tasks.map(redactTask), files: [] }
     disk.store(sites === undefined ? open : { ...open, sites: clearOnce(sites) })
     try {
       mountMemory(memoryDirectory)

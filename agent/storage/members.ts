@@ -2,7 +2,7 @@
 // dial and to trust, even if no manager is reachable or its own manager keys are locked.
 
 import { bytes, field } from '../../net/wire/check.ts'
-import { type Damages, faultOf } from './damage.ts'
+import { type Damages, reasonWithoutRemedy } from './damage.ts'
 import { realDisk } from './disk.ts'
 import { encodeState, LatestFile, loadState } from './files.ts'
 
@@ -37,7 +37,9 @@ export async function loadMembers(
     const remedy =
       'managers rebuild the member table from their log and send it to the workers that they can reach; if this node does not reconnect, make it leave the cluster and join again'
     // A failed rename is ignored, because the file is replaced as soon as a newer table arrives.
-    await damages.setAside({ path, reason: faultOf(error), remedy }).catch(() => undefined)
+    await damages
+      .setAside({ path, reason: reasonWithoutRemedy(error), remedy })
+      .catch(() => undefined)
     return undefined
   }
 }

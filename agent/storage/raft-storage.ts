@@ -288,7 +288,7 @@ class MemberStorage implements RaftStorage {
         )
       }
       const piece: StagedPiece = { snapshotId, offset, bytes: data }
-      await this.#whenRoom(() => this.#snapshots.stage(piece))
+      await this.#retryWhileDiskFull(() => this.#snapshots.stage(piece))
       if (offset < startBytes) {
         const start = [this.#stagedStart.subarray(0, offset), data.subarray(0, startBytes - offset)]
         this.#stagedStart = Buffer.concat(start)
@@ -298,10 +298,10 @@ class MemberStorage implements RaftStorage {
     // discarded in that case.
     const isStaged = install !== undefined && !this.#has(install.id)
     if (isStaged) {
-      await this.#whenRoom(() => this.#snapshots.complete(install))
+      await this.#retryWhileDiskFull(() => this.#snapshots.complete(install))
       this.#level = Math.max(this.#level, this.#formatOf(this.#stagedStart, install.id))
     }
-    await this.#whenRoom(() => this.#mark())
+    await this.#retryWhileDiskFull(() => this.#mark())
     await this.#wal.save(operation)
     if (isStaged) {
       await this.#snapshots.adopt(install.id)
@@ -356,7 +356,7 @@ class MemberStorage implements RaftStorage {
   }
 
   /** Runs `write`, and while the disk is full, retries it on each call of `retrySpace`. */
-  async #whenRoom(write: () => Promise<void>): Promise<void> {
+  async #retryWhileDiskFull(write: () => Promise<void>): Promise<void> {
     for (;;) {
       try {
         await write()

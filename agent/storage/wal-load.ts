@@ -21,7 +21,7 @@ import {
   damaged,
   decodeRecord,
   type LogState,
-  type WalPlace,
+  type WalLocation,
   type WalRecord,
 } from './wal-record.ts'
 
@@ -85,7 +85,7 @@ interface Found extends FoundFile {
 /** A segment whose sectors and records have been verified. */
 interface OpenedSegment extends Found {
   readonly records: readonly WalRecord[]
-  readonly places: readonly WalPlace[]
+  readonly places: readonly WalLocation[]
   readonly nextSector: number
   readonly torn: SectorRange | undefined
   /** The sectors of the last record, or of the header if there are no records. */
@@ -103,13 +103,13 @@ export async function loadLog(options: LoadOptions): Promise<LoadedLog | undefin
     .map((file): Found => ({ ...file, head: parseHead(file.image, file.path) }))
     .sort((left, right) => right.image.generation - left.image.generation)
   const unused = files.filter((file) => file.image.generation === 0)
-  for (const file of unused) refuseWritten(file)
+  for (const file of unused) checkBlank(file)
   const [newest] = found
   if (newest === undefined) return undefined
   const live = openChain(found, options)
   const free = found.filter((file) => !live.some((segment) => segment.path === file.path))
   return {
-    ...addUp(live),
+    ...replaySegments(live),
     spares: [...unused, ...free].map((file) => file.path),
     leftovers,
   }
@@ -146,7 +146,7 @@ async function readFiles({
  * Throws unless a file without a valid header is entirely blank, which means that it was
  * preallocated and never used.
  */
-function refuseWritten({ path, image }: FoundFile): void {
+function checkBlank({ path, image }: FoundFile): void {
   for (let sector = 0; sector < segmentSectors; sector++) {
     if (image.state(sector) === 'blank') continue
     const why = sector === 0 ? 'fails its checksum' : 'is blank, but later sectors contain data'
@@ -190,7 +190,7 @@ function openSegment(
   const { path, image, head } = file
   const { newer } = options
   const records: WalRecord[] = []
-  const places: WalPlace[] = []
+  const places: WalLocation[] = []
   let tail: SectorRange = { from: 0, to: 1 }
   let sector = 1
   let torn: SectorRange | undefined
@@ -198,7 +198,7 @@ function openSegment(
     const number = records.length + 1
     const span = findRecord(image, { number, sector })
     if ('missingSector' in span) {
-      torn = judge(file, { ...span, ...options, number, sector })
+      torn = findTornTail(file, { ...span, ...options, number, sector })
       break
     }
     const place = { path, offset: sector * sectorBytes }
@@ -258,7 +258,7 @@ function findRecord(
  * Classifies an incomplete record at `sector`. Returns the torn range, returns undefined if the log
  * ends cleanly there, or throws `damaged-data`.
  */
-function judge(
+function findTornTail(
   { path, image }: Found,
   options: {
     readonly number: number
@@ -289,7 +289,7 @@ function judge(
   return end > sector ? { from: sector, to: end } : undefined
 }
 
-function addUp(live: readonly OpenedSegment[]): Omit<LoadedLog, 'spares' | 'leftovers'> {
+function replaySegments(live: readonly OpenedSegment[]): Omit<LoadedLog, 'spares' | 'leftovers'> {
   const reader = createLogReader()
   const segments: LiveSegment[] = []
   let pieceStart = 0

@@ -78,7 +78,7 @@ export function encodeRecord(record: WalRecord): Uint8Array {
 }
 
 /** Decodes a decrypted record. Throws `damaged-data` with the location if it is invalid. */
-export function decodeRecord(bytes: Uint8Array, place: WalPlace): WalRecord {
+export function decodeRecord(bytes: Uint8Array, place: WalLocation): WalRecord {
   const record = fieldsOf(decodeAt(bytes, place), place)
   const { checkpoint, operations, piece, firstGeneration } = record
   return {
@@ -92,7 +92,7 @@ export function decodeRecord(bytes: Uint8Array, place: WalPlace): WalRecord {
 }
 
 /** Decodes an operation. Throws `damaged-data` with the location if it is invalid. */
-function decodeOperation(bytes: Uint8Array, place: WalPlace): LogOperation {
+function decodeOperation(bytes: Uint8Array, place: WalLocation): LogOperation {
   const fields = fieldsOf(decodeAt(bytes, place), place)
   const { hardState, entries, install, compactTo, commit } = fields
   return {
@@ -114,13 +114,13 @@ export function hardStateAfter(
 }
 
 /** A location in a file, for error messages. */
-export interface WalPlace {
+export interface WalLocation {
   readonly path: string
   readonly offset: number
 }
 
 /** Returns the error for stored data that is corrupt. */
-export function damaged(place: WalPlace, why: string): CodedError {
+export function damaged(place: WalLocation, why: string): CodedError {
   return new CodedError(
     'damaged-data',
     `${place.path}: offset ${place.offset}: ${why}; nothing was changed; first make a copy of the state directory; ` +
@@ -132,7 +132,7 @@ export function damaged(place: WalPlace, why: string): CodedError {
   )
 }
 
-function decodeAt(bytes: Uint8Array, place: WalPlace): unknown {
+function decodeAt(bytes: Uint8Array, place: WalLocation): unknown {
   try {
     return decode(bytes, ownLimits)
   } catch (error) {
@@ -140,33 +140,33 @@ function decodeAt(bytes: Uint8Array, place: WalPlace): unknown {
   }
 }
 
-function fieldsOf(value: unknown, place: WalPlace): Record<string, unknown> {
+function fieldsOf(value: unknown, place: WalLocation): Record<string, unknown> {
   if (typeof value === 'object' && value !== null && !Array.isArray(value)) {
     return value as Record<string, unknown>
   }
   throw damaged(place, 'a field of the record has the wrong type')
 }
 
-function checkNumber(value: unknown, place: WalPlace): number {
+function checkNumber(value: unknown, place: WalLocation): number {
   if (typeof value === 'number') return value
   throw damaged(place, 'a field of the record is not a number')
 }
 
-function checkBytes(value: unknown, place: WalPlace): Uint8Array {
+function checkBytes(value: unknown, place: WalLocation): Uint8Array {
   if (value instanceof Uint8Array) return value
   throw damaged(place, 'a field of the record is not a byte string')
 }
 
 function checkList<T>(
   value: unknown,
-  check: (item: unknown, place: WalPlace) => T,
-  place: WalPlace,
+  check: (item: unknown, place: WalLocation) => T,
+  place: WalLocation,
 ): readonly T[] {
   if (!Array.isArray(value)) throw damaged(place, 'a field of the record is not a list')
   return value.map((item: unknown) => check(item, place))
 }
 
-function checkPiece(value: unknown, place: WalPlace): WalPiece {
+function checkPiece(value: unknown, place: WalLocation): WalPiece {
   const { number, isLast, bytes } = fieldsOf(value, place)
   return {
     number: checkNumber(number, place),
@@ -175,7 +175,7 @@ function checkPiece(value: unknown, place: WalPlace): WalPiece {
   }
 }
 
-function checkCheckpoint(value: unknown, place: WalPlace): Checkpoint {
+function checkCheckpoint(value: unknown, place: WalLocation): Checkpoint {
   const { hardState, installed, compactedTo } = fieldsOf(value, place)
   return {
     hardState: hardState === undefined ? undefined : checkHardState(hardState, place),
@@ -188,7 +188,7 @@ function checkCheckpoint(value: unknown, place: WalPlace): Checkpoint {
 // Decoding omits keys whose value was undefined, so the two such keys that Raft always sets are
 // restored.
 
-function checkHardState(value: unknown, place: WalPlace): HardState {
+function checkHardState(value: unknown, place: WalLocation): HardState {
   const fields = fieldsOf(value, place)
   for (const name of ['term', 'commit']) checkNumber(fields[name], place)
   for (const name of ['epoch', 'incarnation', 'seen', 'promises']) fieldsOf(fields[name], place)
@@ -196,7 +196,7 @@ function checkHardState(value: unknown, place: WalPlace): HardState {
   return { ...state, votedFor: state.votedFor, epoch: wholeEpoch(state.epoch) }
 }
 
-function checkEntry(value: unknown, place: WalPlace): Entry {
+function checkEntry(value: unknown, place: WalLocation): Entry {
   const fields = fieldsOf(value, place)
   for (const name of ['index', 'term', 'sizeBytes']) checkNumber(fields[name], place)
   if (typeof fields['type'] === 'string') return fields as unknown as Entry
@@ -204,7 +204,7 @@ function checkEntry(value: unknown, place: WalPlace): Entry {
 }
 
 /** Validates a decoded snapshot header. Throws `damaged-data`. */
-export function checkSnapshot(value: unknown, place: WalPlace): Snapshot {
+export function checkSnapshot(value: unknown, place: WalLocation): Snapshot {
   const fields = fieldsOf(value, place)
   for (const name of ['index', 'term', 'sizeBytes']) checkNumber(fields[name], place)
   for (const name of ['membership', 'epoch', 'seen']) fieldsOf(fields[name], place)
@@ -236,12 +236,12 @@ export const emptyLog: LogState = {
  * reader.
  */
 export interface WalReader {
-  readonly apply: (record: WalRecord, place: WalPlace) => void
+  readonly apply: (record: WalRecord, place: WalLocation) => void
   /**
    * Returns the final state. Throws `damaged-data` at `place` if there is a gap between the
    * snapshot and the first entry.
    */
-  readonly finish: (place: WalPlace) => LogState
+  readonly finish: (place: WalLocation) => LogState
   /** Returns the index of the last entry replayed so far. */
   readonly lastIndex: () => number
 }
@@ -251,7 +251,7 @@ export function createLogReader(): WalReader {
   let { hardState, installed, compactedTo }: Checkpoint = emptyLog
   let entries: Entry[] = []
   let pieces: Uint8Array[] = []
-  const append = (added: readonly Entry[], place: WalPlace): void => {
+  const append = (added: readonly Entry[], place: WalLocation): void => {
     const [first] = added
     if (first === undefined) return
     const start = entries[0]?.index ?? first.index
@@ -264,7 +264,7 @@ export function createLogReader(): WalReader {
     entries.length = Math.max(0, kept)
     for (const entry of added) entries.push(entry)
   }
-  const applyOperation = (operation: LogOperation, place: WalPlace): void => {
+  const applyOperation = (operation: LogOperation, place: WalLocation): void => {
     if (operation.install !== undefined) {
       installed = operation.install
       compactedTo = operation.install.index
@@ -278,7 +278,7 @@ export function createLogReader(): WalReader {
       if (compactedTo >= start) entries.splice(0, compactedTo - start + 1)
     }
   }
-  const apply = (record: WalRecord, place: WalPlace): void => {
+  const apply = (record: WalRecord, place: WalLocation): void => {
     const { checkpoint, piece } = record
     // A checkpoint repeats the state from earlier segments, which may have been freed.
     if (checkpoint !== undefined) {
@@ -303,7 +303,7 @@ export function createLogReader(): WalReader {
     for (const bytes of record.operations ?? [])
       applyOperation(decodeOperation(bytes, place), place)
   }
-  const finish = (place: WalPlace): LogState => {
+  const finish = (place: WalLocation): LogState => {
     const first = entries[0]?.index
     if (first !== undefined && first > compactedTo + 1) {
       throw damaged(place, `entries ${compactedTo + 1} to ${first - 1} are missing`)

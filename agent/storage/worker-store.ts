@@ -36,7 +36,7 @@ import {
 import type { Task } from '../../core/object/task.ts'
 import { deriveKey } from '../../net/secure/crypto.ts'
 import type { Clock } from '../base/clock.ts'
-import { Damages, faultOf } from './damage.ts'
+import { Damages, reasonWithoutRemedy } from './damage.ts'
 import type { Disk } from './disk.ts'
 import { loadState, parentOf, saveState } from './files.ts'
 
@@ -278,7 +278,7 @@ class StoredPart<T> {
     } catch (error) {
       const remedy =
         'a manager will send this data again; until one is reachable, tasks that stop on this node are not restarted'
-      await damages.setAside({ path, reason: faultOf(error), remedy }).catch(() => {
+      await damages.setAside({ path, reason: reasonWithoutRemedy(error), remedy }).catch(() => {
         this.#isStuck = true
       })
       return undefined

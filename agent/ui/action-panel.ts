@@ -2,9 +2,9 @@
 // and a second click on Run executes it.
 
 import { formatShellWords } from '../base/shell.ts'
-import { judge } from './actions.ts'
+import { assessAction } from './actions.ts'
 import { copyableCommand } from './copy.ts'
-import { whyGrey } from './known.ts'
+import { staleReason } from './known.ts'
 import { mark } from './marks.ts'
 import { type Action, wordsOf } from './protocol.ts'
 import { type Content, h, type Tree } from './tree.ts'
@@ -73,7 +73,7 @@ export function announcement(view: View): string {
   if (panel.output === undefined)
     return [
       `${lineOf(panel.action)}.`,
-      judge(panel.action, view.statuses).effect,
+      assessAction(panel.action, view.statuses).effect,
       whyNoRun(view) ?? '',
     ].join(' ')
   if (panel.result === undefined) return 'The command is running.'
@@ -85,7 +85,7 @@ function lineOf(action: Action): string {
 }
 
 function offer(view: View, { action }: Panel): Content {
-  const { effect, isRefused, undo } = judge(action, view.statuses)
+  const { effect, isRefused, undo } = assessAction(action, view.statuses)
   const hindrance = isRefused ? undefined : whyNoRun(view)
   const canRun = !isRefused && hindrance === undefined
   return [
@@ -148,7 +148,7 @@ function single(work: () => void): (event: MouseEvent) => void {
 function whyNoRun({ known, overview }: View): string | undefined {
   if (known.hello?.canRun !== true)
     return 'The web UI is read-only. Run the command in a terminal on a manager.'
-  if (whyGrey(known) !== undefined)
+  if (staleReason(known) !== undefined)
     return 'You cannot run commands while the web UI is disconnected.'
   return overview.Cluster.IsStale
     ? 'You cannot make changes until the cluster has a leader.'

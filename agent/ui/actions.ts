@@ -11,7 +11,7 @@ import {
   type Statuses,
 } from './status.ts'
 
-export interface Verdict {
+export interface Assessment {
   /** A description of what the action would do. */
   readonly effect: string
   /** True if the web UI shows the command without a Run button. */
@@ -21,7 +21,7 @@ export interface Verdict {
 
 const useTerminal = 'run this command in a terminal.'
 
-export function judge(action: Action, statuses: Statuses): Verdict {
+export function assessAction(action: Action, statuses: Statuses): Assessment {
   if ('node' in action) {
     const node = findNode(statuses, action.node)
     if (node === undefined) return refuse(`Node ${action.node} no longer exists.`)
@@ -36,11 +36,11 @@ export function judge(action: Action, statuses: Statuses): Verdict {
   return action.type === 'restart' ? judgeRestart(service) : judgeRollback(service)
 }
 
-function refuse(effect: string): Verdict {
+function refuse(effect: string): Assessment {
   return { effect, isRefused: true }
 }
 
-function judgeScale({ row }: ServiceStatus, replicas: number): Verdict {
+function judgeScale({ row }: ServiceStatus, replicas: number): Assessment {
   const more = replicas - row.Desired
   if (more === 0) return refuse(`${row.Name} already has ${formatCount(replicas, 'task')}.`)
   const loss = lossByScaling(row, replicas)
@@ -53,7 +53,7 @@ function judgeScale({ row }: ServiceStatus, replicas: number): Verdict {
   return { effect: `${-more} tasks stop after their connections have closed.`, undo }
 }
 
-function lossByScaling(row: ServiceStatus['row'], replicas: number): Verdict | undefined {
+function lossByScaling(row: ServiceStatus['row'], replicas: number): Assessment | undefined {
   if (replicas >= row.Desired) return undefined
   if (replicas === 0) {
     return refuse(
@@ -66,7 +66,7 @@ function lossByScaling(row: ServiceStatus['row'], replicas: number): Verdict | u
   )
 }
 
-function judgeRestart({ row }: ServiceStatus): Verdict {
+function judgeRestart({ row }: ServiceStatus): Assessment {
   if (row.Mode.endsWith('-job')) return { effect: 'All tasks of the job run again.' }
   if (row.Desired === 1)
     return {
@@ -75,7 +75,7 @@ function judgeRestart({ row }: ServiceStatus): Verdict {
   return { effect: 'All tasks are replaced in a rolling update.' }
 }
 
-function judgeRollback({ row }: ServiceStatus): Verdict {
+function judgeRollback({ row }: ServiceStatus): Assessment {
   if (row.PreviousImage === undefined)
     return refuse(`${row.Name} has no previous version to roll back to.`)
   const loss = lossByScaling(row, row.PreviousReplicas ?? row.Desired)
@@ -90,7 +90,7 @@ function judgeRollback({ row }: ServiceStatus): Verdict {
   }
 }
 
-function judgeDrain(node: NodeStatus, { nodes }: Statuses): Verdict {
+function judgeDrain(node: NodeStatus, { nodes }: Statuses): Assessment {
   const alive = node.tasks.filter(({ row }) => row.State !== 'complete' && row.State !== 'shutdown')
   // Tasks of global services (slot 0) do not move, because every node has its own task and its own
   // volumes.

@@ -19,7 +19,7 @@ export interface Chart {
   readonly now: number | undefined
   readonly unit: Unit
   readonly limit?: number | undefined
-  readonly bends: readonly Bend[]
+  readonly bends: readonly Marker[]
 }
 
 export interface Unit {
@@ -35,7 +35,7 @@ export const units = {
   rate: { format: formatRate, axisMin: 1 },
 } as const satisfies Record<string, Unit>
 
-export interface Bend {
+export interface Marker {
   readonly atMs: number
   readonly tone: Tone
   readonly text: string
@@ -73,7 +73,7 @@ export function chart(view: View, plan: Chart): Tree {
     })
   }
   const onpointerleave = (): void => view.set({ pointed: undefined })
-  const bends = placeBends(plan)
+  const bends = placeMarkers(plan)
   return h(
     'figure',
     { key: name },
@@ -110,7 +110,7 @@ export function chart(view: View, plan: Chart): Tree {
       ),
       h('span', { class: 'y', '--at': '0%', 'aria-hidden': 'true' }, format(top)),
       h('span', { class: 'y', '--at': '100%', 'aria-hidden': 'true' }, '0'),
-      bends.map((bend) => bendLabel(bend, view.clock)),
+      bends.map((bend) => markerLabel(bend, view.clock)),
     ),
     h(
       'div',
@@ -165,7 +165,7 @@ function stretchesOf(points: Points, top: number): (readonly [x: number, y: numb
   return stretches
 }
 
-interface PlacedBend extends Bend {
+interface PlacedMarker extends Marker {
   /** The horizontal position, in percent of the chart's width. */
   readonly at: number
   readonly hasRoom: boolean
@@ -175,14 +175,14 @@ interface PlacedBend extends Bend {
  * Positions the event markers that fall within the chart's time range. If labels would overlap, the
  * more severe event keeps its label, or the later event if both are equally severe.
  */
-export function placeBends({
+export function placeMarkers({
   bends,
   points,
   stepMs,
   endMs,
-}: Pick<Chart, 'bends' | 'points' | 'stepMs' | 'endMs'>): readonly PlacedBend[] {
+}: Pick<Chart, 'bends' | 'points' | 'stepMs' | 'endMs'>): readonly PlacedMarker[] {
   const spanMs = (points.length - 1) * stepMs
-  const placed: PlacedBend[] = []
+  const placed: PlacedMarker[] = []
   for (const bend of bends.toSorted((a, b) => rankOf(a.tone) - rankOf(b.tone) || b.atMs - a.atMs)) {
     const at = Math.min(100, 100 - ((endMs - bend.atMs) / spanMs) * 100)
     const near = placed.filter((other) => Math.abs(other.at - at) < labelsApart)
@@ -193,7 +193,7 @@ export function placeBends({
   return placed
 }
 
-function bendLabel({ at, atMs, tone, text, hasRoom }: PlacedBend, clock: Clock): Tree {
+function markerLabel({ at, atMs, tone, text, hasRoom }: PlacedMarker, clock: Clock): Tree {
   const time = h('i', { class: 'hide' }, ` at ${formatTimeOfDay(atMs, clock, 'minutes')}`)
   return h(
     'span',

@@ -1,11 +1,11 @@
 // Sends requests to `agent ui` (see protocol.ts), and stores the key that authenticates them.
 
-import { type KeyAnswer, type KeyRequest, keyHeader, paths, type Refusal } from './protocol.ts'
+import { type ErrorBody, type KeyRequest, type KeyResponse, keyHeader, paths } from './protocol.ts'
 
 /**
  * An error response from `agent ui`. Any other error means that the server could not be reached.
  */
-export class Refused extends Error {
+export class ResponseError extends Error {
   readonly status: number
 
   constructor(status: number, message: string) {
@@ -14,7 +14,7 @@ export class Refused extends Error {
   }
 }
 
-export interface Ask {
+export interface RequestOptions {
   readonly query?: Readonly<Record<string, string>>
   /** If a body is given, the request uses POST. */
   readonly body?: object
@@ -25,8 +25,8 @@ export interface Ask {
 let unstoredKey: string | undefined
 
 /** Exchanges the secret of a link for a key, which all tabs of this browser then share. */
-export async function buyKey(secret: string): Promise<void> {
-  const { key } = await askJson<KeyAnswer>(paths.key, { body: { secret } satisfies KeyRequest })
+export async function redeemLink(secret: string): Promise<void> {
+  const { key } = await fetchJson<KeyResponse>(paths.key, { body: { secret } satisfies KeyRequest })
   try {
     localStorage.setItem(keyHeader, key)
   } catch {
@@ -42,12 +42,12 @@ function currentKey(): string {
   }
 }
 
-export async function askJson<T>(path: string, ask: Ask): Promise<T> {
+export async function fetchJson<T>(path: string, ask: RequestOptions): Promise<T> {
   return (await request(path, ask)).json()
 }
 
 /** Yields the JSON lines of a response as they arrive. */
-export async function* askLines<T>(path: string, ask: Ask): AsyncGenerator<T> {
+export async function* fetchLines<T>(path: string, ask: RequestOptions): AsyncGenerator<T> {
   const reader = (await request(path, ask)).body?.pipeThrough(new TextDecoderStream()).getReader()
   let rest = ''
   for (let read = await reader?.read(); read?.done === false; read = await reader?.read()) {
@@ -60,7 +60,7 @@ export async function* askLines<T>(path: string, ask: Ask): AsyncGenerator<T> {
   }
 }
 
-async function request(path: string, { query, body, signal }: Ask): Promise<Response> {
+async function request(path: string, { query, body, signal }: RequestOptions): Promise<Response> {
   const response = await fetch(
     query === undefined ? path : `${path}?${new URLSearchParams(query)}`,
     {
@@ -71,8 +71,8 @@ async function request(path: string, { query, body, signal }: Ask): Promise<Resp
     },
   )
   if (response.ok) return response
-  const refusal: Partial<Refusal> = await response.json().catch(() => ({}))
-  throw new Refused(
+  const refusal: Partial<ErrorBody> = await response.json().catch(() => ({}))
+  throw new ResponseError(
     response.status,
     refusal.message ?? `the server responded with status ${response.status}`,
   )
@@ -80,5 +80,5 @@ async function request(path: string, { query, body, signal }: Ask): Promise<Resp
 
 /** Returns a message for the user that explains why a request failed. */
 export function whyFailed(error: unknown): string {
-  return error instanceof Refused ? error.message : 'agent ui is not responding'
+  return error instanceof ResponseError ? error.message : 'agent ui is not responding'
 }

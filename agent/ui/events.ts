@@ -6,7 +6,7 @@ import type { Tone } from './marks.ts'
 import type { EventJson } from './protocol.ts'
 import { shortImage } from './words.ts'
 
-export interface Happening {
+export interface DisplayEvent {
   /** A later event with the same key replaces this event. */
   readonly key: string
   readonly atMs: number
@@ -25,13 +25,13 @@ export interface Happening {
 }
 
 type Attributes = Readonly<Record<string, string | undefined>>
-type Said = readonly [tone: Tone, predicate: string, bend?: string]
+type Description = readonly [tone: Tone, predicate: string, bend?: string]
 
 const echoMs = 10_000
 
 const taskTones: Readonly<Record<string, Tone>> = { fail: 'bad', lose: 'bad', wait: 'wait' }
 
-const updateStates: Readonly<Record<string, Said>> = {
+const updateStates: Readonly<Record<string, Description>> = {
   updating: ['move', 'started updating', 'update'],
   paused: ['warn', 'paused its update'],
   completed: ['well', 'finished updating'],
@@ -40,7 +40,7 @@ const updateStates: Readonly<Record<string, Said>> = {
   rollback_completed: ['well', 'finished rolling back'],
 }
 
-const availabilities: Readonly<Record<string, Said>> = {
+const availabilities: Readonly<Record<string, Description>> = {
   drain: ['move', 'was drained', 'drained'],
   pause: ['move', 'was paused and accepts no new tasks'],
   active: ['well', 'was activated', 'activated'],
@@ -50,7 +50,7 @@ const availabilities: Readonly<Record<string, Said>> = {
  * Converts an API event for display. Returns undefined for an event that is of no interest to the
  * user, such as a node refreshing its description.
  */
-export function happeningOf(event: EventJson): Happening | undefined {
+export function displayEventOf(event: EventJson): DisplayEvent | undefined {
   // Events from a container engine are skipped, because their attributes include container labels.
   if ('scope' in event && event.scope !== 'swarm') return undefined
   const [type, attributes] = [event.Type, event.Actor.Attributes]
@@ -62,7 +62,7 @@ export function happeningOf(event: EventJson): Happening | undefined {
     const bend = { lose: `${node} down`, fail: 'failed' }[event.Action]
     return { key, atMs, tone, subject: name, message, service, bend }
   }
-  const said = saidOf(type, event.Action, attributes)
+  const said = describeEvent(type, event.Action, attributes)
   // A joining node has no name yet, so it is first mentioned when it becomes ready.
   if (said === undefined || name === '') return undefined
   const [tone, predicate, bend] = said
@@ -76,7 +76,7 @@ export function happeningOf(event: EventJson): Happening | undefined {
  * Reports whether an event only repeats an earlier event. The start of an update produces two
  * events: one for the image change, and a less specific one for the state change.
  */
-export function isEcho(event: Happening, earlier: Happening): boolean {
+export function isEcho(event: DisplayEvent, earlier: DisplayEvent): boolean {
   return (
     event.tone === 'move' &&
     earlier.message.startsWith(`${event.message} from `) &&
@@ -84,14 +84,18 @@ export function isEcho(event: Happening, earlier: Happening): boolean {
   )
 }
 
-function saidOf(type: string, action: string, attributes: Attributes): Said | undefined {
+function describeEvent(
+  type: string,
+  action: string,
+  attributes: Attributes,
+): Description | undefined {
   if (action === 'create') return ['well', type === 'node' ? 'joined the cluster' : 'was created']
   if (action === 'remove') return ['well', 'was removed']
   if (type === 'service') return serviceChange(attributes)
   return type === 'node' ? nodeChange(attributes) : ['well', 'was changed']
 }
 
-function serviceChange(attributes: Attributes): Said | undefined {
+function serviceChange(attributes: Attributes): Description | undefined {
   const { 'image.old': oldImage, 'image.new': image, 'updatestate.new': state = '' } = attributes
   const { 'replicas.old': oldReplicas, 'replicas.new': replicas } = attributes
   if (oldImage !== undefined && image !== undefined) {
@@ -111,7 +115,7 @@ function serviceChange(attributes: Attributes): Said | undefined {
   return updateStates[state]
 }
 
-function nodeChange(attributes: Attributes): Said | undefined {
+function nodeChange(attributes: Attributes): Description | undefined {
   const { 'state.new': state, 'role.new': role, 'availability.new': availability = '' } = attributes
   if (state === 'down') return ['bad', 'went down', 'down']
   if (state === 'ready')

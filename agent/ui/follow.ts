@@ -4,7 +4,7 @@
 import { minuteMs } from '../../core/base/time.ts'
 import type { Overview } from '../../core/status/overview.ts'
 import type { History, ServiceTrends } from '../../core/usage/usage.ts'
-import { askJson, askLines, Refused, whyFailed } from './client.ts'
+import { fetchJson, fetchLines, ResponseError, whyFailed } from './client.ts'
 import type { Details } from './details.ts'
 import { isPlainName, type Place } from './place.ts'
 import { type PortReading, portRatesOf } from './port-rates.ts'
@@ -15,7 +15,7 @@ import {
   type StreamLine,
   type StreamQuery,
 } from './protocol.ts'
-import type { Asked, Local } from './view.ts'
+import type { Fetched, Local } from './view.ts'
 
 const retryMs = { min: 1_000, max: 15_000 }
 /** The polling interval for sparklines, which gain one point every half hour. */
@@ -45,9 +45,9 @@ export async function followStream(
     const abort = (): void => stop.abort()
     signal.addEventListener('abort', abort)
     let silence = setTimeout(abort, 2 * beatEveryMs)
-    let refused: Refused | undefined
+    let refused: ResponseError | undefined
     try {
-      for await (const line of askLines<StreamLine>(paths.stream, {
+      for await (const line of fetchLines<StreamLine>(paths.stream, {
         query: { ...query },
         signal: stop.signal,
       })) {
@@ -58,7 +58,7 @@ export async function followStream(
         if (line.type === 'end') return
       }
     } catch (error) {
-      if (error instanceof Refused) refused = error
+      if (error instanceof ResponseError) refused = error
     } finally {
       clearTimeout(silence)
       signal.removeEventListener('abort', abort)
@@ -137,11 +137,11 @@ async function poll<T>(
     query,
     everyMs,
   }: { readonly path: string; readonly query: Record<string, string>; readonly everyMs: number },
-  take: (asked: Asked<T>) => void,
+  take: (asked: Fetched<T>) => void,
   { signal }: Poller,
 ): Promise<void> {
   while (!signal.aborted) {
-    const asked = await attempt(askJson<T>(path, { query, signal }))
+    const asked = await attempt(fetchJson<T>(path, { query, signal }))
     if (!signal.aborted) take(asked)
     await pause('value' in asked ? everyMs : retryMs.max)
   }
@@ -154,7 +154,7 @@ async function pollPorts(service: string, { set, portsEveryMs, signal }: Poller)
     const asked =
       everyMs === undefined
         ? { value: { Ports: [] } }
-        : await attempt(askJson<PortStats>(paths.ports, { query: { service }, signal }))
+        : await attempt(fetchJson<PortStats>(paths.ports, { query: { service }, signal }))
     if (signal.aborted) return
     const after = 'value' in asked ? { atMs: performance.now(), usage: asked.value } : undefined
     if ('failure' in asked) set({ ports: asked })
@@ -164,7 +164,7 @@ async function pollPorts(service: string, { set, portsEveryMs, signal }: Poller)
   }
 }
 
-function attempt<T>(work: Promise<T>): Promise<Asked<T>> {
+function attempt<T>(work: Promise<T>): Promise<Fetched<T>> {
   return work.then(
     (value) => ({ value }),
     (error) => ({ failure: whyFailed(error) }),

@@ -6,7 +6,7 @@ import { announcement } from './action-panel.ts'
 import { clusterScreen } from './cluster-screen.ts'
 import { copyableCommand } from './copy.ts'
 import { helpScreen } from './help-screen.ts'
-import { type Known, whyGrey } from './known.ts'
+import { type StreamState, staleReason } from './known.ts'
 import { domainList, stackList, volumeList } from './list-screens.ts'
 import { logsScreen } from './logs-screen.ts'
 import { mark } from './marks.ts'
@@ -39,7 +39,7 @@ const navigation: readonly {
  */
 export function frame(view: View, place: Place, silentMs: number): Content {
   const { clock, overview } = view
-  const grey = whyGrey(view.known)
+  const grey = staleReason(view.known)
   const notice =
     grey === undefined
       ? overview.Cluster.Notice
@@ -83,8 +83,8 @@ export function frame(view: View, place: Place, silentMs: number): Content {
 }
 
 /** Renders the placeholder that is shown until the first overview arrives. */
-export function emptyFrame(known: Known, place: Place): Content {
-  const why = whyGrey(known)
+export function emptyFrame(known: StreamState, place: Place): Content {
+  const why = staleReason(known)
   const bar = h('div', { class: 'bar' }, productName, h('span', { class: 'live' }), helpLink(place))
   return [
     h('header', {}, bar),

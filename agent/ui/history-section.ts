@@ -4,7 +4,7 @@
 import { hourMs } from '../../core/base/time.ts'
 import { formatClock } from '../../core/status/wording.ts'
 import type { History, Points, UsageSeries } from '../../core/usage/usage.ts'
-import { type Bend, type Chart, chart } from './chart.ts'
+import { type Chart, chart, type Marker } from './chart.ts'
 import { heading, note } from './parts.ts'
 import { type Content, h, type Tree } from './tree.ts'
 import type { View } from './view.ts'
@@ -16,7 +16,7 @@ export interface ChartPlan extends Pick<Chart, 'name' | 'now' | 'unit' | 'limit'
 
 export interface HistoryPlan {
   readonly charts: readonly ChartPlan[]
-  readonly bends: readonly Bend[]
+  readonly bends: readonly Marker[]
   readonly aside?: string
 }
 
@@ -63,7 +63,11 @@ function seriesOf(view: View, history: History, { charts, bends, aside }: Histor
  * Returns chart markers for the events that may have affected the resource usage of a service or
  * node.
  */
-export function bendsOf({ known }: View, kind: 'service' | 'node', name: string): readonly Bend[] {
+export function markersOf(
+  { known }: View,
+  kind: 'service' | 'node',
+  name: string,
+): readonly Marker[] {
   return known.events.flatMap(({ atMs, tone, bend, [kind]: whom }) =>
     bend === undefined || whom !== name ? [] : [{ atMs, tone, text: bend }],
   )

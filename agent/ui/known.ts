@@ -2,10 +2,10 @@
 
 import { applyChange, type Overview } from '../../core/status/overview.ts'
 import type { UsageSnapshot } from '../../core/usage/usage.ts'
-import { type Happening, happeningOf, isEcho } from './events.ts'
+import { type DisplayEvent, displayEventOf, isEcho } from './events.ts'
 import { type Hello, type LogLine, logLinesMax, type Source, type StreamLine } from './protocol.ts'
 
-export interface Known {
+export interface StreamState {
   readonly hello?: Hello
   readonly overview?: Overview
   /** How far the leader's clock is ahead of the browser's clock. */
@@ -14,7 +14,7 @@ export interface Known {
   readonly heardAtMs: number
   readonly usage?: UsageSnapshot | undefined
   /** The cluster's events, newest first. */
-  readonly events: readonly Happening[]
+  readonly events: readonly DisplayEvent[]
   /** The log of the service that the stream was opened for, oldest line first. */
   readonly log: readonly NumberedLine[]
   readonly logLinesTaken: number
@@ -35,7 +35,7 @@ export interface NumberedLine extends LogLine {
  */
 const eventsMax = 512
 
-export const nothingKnown: Known = {
+export const initialStreamState: StreamState = {
   leaderAheadMs: 0,
   heardAtMs: 0,
   events: [],
@@ -48,10 +48,10 @@ export const nothingKnown: Known = {
  * Returns the state after applying a stream line. `atMs` is the line's arrival time on the
  * browser's clock.
  */
-export function takeLine(before: Known, line: StreamLine, atMs: number): Known {
+export function applyLine(before: StreamState, line: StreamLine, atMs: number): StreamState {
   // An `end` or `broken` line does not prove that the data was current until now, because a hidden
   // tab may notice the disconnect much later.
-  const isLive = whyGrey(before) === undefined && line.type !== 'end' && line.type !== 'broken'
+  const isLive = staleReason(before) === undefined && line.type !== 'end' && line.type !== 'broken'
   const known = isLive ? { ...before, heardAtMs: atMs } : before
   switch (line.type) {
     case 'hello':
@@ -87,7 +87,7 @@ export function takeLine(before: Known, line: StreamLine, atMs: number): Known {
     case 'usage':
       return { ...known, usage: line.value }
     case 'event':
-      return { ...known, events: withEvent(known.events, happeningOf(line.value)) }
+      return { ...known, events: withEvent(known.events, displayEventOf(line.value)) }
     case 'log': {
       const lines = line.lines.map((each, at) => ({ ...each, number: known.logLinesTaken + at }))
       const log = [...known.log, ...lines].sort((a, b) => a.atMs - b.atMs).slice(-logLinesMax)
@@ -101,15 +101,15 @@ export function takeLine(before: Known, line: StreamLine, atMs: number): Known {
 }
 
 function withEvent(
-  events: readonly Happening[],
-  event: Happening | undefined,
-): readonly Happening[] {
+  events: readonly DisplayEvent[],
+  event: DisplayEvent | undefined,
+): readonly DisplayEvent[] {
   if (event === undefined || events.some((earlier) => isEcho(event, earlier))) return events
   const others = events.filter(({ key }) => key !== event.key)
   return [event, ...others].sort((a, b) => b.atMs - a.atMs).slice(0, eventsMax)
 }
 
 /** Returns the reason why the displayed data is stale, or undefined while the data is live. */
-export function whyGrey(known: Known): string | undefined {
+export function staleReason(known: StreamState): string | undefined {
   return known.ended ?? known.broken.overview
 }

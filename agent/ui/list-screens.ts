@@ -11,7 +11,7 @@ import { type Column, heading, note, table } from './parts.ts'
 import { formatPlace } from './place.ts'
 import { type ServiceStatus, worstFirst } from './status.ts'
 import { type Content, h, type Tree } from './tree.ts'
-import type { Asked, View } from './view.ts'
+import type { Fetched, View } from './view.ts'
 import { asSentence } from './words.ts'
 
 export function stackList(view: View): Content {
@@ -143,7 +143,7 @@ export function configSection(view: View): Tree {
 /** Renders polled data, or explains why the data is unavailable or may be out of date. */
 function whenLoaded<T>(
   { overview: { Cluster } }: View,
-  { asked, what }: { readonly asked: Asked<T> | undefined; readonly what: string },
+  { asked, what }: { readonly asked: Fetched<T> | undefined; readonly what: string },
   render: (value: T) => Content,
 ): Content {
   if (Cluster.Scope === 'node') {

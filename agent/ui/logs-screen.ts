@@ -3,9 +3,9 @@
 // up.
 
 import { copyableCommand } from './copy.ts'
-import type { Happening } from './events.ts'
+import type { DisplayEvent } from './events.ts'
 import { parseColours, type Span } from './foreign-text.ts'
-import type { Known, NumberedLine } from './known.ts'
+import type { NumberedLine, StreamState } from './known.ts'
 import { boxOf } from './marks.ts'
 import { note } from './parts.ts'
 import { formatPlace } from './place.ts'
@@ -39,7 +39,7 @@ export function logsScreen(view: View, name: string): Content {
   }
   const oninput = ({ target }: { readonly target: HTMLInputElement }): void =>
     view.set({ filter: target.value, held: undefined })
-  const item = (entry: NumberedLine | Happening): Tree =>
+  const item = (entry: NumberedLine | DisplayEvent): Tree =>
     'number' in entry
       ? h(
           'li',
@@ -121,9 +121,9 @@ function sourceOf({ task, node }: NumberedLine): string {
  * events since the first line.
  */
 export function logEntries(
-  { log, events }: Pick<Known, 'log' | 'events'>,
+  { log, events }: Pick<StreamState, 'log' | 'events'>,
   { service, filter }: { readonly service: string; readonly filter: string },
-): readonly (NumberedLine | Happening)[] {
+): readonly (NumberedLine | DisplayEvent)[] {
   const pattern = patternOf(filter)
   const textOf = (line: NumberedLine): string =>
     parseColours(line.text)

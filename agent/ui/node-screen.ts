@@ -4,7 +4,7 @@ import type { NodeRow } from '../../core/status/overview.ts'
 import { formatBytes, formatClock, formatCount } from '../../core/status/wording.ts'
 import { actionButton, actionPanel } from './action-panel.ts'
 import { units } from './chart.ts'
-import { bendsOf, historySection } from './history-section.ts'
+import { historySection, markersOf } from './history-section.ts'
 import { colourOf } from './marks.ts'
 import { taskList } from './node-map.ts'
 import { byId, conditionList, heading, note } from './parts.ts'
@@ -47,7 +47,7 @@ export function nodeScreen(view: View, node: NodeStatus): Content {
         heading('Tasks'),
         taskList(view, tasks, `Tasks on ${row.Name}`),
       ),
-    curves(view, row),
+    charts(view, row),
   ]
 }
 
@@ -71,12 +71,12 @@ function facts({ clock }: View, { row, tone, isUnreachable }: NodeStatus): Tree 
   )
 }
 
-function curves(view: View, row: NodeRow): Tree {
+function charts(view: View, row: NodeRow): Tree {
   const now = byId(view.known.usage?.Nodes).get(row.ID)
   const cpus = now?.Cpus || row.CPUs || 1
   const share = (cpu: number): number => Math.min(1, cpu / cpus)
   return historySection(view, {
-    bends: bendsOf(view, 'node', row.Name),
+    bends: markersOf(view, 'node', row.Name),
     charts: [
       {
         name: 'CPU',

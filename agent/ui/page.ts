@@ -2,12 +2,12 @@
 // screen and the user's input. Any change causes one redraw before the browser's next frame. A
 // hidden tab neither sends requests nor draws.
 
-import { buyKey, whyFailed } from './client.ts'
+import { redeemLink, whyFailed } from './client.ts'
 import { draw } from './draw.ts'
 import { detailsFor, followStream, pollDetail, pollFor, streamQueryOf } from './follow.ts'
 import { visibleText } from './foreign-text.ts'
 import { emptyFrame, frame, titleOf } from './frame.ts'
-import { type Known, nothingKnown, takeLine, whyGrey } from './known.ts'
+import { applyLine, initialStreamState, type StreamState, staleReason } from './known.ts'
 import { formatPlace, type Place, parsePlace } from './place.ts'
 import { beatEveryMs, keyHeader, type StreamLine, secretPattern } from './protocol.ts'
 import { runAction } from './run-action.ts'
@@ -16,7 +16,7 @@ import type { Local, Panel, View } from './view.ts'
 
 type Loop = 'stream' | 'polls' | 'details'
 
-let known: Known = nothingKnown
+let known: StreamState = initialStreamState
 let statuses: Statuses | undefined
 let place: Place = parsePlace(location.hash)
 let local: Local = {}
@@ -41,7 +41,7 @@ function take(line: StreamLine): void {
   if (line.type === 'hello') linkFailure = undefined
   const told =
     line.type === 'end' ? { ...line, message: linkFailure ?? (line.message || ended) } : line
-  known = takeLine(known, told, Date.now())
+  known = applyLine(known, told, Date.now())
   // Without a leader, the usage data also determines which managers are unreachable.
   if (line.type === 'overview' || known.overview?.Cluster.IsStale) statuses = undefined
   drawSoon()
@@ -80,7 +80,7 @@ function drawNow(): void {
   if (overview === undefined) return draw(app, emptyFrame(known, place))
   statuses ??= statusesOf(overview, known.usage)
   chooseLogs(statuses)
-  const isGrey = whyGrey(known) !== undefined
+  const isGrey = staleReason(known) !== undefined
   // The clock stops while the data is stale, so that the displayed ages stop too.
   const nowMs = (isGrey ? known.heardAtMs : Date.now()) + known.leaderAheadMs
   const clock = { nowMs, utcOffsetMs: overview.Cluster.UtcOffsetMs }
@@ -122,17 +122,17 @@ function refocus(): void {
 function ask(): void {
   const isLooking = !document.hidden && !isBuyingKey
   const query = streamQueryOf(place)
-  keepAsking(
+  ensureLoop(
     'stream',
     isLooking && JSON.stringify(query),
     (signal) => void followStream(query, take, signal),
   )
-  const isLive = isLooking && whyGrey(known) === undefined && isThere(place)
-  keepAsking('polls', isLive && formatPlace(place), (signal) =>
+  const isLive = isLooking && staleReason(known) === undefined && isThere(place)
+  ensureLoop('polls', isLive && formatPlace(place), (signal) =>
     pollFor(place, { set, portsEveryMs, signal }),
   )
   const details = isLive && known.overview ? detailsFor(place, known.overview) : []
-  keepAsking('details', isLive && JSON.stringify([place, details, serviceRevision()]), (signal) => {
+  ensureLoop('details', isLive && JSON.stringify([place, details, serviceRevision()]), (signal) => {
     for (const name of details) pollDetail(name, place, { set, portsEveryMs, signal })
   })
 }
@@ -143,16 +143,16 @@ function serviceRevision(): unknown {
   return [row?.Image, row?.Desired, row?.Update?.State, row?.Update?.StartedMs]
 }
 
-function keepAsking(kind: Loop, what: string | false, start: (signal: AbortSignal) => void): void {
+function ensureLoop(kind: Loop, what: string | false, start: (signal: AbortSignal) => void): void {
   if (asking.get(kind)?.what === what) return
-  stopAsking(kind)
+  stopLoop(kind)
   if (what === false) return
   const stop = new AbortController()
   asking.set(kind, { what, stop })
   start(stop.signal)
 }
 
-function stopAsking(kind: Loop): void {
+function stopLoop(kind: Loop): void {
   asking.get(kind)?.stop.abort()
   asking.delete(kind)
 }
@@ -174,8 +174,8 @@ function portsEveryMs(): number | undefined {
 }
 
 /** Reopens the stream, because the key may have changed. */
-function askAnew(): void {
-  stopAsking('stream')
+function reopenStream(): void {
+  stopLoop('stream')
   ask()
 }
 
@@ -191,9 +191,9 @@ async function arrive(): Promise<void> {
   known = { ...known, log: [] }
   // Polling restarts even if the new URL names the same screen, because the polled data was just
   // discarded.
-  stopAsking('polls')
-  stopAsking('details')
-  if (next.type === 'logs') stopAsking('stream')
+  stopLoop('polls')
+  stopLoop('details')
+  if (next.type === 'logs') stopLoop('stream')
   drawNow()
   ask()
   // The focus stays in the service selector, so that the user can step through it with the arrow
@@ -210,9 +210,9 @@ async function arrive(): Promise<void> {
 async function openLink(secret: string): Promise<void> {
   history.replaceState(null, '', formatPlace(place))
   isBuyingKey = true
-  linkFailure = await buyKey(secret).then(() => undefined, whyFailed)
+  linkFailure = await redeemLink(secret).then(() => undefined, whyFailed)
   isBuyingKey = false
-  askAnew()
+  reopenStream()
 }
 
 /**
@@ -227,6 +227,6 @@ function changeVisibility(): void {
 }
 
 addEventListener('hashchange', arrive)
-addEventListener('storage', ({ key }) => key === keyHeader && askAnew())
+addEventListener('storage', ({ key }) => key === keyHeader && reopenStream())
 document.addEventListener('visibilitychange', changeVisibility)
 void arrive()

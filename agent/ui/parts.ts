@@ -5,7 +5,7 @@ import { formatDay } from '../../core/base/time.ts'
 import { type ConditionRow, type ConsequenceRow, shortId } from '../../core/status/overview.ts'
 import { formatAge } from '../../core/status/wording.ts'
 import { copyableCommand } from './copy.ts'
-import type { Happening } from './events.ts'
+import type { DisplayEvent } from './events.ts'
 import { boxOf, mark } from './marks.ts'
 import { type Content, h, type Tree } from './tree.ts'
 import type { View } from './view.ts'
@@ -132,9 +132,9 @@ export function conditionList(view: View, conditions: readonly ConditionRow[]): 
   return conditions.length > 0 && h('ul', { class: 'wrong' }, conditions.map(item))
 }
 
-export function eventList({ clock, known }: View, events: readonly Happening[]): Content {
+export function eventList({ clock, known }: View, events: readonly DisplayEvent[]): Content {
   const dayOf = (atMs: number): string => formatDay(atMs + clock.utcOffsetMs)
-  const item = ({ key, atMs, tone, subject, message }: Happening): Tree =>
+  const item = ({ key, atMs, tone, subject, message }: DisplayEvent): Tree =>
     h(
       'li',
       { key },

@@ -46,7 +46,7 @@ export const keyHeader = 'skep-key'
 export const secretPattern = /^[\w-]{16}$/
 
 /** The body of an error response, with a message for the user. */
-export interface Refusal {
+export interface ErrorBody {
   readonly message: string
 }
 
@@ -55,7 +55,7 @@ export interface KeyRequest {
 }
 
 /** The response to POST /key. The key is valid until `agent ui` exits. */
-export interface KeyAnswer {
+export interface KeyResponse {
   readonly key: string
 }
 

@@ -1,6 +1,6 @@
 // Asks `agent ui` to run the panel's action, and shows the command's output.
 
-import { askLines, Refused } from './client.ts'
+import { fetchLines, ResponseError } from './client.ts'
 import { paths, type RunLine, type RunRequest, wordsOf } from './protocol.ts'
 import type { Panel } from './view.ts'
 
@@ -31,13 +31,13 @@ export async function runAction(
     'The connection closed before the command finished. Check whether the change was applied.'
   try {
     const body: RunRequest = { words: wordsOf(panel.action) }
-    for await (const line of askLines<RunLine>(paths.run, { body, signal: stop.signal })) {
+    for await (const line of fetchLines<RunLine>(paths.run, { body, signal: stop.signal })) {
       if (line.type === 'exit') return tell({ result: line.code === 0 ? 'done' : 'failed' })
       output = condensed(output + line.text)
       tell()
     }
   } catch (error) {
-    if (error instanceof Refused) why = error.message
+    if (error instanceof ResponseError) why = error.message
   }
   output += why
   tell({ result: 'failed' })

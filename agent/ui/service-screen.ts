@@ -4,10 +4,10 @@
 import { type PortRow, shortId, type UpdateRow } from '../../core/status/overview.ts'
 import { formatAge, formatBytes } from '../../core/status/wording.ts'
 import { actionButton, actionPanel, scaleButtons } from './action-panel.ts'
-import type { Bend } from './chart.ts'
+import type { Marker } from './chart.ts'
 import { units } from './chart.ts'
 import { copyableCommand } from './copy.ts'
-import { bendsOf, historySection } from './history-section.ts'
+import { historySection, markersOf } from './history-section.ts'
 import { configSection } from './list-screens.ts'
 import { colourOf, mark } from './marks.ts'
 import { byId, conditionList, heading, note, table, track, usageValue } from './parts.ts'
@@ -16,7 +16,7 @@ import type { PortRates } from './port-rates.ts'
 import { partsOf, type ServiceStatus, type TaskStatus, worstFirst } from './status.ts'
 import { type Content, h, type Tree } from './tree.ts'
 import { formatNextRun, scheduleOf, updateOutcome, updateTitle } from './update-status.ts'
-import { answerOf, type View } from './view.ts'
+import { fetchedValue, type View } from './view.ts'
 import { formatPercent, formatRate, versionOf } from './words.ts'
 
 /**
@@ -65,7 +65,7 @@ export function serviceScreen(view: View, service: ServiceStatus): Content {
     wrong && h('section', { key: 'wrong' }, wrong),
     h('section', { key: 'tasks' }, heading('Tasks'), taskTable(view, service)),
     portSections(view, service),
-    curves(view, service),
+    charts(view, service),
     configSection(view),
   ]
 }
@@ -109,7 +109,7 @@ function facts(view: View, { row, tone }: ServiceStatus): Tree {
 }
 
 function outcome({ clock, local }: View, service: ServiceStatus): Content {
-  const text = updateOutcome(service, { clock, cause: answerOf(local.config)?.rollbackCause })
+  const text = updateOutcome(service, { clock, cause: fetchedValue(local.config)?.rollbackCause })
   return text && h('p', { key: 'outcome', class: 'outcome' }, mark('warn'), h('span', {}, text))
 }
 
@@ -272,16 +272,16 @@ function bars(
   )
 }
 
-function curves(view: View, service: ServiceStatus): Tree {
+function charts(view: View, service: ServiceStatus): Tree {
   const { row } = service
   const now = byId(view.known.usage?.Services).get(row.ID)
   const limit = row.MemoryLimitBytes && row.MemoryLimitBytes * Math.max(1, row.Desired)
-  const told = bendsOf(view, 'service', row.Name)
+  const told = markersOf(view, 'service', row.Name)
   // The last update gets a marker even without an event, because events expire and are lost when
   // the agent restarts.
   const atMs = row.Update?.StartedMs
   const isTold = told.some((bend) => Math.abs(bend.atMs - (atMs ?? 0)) < 10_000)
-  const update: readonly Bend[] =
+  const update: readonly Marker[] =
     atMs === undefined || isTold ? [] : [{ atMs, tone: 'move', text: updateTitle(service) }]
   return historySection(view, {
     aside: 'Total of all tasks',

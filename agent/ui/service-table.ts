@@ -11,7 +11,7 @@ import { formatPlace } from './place.ts'
 import type { ServiceStatus } from './status.ts'
 import { type Content, h } from './tree.ts'
 import { formatNextRun, scheduleOf } from './update-status.ts'
-import { answerOf, type View } from './view.ts'
+import { fetchedValue, type View } from './view.ts'
 import { formatPercent, formatRate, shortImage } from './words.ts'
 
 export function serviceTable(view: View): Content {
@@ -22,7 +22,7 @@ export function serviceTable(view: View): Content {
       copyableCommand(view, 'agent service create --name NAME IMAGE'),
     )
   const usage = byId(view.known.usage?.Services)
-  const trends = byId(answerOf(view.local.trends)?.Services)
+  const trends = byId(fetchedValue(view.local.trends)?.Services)
   const trendOf = ({ row }: ServiceStatus): Content => {
     const trend = trends.get(row.ID)
     return trend && spark(trend.Cpu)

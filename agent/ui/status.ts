@@ -107,7 +107,7 @@ export function statusesOf(overview: Overview, usage?: Pick<UsageSnapshot, 'Miss
       reference,
       href,
       isUnreachable: unreachable.has(row.ID),
-      tone: isMissed(row) || unreachable.has(row.ID) ? 'bad' : tone,
+      tone: isUnexpectedlyDown(row) || unreachable.has(row.ID) ? 'bad' : tone,
       tasks: byNode.get(row.ID) ?? [],
     }
   })
@@ -122,7 +122,7 @@ export function statusesOf(overview: Overview, usage?: Pick<UsageSnapshot, 'Miss
  * Reports whether a node is down unexpectedly, meaning that it was not drained and has not left the
  * cluster.
  */
-function isMissed({ State, Availability, HasLeft }: NodeRow): boolean {
+function isUnexpectedlyDown({ State, Availability, HasLeft }: NodeRow): boolean {
   return State === 'down' && Availability !== 'drain' && HasLeft !== true
 }
 

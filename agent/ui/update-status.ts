@@ -4,7 +4,7 @@ import { formatDay } from '../../core/base/time.ts'
 import { formatClock } from '../../core/status/wording.ts'
 import type { Schedule } from './details.ts'
 import type { ServiceStatus } from './status.ts'
-import { answerOf, type View } from './view.ts'
+import { fetchedValue, type View } from './view.ts'
 import { asSentence, type Clock, formatTimeOfDay, shortImage } from './words.ts'
 
 /** Returns a title such as "Update to shop/web:2". The image is named only if the update changes it. */
@@ -60,5 +60,5 @@ export function formatNextRun({ nextRunMs }: Schedule, clock: Clock): string {
 
 /** Returns the schedule of a job, or undefined if the job has none or the schedules are not loaded yet. */
 export function scheduleOf({ local }: View, name: string): Schedule | undefined {
-  return answerOf(local.schedules)?.find(({ service }) => service === name)
+  return fetchedValue(local.schedules)?.find(({ service }) => service === name)
 }

@@ -4,14 +4,14 @@
 import type { Overview } from '../../core/status/overview.ts'
 import type { History, ServiceTrends } from '../../core/usage/usage.ts'
 import type { Details } from './details.ts'
-import type { Known } from './known.ts'
+import type { StreamState } from './known.ts'
 import type { PortRates } from './port-rates.ts'
 import type { Action } from './protocol.ts'
 import type { Statuses } from './status.ts'
 import type { Clock } from './words.ts'
 
 export interface View {
-  readonly known: Known
+  readonly known: StreamState
   readonly overview: Overview
   readonly statuses: Statuses
   readonly clock: Clock
@@ -27,9 +27,9 @@ export interface View {
  * input.
  */
 export interface Local extends AskedDetails {
-  readonly history?: Asked<History>
-  readonly trends?: Asked<ServiceTrends>
-  readonly ports?: Asked<readonly PortRates[]>
+  readonly history?: Fetched<History>
+  readonly trends?: Fetched<ServiceTrends>
+  readonly ports?: Fetched<readonly PortRates[]>
   /** The ID of the service whose tasks are highlighted because the pointer is over one of them. */
   readonly kin?: string | undefined
   /** The name of the chart under the pointer, and the pointer's horizontal position from 0 to 1. */
@@ -41,13 +41,13 @@ export interface Local extends AskedDetails {
    * A snapshot taken when the user scrolled up in the log, so that the lines do not move while they
    * are being read.
    */
-  readonly held?: Known | undefined
+  readonly held?: StreamState | undefined
   readonly panel?: Panel | undefined
 }
 
-type AskedDetails = { readonly [Name in keyof Details]?: Asked<Details[Name]> }
+type AskedDetails = { readonly [Name in keyof Details]?: Fetched<Details[Name]> }
 
-export type Asked<T> = { readonly value: T } | { readonly failure: string }
+export type Fetched<T> = { readonly value: T } | { readonly failure: string }
 
 /** The state of the action panel, which first previews a command and then runs it. */
 export interface Panel {
@@ -58,6 +58,6 @@ export interface Panel {
   readonly undo?: Action | undefined
 }
 
-export function answerOf<T>(asked: Asked<T> | undefined): T | undefined {
+export function fetchedValue<T>(asked: Fetched<T> | undefined): T | undefined {
   return asked !== undefined && 'value' in asked ? asked.value : undefined
 }

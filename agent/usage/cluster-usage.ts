@@ -50,7 +50,7 @@ interface KnownNode extends NamedNode {
 }
 
 /** A request, with the functions that obtain its response from this node and from other nodes. */
-interface Inquiry<Report> {
+interface UsageQuery<Report> {
   readonly question: UsageRequest
   readonly own: (signal: AbortSignal) => AsyncIterable<Report>
   /** Creates a function that validates the messages of one stream. */
@@ -219,7 +219,7 @@ export class ClusterUsage {
         watches.delete(id)
       }
     }
-    const inquiry: Inquiry<UsageReport> = {
+    const inquiry: UsageQuery<UsageReport> = {
       question: { type: 'usage', isMetered },
       reader: createUsageReader,
       own: (signal) => this.#recorder.usage(isMetered, signal),
@@ -260,7 +260,7 @@ export class ClusterUsage {
   async #askOnce<Report>(
     nodes: readonly KnownNode[],
     signal: AbortSignal,
-    inquiry: Inquiry<Report>,
+    inquiry: UsageQuery<Report>,
   ): Promise<Answers<Report>> {
     const asked = nodes.filter(({ isDown }) => !isDown)
     const watches = new Map(asked.map(({ id }) => [id, this.#watch(id, inquiry)]))
@@ -271,7 +271,7 @@ export class ClusterUsage {
     return answersOf(nodes, watches)
   }
 
-  #watch<Report>(nodeId: NodeId, inquiry: Inquiry<Report>, everyMs?: number): NodeWatch<Report> {
+  #watch<Report>(nodeId: NodeId, inquiry: UsageQuery<Report>, everyMs?: number): NodeWatch<Report> {
     const { ownId, streams, clock } = this.#options
     const { question, own, reader } = inquiry
     async function* remote(signal: AbortSignal): AsyncGenerator<Report, void, void> {

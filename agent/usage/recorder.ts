@@ -23,7 +23,7 @@ import {
 import { type Excerpt, Ring } from '../../core/usage/ring.ts'
 import { type Trend, trendCodes } from '../../core/usage/series.ts'
 import type { Clock } from '../base/clock.ts'
-import { createTurnstile } from '../base/turn-limiter.ts'
+import { createTurnLimiter } from '../base/turn-limiter.ts'
 import type { ContainerSources, Kernel } from './kernel.ts'
 import { SharedFeed } from './shared-feed.ts'
 
@@ -67,7 +67,7 @@ export class Recorder {
   ) {
     this.#options = options
     this.#kernel = kernel
-    this.#turn = createTurnstile(options.clock, containersPerTurn)
+    this.#turn = createTurnLimiter(options.clock, containersPerTurn)
   }
 
   /**

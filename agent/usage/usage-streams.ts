@@ -5,7 +5,7 @@
 import { unreachable } from '../../core/base/assert.ts'
 import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
-import { shownText } from '../../core/base/text.ts'
+import { sanitizeText } from '../../core/base/text.ts'
 import { decode, decodeLimits, encode } from '../../net/wire/codec.ts'
 import { createFrameParser, encodeFrame } from '../../net/wire/length-frames.ts'
 import type { MuxStream } from '../../net/wire/mux-stream.ts'
@@ -90,5 +90,5 @@ export async function* requestUsage(
 export function missedReason(error: unknown): string {
   if (hasCode(error, 'unimplemented')) return tooOldReason
   const prefix = hasCode(error, 'bad-request', 'too-large') ? 'its response is invalid: ' : ''
-  return shownText(prefix + reasonOf(error), reasonCharactersMax)
+  return sanitizeText(prefix + reasonOf(error), reasonCharactersMax)
 }

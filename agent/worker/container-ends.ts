@@ -6,11 +6,11 @@ import { existsSync } from 'node:fs'
 import { CodedError } from '../../core/base/error.ts'
 import type { TaskId } from '../../core/base/id.ts'
 import type { ContainerStatus } from '../../core/object/task.ts'
-import { watchProcessEnd } from '../../net/linux/process-end.ts'
+import { watchProcessExit } from '../../net/linux/process-end.ts'
 import { readTextIfAny } from '../../net/linux/text-file.ts'
 import type { Clock } from '../base/clock.ts'
 
-export interface ContainerEndsOptions {
+export interface ContainerExitWatcherOptions {
   readonly clock: Pick<Clock, 'after'>
   readonly onEnd: (taskId: TaskId, pid: number) => void
 }
@@ -21,8 +21,8 @@ export interface ContainerEndsOptions {
  */
 const lookMs = 100
 
-export class ContainerEnds {
-  readonly #options: ContainerEndsOptions
+export class ContainerExitWatcher {
+  readonly #options: ContainerExitWatcherOptions
   readonly #watches = new Map<TaskId, () => void>()
   /**
    * True once a container has been found by its PID. Until then, the engine's PIDs may belong to
@@ -30,7 +30,7 @@ export class ContainerEnds {
    */
   #arePidsOurs = false
 
-  constructor(options: ContainerEndsOptions) {
+  constructor(options: ContainerExitWatcherOptions) {
     this.#options = options
   }
 
@@ -65,7 +65,7 @@ export class ContainerEnds {
 
   #follow(pid: number, onEnd: () => void): () => void {
     try {
-      return watchProcessEnd(pid, onEnd) ?? this.#poll(pid, onEnd)
+      return watchProcessExit(pid, onEnd) ?? this.#poll(pid, onEnd)
     } catch (error) {
       if (!(error instanceof CodedError)) throw error
       return this.#poll(pid, onEnd)

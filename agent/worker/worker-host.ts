@@ -23,10 +23,10 @@ import type { Task, TaskReport } from '../../core/object/task.ts'
 import type { NodeVolumes } from '../../core/object/volume.ts'
 import { expandContainer, type TemplateHost } from '../../core/template/expand.ts'
 import type { Clock } from '../base/clock.ts'
-import { createTurnstile } from '../base/turn-limiter.ts'
+import { createTurnLimiter } from '../base/turn-limiter.ts'
 import type { Executor, ExecutorEvent, Started } from '../containers/executor.ts'
 import { networksOf, type OverlayKeeper } from '../network/overlay-keeper.ts'
-import { ContainerEnds } from './container-ends.ts'
+import { ContainerExitWatcher } from './container-ends.ts'
 import { ListenerWatch } from './listener-watch.ts'
 
 /** The parts of the ingress proxy that the worker uses. */
@@ -86,7 +86,7 @@ export class WorkerHost {
   readonly #running = new Map<TaskId, AbortController>()
   readonly #closing = new AbortController()
   readonly #reports = new Map<TaskId, TaskReport>()
-  readonly #ends: ContainerEnds
+  readonly #ends: ContainerExitWatcher
   readonly #listeners: ListenerWatch
   /** Tasks whose client connections are being drained. */
   readonly #draining = new Set<TaskId>()
@@ -104,7 +104,7 @@ export class WorkerHost {
 
   constructor(options: WorkerHostOptions) {
     this.#options = options
-    this.#ends = new ContainerEnds({
+    this.#ends = new ContainerExitWatcher({
       clock: options.clock,
       onEnd: (taskId, pid) => this.#processEnded(taskId, pid),
     })
@@ -113,8 +113,8 @@ export class WorkerHost {
       onSeen: (container, listening) =>
         this.#dispatch({ type: 'listenersSeen', nowMs: this.#nowMs(), ...container, listening }),
     })
-    this.#turn = createTurnstile(options.clock, 1)
-    this.#networkTurn = createTurnstile(options.clock, 1)
+    this.#turn = createTurnLimiter(options.clock, 1)
+    this.#networkTurn = createTurnLimiter(options.clock, 1)
   }
 
   /** Watches the executor's events until `close` is called. */

@@ -5,12 +5,12 @@
 import { defined } from '../base/defined.ts'
 import type { SecretId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
-import type { Alert, TargetFault, TargetStatus, Told } from '../object/alert.ts'
+import type { Alert, AlertState, TargetFault, TargetStatus } from '../object/alert.ts'
 import type { Condition } from '../status/condition.ts'
 import { textOf } from './message.ts'
 import { flappingCount, flappingMs, gatherMs, quietMs, ruleOf } from './rules.ts'
 
-export const nothingTold: Told = { alerts: [], targets: [] }
+export const emptyAlertState: AlertState = { alerts: [], targets: [] }
 
 /** The problems of the cluster at one moment. */
 export interface Observation {
@@ -44,13 +44,13 @@ interface Due {
  * targets that receive messages instead of heartbeats.
  */
 export function withTargets(
-  told: Told,
+  told: AlertState,
   {
     ids,
     listeners,
   }: { readonly ids: readonly SecretId[]; readonly listeners: readonly SecretId[] },
-): Told {
-  if (ids.length === 0) return nothingTold
+): AlertState {
+  if (ids.length === 0) return emptyAlertState
   const statusOf = (id: SecretId) => told.targets.find((each) => each.id === id)
   const fresh = listeners.filter((id) => statusOf(id) === undefined)
   const kept = (some: readonly SecretId[]) => some.filter((id) => listeners.includes(id))
@@ -75,10 +75,10 @@ function withoutFault({ id, last }: TargetStatus): TargetStatus {
  * stay the same, or Infinity.
  */
 export function advance(
-  told: Told,
+  told: AlertState,
   observation: Observation,
   listeners: readonly SecretId[],
-): { readonly told: Told; readonly wakeAtMs: number } {
+): { readonly told: AlertState; readonly wakeAtMs: number } {
   const { nowMs, conditions } = observation
   const alerts = new Map(
     told.alerts
@@ -215,7 +215,7 @@ function keep(alerts: Map<string, Alert>, alert: Alert): void {
 }
 
 /** Returns the alerts of the oldest message that a target has not received yet. */
-export function owedTo({ alerts }: Told, target: SecretId): readonly Alert[] {
+export function undeliveredAlerts({ alerts }: AlertState, target: SecretId): readonly Alert[] {
   const owed = alerts.filter((alert) => alert.owed.includes(target))
   const turnMs = Math.min(...owed.map((alert) => alert.turnMs))
   return owed.filter((alert) => alert.turnMs === turnMs)
@@ -226,10 +226,10 @@ export function owedTo({ alerts }: Told, target: SecretId): readonly Alert[] {
  * absent.
  */
 export function withSuccess(
-  told: Told,
+  told: AlertState,
   target: SecretId,
   { turnMs, last }: Pick<TargetStatus, 'last'> & { readonly turnMs?: number },
-): Told {
+): AlertState {
   const others = (ids: readonly SecretId[]) => ids.filter((id) => id !== target)
   const alerts = told.alerts.map((alert) =>
     alert.turnMs === turnMs
@@ -250,10 +250,10 @@ export function withSuccess(
 }
 
 export function withFault(
-  told: Told,
+  told: AlertState,
   target: SecretId,
   { nowMs, ...fault }: TargetFault & { readonly nowMs: number },
-): Told {
+): AlertState {
   const targets = told.targets.map((status) => {
     if (status.id !== target) return status
     const sinceMs = status.fault?.sinceMs ?? nowMs

@@ -9,7 +9,7 @@
 import { present } from '../base/assert.ts'
 import type { SecretId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
-import { encodeText, shownText } from '../base/text.ts'
+import { encodeText, sanitizeText } from '../base/text.ts'
 import { minuteMs } from '../base/time.ts'
 import type { Alert, AlertMessage } from '../object/alert.ts'
 import { hasLeft } from '../object/node.ts'
@@ -43,12 +43,12 @@ export function textOf({ message, follows, help, command }: Condition): string {
   const advice = command === undefined || help === undefined ? [] : [help]
   const sentences = [message, ...follows.map((each) => each.message), ...advice]
   const text = joinWithin(
-    sentences.map((each) => shownText(each, sentencesBytesMax)),
+    sentences.map((each) => sanitizeText(each, sentencesBytesMax)),
     { separator: ' ', bytesMax: sentencesBytesMax },
   )
   // A command that is too long is omitted, because a truncated command could do harm.
   const isWhole = command !== undefined && encodeText(command).length <= commandBytesMax
-  return isWhole ? `${text}\n${shownText(command, commandBytesMax)}` : text
+  return isWhole ? `${text}\n${sanitizeText(command, commandBytesMax)}` : text
 }
 
 /** Builds the message to one target for alerts that share a turn. */
@@ -144,7 +144,7 @@ function sentenceSubjectOf({ kind, subject }: Alert): string {
 }
 
 function titleAndText(said: readonly Words[]): Words {
-  const title = shownText(said[0]?.title ?? '', titleCharactersMax)
+  const title = sanitizeText(said[0]?.title ?? '', titleCharactersMax)
   const texts = said.map(({ text }) => text)
   return {
     title: said.length > 1 ? `${title}, and ${said.length - 1} more` : title,

@@ -8,15 +8,22 @@ import { minuteMs } from '../base/time.ts'
 import {
   type Alert,
   type AlertMessage,
+  type AlertState,
   alertLabel,
   type TargetFault,
-  type Told,
 } from '../object/alert.ts'
 import { hasLeft } from '../object/node.ts'
 import type { Secret } from '../object/secret.ts'
 import type { Conditions } from '../status/condition.ts'
 import type { View } from '../store/view.ts'
-import { advance, type Observed, owedTo, withFault, withSuccess, withTargets } from './ledger.ts'
+import {
+  advance,
+  type Observed,
+  undeliveredAlerts,
+  withFault,
+  withSuccess,
+  withTargets,
+} from './ledger.ts'
 import { messageOf, type Sender } from './message.ts'
 import { delayOf } from './rules.ts'
 
@@ -28,13 +35,13 @@ export interface Delivery {
   readonly turnMs?: number
 }
 
-interface Pace {
+interface RetrySchedule {
   /** The time of the next attempt, or Infinity while a delivery is in progress. */
   readonly nextAtMs: number
   readonly failureCount: number
 }
 
-const aliveMs = 5 * minuteMs
+const heartbeatMs = 5 * minuteMs
 /** The first retry delay, which doubles with each failure. */
 const retryMsMin = 2_000
 const retryMsMax = 2 * minuteMs
@@ -45,17 +52,17 @@ const retryMsMax = 2 * minuteMs
 const refusedMsMax = 10 * minuteMs
 
 export class Outbox {
-  #told: Told
+  #told: AlertState
   #targets: readonly Secret[] = []
-  #sighted: ReadonlyMap<string, Observed> = new Map()
+  #observed: ReadonlyMap<string, Observed> = new Map()
   #lookAtMs = Infinity
-  readonly #paces = new Map<SecretId, Pace>()
+  readonly #paces = new Map<SecretId, RetrySchedule>()
 
-  constructor(told: Told) {
+  constructor(told: AlertState) {
     this.#told = { alerts: told.alerts, targets: told.targets }
   }
 
-  get told(): Told {
+  get told(): AlertState {
     return this.#told
   }
 
@@ -81,14 +88,14 @@ export class Outbox {
     const observed = all.conditions.flatMap((found) => {
       const delayMs = delayOf(view, found)
       if (delayMs === undefined) return []
-      const before = this.#sighted.get(found.id)
+      const before = this.#observed.get(found.id)
       // The earliest start time is kept, because an alert would never become due if its start time
       // kept advancing.
       const sinceMs = Math.min(found.sinceMs, before?.condition.sinceMs ?? nowMs)
       return { condition: { ...found, sinceMs }, delayMs, seenAtMs: before?.seenAtMs ?? nowMs }
     })
-    this.#sighted = new Map(observed.map((each) => [each.condition.id, each]))
-    const listeners = targets.filter((target) => !isAlive(target)).map(({ id }) => id)
+    this.#observed = new Map(observed.map((each) => [each.condition.id, each]))
+    const listeners = targets.filter((target) => !isHeartbeatTarget(target)).map(({ id }) => id)
     const { told, wakeAtMs } = advance(
       withTargets(this.#told, { ids, listeners }),
       { nowMs, conditions: observed, isThere: presenceIn(all, view) },
@@ -107,7 +114,7 @@ export class Outbox {
     return due.map((target) => {
       const { id } = target
       this.#paces.set(id, { failureCount: 0, ...this.#paces.get(id), nextAtMs: Infinity })
-      const alerts = owedTo(this.#told, id)
+      const alerts = undeliveredAlerts(this.#told, id)
       if (alerts[0] === undefined) return { target }
       const lateReason = this.#told.targets.find((each) => each.id === id)?.lateReason
       const message = messageOf(alerts, { view, sender, target: id, lateReason })
@@ -127,7 +134,10 @@ export class Outbox {
     if (fault === undefined) {
       const last = message && { id: message.id, title: message.title, secretName: target.spec.name }
       this.#told = withSuccess(this.#told, id, { ...turn, ...(last && { last }) })
-      this.#paces.set(id, { nextAtMs: nowMs + (isAlive(target) ? aliveMs : 0), failureCount: 0 })
+      this.#paces.set(id, {
+        nextAtMs: nowMs + (isHeartbeatTarget(target) ? heartbeatMs : 0),
+        failureCount: 0,
+      })
       return
     }
     this.#told = withFault(this.#told, id, { ...fault, nowMs })
@@ -137,7 +147,8 @@ export class Outbox {
   }
 
   #sendAtMs(target: Secret): number {
-    const isOwed = isAlive(target) || this.#told.alerts.some(({ owed }) => owed.includes(target.id))
+    const isOwed =
+      isHeartbeatTarget(target) || this.#told.alerts.some(({ owed }) => owed.includes(target.id))
     return isOwed ? (this.#paces.get(target.id)?.nextAtMs ?? 0) : Infinity
   }
 }
@@ -160,6 +171,6 @@ function presenceIn({ conditions, moreCount }: Conditions, view: View): (alert: 
 }
 
 /** Reports whether a target receives heartbeats instead of messages. */
-export function isAlive({ spec }: Secret): boolean {
+export function isHeartbeatTarget({ spec }: Secret): boolean {
   return spec.labels[alertLabel] === 'alive'
 }

@@ -2,7 +2,7 @@
 // the response.
 
 import { encodeBase64 } from '../base/base64.ts'
-import { encodeText, shownText } from '../base/text.ts'
+import { encodeText, sanitizeText } from '../base/text.ts'
 import { formatTime } from '../base/time.ts'
 import type { AlertMessage, TargetFault } from '../object/alert.ts'
 import { fillTemplate, isJson } from '../spec/alert-target.ts'
@@ -35,7 +35,7 @@ export function requestOf(format: string, message: AlertMessage | undefined): Al
 function ntfyRequest({ cluster, title, text, isUrgent }: AlertMessage): AlertRequest {
   const headers = {
     ...plain,
-    'X-Title': encodeHeader(shownText(`${cluster}: ${title}`, 400)),
+    'X-Title': encodeHeader(sanitizeText(`${cluster}: ${title}`, 400)),
     ...(isUrgent ? { 'X-Priority': 'high' } : {}),
   }
   return { method: 'POST', headers, body: text }

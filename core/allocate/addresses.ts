@@ -91,7 +91,7 @@ export function createAddressBook(draft: Draft): AddressBook {
       const result =
         asked === undefined
           ? next({ subnet, config, set, last: network.lastGiven?.[at] })
-          : askedFor({ subnet, asked, set })
+          : takeRequested({ subnet, asked, set })
       if (result === undefined) {
         const why = exhaustedText(network, { config, subnet, set })
         exhausted.set(networkId, why)
@@ -128,7 +128,7 @@ type Taken =
   | { readonly type: 'taken'; readonly address: string }
   | { readonly type: 'refused'; readonly why: string }
 
-function askedFor(options: {
+function takeRequested(options: {
   readonly subnet: Cidr
   readonly asked: string
   readonly set: ReadonlySet<string>

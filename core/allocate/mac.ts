@@ -59,15 +59,15 @@ export interface MacUser {
  * Reports whether the endpoint may use the MAC, which is the case if no other endpoint on the
  * network owns it.
  */
-export function mayHaveMac(view: View, user: MacUser, mac: string): boolean {
+export function mayUseMac(view: View, user: MacUser, mac: string): boolean {
   const addresses = user.addresses.map(plainAddress)
   if (mac === (derivedMac(addresses) ?? '')) return true
   const isFree = endpointMac({ addresses, subnets: user.addresses }, mac) === mac
-  return isFree && !isNamed(view, user, mac)
+  return isFree && !isClaimedByOther(view, user, mac)
 }
 
 /** Reports whether another endpoint has already reported this MAC. */
-function isNamed(view: View, { id, networkId }: MacUser, mac: string): boolean {
+function isClaimedByOther(view: View, { id, networkId }: MacUser, mac: string): boolean {
   return (
     view
       .tasksOfNetwork(networkId)

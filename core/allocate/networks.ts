@@ -4,7 +4,7 @@
 //
 // Workers are not trusted and could report a route to any address. Their routes are therefore
 // avoided only while other subnets are free. If a worker's route does overlap a network, only that
-// worker is excluded from the network (see routeInWay).
+// worker is excluded from the network (see conflictingRoute).
 //
 //   pool      10.0.0.0/8
 //             |-- other networks, routes of nodes --|  free  |-- ...
@@ -89,7 +89,7 @@ function obstaclesOf(view: View): readonly Obstacle[] {
         text: `${formatCidr(subnet)} of network ${network.spec.name}`,
       })),
     ),
-    ...heldByTasks(view),
+    ...subnetsHeldByTasks(view),
     ...view.all('node').flatMap((node) =>
       routesOf(node).map(({ subnet, text }) => ({
         subnet,
@@ -104,7 +104,7 @@ function obstaclesOf(view: View): readonly Obstacle[] {
  * Returns the subnets of removed networks. Such a subnet stays reserved until its last task has
  * stopped.
  */
-function heldByTasks(view: View): readonly Obstacle[] {
+function subnetsHeldByTasks(view: View): readonly Obstacle[] {
   return view.all('task').flatMap((task) =>
     task.networks
       .filter(({ networkId }) => view.get('network', networkId) === undefined)

@@ -79,7 +79,7 @@ export function subnetsOf({ ipam }: Network): readonly Cidr[] {
 }
 
 /** Returns the node's route that overlaps the network, or undefined if there is no conflict. */
-export function routeInWay(node: Node, network: Network): OccupiedSubnet | undefined {
+export function conflictingRoute(node: Node, network: Network): OccupiedSubnet | undefined {
   const own = subnetsOf(network)
   return routesOf(node).find((route) => own.some((subnet) => overlaps(subnet, route.subnet)))
 }

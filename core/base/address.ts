@@ -166,8 +166,8 @@ export function offsetIp(ip: Ip, count: number | bigint): Ip | undefined {
   return value < 0n || value >> BigInt(ipBits(ip.version)) !== 0n ? undefined : { ...ip, value }
 }
 
-const isNobodys = within('0.0.0.0/8', '224.0.0.0/4', '255.255.255.255/32', '::/128', 'ff00::/8')
-const isOfLoopback = within('127.0.0.0/8', '::1/128')
+const isNonUnicast = within('0.0.0.0/8', '224.0.0.0/4', '255.255.255.255/32', '::/128', 'ff00::/8')
+const isInLoopbackRange = within('127.0.0.0/8', '::1/128')
 
 /**
  * Returns a membership test for the subnets. They are parsed on first use, which saves every CLI
@@ -186,15 +186,15 @@ function within(...texts: readonly string[]): (ip: Ip) => boolean {
  * unspecified address.
  */
 export function isUnicast(ip: Ip): boolean {
-  return !isNobodys(ip)
+  return !isNonUnicast(ip)
 }
 
 export function isLoopback(ip: Ip): boolean {
-  return isOfLoopback(ip)
+  return isInLoopbackRange(ip)
 }
 
 /** Reports whether another machine could be reached at this address. */
-export function isCallable(ip: Ip): boolean {
+export function isRemoteUnicast(ip: Ip): boolean {
   return isUnicast(ip) && !isLoopback(ip)
 }
 

@@ -14,7 +14,7 @@
 
 import { CodedError } from './error.ts'
 import { civil } from './time.ts'
-import { noZones, wallClock, whenShown, type ZoneOffset } from './time-zone.ts'
+import { localToAbsoluteTimes, noZones, wallClock, type ZoneOffset } from './time-zone.ts'
 
 export interface Cron {
   readonly minutes: ReadonlySet<number>
@@ -76,7 +76,7 @@ export function parseCron(text: string): Cron {
   const plain = nicknames[line.toLowerCase()] ?? line
   const parts = plain.split(/\s+/)
   if (parts.length !== fields.length) {
-    throw wrong(text, `five fields are needed (minute hour day month weekday), or @daily`)
+    throw invalidCron(text, `five fields are needed (minute hour day month weekday), or @daily`)
   }
   const sets = fields.map((field, index) => parseField(text, field, parts[index] ?? ''))
   const [minutes, hours, days, inMonths, onWeekdays] = sets as [
@@ -101,7 +101,7 @@ function parseZone(text: string, zone: string): string | number {
   if (/^[a-z][\w+-]*(\/[\w+-]+)*$/i.test(zone)) return zone
   const [, sign, hours = '', minutes = '0'] = /^([+-])(\d\d):?([0-5]\d)?$/.exec(zone) ?? []
   if (sign === undefined || Number(hours) > 14) {
-    throw wrong(text, `time zone "${zone}": ${zoneExamples}`)
+    throw invalidCron(text, `time zone "${zone}": ${zoneExamples}`)
   }
   return (Number(hours) * 60 + Number(minutes)) * (sign === '-' ? -1 : 1)
 }
@@ -111,7 +111,7 @@ function parseField(text: string, field: CronField, part: string): Set<number> {
   const { name, least, most, words = [] } = field
   const refuse = (): CodedError => {
     const known = words.length === 0 ? '' : `, or ${words[0]} to ${words.at(-1)}`
-    return wrong(
+    return invalidCron(
       text,
       `invalid ${name} "${part}": use ${least} to ${most}${known}, a-b, a,b or */n`,
     )
@@ -136,7 +136,7 @@ function parseField(text: string, field: CronField, part: string): Set<number> {
   return values
 }
 
-function wrong(text: string, why: string): CodedError {
+function invalidCron(text: string, why: string): CodedError {
   return new CodedError('invalid-argument', `"${text}" is not a cron expression: ${why}`)
 }
 
@@ -182,7 +182,7 @@ function firstOf(
   let first = Infinity
   for (const hour of cron.hours) {
     for (const minute of cron.minutes) {
-      const times = whenShown(clock, at.day * dayMs + (hour * 60 + minute) * 60_000)
+      const times = localToAbsoluteTimes(clock, at.day * dayMs + (hour * 60 + minute) * 60_000)
       for (const atMs of isEveryHour ? times : times.slice(0, 1)) {
         if (atMs > at.afterMs && atMs < first) first = atMs
       }

@@ -5,7 +5,7 @@
 // Users and scripts rely on these texts, so the HTTP API returns `rpc error: code = RPC desc =
 // MESSAGE` for codes that have `rpc`, and MESSAGE for the other codes.
 
-import { codeOf, describeFault, systemWords } from './system-faults.ts'
+import { codeOf, describeErrorCode, describeFault } from './system-faults.ts'
 
 interface CodeRow {
   readonly status: number
@@ -121,5 +121,5 @@ export function reasonOf(error: unknown): string {
  * Works like `reasonOf`, but omits the path or address, for callers whose message already names it.
  */
 export function shortReasonOf(error: unknown): string {
-  return systemWords(codeOf(error)) ?? reasonOf(error)
+  return describeErrorCode(codeOf(error)) ?? reasonOf(error)
 }

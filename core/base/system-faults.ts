@@ -58,7 +58,7 @@ const unreached: Readonly<Record<string, string>> = {
  * not a connection error. The failing host comes first, because lists show only the first thirty
  * characters.
  */
-export function describeUnreached(
+export function describeUnreachable(
   code: string,
   { host, proxy }: { readonly host: string; readonly proxy: string | undefined },
 ): string | undefined {
@@ -70,7 +70,7 @@ export function describeUnreached(
 /**
  * Returns the description of an error code such as "ENOSPC", or undefined if the code is unknown.
  */
-export function systemWords(code: string): string | undefined {
+export function describeErrorCode(code: string): string | undefined {
   return Object.hasOwn(system, code) ? system[code] : undefined
 }
 
@@ -89,7 +89,7 @@ export function describeFault(error: Error): string {
     readonly [Field in 'path' | 'hostname' | 'address' | 'port']?: unknown
   }
   const code = codeOf(error)
-  const words = systemWords(code)
+  const words = describeErrorCode(code)
   if (words === undefined) return code === '' ? error.message : withoutCode(error.message, code)
   const place = port === undefined ? (path ?? hostname ?? address) : `${address}:${port}`
   return typeof place === 'string' ? `${words} (${place})` : words

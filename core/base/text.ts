@@ -18,16 +18,16 @@ export function decodeText(data: Uint8Array): string | undefined {
  * Truncates the text to `charactersMax` characters and turns it into one line that is safe to print
  * in a terminal.
  */
-export function shownText(text: string, charactersMax: number): string {
+export function sanitizeText(text: string, charactersMax: number): string {
   // Matches control characters, line separators and characters that change the writing direction.
   const unshown = /[\p{Cc}\p{Bidi_Control}\u2028\u2029]/gu
   return text.slice(0, charactersMax).toWellFormed().replace(unshown, ' ')
 }
 
-/** Sanitizes each line like `shownText`, and keeps the line breaks. */
-export function shownLines(text: string): string {
+/** Sanitizes each line like `sanitizeText`, and keeps the line breaks. */
+export function sanitizeLines(text: string): string {
   return text
     .split('\n')
-    .map((line) => shownText(line, line.length))
+    .map((line) => sanitizeText(line, line.length))
     .join('\n')
 }

@@ -44,7 +44,10 @@ export function wallClock(day: number, offsetAt: (atMs: number) => number): Wall
  * two results if the clocks were set back. A skipped local time is interpreted with the offset from
  * before the change (RFC 5545, 3.3.5).
  */
-export function whenShown(clock: WallClock, localMs: number): readonly [number, ...number[]] {
+export function localToAbsoluteTimes(
+  clock: WallClock,
+  localMs: number,
+): readonly [number, ...number[]] {
   const [first, second] = [localMs - clock.beforeMs, localMs - clock.afterMs]
   if (second < clock.changeAtMs) return [first]
   return first < clock.changeAtMs ? [first, second] : [second]

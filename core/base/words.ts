@@ -10,7 +10,7 @@ export function splitWords(text: string): readonly string[] {
   while (text.slice(word.lastIndex).trim() !== '') {
     const at = word.lastIndex
     const match = word.exec(text)
-    if (match === null) throw invalid(unended(text.slice(at)))
+    if (match === null) throw invalid(unterminatedError(text.slice(at)))
     if (match[1] !== undefined) words.push(unquote(match[1]))
   }
   return words
@@ -24,7 +24,7 @@ function unquote(word: string): string {
   )
 }
 
-function unended(rest: string): string {
+function unterminatedError(rest: string): string {
   if (/\\$/.test(rest)) return 'EOF found after escape character'
   return 'EOF found when expecting closing quote'
 }

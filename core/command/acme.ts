@@ -39,7 +39,7 @@ export function setAcme(
 }
 
 /** Stores the internal CA, unless the cluster already has one. */
-export function keepRoot(
+export function storeRoot(
   draft: Draft,
   { root }: Extract<Command, { type: 'root.made' }>,
 ): CommandAnswer {
@@ -52,7 +52,7 @@ export function keepRoot(
 }
 
 /** Stores the ACME account key, unless the cluster already has one. */
-export function keepAccountKey(
+export function storeAccountKey(
   draft: Draft,
   { key, thumbprint }: Extract<Command, { type: 'account.keyed' }>,
 ): CommandAnswer {
@@ -74,7 +74,7 @@ export function keepAccountKey(
  * Stores the URL of the ACME account. Throws conflict if the account has been replaced in the
  * meantime.
  */
-export function keepAccountUrl(
+export function storeAccountUrl(
   draft: Draft,
   { thumbprint, url }: Extract<Command, { type: 'account.registered' }>,
 ): CommandAnswer {

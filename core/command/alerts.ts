@@ -22,7 +22,7 @@ export function checkTargetCount(view: View, spec: SecretSpec): void {
 }
 
 /** Replaces the stored notification state. If there are no alert targets, the state is deleted. */
-export function keepTold(
+export function storeAlertState(
   draft: Draft,
   { told }: Extract<Command, { type: 'cluster.told' }>,
 ): CommandAnswer {

@@ -8,7 +8,7 @@ import { equal } from '../base/equal.ts'
 import { CodedError } from '../base/error.ts'
 import { limits } from '../base/limits.ts'
 import { below } from '../base/random.ts'
-import { shownText } from '../base/text.ts'
+import { sanitizeText } from '../base/text.ts'
 import { formatDay, formatTime, hourMs, minuteMs } from '../base/time.ts'
 import { type Failure, sortedAddresses, troubleAfter } from '../control/certificate-trouble.ts'
 import { clockSkewMsMax } from '../control/certificate-work.ts'
@@ -42,7 +42,7 @@ const dnsPauseMs = 15 * minuteMs
  * Stores a new ACME order and advances the attempt's turn, so that late results of this step are
  * rejected. Throws conflict.
  */
-export function keepOrder(
+export function storeOrder(
   draft: Draft,
   command: Of<'ordered'>,
   context: CommandContext,
@@ -76,7 +76,7 @@ function nextTurn({ index }: Draft, certificate: Attempted, wallMs: number): Cer
  * Stores an issued certificate. Throws conflict if the attempt is no longer current or has no
  * order.
  */
-export function keepIssued(
+export function storeIssued(
   draft: Draft,
   command: Of<'issued'>,
   context: CommandContext,
@@ -112,7 +112,7 @@ export function keepIssued(
 }
 
 /** Records a failed attempt. Throws conflict if the attempt is no longer current. */
-export function keepFailure(
+export function storeFailure(
   draft: Draft,
   command: Of<'failed'>,
   context: CommandContext,
@@ -146,7 +146,7 @@ export function keepFailure(
 function fail(draft: Draft, certificate: Certificate, failure: Failure): CommandAnswer {
   const { attempt: _, order, ...rest } = certificate
   const trouble = troubleAfter(draft, certificate, failure)
-  const isKept = order !== undefined && mayLive(failure.fault, trouble)
+  const isKept = order !== undefined && mayOrderSucceed(failure.fault, trouble)
   return put(draft, { ...rest, trouble, ...(isKept ? { order } : {}) })
 }
 
@@ -154,7 +154,7 @@ function fail(draft: Draft, certificate: Certificate, failure: Failure): Command
  * Reports whether the order may still succeed. A busy CA returns the same error for a rejected
  * request as for a permanently failed order, so such an order is checked exactly once more.
  */
-function mayLive(fault: OrderFault, { kind, tries }: Trouble): boolean {
+function mayOrderSucceed(fault: OrderFault, { kind, tries }: Trouble): boolean {
   if (fault.type !== 'problem') return fault.type !== 'order-lost'
   return (
     (kind === 'authority-away' || kind === 'rate-limit') &&
@@ -167,7 +167,7 @@ function mayLive(fault: OrderFault, { kind, tries }: Trouble): boolean {
  * Schedules an earlier retry after a DNS change. Does nothing if the addresses are unchanged or no
  * retry is waiting for DNS.
  */
-export function keepAddresses(
+export function storeAddresses(
   draft: Draft,
   command: Of<'resolved'>,
   context: CommandContext,
@@ -189,7 +189,7 @@ export function keepAddresses(
  * Picks a random renewal time in the CA's suggested window (RFC 9773, 4.2). Throws conflict if the
  * certificate has been replaced.
  */
-export function keepWindow(
+export function storeRenewalWindow(
   draft: Draft,
   command: Of<'advised'>,
   { random }: CommandContext,
@@ -215,7 +215,7 @@ export function keepWindow(
  * Stores a certificate from the internal CA. Throws conflict unless a certificate with these dates
  * was requested.
  */
-export function keepSigned(draft: Draft, command: Of<'signed'>): CommandAnswer {
+export function storeSigned(draft: Draft, command: Of<'signed'>): CommandAnswer {
   const { name, chain, key, startMs, endMs } = command
   checkPem({ chain, key })
   const { signing, ...rest } = certificateOf(draft, name)
@@ -228,7 +228,7 @@ export function keepSigned(draft: Draft, command: Of<'signed'>): CommandAnswer {
  * Records the result of inspecting a certificate secret. If the secret is unusable, the name keeps
  * its current certificate. Throws conflict unless this secret is awaiting inspection.
  */
-export function keepFinding(
+export function storeSecretFinding(
   draft: Draft,
   command: Of<'inspected'>,
   context: CommandContext,
@@ -245,7 +245,7 @@ export function keepFinding(
   if (reason !== undefined || finding.type !== 'found') {
     return put(draft, {
       ...certificate,
-      secret: { id, verdict: { type: 'bad', reason: shownText(reason ?? '', 300) } },
+      secret: { id, verdict: { type: 'bad', reason: sanitizeText(reason ?? '', 300) } },
     })
   }
   const { chain, key, startMs, endMs } = finding
@@ -282,7 +282,7 @@ export function retryCertificate(
   context: CommandContext,
 ): CommandAnswer {
   if (!hostsOf(draft).has(name))
-    throw new CodedError('not-found', `no service uses the host name ${shownText(name, 300)}`)
+    throw new CodedError('not-found', `no service uses the host name ${sanitizeText(name, 300)}`)
   const certificate = draft.get('certificate', name)
   const wallMs = wallMsOf(draft, context)
   if (certificate?.secret !== undefined && certificate.manager !== undefined) {
@@ -331,7 +331,7 @@ function attempted(draft: Draft, { name, turn }: AttemptRef): Attempted {
 function certificateOf(draft: Draft, name: string): Certificate {
   const certificate = draft.get('certificate', name)
   if (certificate !== undefined) return certificate
-  throw new CodedError('conflict', `${shownText(name, 300)} no longer needs a certificate`)
+  throw new CodedError('conflict', `${sanitizeText(name, 300)} no longer needs a certificate`)
 }
 
 function checkDates({ startMs, endMs }: Validity): void {

@@ -7,7 +7,7 @@ import { type Cluster, nameLabel } from '../object/cluster.ts'
 import type { Node } from '../object/node.ts'
 import { validateCluster } from '../spec/validate.ts'
 import type { Draft } from '../store/draft.ts'
-import { isKnownToAll } from '../store/level.ts'
+import { allManagersSupport } from '../store/level.ts'
 import { settingsVersionOf } from './alerts.ts'
 import type { Command, CommandAnswer } from './command.ts'
 import { demoted } from './node.ts'
@@ -80,7 +80,7 @@ const nameLevel = 3
  */
 function checkNameIsKnown(draft: Draft, name: string | undefined): void {
   if (name === undefined || name === draft.cluster()?.spec.labels[nameLabel]) return
-  if (isKnownToAll(draft, nameLevel)) return
+  if (allManagersSupport(draft, nameLevel)) return
   const text = `not all managers support the label ${nameLabel}: upgrade their agents ("agent node ls" shows the versions), then try again`
   throw new CodedError('failed-precondition', text)
 }

@@ -13,7 +13,7 @@ import type {
   SecretId,
   ServiceId,
 } from '../base/id.ts'
-import type { Told } from '../object/alert.ts'
+import type { AlertState } from '../object/alert.ts'
 import type { OrderFault, SecretFinding, Validity } from '../object/certificate.ts'
 import type {
   AcmeSettings,
@@ -91,7 +91,7 @@ export type Command =
    * Records which alerts were sent and which are outstanding. Only the leader's state machine
    * submits this command.
    */
-  | { readonly type: 'cluster.told'; readonly told: Told }
+  | { readonly type: 'cluster.told'; readonly told: AlertState }
   /**
    * Records that Raft has removed the node's member. Only the leader's state machine submits this
    * command.

@@ -12,7 +12,7 @@ import { levelOfKind } from '../object/object.ts'
 import type { Secret } from '../object/secret.ts'
 import { type ServiceSpec, specsInUse } from '../object/service.ts'
 import type { Draft } from '../store/draft.ts'
-import { findTakenRoute, hostSecret, hostsOf, knowsHosts } from '../store/hosts.ts'
+import { findTakenRoute, hostSecret, hostsOf, supportsHosts } from '../store/hosts.ts'
 import { requireLevel } from '../store/level.ts'
 import type { View } from '../store/view.ts'
 import { checkWebPorts } from './host-labels.ts'
@@ -33,7 +33,7 @@ export function checkHosts(draft: Draft, spec: ServiceSpec, id: ServiceId | unde
     const text = `host ${formatRoute(taken.route)} belongs to service ${taken.service.spec.name}`
     throw new CodedError('already-exists', text)
   }
-  checkRoom(draft, routes, id)
+  checkHostLimits(draft, routes, id)
   const secret = secretNameOf(spec)
   if (secret !== undefined && hostSecret(draft, secret) === undefined) {
     const text = `label ${hostHttpsLabel}: secret not found: ${secret}; create it from the certificate chain and the key, as in "cat fullchain.pem key.pem | agent secret create ${secret} -"`
@@ -42,7 +42,11 @@ export function checkHosts(draft: Draft, spec: ServiceSpec, id: ServiceId | unde
   requireLevel(draft, levelOfKind.certificate)
 }
 
-function checkRoom(view: View, wanted: readonly HostRoute[], id: ServiceId | undefined): void {
+function checkHostLimits(
+  view: View,
+  wanted: readonly HostRoute[],
+  id: ServiceId | undefined,
+): void {
   const present = [...hostsOf(view).values()].flatMap(({ routes }) => routes)
   const others = present.filter(({ service }) => service.id !== id).map(({ route }) => route)
   const all = [...others, ...wanted]
@@ -65,7 +69,7 @@ export function hostWarnings(view: View, spec: ServiceSpec): readonly string[] {
       `${hostLabel} has no effect as a container label. Set it on service ${spec.name} instead (--label, or deploy.labels in a stack).`,
     ]
   }
-  const outdated = view.all('node').filter((node) => node.description && !knowsHosts(node))
+  const outdated = view.all('node').filter((node) => node.description && !supportsHosts(node))
   if (outdated.length === 0) return []
   const names = outdated.map(nodeName).sort().join(', ')
   return [

@@ -5,7 +5,7 @@ import { CodedError } from '../base/error.ts'
 import { asId, type LoginId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
 import type { Login } from '../object/login.ts'
-import { isRegistry, noRegistry } from '../spec/image.ts'
+import { invalidRegistry, isRegistry } from '../spec/image.ts'
 import type { Draft } from '../store/draft.ts'
 import type { Command, CommandAnswer } from './command.ts'
 
@@ -18,7 +18,7 @@ export function setLogin(
   command: Extract<Command, { type: 'login.set' }>,
 ): CommandAnswer {
   const { registry, user, auth } = command
-  if (!isRegistry(registry)) throw noRegistry(registry)
+  if (!isRegistry(registry)) throw invalidRegistry(registry)
   if (auth.length > limits.loginCharactersMax) {
     const text = `the credentials for ${registry} have ${auth.length} characters in base64, but the limit is ${limits.loginCharactersMax}`
     throw new CodedError('too-large', text)

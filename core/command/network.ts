@@ -3,9 +3,9 @@
 // attachment is an address that a node requests for a standalone container.
 
 import { createAddressBook } from '../allocate/addresses.ts'
-import { mayHaveMac } from '../allocate/mac.ts'
+import { mayUseMac } from '../allocate/mac.ts'
 import { allocateNetwork } from '../allocate/networks.ts'
-import { routeInWay } from '../allocate/routes.ts'
+import { conflictingRoute } from '../allocate/routes.ts'
 import { equal } from '../base/equal.ts'
 import { CodedError } from '../base/error.ts'
 import { type AttachmentId, makeId, type NetworkId } from '../base/id.ts'
@@ -51,7 +51,7 @@ export function createNetwork(
  */
 function nodesWithout(draft: Draft, network: Network): readonly string[] {
   const without = draft.all('node').flatMap((node) => {
-    const route = routeInWay(node, network)
+    const route = conflictingRoute(node, network)
     return route === undefined ? [] : [`${nodeName(node)} (${route.text})`]
   })
   if (without.length === 0) return []
@@ -157,7 +157,7 @@ export function updateAttachment(
     throw new CodedError('not-found', `attachment ${command.id} not found`)
   }
   const { containerId = attachment.containerId, name = attachment.name, mac } = command
-  const isOwn = mac !== undefined && mayHaveMac(draft, attachment, mac)
+  const isOwn = mac !== undefined && mayUseMac(draft, attachment, mac)
   const updated = { ...attachment, containerId, name, ...(isOwn ? { mac } : {}) }
   // A node repeats this command for as long as its MAC is not accepted, so unchanged attachments
   // are not rewritten.

@@ -7,7 +7,7 @@
 // Every field of TaskStatus and NodeDescription needs a rule, or this file does not compile. A rule
 // returns the value to store, and drops the parts that only a malicious worker would report.
 
-import { mayHaveMac } from '../allocate/mac.ts'
+import { mayUseMac } from '../allocate/mac.ts'
 import { condensedRoutes } from '../allocate/routes.ts'
 import { plainAddress } from '../base/address.ts'
 import { isHostPort } from '../object/host-route.ts'
@@ -102,7 +102,7 @@ const descriptionRules: Rules<NodeDescription, Draft> = {
  * Returns the accepted part of a worker's task status. Returns undefined if only managers may make
  * this state transition.
  */
-export function countedStatus(
+export function acceptedStatus(
   draft: Draft,
   task: Task,
   report: TaskStatus,
@@ -115,7 +115,7 @@ export function countedStatus(
 }
 
 /** Returns the accepted part of a node's description of itself. */
-export function countedDescription(draft: Draft, report: NodeDescription): NodeDescription {
+export function acceptedDescription(draft: Draft, report: NodeDescription): NodeDescription {
   return restrict(report, descriptionRules, draft)
 }
 
@@ -143,7 +143,7 @@ function sinceCreation(atMs: number, { draft, task }: TaskContext): number {
 function ownEndpoint(draft: Draft, task: Task, report: TaskEndpoint): readonly TaskEndpoint[] {
   const { networkId, mac } = report
   const place = task.networks.find((each) => each.networkId === networkId)
-  if (place === undefined || !mayHaveMac(draft, { ...place, id: task.id }, mac)) return []
+  if (place === undefined || !mayUseMac(draft, { ...place, id: task.id }, mac)) return []
   const addresses = place.addresses.map(plainAddress)
   return [
     { networkId, mac, addresses: report.addresses.filter((each) => addresses.includes(each)) },

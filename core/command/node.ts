@@ -7,7 +7,7 @@ import { equal } from '../base/equal.ts'
 import { CodedError } from '../base/error.ts'
 import type { NodeId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
-import { leaveVolumes } from '../control/volumes.ts'
+import { releaseNodeVolumes } from '../control/volumes.ts'
 import {
   memberIdOf,
   type Node,
@@ -20,7 +20,7 @@ import type { Draft } from '../store/draft.ts'
 import { agentOf, checkLevel, levelFault } from '../store/level.ts'
 import type { Command, CommandAnswer } from './command.ts'
 import type { CommandContext } from './context.ts'
-import { countedDescription } from './node-restriction.ts'
+import { acceptedDescription } from './node-restriction.ts'
 import { checkVersion } from './version.ts'
 
 /** Creates the node object for a pending join. The node becomes ready when its session opens. */
@@ -173,7 +173,7 @@ export function removeNode(
   if (!command.force && node.status.state === 'ready') {
     throw new CodedError('failed-precondition', `node ${node.id} is not down and can't be removed`)
   }
-  leaveVolumes(draft, node)
+  releaseNodeVolumes(draft, node)
   draft.remove('node', node.id)
   for (const { id, nodeId } of draft.all('attachment')) {
     if (nodeId === node.id) draft.remove('attachment', id)
@@ -219,7 +219,7 @@ export function describeNode(
 ): CommandAnswer {
   const node = nodeOf(draft, command.id)
   const { address, fault } = command
-  const description = countedDescription(draft, command.description)
+  const description = acceptedDescription(draft, command.description)
   const isManager = node.spec.role === 'manager'
   const behind = isManager ? levelFault(draft, agentOf({ id: node.id, description })) : undefined
   const faults = [

@@ -3,17 +3,17 @@
 
 import { CodedError } from '../base/error.ts'
 import type { Draft } from '../store/draft.ts'
-import { keepAccountKey, keepAccountUrl, keepRoot, setAcme } from './acme.ts'
-import { keepTold } from './alerts.ts'
+import { setAcme, storeAccountKey, storeAccountUrl, storeRoot } from './acme.ts'
+import { storeAlertState } from './alerts.ts'
 import {
-  keepAddresses,
-  keepFailure,
-  keepFinding,
-  keepIssued,
-  keepOrder,
-  keepSigned,
-  keepWindow,
   retryCertificate,
+  storeAddresses,
+  storeFailure,
+  storeIssued,
+  storeOrder,
+  storeRenewalWindow,
+  storeSecretFinding,
+  storeSigned,
 } from './certificate.ts'
 import { initCluster, noteBackup, recoverCluster, updateCluster } from './cluster.ts'
 import type { Command, CommandAnswer, CommandType } from './command.ts'
@@ -47,7 +47,7 @@ import {
 } from './objects.ts'
 import { createService, rebalanceService, removeService, updateService } from './service.ts'
 import { reportTasks } from './task.ts'
-import { beginWithVolumes, removeVolume, reportVolumes } from './volume.ts'
+import { removeVolume, reportVolumes, startVolumeTracking } from './volume.ts'
 
 type Runner<Type extends CommandType> = (
   draft: Draft,
@@ -60,7 +60,7 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'cluster.update': updateCluster,
   'cluster.recover': recoverCluster,
   'cluster.backedUp': noteBackup,
-  'cluster.told': keepTold,
+  'cluster.told': storeAlertState,
   'node.join': joinNode,
   'node.update': updateNode,
   'node.rekey': rekeyNode,
@@ -87,22 +87,22 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'login.set': setLogin,
   'login.remove': removeLogin,
   'volume.remove': removeVolume,
-  'volumes.track': beginWithVolumes,
+  'volumes.track': startVolumeTracking,
   'volumes.report': reportVolumes,
   'tasks.report': reportTasks,
   'host-labels.set': setHostLabels,
   'acme.set': setAcme,
-  'root.made': keepRoot,
-  'account.keyed': keepAccountKey,
-  'account.registered': keepAccountUrl,
+  'root.made': storeRoot,
+  'account.keyed': storeAccountKey,
+  'account.registered': storeAccountUrl,
   'certificate.retry': retryCertificate,
-  'certificate.ordered': keepOrder,
-  'certificate.issued': keepIssued,
-  'certificate.failed': keepFailure,
-  'certificate.resolved': keepAddresses,
-  'certificate.advised': keepWindow,
-  'certificate.signed': keepSigned,
-  'certificate.inspected': keepFinding,
+  'certificate.ordered': storeOrder,
+  'certificate.issued': storeIssued,
+  'certificate.failed': storeFailure,
+  'certificate.resolved': storeAddresses,
+  'certificate.advised': storeRenewalWindow,
+  'certificate.signed': storeSigned,
+  'certificate.inspected': storeSecretFinding,
 }
 
 /** Runs one command on the draft. If it throws CodedError, the caller must discard the draft. */

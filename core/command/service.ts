@@ -8,7 +8,7 @@ import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
 import { makeId, type ServiceId } from '../base/id.ts'
 import { formatTime } from '../base/time.ts'
-import { findCircle } from '../control/dependencies.ts'
+import { findCycle } from '../control/dependencies.ts'
 import { newJob } from '../control/jobs.ts'
 import { isHealthy, putSpec } from '../control/spec-change.ts'
 import { dependenciesOf, dependsOnLabel } from '../object/dependency.ts'
@@ -233,7 +233,7 @@ function named(draft: Draft, spec: ServiceSpec, context: CommandContext): Servic
  */
 function checkReferences(draft: Draft, spec: ServiceSpec): void {
   checkTimeZone(draft, spec)
-  checkOrder(draft, spec)
+  checkDependencyCycles(draft, spec)
   validateReferences(spec, {
     secret: (id) => draft.get('secret', id),
     config: (id) => draft.get('config', id),
@@ -256,8 +256,8 @@ function serviceOf(draft: Draft, id: ServiceId): Service {
 }
 
 /** Rejects dependency cycles. A dependency on a service that does not exist yet is allowed. */
-function checkOrder(draft: Draft, { name, labels }: ServiceSpec): void {
-  const circle = findCircle(draft, name, dependenciesOf(labels))
+function checkDependencyCycles(draft: Draft, { name, labels }: ServiceSpec): void {
+  const circle = findCycle(draft, name, dependenciesOf(labels))
   if (circle === undefined) return
   const text = `label ${dependsOnLabel}: these services would wait for each other, and none would start: ${circle.join(' -> ')}`
   throw new CodedError('invalid-argument', text)

@@ -5,7 +5,7 @@ import type { Task, TaskStatus } from '../object/task.ts'
 import { isEnded, stateRank } from '../object/task.ts'
 import type { Draft } from '../store/draft.ts'
 import type { Command, CommandAnswer } from './command.ts'
-import { countedStatus } from './node-restriction.ts'
+import { acceptedStatus } from './node-restriction.ts'
 
 /**
  * Stores the reported task states. A task's state never moves backwards. Reports from removed
@@ -20,7 +20,7 @@ export function reportTasks(
   for (const { id, status: said } of isMember ? command.reports : []) {
     const task = draft.get('task', id)
     if (task === undefined || task.nodeId !== command.nodeId) continue
-    const status = countedStatus(draft, task, said)
+    const status = acceptedStatus(draft, task, said)
     if (status === undefined || !isNewer(task.status, status)) continue
     draft.put<Task>({ ...task, status: withStart(task.status, status) })
   }

@@ -19,7 +19,7 @@ import type { View } from '../store/view.ts'
 import type { Command, CommandAnswer } from './command.ts'
 
 /** Starts recording the volumes that nodes report. */
-export function beginWithVolumes(draft: Draft): CommandAnswer {
+export function startVolumeTracking(draft: Draft): CommandAnswer {
   trackVolumes(draft)
   return { id: '', warnings: [] }
 }
@@ -154,15 +154,15 @@ export function removeVolume(
   const tasks = gone
     .flatMap((place) => draft.tasksOfNode(place.nodeId))
     .filter((task) => !isEnded(task.status.state) && volumeNames(task).includes(name))
-  const user = tasks.find((task) => hasStarted(task) && !isAway(draft, task.nodeId))
+  const user = tasks.find((task) => hasStarted(task) && !isNodeDownOrRemoved(draft, task.nodeId))
   if (user !== undefined) {
     const where = draft.get('node', user.nodeId ?? '')
     const text = `remove ${name}: volume is in use by ${slotName(user)} on ${where === undefined ? user.nodeId : nodeName(where)}: first remove the service or scale it to 0`
     throw new CodedError('conflict', text)
   }
   // Tasks that are waiting for the volume on a reachable node may now create an empty volume there.
-  const waiting = tasks.filter((task) => isWanted(task) && !isAway(draft, task.nodeId))
-  for (const task of waiting) draft.put<Task>({ ...task, volumes: withLeave(task, name) })
+  const waiting = tasks.filter((task) => isWanted(task) && !isNodeDownOrRemoved(draft, task.nodeId))
+  for (const task of waiting) draft.put<Task>({ ...task, volumes: allowCreation(task, name) })
   const places = volume.places.flatMap((place) => {
     if (!gone.includes(place)) return [place]
     const { isMade: _gone, createdAtMs: _before, ...rest } = place
@@ -172,7 +172,7 @@ export function removeVolume(
   return { id: name, warnings: [] }
 }
 
-function withLeave({ volumes = [] }: Task, name: string): readonly TaskVolume[] {
+function allowCreation({ volumes = [] }: Task, name: string): readonly TaskVolume[] {
   return volumes.map((volume) => (volume.name === name ? { ...volume, isNew: true } : volume))
 }
 
@@ -180,7 +180,7 @@ function hasStarted({ status: { state } }: Task): boolean {
   return stateRank(state) >= stateRank('starting')
 }
 
-function isAway(view: View, nodeId: NodeId | undefined): boolean {
+function isNodeDownOrRemoved(view: View, nodeId: NodeId | undefined): boolean {
   const node = nodeId === undefined ? undefined : view.get('node', nodeId)
   return node === undefined || node.status.state === 'down'
 }

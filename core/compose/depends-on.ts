@@ -11,7 +11,7 @@
 
 import type { Dependency, DependencyCondition } from '../object/dependency.ts'
 import type { ComposeDependency, ComposeFile } from './compose-file.ts'
-import { misplaced } from './place.ts'
+import { errorAt } from './place.ts'
 import {
   choice,
   flag,
@@ -92,7 +92,7 @@ export function startOrder({ services }: Pick<ComposeFile, 'services'>): StartOr
       }
       if (!isOptional) {
         const message = `there is no service ${JSON.stringify(service)} in the file`
-        throw misplaced(['services', from, 'depends_on', service], message)
+        throw errorAt(['services', from, 'depends_on', service], message)
       }
       if (isRequired) notes.push(`${service} in ${from} (no such service in the file)`)
       return []
@@ -108,7 +108,7 @@ export function startOrder({ services }: Pick<ComposeFile, 'services'>): StartOr
     const names = [...circle.map(({ from }) => from), circle[0]?.from].join(' -> ')
     if (!circle.some(({ isOptional }) => isOptional)) {
       const place = ['services', circle[0]?.from ?? '', 'depends_on']
-      throw misplaced(place, `circular dependency, so none of these services could start: ${names}`)
+      throw errorAt(place, `circular dependency, so none of these services could start: ${names}`)
     }
     notes.push(`${names} (circular dependency)`)
     edges = edges.filter((edge) => !(edge.isOptional && circle.includes(edge)))
@@ -154,7 +154,10 @@ function inOrder(
  * Reports whether another service waits for this service to complete. Such a service runs as a job
  * even if the file sets no mode.
  */
-export function isAwaitedToEnd({ services }: Pick<ComposeFile, 'services'>, key: string): boolean {
+export function isAwaitedToComplete(
+  { services }: Pick<ComposeFile, 'services'>,
+  key: string,
+): boolean {
   return Object.values(services).some(({ depends_on: dependencies }) => {
     const { condition = '' } = entriesOf(dependencies)[key] ?? {}
     return conditions[condition] === 'completed'

@@ -12,9 +12,9 @@
 import { limits } from '../base/limits.ts'
 import type { ComposeFile, ComposeService } from './compose-file.ts'
 import { mergeService } from './merge.ts'
-import { type DocumentPath, misplaced } from './place.ts'
+import { type DocumentPath, errorAt } from './place.ts'
 import { placesBelow, withoutPlaces } from './reset.ts'
-import { absolutePath, withWholePaths } from './resolve.ts'
+import { absolutePath, withAbsolutePaths } from './resolve.ts'
 
 /** A request for a service from another file. */
 export interface WantedService {
@@ -58,7 +58,7 @@ export function* extendServices(
       (base, { path, directory, service, said, resets }) => {
         const { extends: _, ...rest } = said
         const kept = withoutPlaces(base, placesBelow(resets, ['services', service]))
-        return mergeService(kept, path === at.path ? rest : withWholePaths(rest, directory))
+        return mergeService(kept, path === at.path ? rest : withAbsolutePaths(rest, directory))
       },
       {},
     )
@@ -72,7 +72,7 @@ function* followExtends(
   { own, at }: { readonly own: ExtendingFile; readonly at: Place },
 ): Generator<WantedService, readonly Link[], ExtendingFile | undefined> {
   const { file, resets } = own
-  const wrong = (why: string): Error => misplaced(['services', name, 'extends'], why)
+  const wrong = (why: string): Error => errorAt(['services', name, 'extends'], why)
   let last: Link = { ...at, service: name, said: file.services[name] ?? {}, resets }
   const chain = [last]
   while (last.said.extends !== undefined) {

@@ -117,7 +117,7 @@ function version(value: unknown, spot: Parameters<Reader>[1]): string | undefine
   const said = String(value)
   if (/^3\.(\d|1[0-3])$/.test(said)) return said
   if (/^([23](\.\d+)?)?$/.test(said)) return versionNewest
-  return spot.wrong(`${said} is not supported: remove the version key`)
+  return spot.reject(`${said} is not supported: remove the version key`)
 }
 
 /** Reads `external: true`, or the older form `external: { name: other }`. */
@@ -135,10 +135,10 @@ function external(read: Reader<Readonly<Record<string, unknown>>>, makers: reado
     const said = object?.['external']
     if (object === undefined || said === undefined) return object
     const maker = makers.find((key) => object[key] !== undefined)
-    if (maker !== undefined) spot.wrong(`cannot have both external and ${maker}`)
+    if (maker !== undefined) spot.reject(`cannot have both external and ${maker}`)
     const older = isMapping(said) ? said['name'] : undefined
     if (older !== undefined && object['name'] !== undefined) {
-      spot.wrong('cannot have both external.name and name: use only name')
+      spot.reject('cannot have both external.name and name: use only name')
     }
     const name = older ?? object['name'] ?? spot.place.at(-1)
     return { name, ...object, ...(older === undefined ? {} : { name }), external: true }

@@ -2,7 +2,7 @@
 // cluster. A deployment names these options in a warning that uses Docker's wording.
 
 import type { ComposeFile, ComposeService } from './compose-file.ts'
-import { isAwaitedToEnd } from './depends-on.ts'
+import { isAwaitedToComplete } from './depends-on.ts'
 import { isMapping } from './reader.ts'
 import { parseSecurityOption } from './security-opt.ts'
 import { coveredTmpfs } from './service-mounts.ts'
@@ -79,7 +79,7 @@ function ignoredValues(file: ComposeFile, key: string): readonly string[] {
     ...(restart !== undefined && deploy?.restart_policy !== undefined ? ['restart'] : []),
     // `docker stack` ignores `restart: no`, so existing stack files contain it for services that
     // are expected to restart.
-    ...(restart === 'no' && deploy?.restart_policy === undefined && !isAwaitedToEnd(file, key)
+    ...(restart === 'no' && deploy?.restart_policy === undefined && !isAwaitedToComplete(file, key)
       ? ['restart no']
       : []),
     ...coveredTmpfs(service).map((text) => `tmpfs ${text}`),

@@ -11,7 +11,7 @@ import { textOrList } from './syntax.ts'
 const localPath: Reader<string> = (value, spot) => {
   const path = text(value, spot)
   if (path === undefined || !isRemote(path)) return path
-  return spot.wrong(`is not a local file (${path}): download it first, and give its local path`)
+  return spot.reject(`is not a local file (${path}): download it first, and give its local path`)
 }
 
 const localPaths: Reader<readonly string[]> = (value, spot) =>
@@ -33,7 +33,7 @@ export const envFiles: Reader<readonly (string | ComposeEnvFile)[]> = (value, sp
     if (!isMapping(item)) return text(item, here)
     const file = longEnvFile(item, here) as ComposeEnvFile | undefined
     if (file?.format === undefined || file.format === 'raw') return file
-    return here.at('format').wrong(`must be "raw" or omitted, not ${JSON.stringify(file.format)}`)
+    return here.at('format').reject(`must be "raw" or omitted, not ${JSON.stringify(file.format)}`)
   })(value, spot)
 }
 
@@ -70,7 +70,7 @@ export const device: Reader<string> = (value, spot) => {
     ? [source, target ?? source, permissions].filter((part) => part !== undefined).join(':')
     : value
   if (typeof short === 'string' && /^[^/]+\/[^/=]+=/.test(short)) {
-    return spot.wrong(
+    return spot.reject(
       `${short} is a CDI device, which services do not support: list its device files in /dev instead`,
     )
   }
@@ -83,17 +83,17 @@ export const device: Reader<string> = (value, spot) => {
 const pullPolicy = /^(?:always|missing|if_not_present|never|build|refresh|daily|weekly|every_\w+)$/
 
 /** Reads `pull_policy`, which controls when an image is pulled. */
-export const pullWish: Reader<string> = (value, spot) => {
+export const pullPolicyReader: Reader<string> = (value, spot) => {
   const policy = text(value, spot)
   if (policy === undefined || pullPolicy.test(policy)) return policy
-  return spot.wrong(`must be always, missing or never, not ${JSON.stringify(policy)}`)
+  return spot.reject(`must be always, missing or never, not ${JSON.stringify(policy)}`)
 }
 
 /** Reads a platform such as "linux/arm64/v8". */
 export const platform: Reader<string> = (value, spot) => {
   const name = text(value, spot)
   if (name === undefined || name === '' || /^[a-z]+(\/\w+){0,2}$/.test(name)) return name
-  return spot.wrong(
+  return spot.reject(
     `must have the form OS/ARCHITECTURE, such as linux/arm64, not ${JSON.stringify(name)}`,
   )
 }
@@ -105,7 +105,7 @@ export const platform: Reader<string> = (value, spot) => {
 export const runtime: Reader<string> = (value, spot) => {
   const name = text(value, spot)
   if (name === undefined || name === '' || name === 'runc') return undefined
-  return spot.wrong(
+  return spot.reject(
     `${name} is not supported: make it the default runtime of the engine on some nodes, and place the service there`,
   )
 }

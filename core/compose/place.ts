@@ -38,7 +38,7 @@ export function formatPlace(place: DocumentPath): string {
 /**
  * Creates an error about a path in the Compose file. `placeOf` retrieves the path from the error.
  */
-export function misplaced(place: DocumentPath, message: string): CodedError {
+export function errorAt(place: DocumentPath, message: string): CodedError {
   return new CodedError('invalid-argument', `${formatPlace(place)}: ${message}`, {
     detail: { place },
   })

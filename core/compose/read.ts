@@ -8,7 +8,7 @@ import { composeFile, versionNewest } from './format.ts'
 import { type Environment, interpolate } from './interpolate.ts'
 import { mergeFiles } from './merge.ts'
 import { type Finding, noFindings } from './place.ts'
-import { Spot } from './reader.ts'
+import { Cursor } from './reader.ts'
 
 /** A parsed file and its findings. The file must not be used if there are problems. */
 export interface ReadFile {
@@ -25,7 +25,7 @@ export interface ReadFile {
 export function readComposeFile(document: unknown, env: Environment | undefined): ReadFile {
   const findings = noFindings()
   const replaced = env === undefined ? document : interpolate(document, env, findings)
-  const read = composeFile(replaced, new Spot([], findings)) ?? {}
+  const read = composeFile(replaced, new Cursor([], findings)) ?? {}
   // The cast is safe because the reader has checked each field, and callers discard a file that has
   // problems.
   const file = { version: versionNewest, services: {}, ...read } as ComposeFile

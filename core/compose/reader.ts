@@ -13,7 +13,7 @@ import { Numeral } from './numeral.ts'
 import { type DocumentPath, type Findings, formatPlace } from './place.ts'
 
 /** A reader's current path in the document, and the findings to which the reader reports. */
-export class Spot {
+export class Cursor {
   readonly place: DocumentPath
   readonly #findings: Findings
 
@@ -22,15 +22,15 @@ export class Spot {
     this.#findings = findings
   }
 
-  at(key: string | number): Spot {
-    return new Spot([...this.place, key], this.#findings)
+  at(key: string | number): Cursor {
+    return new Cursor([...this.place, key], this.#findings)
   }
 
   /**
    * Records a problem such as "services.web.ports is empty". Returns undefined, so the value is
    * treated as absent.
    */
-  wrong(message: string): undefined {
+  reject(message: string): undefined {
     const text = `${formatPlace(this.place)} ${message}`.trim()
     const note = this.#findings.variables.get(formatPlace(this.place)) ?? ''
     this.#findings.problems.push({ place: this.place, message: `${text}${note}` })
@@ -39,7 +39,7 @@ export class Spot {
 
   /** Records a type mismatch such as `services.web.ports must be a list, not "80"`. */
   expected(what: string, value: unknown): undefined {
-    return this.wrong(`must be ${what}, not ${shownValue(value)}`)
+    return this.reject(`must be ${what}, not ${shownValue(value)}`)
   }
 
   warn(message: string): void {
@@ -48,7 +48,7 @@ export class Spot {
 }
 
 /** Validates and normalizes a value. Returns undefined if the value is invalid or empty. */
-export type Reader<T = unknown> = (value: unknown, spot: Spot) => T | undefined
+export type Reader<T = unknown> = (value: unknown, spot: Cursor) => T | undefined
 
 /** Describes an unexpected value for an error message. */
 function shownValue(value: unknown): string {
@@ -68,13 +68,13 @@ export const text: Reader<string> = (value, spot) => {
   if (typeof value === 'string') return value
   const written = isNumber(value) || typeof value === 'boolean' ? shownValue(value) : undefined
   if (written === undefined) return spot.expected('a string', value)
-  return spot.wrong(`must be a string: put ${written} in quotes`)
+  return spot.reject(`must be a string: put ${written} in quotes`)
 }
 
 /** Reads a name and rejects an empty string, which usually comes from an unset variable. */
 export const nameText: Reader<string> = (value, spot) => {
   const name = text(value, spot)
-  return name === '' ? spot.wrong('is empty') : name
+  return name === '' ? spot.reject('is empty') : name
 }
 
 export function isNumber(value: unknown): value is number | Numeral {
@@ -93,7 +93,7 @@ export const scalar: Reader<string> = (value, spot) => {
   return String(value)
 }
 
-export const whole: Reader<number> = (value, spot) => {
+export const integer: Reader<number> = (value, spot) => {
   const isDigits = isNumber(value) || (typeof value === 'string' && /^[-+]?\d+$/.test(value))
   const number = isDigits ? Number(String(value)) : Number.NaN
   if (Number.isSafeInteger(number)) return number
@@ -103,8 +103,10 @@ export const whole: Reader<number> = (value, spot) => {
 
 /** Reads a non-negative integer. */
 export const count: Reader<number> = (value, spot) => {
-  const number = whole(value, spot)
-  return number !== undefined && number < 0 ? spot.wrong(`must not be negative: ${number}`) : number
+  const number = integer(value, spot)
+  return number !== undefined && number < 0
+    ? spot.reject(`must not be negative: ${number}`)
+    : number
 }
 
 export const fraction: Reader<number> = (value, spot) => {
@@ -147,7 +149,7 @@ export function parsed<T>(parse: (text: string) => T, what?: string): Reader<T> 
     } catch (error) {
       if (!(error instanceof CodedError)) throw error
       if (what !== undefined) return spot.expected(what, value)
-      return spot.wrong(`is invalid: ${error.message}`)
+      return spot.reject(`is invalid: ${error.message}`)
     }
   }
 }
@@ -193,7 +195,7 @@ export function named<T>(
     if (!isMapping(value)) return spot.expected('a mapping', value)
     const entries = Object.entries(value).flatMap(([key, each]) => {
       if (!pattern.test(key)) {
-        spot.at(key).wrong(`is not a valid name: ${allowed}`)
+        spot.at(key).reject(`is not a valid name: ${allowed}`)
         return []
       }
       const read = item(each, spot.at(key))
@@ -240,13 +242,13 @@ export function table(
     for (const key of Object.keys(value)) {
       if (Object.hasOwn(fields, key) || key.startsWith('x-')) continue
       const here = spot.at(key)
-      if (!isOpen) here.wrong(refusal(key, fields, options))
+      if (!isOpen) here.reject(unknownKeyMessage(key, fields, options))
       // The message omits the full path, so that the same option on twenty volumes produces one
       // warning.
       else here.warn(`ignoring ${spot.place.findLast((part) => typeof part === 'string')}.${key}`)
     }
     for (const key of required)
-      if (value[key] === undefined) spot.wrong(`is missing the required key ${key}`)
+      if (value[key] === undefined) spot.reject(`is missing the required key ${key}`)
     const read = Object.entries(fields).flatMap(([key, reader]) => {
       // A key without a value, such as `ports:`, is treated as absent.
       if (!Object.hasOwn(value, key) || value[key] === null) return []
@@ -262,7 +264,7 @@ export function orEmpty<T>(reader: Reader<T>): Reader<T> {
   return (value, spot) => reader(value ?? {}, spot)
 }
 
-function refusal(
+function unknownKeyMessage(
   key: string,
   fields: Readonly<Record<string, Reader>>,
   { refused = {} }: TableOptions,

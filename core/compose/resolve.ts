@@ -10,12 +10,12 @@ import type {
   ServiceVolume,
 } from './compose-file.ts'
 import type { Environment } from './interpolate.ts'
-import { misplaced } from './place.ts'
+import { errorAt } from './place.ts'
 import { profilePath } from './security-opt.ts'
 import { sorted } from './syntax.ts'
 
 /** The directory and variables with which a Compose file is resolved. */
-export interface Surroundings {
+export interface ResolveContext {
   /** The directory against which relative paths are resolved. */
   readonly directory: string
   readonly env: Environment
@@ -74,7 +74,7 @@ function envFileOf(named: string | ComposeEnvFile, directory: string): EnvFile {
  * Makes the relative paths of a service absolute, so that a file in another directory can extend
  * the service.
  */
-export function withWholePaths(service: ComposeService, directory: string): ComposeService {
+export function withAbsolutePaths(service: ComposeService, directory: string): ComposeService {
   const whole = (path: string): string => absolutePath(directory, path)
   const { env_file: envFiles, label_file: labelFiles, volumes } = service
   return {
@@ -89,13 +89,13 @@ export function withWholePaths(service: ComposeService, directory: string): Comp
         const isRelative = type === 'bind' && !/^[/~]/.test(source)
         return isRelative ? { ...volume, source: whole(source) } : volume
       }),
-      security_opt: service.security_opt?.map((option) => withWholeProfile(option, directory)),
+      security_opt: service.security_opt?.map((option) => withAbsoluteProfile(option, directory)),
     }),
   }
 }
 
 /** Returns the file with absolute paths, and with the complete environment of each service. */
-export function resolveFile(file: ComposeFile, around: Surroundings): ComposeFile {
+export function resolveFile(file: ComposeFile, around: ResolveContext): ComposeFile {
   const services = Object.entries(file.services).map(([name, service]) => [
     name,
     resolveService(service, name, around),
@@ -111,7 +111,7 @@ export function resolveFile(file: ComposeFile, around: Surroundings): ComposeFil
 function resolveService(
   service: ComposeService,
   name: string,
-  around: Surroundings,
+  around: ResolveContext,
 ): ComposeService {
   const environment = environmentOf(service, around)
   const fromFiles = pairsOf((service.label_file ?? []).map(labelFile), around)
@@ -134,14 +134,14 @@ function resolveService(
     ...(volumes.length === 0 ? {} : { volumes }),
     ...defined({
       security_opt: service.security_opt?.map((option) =>
-        withWholeProfile(option, around.directory),
+        withAbsoluteProfile(option, around.directory),
       ),
     }),
   }
 }
 
 /** Makes the path of a seccomp profile absolute. Other security options are returned unchanged. */
-function withWholeProfile(option: string, directory: string): string {
+function withAbsoluteProfile(option: string, directory: string): string {
   const path = profilePath(option)
   return path === undefined ? option : `seccomp:${absolutePath(directory, path)}`
 }
@@ -149,7 +149,7 @@ function withWholeProfile(option: string, directory: string): string {
 /** Returns the name-value pairs of the given env files or label files, in order. */
 function pairsOf(
   files: readonly (string | ComposeEnvFile)[],
-  { envFiles, directory }: Surroundings,
+  { envFiles, directory }: ResolveContext,
 ): readonly (readonly [string, string | null])[] {
   const lines = files.flatMap((each) => envFiles.get(envFileOf(each, directory).key) ?? [])
   return lines.map((line) => {
@@ -164,7 +164,7 @@ function pairsOf(
  */
 function environmentOf(
   service: ComposeService,
-  around: Surroundings,
+  around: ResolveContext,
 ): Readonly<Record<string, string | null>> {
   const fromFiles = pairsOf(service.env_file ?? [], around)
   const all = { ...Object.fromEntries(fromFiles), ...service.environment }
@@ -179,14 +179,14 @@ function environmentOf(
 function resolveVolume(
   volume: ServiceVolume,
   place: readonly (string | number)[],
-  { env, directory }: Surroundings,
+  { env, directory }: ResolveContext,
 ): ServiceVolume {
   if (volume.type !== 'bind') return volume
   const { source = '' } = volume
-  if (source === '') throw misplaced(place, 'a bind mount needs a source')
+  if (source === '') throw errorAt(place, 'a bind mount needs a source')
   const home = env['HOME']
   if (source.startsWith('~') && home === undefined) {
-    throw misplaced(place, `cannot expand ${source}: the HOME variable is not set`)
+    throw errorAt(place, `cannot expand ${source}: the HOME variable is not set`)
   }
   const path = source.startsWith('~') ? `${home}${source.slice(1)}` : source
   return { ...volume, source: absolutePath(directory, path) }
@@ -195,7 +195,7 @@ function resolveVolume(
 function resolveObjects(
   file: ComposeFile,
   kind: 'secrets' | 'configs',
-  { directory }: Surroundings,
+  { directory }: ResolveContext,
 ): Readonly<Record<string, ComposeObject>> {
   const objects = Object.entries(file[kind] ?? {}).map(([name, object]) => {
     if (object.external === true) return [name, object]
@@ -203,9 +203,9 @@ function resolveObjects(
       (way) => object[way] !== undefined,
     )
     if (given.length === 0) {
-      throw misplaced([kind, name], 'one of file, environment or "external: true" is required')
+      throw errorAt([kind, name], 'one of file, environment or "external: true" is required')
     }
-    if (given.length > 1) throw misplaced([kind, name], `cannot have both ${given.join(' and ')}`)
+    if (given.length > 1) throw errorAt([kind, name], `cannot have both ${given.join(' and ')}`)
     const { file: path } = object
     return [name, path === undefined ? object : { ...object, file: absolutePath(directory, path) }]
   })

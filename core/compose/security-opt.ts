@@ -8,7 +8,7 @@
 // `systempaths`, so those options are ignored with a warning.
 
 /** One parsed security option. */
-export type SecurityWish =
+export type SecurityOption =
   | { readonly type: 'no-new-privileges'; readonly isOn: boolean }
   | { readonly type: 'seccomp'; readonly mode: 'default' | 'unconfined' }
   | { readonly type: 'seccomp'; readonly mode: 'custom'; readonly path: string }
@@ -16,7 +16,7 @@ export type SecurityWish =
   | { readonly type: 'label'; readonly part: string; readonly value: string }
   | { readonly type: 'unknown' }
 
-export function parseSecurityOption(option: string): SecurityWish {
+export function parseSecurityOption(option: string): SecurityOption {
   const [, name = '', value = ''] = /^([^:=]*)[:=]?([\s\S]*)$/.exec(option) ?? []
   switch (name) {
     case 'no-new-privileges':

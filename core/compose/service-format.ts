@@ -3,20 +3,20 @@
 // that are accepted but ignored are listed in ignored.ts.
 
 import { dependsOn } from './depends-on.ts'
-import { device, envFiles, extension, platform, pullWish, runtime } from './options.ts'
+import { device, envFiles, extension, platform, pullPolicyReader, runtime } from './options.ts'
 import {
   anything,
   choice,
   count,
   flag,
   fraction,
+  integer,
   list,
   type Names,
   named,
   scalar,
   table,
   text,
-  whole,
 } from './reader.ts'
 import {
   command,
@@ -54,7 +54,7 @@ const updateConfig = table(
 )
 
 const genericResource = table({
-  discrete_resource_spec: table({ kind: text, value: whole }),
+  discrete_resource_spec: table({ kind: text, value: integer }),
 })
 
 const useGenericResources =
@@ -62,7 +62,7 @@ const useGenericResources =
 
 const resources = table(
   {
-    limits: table({ cpus, memory: size, pids: whole }),
+    limits: table({ cpus, memory: size, pids: integer }),
     reservations: table(
       { cpus, memory: size, generic_resources: list(genericResource) },
       { refused: { devices: useGenericResources } },
@@ -142,7 +142,7 @@ const fields = {
   cpu_count: anything,
   cpu_percent: anything,
   cpu_period: count,
-  cpu_quota: whole,
+  cpu_quota: integer,
   cpu_rt_period: anything,
   cpu_rt_runtime: anything,
   cpu_shares: anything,
@@ -184,12 +184,12 @@ const fields = {
   networks: serviceNetworks,
   oom_kill_disable: anything,
   pid: text,
-  pids_limit: whole,
+  pids_limit: integer,
   platform,
   ports,
   privileged: flag,
   profiles: list(text),
-  pull_policy: pullWish,
+  pull_policy: pullPolicyReader,
   pull_refresh_after: anything,
   read_only: flag,
   restart: text,
@@ -207,7 +207,7 @@ const fields = {
   tty: flag,
   ulimits: named(ulimit, limitNames),
   user: text,
-  oom_score_adj: whole,
+  oom_score_adj: integer,
   userns_mode: text,
   uts: anything,
   volumes: list(volume),

@@ -3,10 +3,10 @@
 import { defined } from '../base/defined.ts'
 import { parseMemoryBytes } from '../base/quantity.ts'
 import type { ComposeFile, ComposeService, ServiceVolume } from './compose-file.ts'
-import { type DocumentPath, misplaced } from './place.ts'
+import { type DocumentPath, errorAt } from './place.ts'
 import { type Json, prune, scopedName, stackLabels } from './stack-json.ts'
 
-interface MountSurroundings {
+interface MountContext {
   readonly stack: string
   readonly file: ComposeFile
 }
@@ -20,7 +20,7 @@ const mountTypes = ['volume', 'bind', 'tmpfs', 'image', 'cluster', 'npipe']
 export function mounts(
   service: ComposeService,
   place: DocumentPath,
-  around: MountSurroundings,
+  around: MountContext,
 ): readonly Json[] {
   const { tmpfs = [], volumes = [] } = service
   const covered = coveredTmpfs(service)
@@ -58,14 +58,14 @@ const usualOptions = ['rw', 'nosuid', 'nodev', 'noexec']
 /** Converts an entry such as "/run:size=64m,mode=755,uid=1000" to a mount. */
 function tmpfsMount(text: string, place: DocumentPath): Json {
   const [, target = text, words = ''] = /^([^:]*):([\s\S]*)$/.exec(text) ?? []
-  if (!target.startsWith('/')) throw misplaced(place, `must be an absolute path, not ${target}`)
+  if (!target.startsWith('/')) throw errorAt(place, `must be an absolute path, not ${target}`)
   const options = words.split(',').filter((word) => word !== '')
   const wordFor = (pattern: RegExp): string | undefined =>
     options.map((word) => pattern.exec(word)?.[1]).findLast((value) => value !== undefined)
   // A percentage such as "size=50%" is passed to the kernel as an ordinary option.
   const [size, mode] = [wordFor(/^size=(.*[^%]|)$/), wordFor(/^mode=(.*)$/)]
   if (mode !== undefined && !/^[0-7]{1,5}$/.test(mode)) {
-    throw misplaced(place, `mode must be octal digits such as 1777, not ${JSON.stringify(mode)}`)
+    throw errorAt(place, `mode must be octal digits such as 1777, not ${JSON.stringify(mode)}`)
   }
   const others = options.filter(
     (word) => !/^(size=(.*[^%]|)|mode=.*)$/.test(word) && !usualOptions.includes(word),
@@ -87,25 +87,24 @@ function sizeBytes(size: string, place: DocumentPath): number {
   try {
     return parseMemoryBytes(size)
   } catch {
-    throw misplaced(place, `size must be a value such as 64m or 50%, not ${JSON.stringify(size)}`)
+    throw errorAt(place, `size must be a value such as 64m or 50%, not ${JSON.stringify(size)}`)
   }
 }
 
-function mount(volume: ServiceVolume, place: DocumentPath, around: MountSurroundings): Json {
+function mount(volume: ServiceVolume, place: DocumentPath, around: MountContext): Json {
   const { type = 'volume', source = '' } = volume
   if (!mountTypes.includes(type)) {
-    throw misplaced(place, `type must be volume, bind or tmpfs, not ${JSON.stringify(type)}`)
+    throw errorAt(place, `type must be volume, bind or tmpfs, not ${JSON.stringify(type)}`)
   }
   const other = (['bind', 'volume', 'image', 'tmpfs'] as const).find(
     (options) => options !== type && volume[options] !== undefined,
   )
   if (other !== undefined) {
-    throw misplaced(place, `${other} options are incompatible with type ${type}`)
+    throw errorAt(place, `${other} options are incompatible with type ${type}`)
   }
-  if (type === 'tmpfs' && source !== '')
-    throw misplaced(place, 'a tmpfs mount cannot have a source')
+  if (type === 'tmpfs' && source !== '') throw errorAt(place, 'a tmpfs mount cannot have a source')
   if (type !== 'tmpfs' && type !== 'volume' && source === '') {
-    throw misplaced(place, `type ${type} needs a source`)
+    throw errorAt(place, `type ${type} needs a source`)
   }
   const options = mountOptions(volume, place, around)
   return {
@@ -133,7 +132,7 @@ const recursion: Readonly<Record<string, Json>> = {
 function mountOptions(
   volume: ServiceVolume,
   place: DocumentPath,
-  { stack, file }: MountSurroundings,
+  { stack, file }: MountContext,
 ): Json {
   const { type, source = '', bind, image, tmpfs } = volume
   if (type !== 'volume' || source === '') {
@@ -151,7 +150,7 @@ function mountOptions(
   }
   const named = file.volumes?.[source]
   if (named === undefined) {
-    throw misplaced(
+    throw errorAt(
       place,
       `undefined volume ${JSON.stringify(source)}: define it in the top-level volumes section`,
     )

@@ -9,7 +9,7 @@
 import { defined } from '../base/defined.ts'
 import { parseMemoryBytes, parseNanoCpus } from '../base/quantity.ts'
 import type { ComposeService } from './compose-file.ts'
-import { type DocumentPath, misplaced } from './place.ts'
+import { type DocumentPath, errorAt } from './place.ts'
 import { type Json, prune } from './stack-json.ts'
 
 /** The kernel's default for cpu_period, in microseconds. */
@@ -25,7 +25,7 @@ export function resources(service: ComposeService, place: DocumentPath): Json {
   const same = (key: string, values: readonly (number | undefined)[]): number => {
     const [first = 0, second = first] = values.filter((value) => value !== undefined && value > 0)
     if (first === second) return first
-    throw misplaced(
+    throw errorAt(
       [...place, key],
       'conflicts with the value in deploy.resources; remove one of them',
     )
@@ -70,7 +70,7 @@ function swapBytes(
   if (written === '-1') return -1
   const both = parseMemoryBytes(written)
   if (both >= memory) return both - memory
-  throw misplaced(
+  throw errorAt(
     [...place, 'memswap_limit'],
     `${written} is less than the memory limit; the value is the sum of memory and swap`,
   )

@@ -2,7 +2,7 @@
 // empty fields.
 
 import { parseDuration } from '../base/time.ts'
-import { misplaced } from './place.ts'
+import { errorAt } from './place.ts'
 import { isZero } from './reader.ts'
 
 /** The label that holds the stack's name on every object of the stack. */
@@ -40,7 +40,7 @@ export function undefinedName(
   at: string | number,
 ): Error {
   const what = `undefined ${kind.slice(0, -1)} ${JSON.stringify(name)}`
-  return misplaced(
+  return errorAt(
     ['services', service, kind, at],
     `${what}: define it in the top-level ${kind} section`,
   )

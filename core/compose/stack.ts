@@ -23,8 +23,8 @@ import type {
   ComposeUpdateConfig,
   HealthCheck,
 } from './compose-file.ts'
-import { isAwaitedToEnd, startOrder } from './depends-on.ts'
-import { type DocumentPath, misplaced } from './place.ts'
+import { isAwaitedToComplete, startOrder } from './depends-on.ts'
+import { type DocumentPath, errorAt } from './place.ts'
 import { securityPrivileges } from './security-opt.ts'
 import { mounts } from './service-mounts.ts'
 import { resources } from './service-resources.ts'
@@ -129,7 +129,7 @@ export function stackFiles(
 }
 
 /** The inputs that are needed to convert a Compose service to a service spec. */
-export interface ServiceSurroundings {
+export interface ServiceContext {
   readonly stack: string
   readonly file: ComposeFile
   /** The cluster names and IDs of the secrets and configs, by their keys in the Compose file. */
@@ -165,7 +165,7 @@ export interface NamedId {
  * Returns the spec of one service in the file. Throws invalid-argument with the path of an invalid
  * value.
  */
-export function stackService(key: string, around: ServiceSurroundings): Json {
+export function stackService(key: string, around: ServiceContext): Json {
   const { stack, file } = around
   const service = file.services[key] ?? {}
   const deploy = service.deploy ?? {}
@@ -234,7 +234,7 @@ export function stackService(key: string, around: ServiceSurroundings): Json {
 /**
  * Returns the value of the depends-on label, which names the dependencies by their cluster names.
  */
-function dependencies(key: string, { stack, file }: ServiceSurroundings): string {
+function dependencies(key: string, { stack, file }: ServiceContext): string {
   const all = startOrder(file).dependencies.get(key) ?? []
   return formatDependencies(all.map((one) => ({ ...one, service: scopedName(stack, one.service) })))
 }
@@ -243,7 +243,7 @@ function dependencies(key: string, { stack, file }: ServiceSurroundings): string
  * Translates an HTTPS label of the form `secret:KEY` to the secret's cluster name, which selects
  * its newest version. Returns '' if the label does not name a secret of this file.
  */
-function hostSecret({ deploy }: ComposeService, { stack, file }: ServiceSurroundings): string {
+function hostSecret({ deploy }: ComposeService, { stack, file }: ServiceContext): string {
   const https = hostRoutesOf(deploy?.labels ?? {})[0]?.https
   const { secrets = {} } = file
   if (https?.type !== 'secret' || !Object.hasOwn(secrets, https.name)) return ''
@@ -252,7 +252,7 @@ function hostSecret({ deploy }: ComposeService, { stack, file }: ServiceSurround
   return `secret:${isOthers ? (secret.name ?? https.name) : scopedName(stack, https.name, secret)}`
 }
 
-function container(key: string, service: ComposeService, around: ServiceSurroundings): Json {
+function container(key: string, service: ComposeService, around: ServiceContext): Json {
   const capabilities = effectiveCapabilities({
     add: service.cap_add ?? [],
     drop: service.cap_drop ?? [],
@@ -341,7 +341,7 @@ function ulimit([name, limit]: readonly [string, ComposeUlimit]): Json {
 function references(
   kind: 'secrets' | 'configs',
   key: string,
-  { file, [kind]: known }: ServiceSurroundings,
+  { file, [kind]: known }: ServiceContext,
 ): readonly Json[] {
   const service = file.services[key] ?? {}
   const word = kind === 'secrets' ? 'Secret' : 'Config'
@@ -365,22 +365,22 @@ function fileTarget({ source, target, uid, gid, mode }: ComposeFileReference): J
 function credentialSpec(
   key: string,
   { credential_spec: spec }: ComposeService,
-  { configs }: ServiceSurroundings,
+  { configs }: ServiceContext,
 ): Json | null {
   if (spec === undefined) return null
   const place = ['services', key, 'credential_spec']
   const said = Object.keys(spec)
-  if (said.length > 1) throw misplaced(place, `cannot have both ${said.join(' and ')}`)
+  if (said.length > 1) throw errorAt(place, `cannot have both ${said.join(' and ')}`)
   const config = spec.config === undefined ? undefined : configs.get(spec.config)
   if (spec.config !== undefined && config === undefined) {
-    throw misplaced(place, `undefined config ${JSON.stringify(spec.config)}`)
+    throw errorAt(place, `undefined config ${JSON.stringify(spec.config)}`)
   }
   return { Config: config?.id ?? '', File: spec.file ?? '', Registry: spec.registry ?? '' }
 }
 
 function healthCheck(check: HealthCheck, place: DocumentPath): Json {
   if (check.disable === true) {
-    if (check.test !== undefined) throw misplaced(place, 'cannot have both test and disable')
+    if (check.test !== undefined) throw errorAt(place, 'cannot have both test and disable')
     return { Test: ['NONE'] }
   }
   return prune({
@@ -407,7 +407,7 @@ function restartPolicy(
   if (policy !== undefined) {
     const { condition = 'any' } = policy
     if (!['any', 'on-failure', 'none'].includes(condition)) {
-      throw misplaced(
+      throw errorAt(
         [...place, 'deploy', 'restart_policy', 'condition'],
         `unknown condition ${JSON.stringify(condition)}: use any, on-failure or none`,
       )
@@ -423,31 +423,31 @@ function restartPolicy(
   if (restart === '' || name === 'no') return isJob ? { Condition: 'none' } : undefined
   if (name === 'always' || name === 'unless-stopped') return { Condition: 'any' }
   if (name === 'on-failure') return { Condition: 'on-failure', MaxAttempts: Number(attempts) }
-  throw misplaced(
+  throw errorAt(
     [...place, 'restart'],
     `unknown policy ${JSON.stringify(restart)}: use no, always, unless-stopped or on-failure[:COUNT]`,
   )
 }
 
-type ModeSurroundings = Pick<ServiceSurroundings, 'file' | 'hasReplicas'>
+type ModeContext = Pick<ServiceContext, 'file' | 'hasReplicas'>
 
 /**
  * Returns the effective `deploy.mode` of a service, including the default if the file sets no mode.
  */
-export function modeName(key: string, around: ModeSurroundings): string {
+export function modeName(key: string, around: ModeContext): string {
   const named = around.file.services[key]?.deploy?.mode
   return named ?? (isImpliedJob(key, around) ? 'replicated-job' : 'replicated')
 }
 
-function isImpliedJob(key: string, { file, hasReplicas }: ModeSurroundings): boolean {
-  return isAwaitedToEnd(file, key) && hasReplicas !== true
+function isImpliedJob(key: string, { file, hasReplicas }: ModeContext): boolean {
+  return isAwaitedToComplete(file, key) && hasReplicas !== true
 }
 
 function mode({ deploy = {}, scale }: ComposeService, service: DocumentPath): Json {
   const { mode: name, replicas = scale } = deploy
   const place = [...service, 'deploy']
   if (scale !== undefined && scale !== replicas) {
-    throw misplaced([...service, 'scale'], 'conflicts with deploy.replicas; remove one of them')
+    throw errorAt([...service, 'scale'], 'conflicts with deploy.replicas; remove one of them')
   }
   switch (name) {
     case 'replicated':
@@ -457,14 +457,14 @@ function mode({ deploy = {}, scale }: ComposeService, service: DocumentPath): Js
     case 'global':
     case 'global-job':
       if (replicas !== undefined) {
-        throw misplaced(
+        throw errorAt(
           [...place, 'replicas'],
           'replicas can only be used with replicated or replicated-job mode',
         )
       }
       return name === 'global' ? { Global: {} } : { GlobalJob: {} }
     default:
-      throw misplaced(
+      throw errorAt(
         [...place, 'mode'],
         `unknown mode ${JSON.stringify(name)}: use replicated, global, replicated-job or global-job`,
       )
@@ -492,19 +492,22 @@ function networksOf({ networks = {} }: ComposeService): NonNullable<ComposeServi
 }
 
 /** The networks that are predefined by the engine on every node. */
-const enginesOwn = ['default', 'bridge', 'host', 'none']
+const predefinedNetworks = ['default', 'bridge', 'host', 'none']
 
 function attachments(
   key: string,
   service: ComposeService,
-  { stack, file }: ServiceSurroundings,
+  { stack, file }: ServiceContext,
 ): readonly Json[] {
   const all = Object.entries(networksOf(service)).map(([name, options]) => {
     const network = file.networks?.[name]
     if (network === undefined && name !== 'default')
       throw undefinedName('networks', name, key, name)
     const target = scopedName(stack, name, network)
-    const aliases = [...(options?.aliases ?? []), ...(enginesOwn.includes(target) ? [] : [key])]
+    const aliases = [
+      ...(options?.aliases ?? []),
+      ...(predefinedNetworks.includes(target) ? [] : [key]),
+    ]
     return prune({ Target: target, Aliases: aliases, DriverOpts: options?.driver_opts })
   })
   return all.toSorted((one, other) => (String(one['Target']) < String(other['Target']) ? -1 : 1))

@@ -15,9 +15,11 @@ import { Numeral } from './numeral.ts'
 import { formatPlace } from './place.ts'
 import { parseShortPorts } from './port.ts'
 import {
+  type Cursor,
   choice,
   count,
   flag,
+  integer,
   isMapping,
   isNumber,
   list,
@@ -26,11 +28,9 @@ import {
   orEmpty,
   parsed,
   type Reader,
-  type Spot,
   scalar,
   table,
   text,
-  whole,
 } from './reader.ts'
 
 /** Reads a duration and normalizes it, for example from "90s" to "1m30s". */
@@ -39,7 +39,7 @@ export const duration: Reader<string> = (value, spot) => {
   if (written === undefined) return undefined
   const isBare = /^\d+(\.\d+)?$/.test(written) && Number(written) !== 0
   if (isBare)
-    return spot.wrong(`has no unit: write ${written}s for seconds or ${written}m for minutes`)
+    return spot.reject(`has no unit: write ${written}s for seconds or ${written}m for minutes`)
   return writtenDuration(written, spot)
 }
 
@@ -100,7 +100,7 @@ export const variables: Reader<Readonly<Record<string, string | null>>> = (value
 
 type Pair = readonly [string, string | null]
 
-function mappedPairs(value: Readonly<Record<string, unknown>>, spot: Spot): readonly Pair[] {
+function mappedPairs(value: Readonly<Record<string, unknown>>, spot: Cursor): readonly Pair[] {
   return Object.entries(value).flatMap(([name, item]): readonly Pair[] => {
     if (item === null) return [[name, null]]
     // Accept an unquoted boolean as Compose does, although `docker stack` requires quotes.
@@ -109,7 +109,7 @@ function mappedPairs(value: Readonly<Record<string, unknown>>, spot: Spot): read
   })
 }
 
-function listedPairs(value: unknown, spot: Spot): readonly Pair[] | undefined {
+function listedPairs(value: unknown, spot: Cursor): readonly Pair[] | undefined {
   if (!Array.isArray(value)) return spot.expected('a mapping or a list', value)
   return list(text)(value, spot)?.map((pair) => {
     const at = pair.indexOf('=')
@@ -135,7 +135,7 @@ export const hosts: Reader<readonly string[]> = (value, spot) => {
     : list(text)(value, spot)
   const read = pairs?.map((pair) => {
     const [, host, ip = ''] = /^([^=:]*)[=:](.*)$/.exec(pair) ?? []
-    if (host === undefined) spot.wrong(`must be HOST:ADDRESS, not ${JSON.stringify(pair)}`)
+    if (host === undefined) spot.reject(`must be HOST:ADDRESS, not ${JSON.stringify(pair)}`)
     return `${host}:${ip.replace(/^\[(.+)\]$/, '$1')}`
   })
   return isMapping(value) ? read?.toSorted() : read
@@ -155,9 +155,9 @@ const longPort = table({
  * Reads a published port. A range is rejected, because a cluster cannot choose one port from a
  * range.
  */
-function publishedPort(value: unknown, spot: Spot): number | undefined {
+function publishedPort(value: unknown, spot: Cursor): number | undefined {
   if (typeof value !== 'string' || !/^\d+-\d+$/.test(value)) return count(value, spot)
-  return spot.wrong(
+  return spot.reject(
     `cannot be a range (${value}): give one port, or omit it to let the cluster choose`,
   )
 }
@@ -199,7 +199,7 @@ export const ports: Reader<readonly ServicePort[]> = (value, spot) => {
  */
 function warnOfAddress(
   ip: string,
-  { port, spot }: { readonly port: string; readonly spot: Spot },
+  { port, spot }: { readonly port: string; readonly spot: Cursor },
 ): void {
   if (/^(|0\.0\.0\.0|::)$/.test(ip)) return
   spot.warn(`ignoring IP-address (${port}) service will listen on '0.0.0.0'`)
@@ -260,12 +260,12 @@ const longVolume = table(
 /** Reads one entry of a service's `volumes`, which is `source:target:options` or a mapping. */
 export const volume: Reader<ServiceVolume> = (value, spot) => {
   if (typeof value === 'string') {
-    return isWindowsPath(value) ? spot.wrong(windowsPath(value)) : shortVolume(value, spot)
+    return isWindowsPath(value) ? spot.reject(windowsPath(value)) : shortVolume(value, spot)
   }
   const read = longVolume(value, spot) as ServiceVolume | undefined
   const { type, source = '', target = '' } = read ?? {}
   const short = `${source}:${target}`
-  return type !== 'npipe' && isWindowsPath(short) ? spot.wrong(windowsPath(short)) : read
+  return type !== 'npipe' && isWindowsPath(short) ? spot.reject(windowsPath(short)) : read
 }
 
 /**
@@ -286,12 +286,12 @@ const propagations = ['rprivate', 'private', 'rshared', 'shared', 'rslave', 'sla
  * Parses the short volume syntax. A source that starts with ".", "/" or "~" is a bind mount, and
  * any other source is a volume name.
  */
-function shortVolume(string: string, spot: Spot): ServiceVolume | undefined {
+function shortVolume(string: string, spot: Cursor): ServiceVolume | undefined {
   const parts = string.split(':')
   if (parts.includes(''))
-    return spot.wrong(`is not a valid volume: empty section in ${JSON.stringify(string)}`)
+    return spot.reject(`is not a valid volume: empty section in ${JSON.stringify(string)}`)
   if (parts.length > 3)
-    return spot.wrong(`is not a valid volume: too many colons in ${JSON.stringify(string)}`)
+    return spot.reject(`is not a valid volume: too many colons in ${JSON.stringify(string)}`)
   const [first = '', target, options = ''] = parts
   if (target === undefined) return { type: 'volume', target: first }
   const wishes = options.split(',')
@@ -322,11 +322,11 @@ export const fileReference: Reader<ComposeFileReference> = (value, spot) => {
   return longReference(value, spot) as ComposeFileReference | undefined
 }
 
-const softAndHard = table({ soft: whole, hard: whole }, { required: ['soft', 'hard'] })
+const softAndHard = table({ soft: integer, hard: integer }, { required: ['soft', 'hard'] })
 
 /** Reads a ulimit, which is a single number or a mapping with soft and hard limits. */
 export const ulimit: Reader<ComposeUlimit> = (value, spot) =>
-  isMapping(value) ? (softAndHard(value, spot) as ComposeUlimit | undefined) : whole(value, spot)
+  isMapping(value) ? (softAndHard(value, spot) as ComposeUlimit | undefined) : integer(value, spot)
 
 const serviceNetwork = table({
   aliases: list(text),
@@ -336,8 +336,8 @@ const serviceNetwork = table({
   link_local_ips: list(text),
   mac_address: text,
   interface_name: text,
-  priority: whole,
-  gw_priority: whole,
+  priority: integer,
+  gw_priority: integer,
 })
 
 /**

@@ -13,7 +13,7 @@
 import { formatIp, parseIp } from '../base/address.ts'
 import { unreachable } from '../base/assert.ts'
 import type { NodeId } from '../base/id.ts'
-import { shownText } from '../base/text.ts'
+import { sanitizeText } from '../base/text.ts'
 import {
   dayMs,
   formatHumanDuration,
@@ -65,7 +65,7 @@ export function troubleAfter(view: View, certificate: Certificate, failure: Fail
   const tries = (before?.tries ?? 0) + 1
   return {
     ...diagnosis,
-    detail: fault.type === 'problem' ? shownText(fault.detail, detailCharactersMax) : '',
+    detail: fault.type === 'problem' ? sanitizeText(fault.detail, detailCharactersMax) : '',
     tries,
     sinceMs: Math.min(before?.sinceMs ?? wallMs, wallMs),
     atMs: wallMs,
@@ -90,7 +90,7 @@ function diagnose(view: View, certificate: Certificate, failure: Failure): Diagn
   const authority = authorityName(view)
   switch (fault.type) {
     case 'unreachable':
-      return away(view, certificate, { id: managerId, reason: fault.reason })
+      return diagnoseUnreachable(view, certificate, { id: managerId, reason: fault.reason })
     case 'clock': {
       const span = formatHumanDuration(Math.abs(fault.aheadMs))
       const reason = `${span} ${fault.aheadMs > 0 ? 'ahead of' : 'behind'}`
@@ -107,7 +107,10 @@ function diagnose(view: View, certificate: Certificate, failure: Failure): Diagn
       if (fault.problem === 'rateLimited')
         return rateLimit(fault, { authority, name, wallMs: failure.wallMs })
       if (fault.problem === 'serverInternal' || fault.problem === 'badNonce') {
-        return away(view, certificate, { id: managerId, reason: fault.detail || fault.problem })
+        return diagnoseUnreachable(view, certificate, {
+          id: managerId,
+          reason: fault.detail || fault.problem,
+        })
       }
       return failedChallenge(view, name, fault) ?? refusal(fault, { authority, name })
     default:
@@ -115,7 +118,7 @@ function diagnose(view: View, certificate: Certificate, failure: Failure): Diagn
   }
 }
 
-function away(
+function diagnoseUnreachable(
   view: View,
   { trouble }: Certificate,
   failed: { id: NodeId; reason: string },
@@ -123,7 +126,7 @@ function away(
   const before = trouble?.kind === 'authority-away' ? (trouble.managers ?? []) : []
   const managers = [
     ...before.filter(({ id }) => id !== failed.id && view.get('node', id)?.spec.role === 'manager'),
-    { id: failed.id, reason: shownText(failed.reason, reasonCharactersMax) },
+    { id: failed.id, reason: sanitizeText(failed.reason, reasonCharactersMax) },
   ]
   const reasons = managers.map(({ id, reason }) => `${managerName(view, id)}: ${reason}`).sort()
   const sentence = `no manager can reach ${authorityHost(view)} (${reasons.join(', ')})`
@@ -268,7 +271,7 @@ function refusal(
   { problem, detail }: Problem,
   { authority, name }: { authority: string; name: string },
 ): Diagnosis {
-  const words = shownText(detail || problem, reasonCharactersMax)
+  const words = sanitizeText(detail || problem, reasonCharactersMax)
   const sentence =
     problem === 'externalAccountRequired'
       ? `${authority} requires an external account: supply its key with "agent swarm update --acme URL --acme-eab KID:KEY"`

@@ -15,7 +15,7 @@ import { acmeOf } from '../object/cluster.ts'
 import { levelOfKind } from '../object/object.ts'
 import type { Draft } from '../store/draft.ts'
 import { type Host, hostSecret, hostsOf } from '../store/hosts.ts'
-import { isKnownToAll, levelInUse } from '../store/level.ts'
+import { allManagersSupport, levelInUse } from '../store/level.ts'
 import type { View } from '../store/view.ts'
 import { sourceOf } from './certificate-source.ts'
 import { stepTimeoutMs } from './certificate-work.ts'
@@ -65,9 +65,9 @@ const orderLifeMs = 7 * dayMs
  * Runs one pass over the host names. Returns the wall clock time of the next pass, or Infinity if
  * no timer is needed.
  */
-export function keepCertificates(draft: Draft, context: CertificateContext): number {
+export function reconcileCertificates(draft: Draft, context: CertificateContext): number {
   const level = levelOfKind.certificate
-  if (levelInUse(draft) < level && !isKnownToAll(draft, level)) return Infinity
+  if (levelInUse(draft) < level && !allManagersSupport(draft, level)) return Infinity
   let wakeAtMs = Infinity
   const wake = (atMs: number): void => {
     if (atMs > context.wallMs) wakeAtMs = Math.min(wakeAtMs, atMs)
@@ -222,14 +222,14 @@ function followManager(pass: Pass, certificate: Certificate): Certificate {
   const { wallMs, leaderId, managers, hasEntry = () => true, wake } = pass
   const { manager, attempt, signing, secret } = certificate
   if (manager === undefined || !managers.includes(manager.id)) {
-    return handTo(pass, certificate, leaderId)
+    return assignManager(pass, certificate, leaderId)
   }
   const isToRead = secret !== undefined && secret.verdict === undefined
   if (attempt === undefined && signing === undefined && !isToRead) return certificate
   const isLagging = attempt !== undefined && !hasEntry(manager.id, attempt.turn)
   const patienceMs = isLagging ? lagMs : silenceMs
   if (Math.abs(wallMs - manager.sinceMs) >= patienceMs) {
-    return handTo(pass, certificate, isLagging ? leaderId : managerAfter(pass, manager.id))
+    return assignManager(pass, certificate, isLagging ? leaderId : managerAfter(pass, manager.id))
   }
   wake(manager.sinceMs + patienceMs)
   return certificate
@@ -239,7 +239,11 @@ function followManager(pass: Pass, certificate: Certificate): Certificate {
  * Assigns the certificate to a manager. A running attempt gets a new turn, so late results from the
  * previous manager are rejected.
  */
-function handTo({ draft, wallMs, wake }: Pass, certificate: Certificate, id: NodeId): Certificate {
+function assignManager(
+  { draft, wallMs, wake }: Pass,
+  certificate: Certificate,
+  id: NodeId,
+): Certificate {
   wake(wallMs + lagMs)
   const turn = certificate.attempt === undefined ? {} : { attempt: { turn: draft.index } }
   return { ...certificate, manager: { id, sinceMs: wallMs }, ...turn }
@@ -279,7 +283,9 @@ function beginAttempts(pass: Pass): void {
     const failed = certificate.trouble?.managers?.at(-1)
     const id =
       failed === undefined ? (certificate.manager?.id ?? leaderId) : managerAfter(pass, failed.id)
-    draft.put<Certificate>(handTo(pass, { ...certificate, attempt: { turn: draft.index } }, id))
+    draft.put<Certificate>(
+      assignManager(pass, { ...certificate, attempt: { turn: draft.index } }, id),
+    )
   }
 }
 

@@ -74,7 +74,7 @@ export function findWait(
     const dependencyState = dependencyStateOnce(pass, key, () =>
       dependencyStateOf(pass, dependency, isOrder),
     )
-    if (dependencyState === undefined || findCircle(pass.draft, spec.name, [dependency])) return []
+    if (dependencyState === undefined || findCycle(pass.draft, spec.name, [dependency])) return []
     if (isOrder && !dependencyState.isComing) return []
     const { isFailing, reason } = dependencyState
     const text = `${waitText(dependency)}${reason === undefined ? '' : `, ${reason}`}`
@@ -101,7 +101,7 @@ const goals: Readonly<Record<DependencyCondition, string>> = {
  * Returns a dependency cycle that starts and finishes with the named service, or undefined if there
  * is no cycle.
  */
-export function findCircle(
+export function findCycle(
   view: Pick<View, 'named'>,
   name: string,
   dependencies: readonly Dependency[],
@@ -147,9 +147,9 @@ function dependencyStateOf(
   if (service === undefined) {
     return { isComing: false, isFailing: false, reason: 'but that service does not exist yet' }
   }
-  const tasks = tasksOfNow(pass, service)
+  const tasks = tasksOfCurrentRun(pass, service)
   const reached = tasks.filter(
-    (task) => hasReached(service, task, condition) && (isOrder || !isAboutToGo(service, task)),
+    (task) => hasReached(service, task, condition) && (isOrder || !isBeingReplaced(service, task)),
   )
   if (condition === 'completed' ? isComplete(service, tasks, reached) : reached.length > 0) {
     if (condition === 'completed' || reached.some((task) => isCertain(pass, task))) return undefined
@@ -161,7 +161,7 @@ function dependencyStateOf(
 }
 
 /** Returns the service's tasks. For a job, only the tasks of the current run are returned. */
-function tasksOfNow({ draft }: ControlPass, { id, job }: Service): readonly Task[] {
+function tasksOfCurrentRun({ draft }: ControlPass, { id, job }: Service): readonly Task[] {
   const tasks = draft.tasksOfService(id)
   return job === undefined ? tasks : tasks.filter((task) => task.jobIteration === job.iteration)
 }
@@ -181,7 +181,7 @@ function hasReached(service: Service, task: Task, condition: DependencyCondition
  * Reports whether an update is about to replace the task. For example, a migration must not start
  * against such a database task.
  */
-function isAboutToGo({ spec, updateStatus }: Service, task: Task): boolean {
+function isBeingReplaced({ spec, updateStatus }: Service, task: Task): boolean {
   return updateStatus?.state === 'updating' && !equal(task.spec, spec.task)
 }
 

@@ -8,18 +8,18 @@
 import { defined } from '../base/defined.ts'
 import { isLeased, replaceableAtMs } from '../object/lease.ts'
 import type { Service } from '../object/service.ts'
-import { isEnded, isYetToCome, type Task } from '../object/task.ts'
+import { isEnded, isHeldNewVersion, type Task } from '../object/task.ts'
 import { networkFault } from '../schedule/networks.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import type { ControlPass } from './controller.ts'
-import { isWithoutPlace, putShutdown, putTask, slotsOf, type TaskSlot } from './slots.ts'
+import { isUnschedulable, putShutdown, putTask, slotsOf, type TaskSlot } from './slots.ts'
 import { nextStateOf, retryAtMs, servingOf } from './update-settings.ts'
 
 /** Moves a service's active tasks off the nodes where they are no longer allowed to run. */
 export function evictTasks(pass: ControlPass, service: Service): void {
   orphanLost(pass, service)
   for (const slot of slotsOf(pass.draft.tasksOfService(service.id))) {
-    const unwelcome = slot.active.filter((task) => !isWelcome(pass, service, task))
+    const unwelcome = slot.active.filter((task) => !mayStayOnNode(pass, service, task))
     if (unwelcome.length > 0) evict(pass, { service, slot, unwelcome })
   }
 }
@@ -39,22 +39,22 @@ function evict(
   pass: ControlPass,
   { service, slot, unwelcome }: { service: Service; slot: TaskSlot; unwelcome: readonly Task[] },
 ): void {
-  const last = unwelcome.findLast((task) => !isYetToCome(task)) ?? unwelcome.at(-1)
+  const last = unwelcome.findLast((task) => !isHeldNewVersion(task)) ?? unwelcome.at(-1)
   // A global service's slot is tied to its node, so its task is never kept while waiting for a
   // replacement.
   const working = slot.number === 0 ? undefined : servingOf(service, unwelcome, pass.draft.nowMs)
-  const welcome = slot.active.filter((task) => !unwelcome.includes(task) && !isYetToCome(task))
+  const welcome = slot.active.filter((task) => !unwelcome.includes(task) && !isHeldNewVersion(task))
   // A newer version that cannot be scheduled either, perhaps because of a mistake in its spec, does
   // not count as a replacement.
   const next =
-    welcome.findLast((task) => !isWithoutPlace(pass, task)) ??
+    welcome.findLast((task) => !isUnschedulable(pass, task)) ??
     welcome.findLast((task) => working === undefined || task.specVersion === last?.specVersion)
   const isFollowed =
-    next !== undefined && isNewer(slot, next, working) && !isWithoutPlace(pass, next)
+    next !== undefined && isNewer(slot, next, working) && !isUnschedulable(pass, next)
   const tries =
     working === undefined
       ? []
-      : slot.tasks.filter((task) => isNewer(slot, task, working) && !isYetToCome(task))
+      : slot.tasks.filter((task) => isNewer(slot, task, working) && !isHeldNewVersion(task))
   const failed = tries.filter((task) => task.specVersion === working?.specVersion)
   const isKept =
     working !== undefined && (next === undefined ? failed.length < triesMax : isFollowed)
@@ -106,7 +106,7 @@ function orphanLost(pass: ControlPass, service: Service): void {
 }
 
 /** Reports whether the task may stay on its current node. */
-export function isWelcome(pass: ControlPass, service: Service, task: Task): boolean {
+export function mayStayOnNode(pass: ControlPass, service: Service, task: Task): boolean {
   const node = task.nodeId === undefined ? undefined : pass.draft.get('node', task.nodeId)
   if (node === undefined) return true
   if (node.spec.availability === 'drain') return false

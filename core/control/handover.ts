@@ -17,16 +17,16 @@
 
 import { defined } from '../base/defined.ts'
 import type { Service } from '../object/service.ts'
-import { isEnded, isWanted, isYetToCome, type Task } from '../object/task.ts'
+import { isEnded, isHeldNewVersion, isWanted, type Task } from '../object/task.ts'
 import type { ControlPass } from './controller.ts'
 import { findWait } from './dependencies.ts'
-import { isWelcome } from './enforce.ts'
+import { mayStayOnNode } from './enforce.ts'
 import { createSlotSummary, type SlotSummary } from './slot-summary.ts'
 import {
+  fitsAfterStopping,
   goalOf,
   isPlaced,
-  isRoomBehind,
-  isWithoutPlace,
+  isUnschedulable,
   putShutdown,
   putTask,
   slotsOf,
@@ -39,7 +39,7 @@ import { nextStateOf, provedAtMs, servingOf, updateConfigOf } from './update-set
  * How long a task waits for other tasks to free resources, or to start serving before its own slot
  * is interrupted.
  */
-const roomMsMax = 15_000
+const otherTasksWaitMsMax = 15_000
 
 /** One slot, with its newest active task. */
 interface Handover {
@@ -58,17 +58,18 @@ export function handOver(pass: ControlPass, service: Service): void {
   for (const slot of slots) {
     const newest = slot.active.at(-1)
     if (newest === undefined || dropOutdated(pass, slot, newest)) continue
-    if (!isYetToCome(newest) && dropPlaceless(pass, slot, newest)) continue
-    if (dropNeedless(pass, slot, newest) || dropBetween(pass, { service, slot, newest })) continue
-    if (makeRoom(pass, { service, slot, newest, summary })) continue
+    if (!isHeldNewVersion(newest) && dropUnschedulable(pass, slot, newest)) continue
+    if (dropNeedless(pass, slot, newest) || dropIntermediate(pass, { service, slot, newest }))
+      continue
+    if (fallBackToStopFirst(pass, { service, slot, newest, summary })) continue
     const isFree = !leaving.has(slot.key)
     const latest = slot.active.findLast(({ status }) => status.state === 'running')
     if (latest !== undefined) endReplaced(pass, { service, slot, latest, summary })
     if (isFree && newest.desiredState === 'ready')
-      letGo(pass, { service, slot, task: newest, summary })
+      startWhenAllowed(pass, { service, slot, task: newest, summary })
     const before = slot.active.at(-2)
-    if (isFree && before?.desiredState === 'ready' && !isComing(newest)) {
-      letGo(pass, { service, slot, task: before, summary })
+    if (isFree && before?.desiredState === 'ready' && !isRunningOrReady(newest)) {
+      startWhenAllowed(pass, { service, slot, task: before, summary })
     }
   }
 }
@@ -77,18 +78,18 @@ export function handOver(pass: ControlPass, service: Service): void {
  * Reports whether the task is running or about to start. Until then, its predecessor may still be
  * started.
  */
-function isComing(task: Task): boolean {
+function isRunningOrReady(task: Task): boolean {
   const { state } = task.status
-  return (state === 'ready' || state === 'running') && !isYetToCome(task)
+  return (state === 'ready' || state === 'running') && !isHeldNewVersion(task)
 }
 
-function letGo(
+function startWhenAllowed(
   pass: ControlPass,
   { service, slot, task, summary }: Omit<Handover, 'newest'> & { readonly task: Task },
 ): void {
   if (isHeld(pass, { service, slot, task })) return
   if (task.status.state === 'ready') {
-    if (isAwaited(pass, { service, slot, task, summary })) return
+    if (waitsForOtherSlot(pass, { service, slot, task, summary })) return
     endOlder(pass, slot, task)
   }
   const isInTheWay = (other: Task | undefined): boolean =>
@@ -144,13 +145,13 @@ function isHeld(
  * running task. Another slot that had to stop first gets time to come back. The wait is limited,
  * because that slot may fail.
  */
-function isAwaited(
+function waitsForOtherSlot(
   pass: ControlPass,
   { service, slot, task, summary }: Omit<Handover, 'newest'> & { readonly task: Task },
 ): boolean {
   const isServing = slot.active.some(({ status }) => status.state === 'running')
   if (!isServing || updateConfigOf(service).order !== 'start-first') return false
-  const untilMs = task.status.atMs + roomMsMax
+  const untilMs = task.status.atMs + otherTasksWaitMsMax
   if (pass.draft.nowMs < untilMs && summary.isLastToServe(slot)) {
     pass.wake(untilMs)
     return true
@@ -201,19 +202,19 @@ function endReplaced(
  * if there were any.
  */
 function dropOutdated(pass: ControlPass, { active }: TaskSlot, newest: Task): boolean {
-  const outdated = active.filter((task) => task !== newest && isYetToCome(task))
+  const outdated = active.filter((task) => task !== newest && isHeldNewVersion(task))
   for (const task of outdated) putShutdown(pass, task)
   if (outdated.length > 0) pass.wake(pass.draft.nowMs)
   return outdated.length > 0
 }
 
 /** Stops unschedulable tasks of superseded versions. Returns true if there were any. */
-function dropPlaceless(pass: ControlPass, { active }: TaskSlot, newest: Task): boolean {
+function dropUnschedulable(pass: ControlPass, { active }: TaskSlot, newest: Task): boolean {
   const needless = active.filter(
     (task) =>
       task.specVersion !== newest.specVersion &&
       task.isHeldBack !== true &&
-      isWithoutPlace(pass, task),
+      isUnschedulable(pass, task),
   )
   for (const task of needless) putShutdown(pass, task)
   return needless.length > 0
@@ -227,7 +228,7 @@ function dropNeedless(pass: ControlPass, slot: TaskSlot, newest: Task): boolean 
   const { specVersion } = newest
   const isBack = (other: Task): boolean =>
     other !== newest && isPlaced(other) && other.specVersion === specVersion
-  if (!slot.active.some(isBack) || !isWithoutPlace(pass, newest)) return false
+  if (!slot.active.some(isBack) || !isUnschedulable(pass, newest)) return false
   pass.draft.put<Task>({ ...newest, desiredState: 'remove' })
   return true
 }
@@ -237,13 +238,13 @@ function dropNeedless(pass: ControlPass, slot: TaskSlot, newest: Task): boolean 
  * serving task and the newest task. Returns true if this may have freed resources for the newest
  * task.
  */
-function dropBetween(
+function dropIntermediate(
   pass: ControlPass,
   { service, slot, newest }: { service: Service; slot: TaskSlot; newest: Task },
 ): boolean {
   const others = slot.active.filter((other) => other !== newest)
   // A task that is being evicted must wait for its own replacement, so such slots are skipped.
-  if (others.length < 2 || others.some((task) => !isWelcome(pass, service, task))) return false
+  if (others.length < 2 || others.some((task) => !mayStayOnNode(pass, service, task))) return false
   const serving = servingOf(service, others, pass.draft.nowMs)
   if (serving === undefined) return false
   for (const other of others) if (other !== serving) putShutdown(pass, other)
@@ -256,12 +257,15 @@ function dropBetween(
  * if the new task could use what its predecessor holds, such as a host port, a per-node replica
  * limit or memory.
  */
-function makeRoom(pass: ControlPass, { service, slot, newest, summary }: Handover): boolean {
+function fallBackToStopFirst(
+  pass: ControlPass,
+  { service, slot, newest, summary }: Handover,
+): boolean {
   const others = slot.active.filter((other) => other !== newest)
   if (newest.desiredState === 'ready' || others.length === 0) return false
-  if (!isWithoutPlace(pass, newest)) return false
-  if (!isRoomBehind(pass, others, newest) || summary.isLastToStay(slot)) return false
-  const untilMs = newest.createdAtMs + roomMsMax
+  if (!isUnschedulable(pass, newest)) return false
+  if (!fitsAfterStopping(pass, others, newest) || summary.isLastToStay(slot)) return false
+  const untilMs = newest.createdAtMs + otherTasksWaitMsMax
   if (pass.draft.nowMs < untilMs && summary.isRoomSoon(newest)) {
     pass.wake(untilMs)
     return false

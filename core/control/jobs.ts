@@ -52,7 +52,7 @@ function isLabelChange(from: ServiceSpec, to: ServiceSpec): boolean {
 }
 
 /** Starts the next iteration of a scheduled job when it is due. */
-export function keepSchedule(pass: ControlPass, service: Service): void {
+export function runSchedule(pass: ControlPass, service: Service): void {
   const { job, spec } = service
   if (job?.nextRunMs === undefined) return
   const { nowMs } = pass.draft

@@ -8,7 +8,7 @@
 // about the failure.
 
 import type { Service } from '../object/service.ts'
-import { isYetToCome } from '../object/task.ts'
+import { isHeldNewVersion } from '../object/task.ts'
 import type { ControlPass } from './controller.ts'
 import { findWait } from './dependencies.ts'
 import { isActive, isDirty } from './slots.ts'
@@ -18,7 +18,7 @@ import { isUnderWay, pauseUpdate, stopUpdate } from './update.ts'
  * Runs one pass for a service. It does nothing for the many services that have no tasks waiting for
  * dependencies.
  */
-export function keepOrder(pass: ControlPass, service: Service): void {
+export function haltOnFailedDependency(pass: ControlPass, service: Service): void {
   const { updateStatus: status, ...rest } = service
   const tasks = pass.draft.tasksOfService(service.id).filter(isActive)
   const hasOlderTasks = (): boolean =>
@@ -33,7 +33,7 @@ export function keepOrder(pass: ControlPass, service: Service): void {
     return
   }
   const isOpen = status === undefined || isUnderWay(status) || /completed$/.test(status.state)
-  if (!isOpen || !tasks.some((task) => isYetToCome(task) && !isDirty(service, task))) return
+  if (!isOpen || !tasks.some((task) => isHeldNewVersion(task) && !isDirty(service, task))) return
   const wait = findWait(pass, service, false)
   if (wait?.isFailing !== true) return
   // A service that is only being scaled up has no update to roll back, so it is paused.

@@ -11,8 +11,8 @@ import { evictTasks } from './enforce.ts'
 import { coverNodes } from './global.ts'
 import { handOver } from './handover.ts'
 import { followIngress } from './ingress.ts'
-import { keepSchedule, runJob } from './jobs.ts'
-import { keepOrder } from './order.ts'
+import { runJob, runSchedule } from './jobs.ts'
+import { haltOnFailedDependency } from './order.ts'
 import { reapTasks } from './reap.ts'
 import { rebalanceTasks } from './rebalance.ts'
 import { scaleReplicas } from './replicated.ts'
@@ -27,9 +27,9 @@ const controllers: readonly ((pass: ControlPass, service: Service) => void)[] = 
   restartTasks,
   scaleReplicas,
   coverNodes,
-  keepSchedule,
+  runSchedule,
   runJob,
-  keepOrder,
+  haltOnFailedDependency,
   updateTasks,
   rebalanceTasks,
   handOver,

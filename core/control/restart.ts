@@ -4,7 +4,13 @@
 import { formatDuration, nsPerMs, nsPerSecond } from '../base/time.ts'
 import { fullRestart } from '../object/defaults.ts'
 import type { Service } from '../object/service.ts'
-import { isEnded, isWanted, isYetToCome, type RestartHistory, type Task } from '../object/task.ts'
+import {
+  isEnded,
+  isHeldNewVersion,
+  isWanted,
+  type RestartHistory,
+  type Task,
+} from '../object/task.ts'
 import type { ControlPass } from './controller.ts'
 import { findWait } from './dependencies.ts'
 import { hasCompleted, isActive, putShutdown, putTask, slotsOf } from './slots.ts'
@@ -54,7 +60,7 @@ function canFollow(other: Task, task: Task): boolean {
     other.specVersion <= task.specVersion || other.createdAtMs >= task.status.atMs
   // A version that waits for dependencies may never start, so the exited task must keep serving in
   // the meantime.
-  if (isYetToCome(other)) return isYetToCome(task)
+  if (isHeldNewVersion(other)) return isHeldNewVersion(task)
   return !hasServed || isReplacement || state === 'ready' || state === 'running'
 }
 

@@ -4,10 +4,10 @@
 
 import type { Service } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
-import { mayHave } from '../schedule/ranking.ts'
-import { usagesSoon } from '../schedule/scheduler.ts'
+import { isEligible } from '../schedule/ranking.ts'
+import { usagesAfterUpdate } from '../schedule/scheduler.ts'
 import type { ControlPass } from './controller.ts'
-import { isPlaced, isWithoutPlace, type TaskSlot } from './slots.ts'
+import { isPlaced, isUnschedulable, type TaskSlot } from './slots.ts'
 import { provedAtMs } from './update-settings.ts'
 
 export interface SlotSummary {
@@ -48,7 +48,7 @@ export function createSlotSummary(
   const placed = once(() => keysOf(({ active }) => active.some(isPlaced)))
   const staying = once(() => keysOf((slot) => stays(pass, slot)))
   const serving = once(() => keysOf(({ active }) => active.some(isServing)))
-  const soon = once(() => usagesSoon(draft))
+  const soon = once(() => usagesAfterUpdate(draft))
   return {
     isProvedElsewhere: ({ slot, specVersion }) =>
       slot !== 0 && proved().some((task) => task.slot !== slot && task.specVersion === specVersion),
@@ -61,7 +61,7 @@ export function createSlotSummary(
       soon().some(
         (usage) =>
           (task.nodeId === undefined || task.nodeId === usage.node.id) &&
-          mayHave(draft, usage, task),
+          isEligible(draft, usage, task),
       ),
   }
 }
@@ -85,6 +85,6 @@ function isServing({ status }: Task): boolean {
 /** Reports whether the slot has a running task that does not have to stop for its successor. */
 function stays(pass: ControlPass, { active }: TaskSlot): boolean {
   const next = active.at(-1)
-  const isLeaving = next?.desiredState === 'ready' && !isWithoutPlace(pass, next)
+  const isLeaving = next?.desiredState === 'ready' && !isUnschedulable(pass, next)
   return !isLeaving && active.some(isServing)
 }

@@ -16,7 +16,7 @@ import {
   type Task,
   type TaskHold,
 } from '../object/task.ts'
-import { fitsBehind } from '../schedule/scheduler.ts'
+import { fitsAfterPredecessor } from '../schedule/scheduler.ts'
 import { type ControlPass, oncePerPass } from './controller.ts'
 import { findWait } from './dependencies.ts'
 
@@ -227,15 +227,17 @@ export function putShutdown(pass: ControlPass, task: Task): void {
 }
 
 /** Reports whether stopping one of the `before` tasks would free enough resources for the task. */
-export function isRoomBehind(pass: ControlPass, before: readonly Task[], task: Task): boolean {
-  return before.some(({ nodeId }) => nodeId !== undefined && fitsBehind(pass.draft, nodeId, task))
+export function fitsAfterStopping(pass: ControlPass, before: readonly Task[], task: Task): boolean {
+  return before.some(
+    ({ nodeId }) => nodeId !== undefined && fitsAfterPredecessor(pass.draft, nodeId, task),
+  )
 }
 
 /**
  * Reports whether the scheduler found no node for the task. A task created in this pass has not
  * been scheduled yet, so another pass is requested immediately.
  */
-export function isWithoutPlace(pass: ControlPass, task: Task): boolean {
+export function isUnschedulable(pass: ControlPass, task: Task): boolean {
   if (task.status.state !== 'pending') return false
   if (task.version !== pass.draft.index) return true
   pass.wake(pass.draft.nowMs)

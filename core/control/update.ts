@@ -15,10 +15,10 @@ import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import type { ControlPass } from './controller.ts'
 import { takesNewTasks } from './global.ts'
 import {
+  fitsAfterStopping,
   isDirty,
-  isRoomBehind,
   isTaskChange,
-  isWithoutPlace,
+  isUnschedulable,
   putShutdown,
   putTask,
   slotsOf,
@@ -70,7 +70,9 @@ export function updateTasks(pass: ControlPass, service: Service): void {
   const status = service.updateStatus
   if (status?.state === 'paused' || status?.state === 'rollback_paused') return
   const config = updateConfigOf(service)
-  const slots = keepFitting(pass, service).filter((slot) => isThere(pass, service, slot))
+  const slots = dropObsoleteReplacements(pass, service).filter((slot) =>
+    isSlotAvailable(pass, service, slot),
+  )
   // This is the common case. Computing the progress here would trigger a second pass for every new
   // task.
   if (!isUnderWay(status) && !slots.some((slot) => isWaiting(service, slot))) return
@@ -91,7 +93,7 @@ export function updateTasks(pass: ControlPass, service: Service): void {
   let begun = 0
   for (const slot of progress.waiting) {
     if (begun >= room) break
-    if (isResting(pass, current, slot)) continue
+    if (isInBackoff(pass, current, slot)) continue
     beginSlot(pass, current, slot)
     begun++
   }
@@ -101,7 +103,7 @@ export function updateTasks(pass: ControlPass, service: Service): void {
  * Stops replacements that became unnecessary because a rollback or correction restored a spec that
  * is still running. Returns the updated slots.
  */
-function keepFitting(pass: ControlPass, service: Service): readonly TaskSlot[] {
+function dropObsoleteReplacements(pass: ControlPass, service: Service): readonly TaskSlot[] {
   const slots = slotsOf(pass.draft.tasksOfService(service.id))
   const needless = slots.flatMap(({ active }) => {
     const isFitting = (task: Task): boolean =>
@@ -163,10 +165,10 @@ function progressOf(
       if (isUnderWay(service.updateStatus)) continue
     }
     if (isDirty(service, newest)) waiting.push(slot)
-    else if (isPlaceless(pass, newest)) {
+    else if (isWaitingForNode(pass, newest)) {
       const isAlone = slot.active.every(({ status }) => status.state !== 'running')
       const others = slot.active.filter((task) => task !== newest)
-      const isInTurn = isRoomBehind(pass, others, newest)
+      const isInTurn = fitsAfterStopping(pass, others, newest)
       const untilMs = newest.createdAtMs + (isInTurn ? turnMsMax : placeMsMax)
       if (isAlone) placeless.push(newest)
       else if (untilMs <= pass.draft.nowMs) failed.push(newest)
@@ -191,15 +193,19 @@ function progressOf(
  * Reports whether the task is unschedulable. A task that is held back is only waiting for its
  * restart delay.
  */
-function isPlaceless(pass: ControlPass, task: Task): boolean {
-  return task.isHeldBack !== true && !isEnded(task.status.state) && isWithoutPlace(pass, task)
+function isWaitingForNode(pass: ControlPass, task: Task): boolean {
+  return task.isHeldBack !== true && !isEnded(task.status.state) && isUnschedulable(pass, task)
 }
 
 /**
  * Reports whether the slot can be updated now. A global slot is skipped until its node accepts
  * tasks again.
  */
-function isThere(pass: ControlPass, { spec }: Service, { number, tasks }: TaskSlot): boolean {
+function isSlotAvailable(
+  pass: ControlPass,
+  { spec }: Service,
+  { number, tasks }: TaskSlot,
+): boolean {
   if (number > 0) return true
   const nodeId = tasks.at(-1)?.nodeId
   const node = nodeId === undefined ? undefined : pass.draft.get('node', nodeId)
@@ -261,7 +267,7 @@ function startUpdate(pass: ControlPass, service: Service): Service {
 }
 
 /** Reports whether the slot is in backoff after its new task failed. */
-function isResting(pass: ControlPass, service: Service, slot: TaskSlot): boolean {
+function isInBackoff(pass: ControlPass, service: Service, slot: TaskSlot): boolean {
   const sinceMs = service.updateStatus?.startedAtMs ?? 0
   const tries = slot.tasks.filter((task) => task.createdAtMs >= sinceMs && !isDirty(service, task))
   const atMs = retryAtMs(tries)

@@ -9,14 +9,14 @@ import { slotKey, type Task } from '../object/task.ts'
 import { hasVolumes, isSoleWriter, type Volume, type VolumePlace } from '../object/volume.ts'
 import { adoptVolumes, reclaimVolumes, successorOf, volumesOn } from '../schedule/volumes.ts'
 import type { Draft } from '../store/draft.ts'
-import { isKnownToAll, levelInUse, requireLevel } from '../store/level.ts'
+import { allManagersSupport, levelInUse, requireLevel } from '../store/level.ts'
 import type { View } from '../store/view.ts'
 import type { ControlPass } from './controller.ts'
 import { putShutdown, slotsOf } from './slots.ts'
 
 /** Reports whether all managers support tracking volume locations. */
 export function mayTrackVolumes(view: Pick<View, 'all' | 'cluster'>): boolean {
-  return levelInUse(view) >= levelOfKind.volume || isKnownToAll(view, levelOfKind.volume)
+  return levelInUse(view) >= levelOfKind.volume || allManagersSupport(view, levelOfKind.volume)
 }
 
 /**
@@ -67,7 +67,7 @@ export function endOtherWriters(pass: ControlPass, service: Service): void {
  * move to that node. Volumes used only by global services are forgotten, because their slots
  * disappear with the node.
  */
-export function leaveVolumes(draft: Draft, node: Node): void {
+export function releaseNodeVolumes(draft: Draft, node: Node): void {
   const isOnlyGlobal = globalPlacesOn(draft, node)
   for (const volume of draft.all('volume')) {
     const place = volume.places.find(({ nodeId }) => nodeId === node.id)

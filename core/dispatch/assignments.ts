@@ -66,7 +66,7 @@ export function assignmentChanges(
     const was = before?.kind === 'task' ? before : undefined
     const is = after?.kind === 'task' ? after : undefined
     if (was !== undefined && was.nodeId !== is?.nodeId) add(was.nodeId, was.id, undefined)
-    if (is !== undefined && isAssigned(is) && isNews(was, is)) add(is.nodeId, is.id, is)
+    if (is !== undefined && isAssigned(is) && mustBeSent(was, is)) add(is.nodeId, is.id, is)
   }
   for (const task of tasksOfLogins(view, applied))
     if (isAssigned(task)) add(task.nodeId, task.id, task)
@@ -102,7 +102,7 @@ function isAssigned(task: Task): boolean {
  * Reports whether the node must be sent this change. A change of status alone is not sent, because
  * the node itself reported it.
  */
-function isNews(was: Task | undefined, is: Task): boolean {
+function mustBeSent(was: Task | undefined, is: Task): boolean {
   return (
     was === undefined ||
     !isAssigned(was) ||

@@ -5,7 +5,7 @@
 // Redaction uses an allow-list, so the environment, the command, registry credentials and any
 // future fields are omitted.
 //
-//   task --clearTask--> non-confidential fields, and a placeholder secret for each omitted part
+//   task --redactTask--> non-confidential fields, and a placeholder secret for each omitted part
 //
 // No node ever has the placeholder secrets. A redacted task therefore waits like any task whose
 // files are missing, and reports which parts it is waiting for. This also works on agents that
@@ -140,8 +140,8 @@ const rules: Rules<Task> = {
 const missingPart = asId<SecretId>('sealed')
 
 /** Returns the task with all confidential fields removed. */
-export function clearTask(task: Task): Task {
-  if (isCut(task)) return task
+export function redactTask(task: Task): Task {
+  if (isRedacted(task)) return task
   const { value, missing } = allowed(withoutClusterLogin(task), rules)
   const names = [...missing, ...(namesLabels(task) ? ['labels of the service'] : [])]
   if (names.length === 0) return value
@@ -162,12 +162,12 @@ function withoutClusterLogin(task: Task): Task {
 }
 
 /** Reports whether redaction removed something that the task needs to run. */
-export function isCut({ spec: { container } }: Pick<Task, 'spec'>): boolean {
+export function isRedacted({ spec: { container } }: Pick<Task, 'spec'>): boolean {
   return container.secrets?.some(({ secretId }) => secretId === missingPart) === true
 }
 
 /** Reports whether an ID is the placeholder for a redacted part rather than a real secret. */
-export function isMissingPart(id: string): boolean {
+export function isRedactedPart(id: string): boolean {
   return id === missingPart
 }
 
@@ -176,7 +176,7 @@ export function isMissingPart(id: string): boolean {
  * Those parts never change during a task's life.
  */
 export function withKnownParts(assigned: Task, known: Task | undefined): Task {
-  if (!isCut(assigned) || known === undefined || isCut(known)) return assigned
+  if (!isRedacted(assigned) || known === undefined || isRedacted(known)) return assigned
   const { spec: whole, serviceLabels, registryAuth } = known
   const login = registryAuth === undefined ? {} : { registryAuth }
   return { ...assigned, spec: whole, serviceLabels, ...login }

@@ -16,9 +16,9 @@ import type { ServiceSpec } from '../object/service.ts'
 import { isEnded, type Task } from '../object/task.ts'
 import type { Applied } from '../store/change.ts'
 import type { View } from '../store/view.ts'
-import { clearTask, isMissingPart } from './clear-task.ts'
+import { isRedactedPart, redactTask } from './clear-task.ts'
 import type { Assignments, FileContent, FileId } from './protocol.ts'
-import { clearSites } from './sites.ts'
+import { redactSites } from './sites.ts'
 
 /** Returns the secrets and configs that a spec references, with display names. */
 export function fileReferences(
@@ -28,7 +28,7 @@ export function fileReferences(
   return [
     ...secrets.map(({ secretId: id, secretName: name }) => ({
       id,
-      name: isMissingPart(id) ? name : `secret ${name}`,
+      name: isRedactedPart(id) ? name : `secret ${name}`,
       isSecret: true,
     })),
     ...configs.map(({ configId: id, configName: name }) => ({
@@ -93,9 +93,9 @@ export function assignmentsWhenLocked(assignments: Assignments): Assignments {
   const { tasks, sites } = assignments
   return {
     ...assignments,
-    tasks: tasks.map(clearTask),
+    tasks: tasks.map(redactTask),
     files: [],
-    ...(sites && { sites: clearSites(sites) }),
+    ...(sites && { sites: redactSites(sites) }),
   }
 }
 

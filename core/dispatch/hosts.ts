@@ -22,9 +22,9 @@ import {
   type Host,
   type Hosts,
   hostsOf,
-  knowsHosts,
   nodesOfHost,
   type ServiceRoute,
+  supportsHosts,
   touchedNames,
 } from '../store/hosts.ts'
 import type { View } from '../store/view.ts'
@@ -118,7 +118,7 @@ export class HostFeed {
  * serve the site.
  */
 function siteOn(node: Node | undefined, placed: PlacedSite | undefined): Site | undefined {
-  if (node === undefined || placed === undefined || !knowsHosts(node)) return undefined
+  if (node === undefined || placed === undefined || !supportsHosts(node)) return undefined
   const { site, nodes, routeNodes } = placed
   if (!matchesNode(nodes, node)) return undefined
   const routes = site.routes.filter((_, at) => matchesNode(routeNodes[at] ?? [], node))

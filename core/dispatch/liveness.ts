@@ -176,7 +176,7 @@ export class Liveness {
 
   /** Returns the nodes whose state changes now. Each change is returned only once. */
   judge(nowMs: number): readonly LivenessVerdict[] {
-    this.#forgiveSleep(nowMs)
+    this.#compensateStall(nowMs)
     const dueAtMs = this.wakeAtMs(nowMs)
     if (dueAtMs === undefined || nowMs < dueAtMs) return []
     this.#dueAtMs = undefined
@@ -188,7 +188,7 @@ export class Liveness {
       watched.state = state
       verdicts.push({ nodeId: id, state, silentMs: nowMs - watched.heardAtMs })
     }
-    const isMass = this.#isMass(silent.length, nowMs)
+    const isMass = this.#isMassFailure(silent.length, nowMs)
     for (const [id, watched] of silent) {
       watched.unknownSinceMs = nowMs
       say(id, watched, isMass ? 'unknown' : 'down')
@@ -250,7 +250,7 @@ export class Liveness {
    * Shifts all timestamps so that a stall of this leader, or a jump of its clock, does not count
    * against any node.
    */
-  #forgiveSleep(nowMs: number): void {
+  #compensateStall(nowMs: number): void {
     const sinceMs = nowMs - this.#judgedAtMs
     const isLate = this.#dueAtMs !== undefined && nowMs - this.#dueAtMs >= lateMsMin
     // After the clock was set back, timestamps lie in the future and are clamped to the present.
@@ -271,7 +271,7 @@ export class Liveness {
    * Reports whether at least a third of all nodes, and at least two, are overdue or were lost
    * recently.
    */
-  #isMass(silentCount: number, nowMs: number): boolean {
+  #isMassFailure(silentCount: number, nowMs: number): boolean {
     if (silentCount === 0) return false
     let together = silentCount
     const lateMs = this.#options.heartbeatMs() * lostHeartbeats

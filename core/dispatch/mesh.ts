@@ -19,7 +19,7 @@ import type { PortConfig, Service } from '../object/service.ts'
 import { isUp, soleListeningPort, type Task } from '../object/task.ts'
 import { mayNameHosts } from '../proxy-labels/foreign-routes.ts'
 import type { Applied } from '../store/change.ts'
-import { knowsHosts, routesOfService } from '../store/hosts.ts'
+import { routesOfService, supportsHosts } from '../store/hosts.ts'
 import type { View } from '../store/view.ts'
 import { hostsOf } from './node-hosts.ts'
 
@@ -132,9 +132,9 @@ export function meshChanges(view: View, applied: readonly Applied[]): MeshChange
       services.push({
         ...facts,
         isComplete: false,
-        tasks: changed.flatMap((task) => (isAnswering(view, task) ? [meshTask(task)] : [])),
+        tasks: changed.flatMap((task) => (isServingTask(view, task) ? [meshTask(task)] : [])),
         removedTasks: changed.flatMap((task) =>
-          isAnswering(view, task) ? [] : [typeof task === 'string' ? task : task.id],
+          isServingTask(view, task) ? [] : [typeof task === 'string' ? task : task.id],
         ),
       })
     }
@@ -203,7 +203,7 @@ function nodesOf(view: View, services: readonly MeshServiceChange[]): readonly M
 
 function completeService(view: View, facts: ServiceFacts): MeshServiceChange {
   const tasks = view.tasksOfService(facts.id).flatMap((task) => {
-    return isAnswering(view, task) ? [meshTask(task)] : []
+    return isServingTask(view, task) ? [meshTask(task)] : []
   })
   return { ...facts, isComplete: true, tasks, removedTasks: [] }
 }
@@ -220,7 +220,7 @@ type AssignedTask = Task & { readonly nodeId: NodeId }
  * Reports whether a task should receive traffic. It must be running, healthy, not shutting down,
  * and on a node that is not down.
  */
-function isAnswering(view: View, task: Task | TaskId): task is AssignedTask {
+function isServingTask(view: View, task: Task | TaskId): task is AssignedTask {
   if (typeof task === 'string' || task.nodeId === undefined || !isUp(task)) return false
   return view.get('node', task.nodeId)?.status.state !== 'down'
 }
@@ -291,6 +291,6 @@ function meshNode(node: Node): MeshNode {
     addresses: hosts.map((host) =>
       host.includes(':') ? `[${host}]:${listenPort}` : `${host}:${listenPort}`,
     ),
-    ...(knowsHosts(node) ? {} : { knowsNoHosts: true }),
+    ...(supportsHosts(node) ? {} : { knowsNoHosts: true }),
   }
 }

@@ -2,7 +2,7 @@
 // so only addresses that can belong to a remote machine are passed on. The handshake verifies that
 // the right node responds.
 
-import { formatIp, isCallable, parseIp } from '../base/address.ts'
+import { formatIp, isRemoteUnicast, parseIp } from '../base/address.ts'
 import type { Node } from '../object/node.ts'
 
 /**
@@ -17,5 +17,5 @@ const hostsMax = 9
 export function hostsOf({ description, status }: Pick<Node, 'description' | 'status'>): string[] {
   const named = [...(description?.network?.addresses ?? []), status.address ?? '']
   const ips = named.map((text) => parseIp(text)).filter((ip) => ip !== undefined)
-  return [...new Set(ips.filter(isCallable).map(formatIp))].slice(0, hostsMax)
+  return [...new Set(ips.filter(isRemoteUnicast).map(formatIp))].slice(0, hostsMax)
 }

@@ -2,10 +2,10 @@
 // covers networks, nodes, services and endpoints (tasks and attached containers).
 
 import { endpointMac } from '../allocate/mac.ts'
-import { formatIp, isCallable, parseIp, plainAddress } from '../base/address.ts'
+import { formatIp, isRemoteUnicast, parseIp, plainAddress } from '../base/address.ts'
 import type { NetworkId, ServiceId } from '../base/id.ts'
 import type { Attachment } from '../object/attachment.ts'
-import { isNamingAll } from '../object/name-scope.ts'
+import { resolvesToAllTasks } from '../object/name-scope.ts'
 import { mtuOption, type Network } from '../object/network.ts'
 import type { NetworkDescription, Node } from '../object/node.ts'
 import type { Service } from '../object/service.ts'
@@ -48,7 +48,7 @@ export function overlayNodeOf(view: View, node: Node): OverlayNode {
  */
 function dataPathHostsOf(node: Node): readonly string[] {
   const address = parseIp(node.description?.network?.dataPathAddress ?? '')
-  return address !== undefined && isCallable(address) ? [formatIp(address)] : hostsOf(node)
+  return address !== undefined && isRemoteUnicast(address) ? [formatIp(address)] : hostsOf(node)
 }
 
 /**
@@ -133,6 +133,6 @@ export function serviceOn(
     name,
     aliases: place?.aliases ?? [],
     vips,
-    ...(isNamingAll(labels) ? { isNamingAll: true } : {}),
+    ...(resolvesToAllTasks(labels) ? { isNamingAll: true } : {}),
   }
 }

@@ -159,7 +159,7 @@ export function applyOverlay(
     const next = applyNetwork(networks.get(each.id), each)
     if (next !== undefined) networks.set(each.id, next)
   }
-  const nodes = laid(isComplete ? undefined : state.nodes, change.nodes, change.removedNodes)
+  const nodes = withChanges(isComplete ? undefined : state.nodes, change.nodes, change.removedNodes)
   return { networks, nodes }
 }
 
@@ -177,8 +177,8 @@ function applyNetwork(
   const endpoints = change.endpoints.map((endpoint) => withOwnMac(endpoint, network))
   return {
     network,
-    endpoints: laid(base?.endpoints, endpoints, change.removedEndpoints),
-    services: laid(base?.services, change.services, change.removedServices),
+    endpoints: withChanges(base?.endpoints, endpoints, change.removedEndpoints),
+    services: withChanges(base?.services, change.services, change.removedServices),
   }
 }
 
@@ -195,7 +195,7 @@ function withOwnMac(endpoint: OverlayEndpoint, { subnets }: OverlayNetwork): Ove
 /**
  * Returns a copy of the map with items removed and set, or the same map if there are no changes.
  */
-function laid<Id extends string, Item extends { readonly id: Id }>(
+function withChanges<Id extends string, Item extends { readonly id: Id }>(
   before: ReadonlyMap<Id, Item> | undefined,
   set: readonly Item[],
   removed: readonly Id[],
@@ -224,7 +224,7 @@ export function withServing(state: NetworkState, changes: readonly ServingChange
   })
   return endpoints.length === 0
     ? state
-    : { ...state, endpoints: laid(state.endpoints, endpoints, []) }
+    : { ...state, endpoints: withChanges(state.endpoints, endpoints, []) }
 }
 
 /**

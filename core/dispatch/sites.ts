@@ -121,7 +121,7 @@ export function sitesOf({ sites, accountThumbprint }: SiteState): SiteChange {
  * what a manager with autolock stores on disk. A route that requires a password then rejects every
  * client.
  */
-export function clearSites(change: SiteChange): SiteChange {
+export function redactSites(change: SiteChange): SiteChange {
   const sites = change.sites.map((site) => ({
     ...withKeys<PackedKeys, never>(site, () => undefined),
     routes: site.routes.map((route) =>

@@ -8,7 +8,7 @@ import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import type { ClusterId, NodeId } from '../base/id.ts'
 import { memoized } from '../base/maps.ts'
-import { isOnlyTold } from '../object/cluster.ts'
+import { isOnlyAlertChange } from '../object/cluster.ts'
 import type { Node, NodePublicKeys, NodeRole } from '../object/node.ts'
 import type { Applied } from '../store/change.ts'
 import type { View } from '../store/view.ts'
@@ -84,7 +84,7 @@ export function kindOfTableChange(applied: readonly Applied[]): 'none' | 'worker
   let news: 'none' | 'workers' = 'none'
   for (const { before, after } of applied) {
     const kind = (after ?? before)?.kind
-    if (before?.kind === 'cluster' && after?.kind === 'cluster' && isOnlyTold(before, after))
+    if (before?.kind === 'cluster' && after?.kind === 'cluster' && isOnlyAlertChange(before, after))
       continue
     if (kind === 'cluster') return 'other'
     if (kind !== 'node') continue

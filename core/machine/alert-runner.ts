@@ -11,14 +11,14 @@
 // The host adds this component when the first target exists (ManagerMachine.addAlerts). Without
 // targets it needs no timer.
 
-import { nothingTold } from '../alert/ledger.ts'
+import { emptyAlertState } from '../alert/ledger.ts'
 import type { Sender } from '../alert/message.ts'
-import { type Delivery, isAlive, Outbox } from '../alert/outbox.ts'
+import { type Delivery, isHeartbeatTarget, Outbox } from '../alert/outbox.ts'
 import { gatherMs } from '../alert/rules.ts'
 import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import { minuteMs } from '../base/time.ts'
-import { isAlertTarget, type TargetFault, type Told } from '../object/alert.ts'
+import { type AlertState, isAlertTarget, type TargetFault } from '../object/alert.ts'
 import { nodeName, nodeOfMember } from '../object/node.ts'
 import type { Secret } from '../object/secret.ts'
 import { clusterName } from '../status/cluster-name.ts'
@@ -68,11 +68,11 @@ export class AlertRunner {
   #targets: readonly Secret[]
   #term: Term | undefined
   /** The in-memory outbox for alerts about the loss of quorum. */
-  readonly #own = new Outbox(nothingTold)
+  readonly #own = new Outbox(emptyAlertState)
   #ownLookAtMs = Infinity
   #leaderlessSinceMs: number | undefined
   /** True if something has happened that `run` has not processed yet. */
-  #isStirred = true
+  #hasNewInput = true
   #wakeAtMs = Infinity
 
   constructor(context: ManagerContext, options: AlertRunnerOptions) {
@@ -83,13 +83,13 @@ export class AlertRunner {
 
   /** The time at which `run` must be called next, or Infinity if no timer is needed. */
   get wakeAtMs(): number {
-    return this.#isStirred ? this.#options.clock.nowMs : this.#wakeAtMs
+    return this.#hasNewInput ? this.#options.clock.nowMs : this.#wakeAtMs
   }
 
   /** Discards the leader state when this manager stops being the leader. */
   end(): void {
     this.#term = undefined
-    this.#isStirred = true
+    this.#hasNewInput = true
   }
 
   /** Handles changes that were applied to the store. */
@@ -99,7 +99,7 @@ export class AlertRunner {
     const isRetargeted = !equal(targets, this.#targets)
     if (targets.length === 0 && !isRetargeted && this.#term?.unsaved === undefined) return
     this.#targets = targets
-    this.#isStirred = true
+    this.#hasNewInput = true
     if (isRetargeted) this.#ownLookAtMs = nowMs
     const term = this.#term
     if (term === undefined) return
@@ -123,7 +123,7 @@ export class AlertRunner {
       this.#context.log('warn', 'alert.not-told', { ...fields, reason: fault.reason })
     }
     outbox.settle(delivery, fault, nowMs)
-    this.#isStirred = true
+    this.#hasNewInput = true
   }
 
   /** Runs after each step of the machine, on every manager. */
@@ -133,19 +133,19 @@ export class AlertRunner {
       this.#leaderlessSinceMs = raft.leaderId === undefined ? nowMs : undefined
       // Delay the check, so that scanning all tasks does not slow down an election.
       this.#ownLookAtMs = nowMs + (raft.leaderId === undefined ? gatherMs : 0)
-      this.#isStirred = true
+      this.#hasNewInput = true
     }
     const isNewTerm = isReady() && this.#term === undefined
-    if (!this.#isStirred && !isNewTerm && nowMs < this.#wakeAtMs) return
+    if (!this.#hasNewInput && !isNewTerm && nowMs < this.#wakeAtMs) return
     // Clear the flag first, because a proposal below may be applied immediately and set it again.
-    this.#isStirred = false
+    this.#hasNewInput = false
     this.#wakeAtMs = Math.min(this.#runOwn(nowMs), isReady() ? this.#lead(nowMs) : Infinity)
   }
 
   /** Handles this manager's own alerts about the loss of quorum. Returns the next wake-up time. */
   #runOwn(nowMs: number): number {
     const own = this.#own
-    const targets = this.#targets.filter((target) => !isAlive(target))
+    const targets = this.#targets.filter((target) => !isHeartbeatTarget(target))
     if (nowMs >= this.#ownLookAtMs || targets.length === 0) {
       const isAlone = this.#leaderlessSinceMs !== undefined && targets.length > 0
       const conditions = isAlone ? this.#noLeader(nowMs) : []
@@ -178,7 +178,7 @@ export class AlertRunner {
 
   #look(term: Term, nowMs: number): void {
     const targets = this.#targets
-    const isHeard = targets.some((target) => !isAlive(target))
+    const isHeard = targets.some((target) => !isHeartbeatTarget(target))
     const found = isHeard ? this.#conditions(nowMs) : { conditions: [], moreCount: 0 }
     term.outbox.look(found, { view: this.#view, targets, nowMs })
     const isResting = found.conditions.length === 0 && nowMs - term.changedAtMs >= restingLookMs
@@ -250,7 +250,7 @@ function targetsOf(view: View): readonly Secret[] {
   return targets.toSorted((a, b) => (a.id < b.id ? -1 : 1))
 }
 
-function toldOf(view: View): Told {
-  const { alerts, targets } = view.cluster()?.told ?? nothingTold
+function toldOf(view: View): AlertState {
+  const { alerts, targets } = view.cluster()?.told ?? emptyAlertState
   return { alerts, targets }
 }

@@ -5,7 +5,7 @@
 
 import type { NodeId } from '../base/id.ts'
 import { hourMs, minuteMs } from '../base/time.ts'
-import { keepCertificates } from '../control/certificates.ts'
+import { reconcileCertificates } from '../control/certificates.ts'
 import { nodeOfMember } from '../object/node.ts'
 import type { ObjectKind } from '../object/object.ts'
 import type { Change } from '../store/change.ts'
@@ -112,7 +112,7 @@ export class CertificateRunner {
       last === undefined || this.#changed === undefined || this.#isOutdated(last)
         ? undefined
         : touchedNames({ before: last.hosts, after: hosts }, this.#changed)
-    const askedMs = keepCertificates(draft, { wallMs, leaderId, managers, hasEntry, names })
+    const askedMs = reconcileCertificates(draft, { wallMs, leaderId, managers, hasEntry, names })
     // After a partial pass, the wake-up times of the unchecked names still apply.
     const wakeAtMs = Math.min(askedMs, (names && last?.wakeAtMs) ?? Infinity)
     this.#isDirty = false

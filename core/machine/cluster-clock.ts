@@ -30,7 +30,7 @@ export class ClusterClock {
    * Moves the clock forward to the newest timestamp in any object. That timestamp came from another
    * leader, and a leader whose clock is years behind would otherwise wait for years.
    */
-  goOnFrom(newestMs: number): void {
+  advanceTo(newestMs: number): void {
     if (newestMs <= this.#nowMs) return
     this.#aheadMs += newestMs - this.#nowMs
     this.#nowMs = newestMs

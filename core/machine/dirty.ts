@@ -3,7 +3,7 @@
 
 import { equal } from '../base/equal.ts'
 import type { ServiceId } from '../base/id.ts'
-import { isOnlyTold } from '../object/cluster.ts'
+import { isOnlyAlertChange } from '../object/cluster.ts'
 import { knownDependencies } from '../object/dependency.ts'
 import type { Node } from '../object/node.ts'
 import { type ClusterObject, levelOfKind } from '../object/object.ts'
@@ -51,7 +51,7 @@ function mark(view: View, object: ClusterObject, dirty: Set<ServiceId>): void {
       if (isEnded(object.status.state)) markPending(view, dirty)
       return
     case 'cluster':
-      if (!isOnlyTold(view.cluster(), object)) markAll(view, dirty)
+      if (!isOnlyAlertChange(view.cluster(), object)) markAll(view, dirty)
       return
     case 'node':
       if (concernsTasks(view.get('node', object.id), object)) markNode(view, object, dirty)

@@ -148,10 +148,10 @@ export type ManagerEffect =
    */
   | { readonly type: 'stop'; readonly reason: StopReason }
   | { readonly type: 'log'; readonly record: LogRecord }
-  | TellEffect
+  | NotifyEffect
 
 /** Make one time-limited attempt to deliver a notification to an alert target, then send `told`. */
-export interface TellEffect {
+export interface NotifyEffect {
   readonly type: 'tell'
   readonly deliveryId: number
   readonly target: SecretSpec

@@ -209,7 +209,7 @@ export class ManagerMachine {
       this.#members.reconcile(nowMs)
       this.#members.forgetOverdueJoins(nowMs)
     }
-    this.#snapshots.takeIfPutOff(this.#clock.nowMs)
+    this.#snapshots.takeIfPostponed(this.#clock.nowMs)
     this.#alerts?.run(this.#clock.nowMs)
     const effects = this.#effects
     this.#effects = []
@@ -321,7 +321,7 @@ export class ManagerMachine {
 
   #startLeading(): void {
     this.#isReady = true
-    this.#clock.goOnFrom(newestTimeMs(this.#store.newest))
+    this.#clock.advanceTo(newestTimeMs(this.#store.newest))
     const { nowMs } = this.#clock
     this.#members.begin(nowMs)
     this.#sessions.begin(nowMs)

@@ -114,7 +114,7 @@ export class Sessions {
     if (event.isLocked === true) this.#locked.add(nodeId)
     else this.#locked.delete(nodeId)
     this.#assignAll(nodeId)
-    const reports = inOurTime(event, nowMs)
+    const reports = toClusterTime(event, nowMs)
     const isRetired = manager !== undefined && this.#retiredKeys.has(nodeId, manager.key)
     if (reports.length > 0) runOwn({ type: 'tasks.report', nodeId, reports }, nowMs)
     this.#takeVolumes(event, nowMs)
@@ -138,7 +138,7 @@ export class Sessions {
   report(event: Reported, nowMs: number): void {
     const { nodeId } = event
     this.#liveness.hear(nodeId, nowMs)
-    const reports = inOurTime(event, nowMs)
+    const reports = toClusterTime(event, nowMs)
     if (reports.length > 0) this.#context.runOwn({ type: 'tasks.report', nodeId, reports }, nowMs)
     this.#takeVolumes(event, nowMs)
   }
@@ -256,7 +256,7 @@ export class Sessions {
 /**
  * Converts the timestamps in reports to cluster time. Differences below `skewMsMin` are ignored.
  */
-function inOurTime(
+function toClusterTime(
   event: { readonly reports: readonly TaskReport[]; readonly sentAtMs?: number },
   nowMs: number,
 ): readonly TaskReport[] {

@@ -58,7 +58,7 @@ export class Snapshots {
   takeIfDue(nowMs: number): void {
     const index = this.#context.store.appliedIndex
     if (this.#isBeingTaken || index < this.#indexMin) return
-    if (index - this.#index < this.#interval || this.#isPutOff(nowMs)) return
+    if (index - this.#index < this.#interval || this.#isPostponed(nowMs)) return
     this.#peak = undefined
     this.#isBeingTaken = true
     const { head, objects } = this.copy()
@@ -70,7 +70,7 @@ export class Snapshots {
    * Checks whether a postponed snapshot is due. It needs no timer, because heartbeats and Raft
    * ticks call it often enough.
    */
-  takeIfPutOff(nowMs: number): void {
+  takeIfPostponed(nowMs: number): void {
     if (this.#peak !== undefined) this.takeIfDue(nowMs)
   }
 
@@ -128,7 +128,7 @@ export class Snapshots {
    * create objects waste no log space, and a snapshot would only rewrite them while the managers
    * are busiest. The delay ends when the log has as many new entries as the store has objects.
    */
-  #isPutOff(nowMs: number): boolean {
+  #isPostponed(nowMs: number): boolean {
     const { objectsCount, appliedIndex } = this.#context.store
     if (objectsCount <= smallObjectsMax || appliedIndex - this.#index >= objectsCount) return false
     const isLarger = objectsCount > (this.#peak?.objectsCount ?? this.#objectsCount)

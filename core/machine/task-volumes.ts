@@ -72,7 +72,7 @@ export function withVolumesOf(listed: ListedVolumes, { volumes = [] }: Task): Li
  * Returns the volume list to report to the managers. Missing volumes are included, because they
  * still belong to this node.
  */
-export function toldVolumes({
+export function reportedVolumes({
   names,
   present = [],
   missing,

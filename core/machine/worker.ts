@@ -45,7 +45,7 @@ import {
   waitFor,
 } from './task-driver.ts'
 import { findLocalWait } from './task-order.ts'
-import { lastWriter, missingVolume, toldVolumes, withVolumesOf } from './task-volumes.ts'
+import { lastWriter, missingVolume, reportedVolumes, withVolumesOf } from './task-volumes.ts'
 import type { ListedVolumes, WorkerEffect, WorkerEvent, WorkerMemory } from './worker-events.ts'
 
 export type {
@@ -132,7 +132,7 @@ export class WorkerMachine {
    */
   volumes(): NodeVolumes | undefined {
     if (this.#volumes === undefined) return undefined
-    const told = toldVolumes(this.#volumes)
+    const told = reportedVolumes(this.#volumes)
     // Managers reject a session that lists too many volumes. Keep the end of the list, which has
     // the new and the missing ones.
     return { ...told, names: told.names.slice(-limits.volumesPerNodeMax) }
@@ -155,7 +155,7 @@ export class WorkerMachine {
     const effects: WorkerEffect[] = []
     this.#take(event, effects)
     if (this.#isLeaseOver) this.#fence()
-    if (this.#isCutOff(event.nowMs)) this.#carryOnAlone(event.nowMs, effects)
+    if (this.#isDisconnected(event.nowMs)) this.#restartTasksLocally(event.nowMs, effects)
     this.#updateOverlay(effects)
     this.#orderUntilMs = undefined
     if (this.#isConnected) this.#advance(event.nowMs, effects)
@@ -326,7 +326,7 @@ export class WorkerMachine {
     }
   }
 
-  #isCutOff(nowMs: number): boolean {
+  #isDisconnected(nowMs: number): boolean {
     const since = this.#cutOffSinceMs
     this.#isAlone = since !== undefined && nowMs - since >= aloneAfterMs
     return this.#isAlone
@@ -360,7 +360,7 @@ export class WorkerMachine {
   }
 
   /** Restarts exited tasks locally, according to their restart policies. */
-  #carryOnAlone(nowMs: number, effects: WorkerEffect[]): void {
+  #restartTasksLocally(nowMs: number, effects: WorkerEffect[]): void {
     this.#restartAtMs = undefined
     for (const driver of this.#drivers.values()) {
       if (this.#isLeaseOver && isLeased(driver.task)) continue

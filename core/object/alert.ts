@@ -22,12 +22,12 @@ export function isAlertTarget({ labels }: Pick<SecretSpec, 'labels'>): boolean {
   return (labels[alertLabel] ?? '') !== ''
 }
 
-export interface Told {
+export interface AlertState {
   readonly alerts: readonly Alert[]
   readonly targets: readonly TargetStatus[]
 }
 
-export interface StoredTold extends Told {
+export interface StoredAlertState extends AlertState {
   /**
    * Between these two versions of the cluster object only this field changed, so they do not
    * conflict for optimistic locking.

@@ -3,7 +3,7 @@
 
 import { equal } from '../base/equal.ts'
 import type { ClusterId } from '../base/id.ts'
-import type { StoredTold } from './alert.ts'
+import type { StoredAlertState } from './alert.ts'
 import type { Annotations, Meta } from './meta.ts'
 
 /** The cluster label that sets the name shown in titles and messages. */
@@ -146,14 +146,14 @@ export interface Cluster extends Meta<ClusterId> {
    * The state of alert notifications. Absent if there are no targets. An older leader sends no
    * alerts and leaves this field unchanged.
    */
-  readonly told?: StoredTold
+  readonly told?: StoredAlertState
 }
 
 /**
  * Reports whether only `told` changed, in which case controllers and nodes do not need to be
  * notified.
  */
-export function isOnlyTold(before: Cluster | undefined, after: Cluster): boolean {
+export function isOnlyAlertChange(before: Cluster | undefined, after: Cluster): boolean {
   if (before === undefined || equal(before.told?.versions, after.told?.versions)) return false
   const blank = { told: undefined, version: 0, updatedAtMs: 0 }
   return equal({ ...before, ...blank }, { ...after, ...blank })

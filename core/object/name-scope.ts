@@ -12,6 +12,6 @@ export const nameScopeLabel = 'skep.dns'
 export const nameScopes = ['healthy', 'all'] as const
 
 /** Reports whether the DNS names of a service with these labels include its starting tasks. */
-export function isNamingAll(labels: Labels): boolean {
+export function resolvesToAllTasks(labels: Labels): boolean {
   return labels[nameScopeLabel] === 'all'
 }

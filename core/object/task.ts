@@ -164,7 +164,7 @@ export function isWanted({ desiredState }: Pick<Task, 'desiredState'>): boolean 
  * task does not yet replace other tasks. An older leader ignores the hold and starts the task, so
  * the desired state is checked too.
  */
-export function isYetToCome(task: Pick<Task, 'hold' | 'desiredState'>): boolean {
+export function isHeldNewVersion(task: Pick<Task, 'hold' | 'desiredState'>): boolean {
   return task.hold?.isAgain === false && !mayRun(task)
 }
 

@@ -19,9 +19,9 @@ export interface Block {
   readonly blocks: readonly Block[]
 }
 
-interface Growing {
+interface MutableBlock {
   words: readonly string[]
-  readonly children: Map<string, Growing>
+  readonly children: Map<string, MutableBlock>
 }
 
 /**
@@ -38,7 +38,7 @@ export function isCaddyLabel(label: string): boolean {
  * Returns the top-level blocks. Their words are the addresses of a site or the name of a snippet.
  */
 export function caddyBlocks(labels: Labels): readonly Block[] {
-  const root: Growing = { words: [], children: new Map() }
+  const root: MutableBlock = { words: [], children: new Map() }
   for (const [label, value] of Object.entries(labels)) {
     if (!isCaddyLabel(label)) continue
     const parts = label.split(/(?<!\\)\./)
@@ -54,7 +54,7 @@ export function caddyBlocks(labels: Labels): readonly Block[] {
   return blocksOf(root)
 }
 
-function blocksOf({ children }: Growing): readonly Block[] {
+function blocksOf({ children }: MutableBlock): readonly Block[] {
   const all = [...children].map(([part, child]) => {
     const [, order = Number.MAX_SAFE_INTEGER, name = part] =
       /^(?:(\d+)_)?(.+?)(?:_\d+)?$/.exec(part) ?? []

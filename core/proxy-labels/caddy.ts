@@ -145,7 +145,7 @@ function handlersOf(directives: readonly Directive[]): readonly Handler[] {
   )
   const handlers = rest.map((directive): Handler => {
     const rank = ranks.get(directive.name)
-    if (rank === undefined) throw notCarriedOut(directive)
+    if (rank === undefined) throw unsupportedDirective(directive)
     const { prefix, words } = takeMatcher(directive)
     const served = orRefusal(() => readHandler({ ...directive, words }, prefix))
     const handling = served instanceof CodedError ? unserved(served) : { ...served, isLocal }
@@ -216,7 +216,7 @@ function takeMatcher({ name, words }: Block): { prefix: string; words: readonly 
 
 function readHandler(handler: Block, prefix: string): Served {
   if (handler.name === 'reverse_proxy') return readProxy(handler)
-  if (handler.words.length > 0) throw notCarriedOut(handler)
+  if (handler.words.length > 0) throw unsupportedDirective(handler)
   const inner = handler.blocks.filter((block) => !isIdle(block))
   const [proxy] = inner.filter(({ name }) => name === 'reverse_proxy')
   let isStripped = handler.name === 'handle_path' && prefix !== '/'
@@ -229,7 +229,7 @@ function readHandler(handler: Block, prefix: string): Served {
     if (own !== '/') throw refusal(`a path inside ${handler.name} is not supported`)
     if (isStrip && isInTime && pathOfPrefix(path.toLowerCase()) === pathOfPrefix(prefix)) {
       isStripped = prefix !== '/'
-    } else if (block !== proxy && !isAuth(block)) throw notCarriedOut(block)
+    } else if (block !== proxy && !isAuth(block)) throw unsupportedDirective(block)
   }
   if (proxy === undefined) throw refusal(`${handler.name} has no reverse_proxy`)
   const served = { ...readProxy({ ...proxy, words: takeMatcher(proxy).words }), isStripped }
@@ -253,9 +253,9 @@ function readProxy(proxy: Block): Served {
 
 function allowOnly({ name, blocks }: Block, known: RegExp): void {
   const other = blocks.find((block) => !known.test(block.name))
-  if (other !== undefined) throw notCarriedOut({ name: `${name}.${other.name}` })
+  if (other !== undefined) throw unsupportedDirective({ name: `${name}.${other.name}` })
 }
 
-function notCarriedOut({ name }: Pick<Block, 'name'>): CodedError {
+function unsupportedDirective({ name }: Pick<Block, 'name'>): CodedError {
   return refusal(`it has ${shown(name)}, which is not supported`)
 }

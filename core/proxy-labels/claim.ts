@@ -7,7 +7,7 @@
 
 import { CodedError } from '../base/error.ts'
 import { limits } from '../base/limits.ts'
-import { shownText } from '../base/text.ts'
+import { sanitizeText } from '../base/text.ts'
 import { readHostName, readHostPath } from '../object/host-name.ts'
 import type { BasicAuth, HostRoute } from '../object/host-route.ts'
 import { parsePasswordHash } from '../object/password-hash.ts'
@@ -74,13 +74,13 @@ export function unserved({ message }: CodedError, isGuarded = true): Unserved {
 
 /** Sanitizes and truncates user-supplied text for use in a message. */
 export function shown(text: string): string {
-  return shownText(text, 80)
+  return sanitizeText(text, 80)
 }
 
 export function readName(text: string): string {
   const name = orRefusal(() => readHostName(text))
   if (typeof name === 'string') return name
-  throw refusal(`"${shown(text)}" is not a valid host name: ${shownText(name.message, 200)}`)
+  throw refusal(`"${shown(text)}" is not a valid host name: ${sanitizeText(name.message, 200)}`)
 }
 
 export function readPrefix(text: string): string {

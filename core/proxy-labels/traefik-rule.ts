@@ -47,7 +47,7 @@ export function parseRule(text: string): Rule {
     if (depth > depthMax) throw refusal(`its rule is nested more than ${depthMax} levels deep`)
     if (take('!')) {
       operand(depth + 1)
-      return { matches: anything, fault: notCarriedOut('!') }
+      return { matches: anything, fault: unsupportedMatcher('!') }
     }
     const rule = take('(') ? alternatives(depth + 1) : call()
     next(/^\)$/)
@@ -90,21 +90,21 @@ function readMatcher(matcher: string, values: readonly string[]): Rule {
   const rules = values.map((value): Rule => {
     if (kind === 'host' || kind === 'hostheader') return readHost(value)
     if (kind !== 'pathprefix' && kind !== 'path') {
-      return { matches: anything, fault: notCarriedOut(matcher) }
+      return { matches: anything, fault: unsupportedMatcher(matcher) }
     }
     // In Traefik v1 and v2, a path may contain patterns such as /user/{id:[0-9]+}.
     const [plain = ''] = value.split('{')
     const prefix = orRefusal(() => readPrefix(plain))
     if (prefix instanceof CodedError) return { matches: anything, fault: prefix }
     if (kind === 'pathprefix' && plain === value) return { matches: [{ prefix }] }
-    return { matches: [{ prefix }], fault: notCarriedOut(`${matcher}(${value})`) }
+    return { matches: [{ prefix }], fault: unsupportedMatcher(`${matcher}(${value})`) }
   })
   return rules.reduce(either, { matches: [] })
 }
 
 function readHost(value: string): Rule {
   const name = value.includes('*')
-    ? notCarriedOut(`Host(${value})`)
+    ? unsupportedMatcher(`Host(${value})`)
     : orRefusal(() => readName(value))
   if (name instanceof CodedError) return { matches: anything, fault: name }
   return { matches: [{ name, prefix: '/' }] }
@@ -132,6 +132,6 @@ function bounded(matches: readonly Match[], fault: CodedError | undefined): Rule
   throw refusal(`its rule has more than ${limits.ruleMatchesMax} names and paths`)
 }
 
-function notCarriedOut(matcher: string): CodedError {
+function unsupportedMatcher(matcher: string): CodedError {
   return refusal(`its rule has ${shown(matcher)}, but only Host and PathPrefix are supported`)
 }

@@ -74,10 +74,10 @@ function claimsOfService(labels: TraefikLabels, middlewares: Middlewares): reado
     ...frontendsOf(labels),
   ]
   const others = [...labels.otherRouters].map((title) =>
-    elsewhere(title, 'only HTTP is routed by name: publish its port'),
+    emptyClaim(title, 'only HTTP is routed by name: publish its port'),
   )
   if (routers.length + others.length + labels.middlewares.size === 0) {
-    return [elsewhere('its default router', labels.fault?.message ?? noRule)]
+    return [emptyClaim('its default router', labels.fault?.message ?? noRule)]
   }
   const hasTls = routers.some((router) => router.hasTls)
   const serving = routers.filter((router) => !onlyRedirects(router, hasTls))
@@ -85,7 +85,7 @@ function claimsOfService(labels: TraefikLabels, middlewares: Middlewares): reado
   return [
     ...serving.flatMap((router) => claimsOfRouter(router, labels.fault)),
     ...idle.map(({ title }) =>
-      elsewhere(title, 'it only redirects to HTTPS, and the service has no HTTPS router'),
+      emptyClaim(title, 'it only redirects to HTTPS, and the service has no HTTPS router'),
     ),
     ...others,
   ]
@@ -108,7 +108,7 @@ function namesHosts(rule: Rule | CodedError): boolean {
 }
 
 /** Returns a claim that matches no requests and exists only to produce a message. */
-function elsewhere(title: string, why: string): Claim {
+function emptyClaim(title: string, why: string): Claim {
   return { title, prefix: '/', schemes: [], priority: 0, handling: unserved(refusal(why), false) }
 }
 

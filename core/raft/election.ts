@@ -12,15 +12,15 @@ import { isUpToDate, lastIndex, lastTerm } from './log.ts'
 import { hasQuorum, isVoter } from './membership.ts'
 import {
   becomeFollower,
-  isDiskWell,
+  isDiskHealthy,
   logEvent,
   mayCampaign,
   membershipOf,
-  promise,
   type RaftState,
   recordPromise,
   resetElectionTimer,
   send,
+  sendWhenDurable,
   setTerm,
   setVote,
 } from './state.ts'
@@ -56,7 +56,7 @@ export function electionTimedOut(state: RaftState): void {
     askPreVotes(state, () => true)
     return
   }
-  if (!isDiskWell(state)) {
+  if (!isDiskHealthy(state)) {
     resetElectionTimer(state)
     return
   }
@@ -114,7 +114,7 @@ export function campaign(state: RaftState, isTransfer: boolean): void {
     isTransfer,
   } as const
   for (const member of membershipOf(state).members) {
-    if (member.isVoter && member.id !== state.id) promise(state, member.id, ask)
+    if (member.isVoter && member.id !== state.id) sendWhenDurable(state, member.id, ask)
   }
 }
 
@@ -138,7 +138,7 @@ export function onPreVote(state: RaftState, from: MemberId, message: PreVote): v
   const isGranted =
     message.nextTerm > state.term &&
     !hasLiveLeader(state) &&
-    isDiskWell(state) &&
+    isDiskHealthy(state) &&
     hasLog(state) &&
     isUpToDate(state.log, message)
   // A rejection carries this member's term, so a sender with an older term learns the current term.
@@ -167,7 +167,7 @@ export function onVote(state: RaftState, from: MemberId, message: Vote): void {
     send(state, from, { type: 'voteReply', isGranted: false })
     return
   }
-  if (!isDiskWell(state) || !hasLog(state)) return
+  if (!isDiskHealthy(state) || !hasLog(state)) return
   if (!message.isTransfer && message.term > state.term && hasLiveLeader(state)) return
   if (message.term > state.term) becomeFollower(state, message.term, undefined)
   const isFree =
@@ -178,7 +178,7 @@ export function onVote(state: RaftState, from: MemberId, message: Vote): void {
   }
   setVote(state, from)
   resetElectionTimer(state)
-  promise(state, from, { type: 'voteReply', isGranted: true })
+  sendWhenDurable(state, from, { type: 'voteReply', isGranted: true })
 }
 
 export function onVoteReply(state: RaftState, from: MemberId, message: VoteReply): void {
@@ -198,7 +198,7 @@ export function onVoteReply(state: RaftState, from: MemberId, message: VoteReply
 export function onTimeoutNow(state: RaftState, from: MemberId, message: TimeoutNow): void {
   if (message.term < state.term || state.leader !== undefined) return
   if (message.term > state.term) becomeFollower(state, message.term, undefined)
-  if (!mayCampaign(state) || !isDiskWell(state)) return
+  if (!mayCampaign(state) || !isDiskHealthy(state)) return
   logEvent(state, 'raft.transfer-received', { from })
   campaign(state, true)
 }

@@ -8,10 +8,10 @@ import {
   becomeFollower,
   commitTo,
   mergePromises,
-  promise,
   type RaftState,
   resetElectionTimer,
   send,
+  sendWhenDurable,
   truncateLog,
 } from './state.ts'
 import type { Append, Commit, Heartbeat, MemberId, Message } from './types.ts'
@@ -74,7 +74,7 @@ export function onAppend(state: RaftState, from: MemberId, message: Append): voi
   if (last <= state.commit) {
     // All these entries are already committed here, so this log matches the leader's up to the
     // local commit index.
-    promise(state, from, { type: 'appendReply', match: state.commit })
+    sendWhenDurable(state, from, { type: 'appendReply', match: state.commit })
     return
   }
   if (prevIndex > state.commit && termAt(state.log, prevIndex) !== prevTerm) {
@@ -90,7 +90,7 @@ export function onAppend(state: RaftState, from: MemberId, message: Append): voi
   appendNew(state, message)
   state.matched = Math.max(state.matched, last)
   commitTo(state, Math.max(state.commit, Math.min(message.commit, last)))
-  promise(state, from, { type: 'appendReply', match: last })
+  sendWhenDurable(state, from, { type: 'appendReply', match: last })
 }
 
 /**

@@ -36,14 +36,14 @@ export function isRecentlyHeard(state: RaftState, id: MemberId): boolean {
  * Reports whether the member has responded recently. Unlike `isRecentlyHeard`, it excludes members
  * that have never responded to this leader.
  */
-export function isAnswering(state: RaftState, id: MemberId): boolean {
+export function isResponding(state: RaftState, id: MemberId): boolean {
   if (!isRecentlyHeard(state, id)) return false
   return id === state.id || state.leader?.progress.get(id)?.hasAnswered === true
 }
 
 /** Reports whether the responding voters form a quorum without this member. */
 export function hasQuorumOfOthers(state: RaftState): boolean {
-  const isThere = (id: MemberId): boolean => id !== state.id && isAnswering(state, id)
+  const isThere = (id: MemberId): boolean => id !== state.id && isResponding(state, id)
   return hasQuorum(membershipOf(state), isThere)
 }
 
@@ -51,7 +51,7 @@ export function hasQuorumOfOthers(state: RaftState): boolean {
  * Records that a follower has responded, and returns its progress. Returns undefined if this member
  * is not the leader, the response is from another term, or the sender is not a follower.
  */
-export function heardFollower(
+export function recordResponse(
   state: RaftState,
   from: MemberId,
   term: number,

@@ -14,9 +14,9 @@
 import { appendNoop } from './leader.ts'
 import {
   distrust,
-  isBroken,
   isMember,
-  isSameStart,
+  isPromiseBroken,
+  isSameIncarnation,
   logEvent,
   membershipAt,
   mergeSeen,
@@ -44,7 +44,7 @@ export function admit(state: RaftState, from: MemberId, message: Message): boole
     refuseSender(state, from, message, 'removed')
     return false
   }
-  if (!isKnownStart(state, from, message)) return false
+  if (!isKnownIncarnation(state, from, message)) return false
   const waiting = state.deferred.get(from)
   if (waiting === undefined) return true
   if (waiting.length < state.config.limits.deferredMax) waiting.push(message)
@@ -54,10 +54,10 @@ export function admit(state: RaftState, from: MemberId, message: Message): boole
 /**
  * Reports whether the message comes from the incarnation that is already recorded for the sender.
  */
-function isKnownStart(state: RaftState, from: MemberId, message: Message): boolean {
+function isKnownIncarnation(state: RaftState, from: MemberId, message: Message): boolean {
   const { incarnation } = message
   const last = state.seen[from]
-  if (last !== undefined && isSameStart(last, incarnation)) return true
+  if (last !== undefined && isSameIncarnation(last, incarnation)) return true
   recordAcknowledged(state, from)
   const known = state.seen[from]
   const before = state.seen
@@ -88,9 +88,9 @@ function isDescendant(state: RaftState, from: MemberId, message: Message): boole
   const { incarnation, starts } = message
   const distance = incarnation.counter - known.counter
   const named = starts[distance - 1]
-  if (named === undefined || !isSameStart(named, known)) return false
+  if (named === undefined || !isSameIncarnation(named, known)) return false
   const later = [incarnation, ...starts.slice(0, distance - 1)]
-  return !later.some((each) => isBroken(state.promises[from], each))
+  return !later.some((each) => isPromiseBroken(state.promises[from], each))
 }
 
 /** Sends the list of this member's earlier incarnations to a peer. */
@@ -119,7 +119,7 @@ function refuseSender(
 
 /** Handles a peer's rejection of this member's epoch, incarnation or membership. */
 function onRefused(state: RaftState, from: MemberId, message: Refused): void {
-  if (!isSameStart(message.about, state.incarnation)) return
+  if (!isSameIncarnation(message.about, state.incarnation)) return
   if (message.reason === 'unknown') {
     introduce(state, from)
     return

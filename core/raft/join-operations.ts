@@ -7,7 +7,7 @@ import type { Entry, StorageOperation } from './types.ts'
  * Returns the operations in order, with consecutive appends merged. A merged operation holds at
  * most `bytesMax` bytes of entries.
  */
-export function joinOperations(
+export function mergeOperations(
   operations: readonly StorageOperation[],
   bytesMax: number,
 ): readonly StorageOperation[] {

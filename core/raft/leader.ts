@@ -8,9 +8,9 @@
 import { assert, present } from '../base/assert.ts'
 import {
   hasQuorumOfOthers,
-  heardFollower,
   isRecentlyHeard,
   leaderOf,
+  recordResponse,
   syncProgress,
 } from './followers.ts'
 import { lastAtMost, lastIndex } from './log.ts'
@@ -22,7 +22,7 @@ import {
   type FollowerProgress,
   measureRoundTrip,
 } from './progress.ts'
-import { confirmReads, openReads, roundOfNewestRead } from './reads.ts'
+import { assignReadIndexes, confirmReads, roundOfNewestRead } from './reads.ts'
 import { sendAppend, sendAppends } from './replication.ts'
 import { tickSnapshot } from './snapshots.ts'
 import {
@@ -30,7 +30,7 @@ import {
   becomeFollower,
   commitTo,
   distrust,
-  isDiskWell,
+  isDiskHealthy,
   logEvent,
   membershipAt,
   membershipOf,
@@ -91,7 +91,7 @@ export function tickLeader(state: RaftState): void {
     return
   }
   tickTransfer(state)
-  const isStalled = !isDiskWell(state, 2 * state.config.electionTicks)
+  const isStalled = !isDiskHealthy(state, 2 * state.config.electionTicks)
   if (isStalled && leader.transfer === undefined && hasQuorumOfOthers(state)) {
     logEvent(state, 'raft.disk-stalled')
     startTransfer(state, undefined)
@@ -186,7 +186,7 @@ function gatherPromises(state: RaftState): void {
 }
 
 export function onAppendReply(state: RaftState, from: MemberId, message: AppendReply): void {
-  const progress = heardFollower(state, from, message.term)
+  const progress = recordResponse(state, from, message.term)
   if (progress === undefined) return
   assert(message.match <= lastIndex(state.log), `${from} acknowledges no more than was sent`)
   const isNews = acknowledge(progress, message.match)
@@ -206,7 +206,7 @@ export function onAppendReply(state: RaftState, from: MemberId, message: AppendR
 }
 
 export function onAppendRefusal(state: RaftState, from: MemberId, message: AppendRefusal): void {
-  const progress = heardFollower(state, from, message.term)
+  const progress = recordResponse(state, from, message.term)
   if (progress === undefined || progress.state === 'snapshot') return
   // The rejection is stale if the entry has since been acknowledged, or if the leader is now
   // probing a different index.
@@ -225,7 +225,7 @@ export function onAppendRefusal(state: RaftState, from: MemberId, message: Appen
 }
 
 export function onHeartbeatReply(state: RaftState, from: MemberId, message: HeartbeatReply): void {
-  const progress = heardFollower(state, from, message.term)
+  const progress = recordResponse(state, from, message.term)
   if (progress === undefined) return
   // The follower lost acknowledged entries without restarting, for example because its VM was
   // resumed from a memory image.
@@ -261,7 +261,7 @@ export function maybeCommit(state: RaftState): void {
   if (index <= state.commit || termOf(state, index) !== state.term) return
   const before = state.commit
   commitTo(state, index)
-  openReads(state)
+  assignReadIndexes(state)
   sendCommit(state)
   if (membershipAt(state, index).index > before) notifyRemoved(state)
   leaveIfRemoved(state)

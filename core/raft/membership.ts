@@ -59,7 +59,7 @@ export function changeMembership(
   change: MembershipChange,
   view: ChangeView,
 ): Membership | RefusalCause {
-  const verdict = judgeMember(now, change, view)
+  const verdict = checkMemberChange(now, change, view)
   if (verdict !== undefined) return verdict
   const next = applyChange(now, change, view.removedKept)
   if (voterCount(next) === 0) {
@@ -82,7 +82,7 @@ export function changeMembership(
   return next
 }
 
-function judgeMember(
+function checkMemberChange(
   now: Membership,
   change: MembershipChange,
   view: ChangeView,

@@ -115,7 +115,7 @@ export function becomeSnapshot(progress: FollowerProgress, snapshot: Snapshot, n
  * Records an append up to `index` as in flight, and advances `next` without waiting for the
  * acknowledgement.
  */
-export function sentAhead(progress: FollowerProgress, index: number, sizeBytes: number): void {
+export function recordInflight(progress: FollowerProgress, index: number, sizeBytes: number): void {
   assert(progress.state === 'replicate', 'appends are pipelined only in the replicate state')
   assert(index >= progress.next, `entries up to ${index} are new to ${progress.id}`)
   progress.next = index + 1

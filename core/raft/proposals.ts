@@ -1,14 +1,14 @@
 // Handles the host's proposals on the leader, both for normal entries and for membership changes.
 
 import { present } from '../base/assert.ts'
-import { isAnswering, leaderOf, syncProgress } from './followers.ts'
+import { isResponding, leaderOf, syncProgress } from './followers.ts'
 import { lastIndex } from './log.ts'
 import { changeMembership, membershipSizeBytes } from './membership.ts'
 import { appendEntry, membershipOf, type RaftState, refuse } from './state.ts'
 import type { Accepted, MembershipChange, Proposal, RaftRefusal, RefusalCause } from './types.ts'
 
 /** Returns the reason why this member cannot append entries now, or undefined if it can. */
-function judgeAppend(state: RaftState): RefusalCause | undefined {
+function checkAppend(state: RaftState): RefusalCause | undefined {
   if (state.leader === undefined) {
     const whom = state.leaderId ?? 'again, when there is one'
     return { reason: 'not-leader', text: `${state.id} is not the leader: ask ${whom}` }
@@ -28,7 +28,7 @@ function judgeAppend(state: RaftState): RefusalCause | undefined {
 
 /** Appends all of the proposals, or rejects all of them. */
 export function propose(state: RaftState, proposals: readonly Proposal[]): void {
-  const cause = judgeAppend(state) ?? judgeSize(state, proposals)
+  const cause = checkAppend(state) ?? checkSize(state, proposals)
   if (cause !== undefined) {
     refuse(state, { what: 'proposal', ...cause })
     return
@@ -36,7 +36,7 @@ export function propose(state: RaftState, proposals: readonly Proposal[]): void 
   for (const proposal of proposals) state.out.accepted.push(proposeOne(state, proposal))
 }
 
-function judgeSize(state: RaftState, proposals: readonly Proposal[]): RefusalCause | undefined {
+function checkSize(state: RaftState, proposals: readonly Proposal[]): RefusalCause | undefined {
   const { entryBytesMax, uncommittedBytesMax } = state.config.limits
   let sizeBytes = leaderOf(state).uncommittedBytes
   for (const proposal of proposals) {
@@ -65,7 +65,7 @@ function proposeOne(state: RaftState, proposal: Proposal): Accepted {
  * at a time.
  */
 export function proposeMembership(state: RaftState, change: MembershipChange): void {
-  const cause = judgeAppend(state) ?? judgeChange(state)
+  const cause = checkAppend(state) ?? checkChange(state)
   if (cause !== undefined) {
     refuse(state, { what: 'membership', ...cause })
     return
@@ -73,7 +73,7 @@ export function proposeMembership(state: RaftState, change: MembershipChange): v
   const { limits } = state.config
   const { progress } = leaderOf(state)
   const next = changeMembership(membershipOf(state), change, {
-    isReachable: (id) => isAnswering(state, id),
+    isReachable: (id) => isResponding(state, id),
     entriesBehind: (id) => {
       // A learner that has acknowledged nothing may have an empty log, and a member with an empty
       // log does not vote.
@@ -96,7 +96,7 @@ export function proposeMembership(state: RaftState, change: MembershipChange): v
   syncProgress(state)
 }
 
-function judgeChange(state: RaftState): RefusalCause | undefined {
+function checkChange(state: RaftState): RefusalCause | undefined {
   const newest = present(state.memberships.at(-1), 'a configuration')
   if (newest.index > state.commit) {
     const text = `the membership change at entry ${newest.index} is not committed yet (the commit index is ${state.commit}): try again later`
@@ -112,7 +112,7 @@ function judgeChange(state: RaftState): RefusalCause | undefined {
 }
 
 /** Rejects a request that arrives before the member has started or after it has stopped. */
-export function refuseEverything(
+export function rejectWhileInactive(
   state: RaftState,
   what: RaftRefusal['what'],
   context?: number,

@@ -31,7 +31,7 @@ import { assertLimits } from './limits.ts'
 import { entryAt, lastIndex, makeLog, type RaftLog, termAt } from './log.ts'
 import { hasQuorum } from './membership.ts'
 import { becomeProbe } from './progress.ts'
-import { propose, proposeMembership, refuseEverything } from './proposals.ts'
+import { propose, proposeMembership, rejectWhileInactive } from './proposals.ts'
 import { requestRead } from './reads.ts'
 import { replicate } from './replication.ts'
 import {
@@ -283,10 +283,10 @@ function idle(state: RaftState, event: RaftEvent): void {
   else if (event.type === 'diskFull') state.isDiskFull = true
   else if (event.type === 'diskFreed') state.isDiskFull = false
   else if (event.type === 'snapshotTaken') onSnapshotTaken(state, event)
-  else if (event.type === 'proposed') refuseEverything(state, 'proposal')
-  else if (event.type === 'readRequested') refuseEverything(state, 'read', event.context)
-  else if (event.type === 'membershipProposed') refuseEverything(state, 'membership')
-  else if (event.type === 'transferRequested') refuseEverything(state, 'transfer')
+  else if (event.type === 'proposed') rejectWhileInactive(state, 'proposal')
+  else if (event.type === 'readRequested') rejectWhileInactive(state, 'read', event.context)
+  else if (event.type === 'membershipProposed') rejectWhileInactive(state, 'membership')
+  else if (event.type === 'transferRequested') rejectWhileInactive(state, 'transfer')
 }
 
 function handle(state: RaftState, event: RaftEvent): void {

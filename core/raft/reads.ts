@@ -30,7 +30,7 @@ export function requestRead(state: RaftState, context: number): void {
 }
 
 /** Assigns a read index to the reads that waited for the first commit of the leader's term. */
-export function openReads(state: RaftState): void {
+export function assignReadIndexes(state: RaftState): void {
   const leader = present(state.leader, 'the leader state')
   if (state.commit < leader.firstIndex) return
   for (const read of leader.reads) read.index ??= state.commit

@@ -4,7 +4,7 @@
 import { assert } from '../base/assert.ts'
 import { leaderOf } from './followers.ts'
 import { batch, lastIndex, termAt } from './log.ts'
-import { type FollowerProgress, sentAhead } from './progress.ts'
+import { type FollowerProgress, recordInflight } from './progress.ts'
 import { sendSnapshot } from './snapshots.ts'
 import { type RaftState, send } from './state.ts'
 
@@ -52,7 +52,7 @@ export function sendAppend(
   send(state, progress.id, { type: 'append', prevIndex, prevTerm, commit, entries })
   if (progress.state === 'replicate' && entries.length > 0) {
     const sizeBytes = entries.reduce((sum, entry) => sum + entry.sizeBytes, 0)
-    sentAhead(progress, prevIndex + entries.length, sizeBytes)
+    recordInflight(progress, prevIndex + entries.length, sizeBytes)
   }
   return true
 }

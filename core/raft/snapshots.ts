@@ -12,7 +12,7 @@
 // is accepted only at the expected offset, so two snapshots are never mixed.
 
 import { assert, present } from '../base/assert.ts'
-import { heardFollower, leaderOf } from './followers.ts'
+import { leaderOf, recordResponse } from './followers.ts'
 import { compact, lastIndex, reset, termAt } from './log.ts'
 import { becomeProbe, becomeSnapshot, type FollowerProgress } from './progress.ts'
 import {
@@ -21,9 +21,9 @@ import {
   logEvent,
   membershipAt,
   mergeSeen,
-  promise,
   type RaftState,
   send,
+  sendWhenDurable,
   termOf,
 } from './state.ts'
 import type {
@@ -130,7 +130,7 @@ export function onSnapshotChunkReply(
   from: MemberId,
   message: SnapshotChunkReply,
 ): void {
-  const progress = heardFollower(state, from, message.term)
+  const progress = recordResponse(state, from, message.term)
   const transfer = progress?.transfer
   if (progress === undefined || transfer === undefined) return
   const { snapshot } = transfer
@@ -148,7 +148,10 @@ export function onSnapshotChunk(state: RaftState, from: MemberId, message: Snaps
   const { snapshotId, offset, snapshot } = message
   if (snapshot !== undefined && state.staging?.snapshot.id !== snapshotId) {
     if (isCovered(state, snapshot)) {
-      promise(state, from, { type: 'appendReply', match: Math.max(snapshot.index, state.commit) })
+      sendWhenDurable(state, from, {
+        type: 'appendReply',
+        match: Math.max(snapshot.index, state.commit),
+      })
       return
     }
     assert(offset === 0, 'the snapshot metadata is sent with offset 0')
@@ -157,7 +160,7 @@ export function onSnapshotChunk(state: RaftState, from: MemberId, message: Snaps
   const { staging } = state
   const expected = staging?.snapshot.id === snapshotId ? staging.offset : 0
   if (staging === undefined || staging.snapshot.id !== snapshotId || offset !== expected) {
-    promise(state, from, { type: 'snapshotChunkReply', snapshotId, nextOffset: expected })
+    sendWhenDurable(state, from, { type: 'snapshotChunkReply', snapshotId, nextOffset: expected })
     return
   }
   const { sizeBytes, data } = message
@@ -166,13 +169,13 @@ export function onSnapshotChunk(state: RaftState, from: MemberId, message: Snaps
   staging.offset += sizeBytes
   if (staging.offset < staging.snapshot.sizeBytes) {
     const nextOffset = staging.offset
-    promise(state, from, { type: 'snapshotChunkReply', snapshotId, nextOffset })
+    sendWhenDurable(state, from, { type: 'snapshotChunkReply', snapshotId, nextOffset })
     return
   }
   state.staging = undefined
   if (!isCovered(state, staging.snapshot)) install(state, staging.snapshot)
   const match = Math.max(staging.snapshot.index, state.commit)
-  promise(state, from, { type: 'appendReply', match })
+  sendWhenDurable(state, from, { type: 'appendReply', match })
 }
 
 /**

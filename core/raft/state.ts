@@ -73,7 +73,7 @@ export interface LeaderState {
 /**
  * A configuration and its index in the log. The last configuration in the log is the current one.
  */
-export interface PlacedMembership {
+export interface IndexedMembership {
   readonly index: number
   readonly membership: Membership
 }
@@ -125,7 +125,7 @@ export interface RaftState {
   readonly log: RaftLog
   commit: number
   snapshot: Snapshot | undefined
-  memberships: PlacedMembership[]
+  memberships: IndexedMembership[]
   operationNext: number
   pending: PendingOperation[]
   durableIndex: number
@@ -187,7 +187,7 @@ export function membershipOf(state: RaftState): Membership {
 const emptyMembership: Membership = { members: [], removed: [] }
 
 /** Returns the newest configuration at or before `index`. */
-export function membershipAt(state: RaftState, index: number): PlacedMembership {
+export function membershipAt(state: RaftState, index: number): IndexedMembership {
   const placed = state.memberships.findLast((each) => each.index <= index)
   return placed ?? { index: 0, membership: emptyMembership }
 }
@@ -213,7 +213,7 @@ export function send(state: RaftState, to: MemberId, body: MessageBody): void {
  * Sends a vote or an acknowledgement. The message is withheld until all writes of this step and
  * earlier steps are durable.
  */
-export function promise(state: RaftState, to: MemberId, body: MessageBody): void {
+export function sendWhenDurable(state: RaftState, to: MemberId, body: MessageBody): void {
   state.out.withheld.push({ to, message: address(state, body) })
 }
 
@@ -221,7 +221,7 @@ export function promise(state: RaftState, to: MemberId, body: MessageBody): void
  * Reports whether the disk is healthy, which means that it is not full and no write has been
  * pending for `ticksMax`.
  */
-export function isDiskWell(state: RaftState, ticksMax = state.config.electionTicks): boolean {
+export function isDiskHealthy(state: RaftState, ticksMax = state.config.electionTicks): boolean {
   if (state.isDiskFull) return false
   const oldest = state.pending[0]
   return oldest === undefined || state.now - oldest.startedAt < ticksMax
@@ -299,28 +299,29 @@ export function mergeSeen(state: RaftState, others: Incarnations): void {
   for (const [id, incarnation] of Object.entries(others)) {
     const known = state.seen[id]
     if (known !== undefined && known.counter > incarnation.counter) continue
-    if (known !== undefined && isSameStart(known, incarnation)) continue
+    if (known !== undefined && isSameIncarnation(known, incarnation)) continue
     if (id === state.id) {
       // Another member has seen a later incarnation of this member, so the local disk is an old
       // image or a copy.
       const isOld = incarnation.counter >= state.incarnation.counter
-      if (isOld && !isSameStart(incarnation, state.incarnation)) stop(state, { type: 'outdated' })
+      if (isOld && !isSameIncarnation(incarnation, state.incarnation))
+        stop(state, { type: 'outdated' })
       continue
     }
     const isTwin = known !== undefined && known.counter === incarnation.counter
-    if (isTwin || isBroken(state.promises[id], incarnation)) distrust(state, id)
+    if (isTwin || isPromiseBroken(state.promises[id], incarnation)) distrust(state, id)
     else recordSeen(state, id, incarnation)
   }
 }
 
-export function isSameStart(a: Incarnation, b: Incarnation): boolean {
+export function isSameIncarnation(a: Incarnation, b: Incarnation): boolean {
   return a.counter === b.counter && a.nonce === b.nonce
 }
 
 /**
  * Reports whether an incarnation found less on its disk than an earlier incarnation had promised.
  */
-export function isBroken(promised: Promised | undefined, start: Incarnation): boolean {
+export function isPromiseBroken(promised: Promised | undefined, start: Incarnation): boolean {
   if (promised === undefined || promised.counter >= start.counter) return false
   const { foundTerm, foundIndex } = start
   return foundTerm < promised.term || (foundTerm === promised.term && foundIndex < promised.index)
@@ -336,7 +337,7 @@ export function mergePromises(state: RaftState, others: Promises): void {
     const before = state.promises[id]
     if (before !== undefined && !isFurther(promised, before)) continue
     state.promises = { ...state.promises, [id]: promised }
-    if (!isBroken(promised, start)) continue
+    if (!isPromiseBroken(promised, start)) continue
     if (id === state.id) stop(state, { type: 'outdated' })
     else distrust(state, id)
   }

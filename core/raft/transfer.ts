@@ -1,7 +1,7 @@
 // Implements leadership transfer, in which the leader hands over to a follower that has the whole
 // log (Raft thesis 3.10).
 
-import { isAnswering, leaderOf } from './followers.ts'
+import { isResponding, leaderOf } from './followers.ts'
 import { lastIndex } from './log.ts'
 import { isVoter, memberOf, quorumOf, voterCount } from './membership.ts'
 import { sendAppends } from './replication.ts'
@@ -26,7 +26,7 @@ export function startTransfer(state: RaftState, to: MemberId | undefined): void 
   }
   if (to === state.id) return
   const target = to ?? bestSuccessor(state)
-  if (target === undefined || !isAnswering(state, target)) {
+  if (target === undefined || !isResponding(state, target)) {
     const text = `no other reachable voter can take over leadership (there are ${voterCount(membershipOf(state))} voters, and the quorum is ${quorumOf(membershipOf(state))})`
     refuseIt({ reason: 'nobody-to-take-over', text })
     return
@@ -39,7 +39,7 @@ export function startTransfer(state: RaftState, to: MemberId | undefined): void 
 function bestSuccessor(state: RaftState): MemberId | undefined {
   let best: { id: MemberId; match: number } | undefined
   for (const { id, match } of leaderOf(state).progress.values()) {
-    if (!isVoter(membershipOf(state), id) || !isAnswering(state, id)) continue
+    if (!isVoter(membershipOf(state), id) || !isResponding(state, id)) continue
     if (best === undefined || match > best.match) best = { id, match }
   }
   return best?.id

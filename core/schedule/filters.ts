@@ -4,7 +4,7 @@
 import { nodeName, type Platform } from '../object/node.ts'
 import type { Task } from '../object/task.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
-import { knowsHosts, routesOfService } from '../store/hosts.ts'
+import { routesOfService, supportsHosts } from '../store/hosts.ts'
 import type { View } from '../store/view.ts'
 import { claim, formatAmounts } from './generic-resources.ts'
 import { networkFault } from './networks.ts'
@@ -97,7 +97,7 @@ export const filters: readonly Filter[] = [
   {
     name: 'host-names',
     passes: ({ node }, task, view) => {
-      const service = knowsHosts(node) ? undefined : view.get('service', task.serviceId)
+      const service = supportsHosts(node) ? undefined : view.get('service', task.serviceId)
       return service === undefined || routesOfService(view, service).length === 0
     },
     explain: (count) => `host names not supported on ${nodes(count)}`,

@@ -5,7 +5,7 @@
 import type { GenericResource } from '../object/node.ts'
 
 /** Returns the resources that remain after subtracting `given`. */
-export function leftOf(
+export function subtractResources(
   has: readonly GenericResource[],
   given: readonly GenericResource[],
 ): readonly GenericResource[] {

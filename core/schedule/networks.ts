@@ -1,6 +1,6 @@
 // Checks whether a node can attach a task to its overlay networks.
 
-import { routeInWay } from '../allocate/routes.ts'
+import { conflictingRoute } from '../allocate/routes.ts'
 import { isNodeNetwork } from '../object/network.ts'
 import { type Node, nodeName } from '../object/node.ts'
 import type { Task } from '../object/task.ts'
@@ -23,7 +23,7 @@ export function networkFault(
   }
   for (const { target } of networks) {
     const network = view.get('network', target)
-    const route = network === undefined ? undefined : routeInWay(node, network)
+    const route = network === undefined ? undefined : conflictingRoute(node, network)
     if (route === undefined) continue
     return `network ${network?.spec.name} overlaps ${route.text} of node ${nodeName(node)}`
   }

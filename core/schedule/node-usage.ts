@@ -5,7 +5,7 @@ import type { GenericResource, Node } from '../object/node.ts'
 import type { PortConfig } from '../object/service.ts'
 import { isEnded, isWanted, slotKey, type Task } from '../object/task.ts'
 import type { View } from '../store/view.ts'
-import { leftOf } from './generic-resources.ts'
+import { subtractResources } from './generic-resources.ts'
 
 export interface NodeUsage {
   readonly node: Node
@@ -55,7 +55,7 @@ export function withTask(usage: NodeUsage, task: Task): NodeUsage {
     takenPorts: [...usage.takenPorts, ...hostPorts(task)],
     nanoCpusFree: usage.nanoCpusFree - nanoCpus,
     memoryBytesFree: usage.memoryBytesFree - memoryBytes,
-    genericFree: leftOf(usage.genericFree, task.genericResources ?? []),
+    genericFree: subtractResources(usage.genericFree, task.genericResources ?? []),
   }
 }
 
@@ -113,6 +113,6 @@ function withTasks(node: Node, tasks: readonly Task[]): NodeUsage {
     takenPorts,
     nanoCpusFree,
     memoryBytesFree,
-    genericFree: generic.length === 0 ? generic : leftOf(generic, claimed),
+    genericFree: generic.length === 0 ? generic : subtractResources(generic, claimed),
   }
 }

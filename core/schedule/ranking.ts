@@ -54,10 +54,10 @@ export function rankNodes(
   // ranking would scan all tasks of the service.
   const isSameVersion =
     before?.task.serviceId === task.serviceId && before.task.specVersion === task.specVersion
-  const troubled = isSameVersion ? before.troubled : troubledNodes(view, task)
+  const troubled = isSameVersion ? before.troubled : failingNodes(view, task)
   const candidates = eligibleNodes(usages, task)
     .map((usage) => forTask(usage, task))
-    .filter((usage) => mayHave(view, usage, task))
+    .filter((usage) => isEligible(view, usage, task))
     .map((usage) => candidateOf(usage, task, troubled))
     .sort(compare)
   const spread = createSpread(task.spec.placement, () =>
@@ -94,7 +94,7 @@ function candidateOf(usage: NodeUsage, task: Task, troubled: ReadonlySet<NodeId>
 const failuresMax = 3
 const failuresMs = 5 * 60_000
 
-function troubledNodes(view: Draft, task: Task): ReadonlySet<NodeId> {
+function failingNodes(view: Draft, task: Task): ReadonlySet<NodeId> {
   const failures = new Map<NodeId, number>()
   for (const { nodeId, specVersion, status } of view.tasksOfService(task.serviceId)) {
     const hasFailed = status.state === 'failed' || status.state === 'rejected'
@@ -106,7 +106,7 @@ function troubledNodes(view: Draft, task: Task): ReadonlySet<NodeId> {
 }
 
 /** Reports whether the node passes all filters for the task. */
-export function mayHave(view: View, usage: NodeUsage, task: Task): boolean {
+export function isEligible(view: View, usage: NodeUsage, task: Task): boolean {
   return filters.every((filter) => filter.passes(usage, task, view))
 }
 
@@ -120,7 +120,7 @@ export function takeBest(ranking: Ranking): NodeUsage | undefined {
 
 /** Reinserts a node that has received a task at its new rank, if it can accept another task. */
 export function putBack(ranking: Ranking, usage: NodeUsage): void {
-  if (!mayHave(ranking.view, usage, ranking.task)) return
+  if (!isEligible(ranking.view, usage, ranking.task)) return
   const candidate = candidateOf(usage, ranking.task, ranking.troubled)
   // A binary search finds the first candidate that ranks lower.
   let [from, to] = [0, ranking.candidates.length]
@@ -145,7 +145,11 @@ function eligibleNodes(usages: ReadonlyMap<NodeId, NodeUsage>, task: Task): read
 }
 
 /** Explains why no node is eligible for the task. */
-export function whyNone(view: View, usages: ReadonlyMap<NodeId, NodeUsage>, task: Task): string {
+export function explainUnschedulable(
+  view: View,
+  usages: ReadonlyMap<NodeId, NodeUsage>,
+  task: Task,
+): string {
   let left = eligibleNodes(usages, task).map((usage) => forTask(usage, task))
   const [first] = left
   const forVolumes = first === undefined ? undefined : explainVolumes(view, first.node, task)

@@ -14,14 +14,14 @@ import type { Draft } from '../store/draft.ts'
 import { claim } from './generic-resources.ts'
 import { forTask, type NodeUsage, tasksOf, usageOf, without, withTask } from './node-usage.ts'
 import {
+  explainUnschedulable,
   isAlike,
-  mayHave,
+  isEligible,
   putBack,
   putFirst,
   type Ranking,
   rankNodes,
   takeBest,
-  whyNone,
 } from './ranking.ts'
 import { claimVolumes } from './volumes.ts'
 
@@ -36,14 +36,14 @@ export function scheduleTasks(draft: Draft): void {
   const usages = new Map<NodeId, NodeUsage>(
     draft.all('node').map((node) => [node.id, usageOf(draft, node)]),
   )
-  const nodes = worldOf([...usages.values()])
+  const nodes = internInputs([...usages.values()])
   // The locations of volumes are not part of a node's usage, so they are added for tasks that use
   // volumes.
   const withVolumes = waiting.some(({ spec }) => hasVolumes(spec))
-    ? worldOf([...draft.all('volume'), ...nodes])
+    ? internInputs([...draft.all('volume'), ...nodes])
     : nodes
-  const worldFor = ({ spec }: Task): World => (hasVolumes(spec) ? withVolumes : nodes)
-  const isOpen = (task: Task): boolean => hopeless.get(task) !== worldFor(task)
+  const worldFor = ({ spec }: Task): SchedulingInputs => (hasVolumes(spec) ? withVolumes : nodes)
+  const isOpen = (task: Task): boolean => unschedulable.get(task) !== worldFor(task)
   let isAsBefore = true
   let ranking: Ranking | undefined
   for (const task of waiting.filter(isOpen).sort(byAge)) {
@@ -51,9 +51,9 @@ export function scheduleTasks(draft: Draft): void {
       ranking = rankNodes(draft, usages, { task, before: ranking })
     const chosen = takeBest(ranking)
     if (chosen === undefined) {
-      ranking.why ??= whyNone(draft, usages, task)
+      ranking.why ??= explainUnschedulable(draft, usages, task)
       const explained = explain(draft, task, ranking.why)
-      if (isAsBefore) hopeless.set(explained, worldFor(task))
+      if (isAsBefore) unschedulable.set(explained, worldFor(task))
       continue
     }
     isAsBefore = false
@@ -90,20 +90,20 @@ export function scheduleTasks(draft: Draft): void {
  * The inputs of a scheduling decision: the volumes, if they are relevant, followed by the usage of
  * each node.
  */
-type World = readonly (NodeUsage | Volume)[]
+type SchedulingInputs = readonly (NodeUsage | Volume)[]
 
 /**
  * Remembers the unschedulable tasks and the inputs with which they were tried. They are skipped
  * until an input changes, because retrying thousands of pending tasks would be slow.
  */
-const hopeless = new WeakMap<Task, World>()
-const worlds = new WeakMap<NodeUsage | Volume, World>()
+const unschedulable = new WeakMap<Task, SchedulingInputs>()
+const worlds = new WeakMap<NodeUsage | Volume, SchedulingInputs>()
 
 /**
  * Returns the same array as last time if no part has changed, so that inputs can be compared by
  * identity.
  */
-function worldOf(parts: World): World {
+function internInputs(parts: SchedulingInputs): SchedulingInputs {
   const [first] = parts
   const last = first === undefined ? undefined : worlds.get(first)
   if (last?.length === parts.length && parts.every((part, at) => part === last[at])) return last
@@ -151,18 +151,18 @@ export function findMisplaced(
  * Reports whether the node would accept the task after the task's predecessors in its slot have
  * exited.
  */
-export function fitsBehind(draft: Draft, nodeId: NodeId, task: Task): boolean {
+export function fitsAfterPredecessor(draft: Draft, nodeId: NodeId, task: Task): boolean {
   const node = draft.get('node', nodeId)
   if (node === undefined) return false
   const usage = forTask(usageOf(draft, node), { ...task, desiredState: 'ready' })
-  return mayHave(draft, usage, task)
+  return isEligible(draft, usage, task)
 }
 
 /**
  * Returns the future usage of nodes that run tasks whose replacements are already running. An
  * update temporarily needs capacity for both tasks.
  */
-export function usagesSoon(draft: Draft): readonly NodeUsage[] {
+export function usagesAfterUpdate(draft: Draft): readonly NodeUsage[] {
   const newest = new Map<ServiceId, ReadonlyMap<string, number>>()
   const isReplaced = (task: Task): boolean => {
     const versions = newest.get(task.serviceId) ?? runningVersions(draft, task.serviceId)

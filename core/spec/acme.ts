@@ -3,7 +3,7 @@
 
 import { CodedError } from '../base/error.ts'
 import { limits } from '../base/limits.ts'
-import { shownText } from '../base/text.ts'
+import { sanitizeText } from '../base/text.ts'
 import type { AcmeSettings } from '../object/cluster.ts'
 
 /** Throws invalid-argument if the settings are invalid. */
@@ -33,7 +33,7 @@ export function checkUrl(url: string, what: string): void {
   const form = /^https:\/\/(?:\[[\da-fA-F:.]+\]|[\w.-]+)(?::(\d{1,5}))?(?:[/?][!-~]*)?$/.exec(url)
   if (form !== null && Number(form[1] ?? 443) <= limits.portMax) return
   throw invalid(
-    `${what}: "${shownText(url, 200)}" is not a URL of the form https://HOST[:PORT]/PATH`,
+    `${what}: "${sanitizeText(url, 200)}" is not a URL of the form https://HOST[:PORT]/PATH`,
   )
 }
 

@@ -150,10 +150,10 @@ const sentJson = object<Sent>({
  * for a custom CA, because nodes are identified by their keys and no CA is involved.
  */
 export function parseClusterSpec(body: unknown, inForce: ClusterSpec): ClusterSpec {
-  return lay(parseAs(sentJson, body, { name: 'Spec' }), inForce)
+  return mergeSpec(parseAs(sentJson, body, { name: 'Spec' }), inForce)
 }
 
-function lay(sent: Sent, inForce: ClusterSpec): ClusterSpec {
+function mergeSpec(sent: Sent, inForce: ClusterSpec): ClusterSpec {
   const { externalCas, signingCert, signingKey, forceRotate, ...ca } = sent.ca
   if (externalCas !== undefined || signingCert !== undefined || signingKey !== undefined) {
     throw new CodedError(
@@ -259,7 +259,7 @@ const initJson = object<Omit<SwarmInit, 'spec'> & { readonly spec: Sent }>({
  */
 export function parseSwarmInit(body: unknown, defaults: ClusterSpec): SwarmInit {
   const request = parseAs(initJson, body)
-  const spec = lay(request.spec, defaults)
+  const spec = mergeSpec(request.spec, defaults)
   validateSwarmInit(request)
   validateCluster(spec)
   const autoLockManagers = request.autoLockManagers || spec.encryption.autoLockManagers

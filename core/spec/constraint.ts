@@ -20,7 +20,7 @@ const operators = ['==', '!='] as const
 
 /**
  * Parses constraints of the form "KEY==VALUE" or "KEY!=VALUE". Throws invalid-argument with Swarm's
- * message. As in Swarm, an unknown key is accepted here and matches no node (see `findHopeless`).
+ * message. As in Swarm, an unknown key is accepted here and matches no node (see `whyUnsatisfiable`).
  */
 export function parseConstraints(list: readonly string[]): readonly Constraint[] {
   return list.map(parseConstraint)
@@ -68,7 +68,7 @@ const labelsOf: Readonly<Record<string, (node: Node) => Labels>> = {
  * Returns the reason why a constraint can never match any node, because its key is unknown or its
  * address is invalid. Swarm accepts such constraints and leaves the tasks pending forever.
  */
-export function findHopeless({ key, value }: Constraint): string | undefined {
+export function whyUnsatisfiable({ key, value }: Constraint): string | undefined {
   const folded = key.toLowerCase()
   if (folded === 'node.ip') {
     const isAddress = parseIp(value) !== undefined || parseCidr(value) !== undefined

@@ -9,7 +9,7 @@ import {
 } from '../object/host-labels.ts'
 import { nodeNetworkOf } from '../object/network.ts'
 import { isJob, type ServiceSpec } from '../object/service.ts'
-import { findHopeless, parseConstraints } from './constraint.ts'
+import { parseConstraints, whyUnsatisfiable } from './constraint.ts'
 
 /**
  * Returns a validator for each host label. A validator returns an error message or undefined, or
@@ -55,6 +55,6 @@ function refuseNodes(nodes: readonly string[]): string | undefined {
   const odd = nodes.find((text) => !/[=!]=/.test(text))
   if (odd !== undefined) return `"${odd}" is not a constraint such as node.labels.site==berlin`
   return parseConstraints(nodes)
-    .map(findHopeless)
+    .map(whyUnsatisfiable)
     .find((why) => why !== undefined)
 }

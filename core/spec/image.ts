@@ -83,7 +83,7 @@ export function isRegistry(text: string): boolean {
 }
 
 /** Returns the error for an invalid registry name. */
-export function noRegistry(text: string): CodedError {
+export function invalidRegistry(text: string): CodedError {
   const name = JSON.stringify(text.slice(0, domainCharactersMax))
   const what = `${name} is not a valid registry: specify its host and optional port, as in an image name`
   return new CodedError('invalid-argument', what)

@@ -6,7 +6,7 @@ import { nextTime, parseCron } from '../base/cron.ts'
 import { CodedError } from '../base/error.ts'
 import { limits } from '../base/limits.ts'
 import { similarNames } from '../base/similar.ts'
-import { shownText } from '../base/text.ts'
+import { sanitizeText } from '../base/text.ts'
 import { alertLabel } from '../object/alert.ts'
 import { nameLabel } from '../object/cluster.ts'
 import { dependenciesOf, dependsOnLabel } from '../object/dependency.ts'
@@ -37,7 +37,7 @@ const ownPrefix = 'skep.'
 const isEither = oneOf('true', 'false')
 const isAny: Refuse = () => undefined
 const isName: Refuse = (value) =>
-  shownText(value, limits.nameCharactersMax).trim() === value
+  sanitizeText(value, limits.nameCharactersMax).trim() === value
     ? undefined
     : `a name must be one line of at most ${limits.nameCharactersMax} characters, without leading or trailing spaces`
 

@@ -4,7 +4,7 @@
 //   Get "https://reg.example/v2/": dial tcp: lookup reg.example on 10.0.0.2:53: no such host
 //   --> reg.example was not found in DNS; check the name and /etc/resolv.conf
 
-import { describeUnreached } from '../base/system-faults.ts'
+import { describeUnreachable } from '../base/system-faults.ts'
 import { parseImage } from './image.ts'
 import type { RegistryLogin } from './registry-login.ts'
 
@@ -64,7 +64,7 @@ export function explainEngine(message: string): EngineFault {
   const way = unreachable.find(({ said }) => said.test(whole === undefined ? message : why))
   if (whole === undefined) return { text: message, isUnreachable: way !== undefined }
   if (way !== undefined) {
-    const text = describeUnreached(way.code, { host, proxy }) ?? why
+    const text = describeUnreachable(way.code, { host, proxy }) ?? why
     return { text, isUnreachable: true }
   }
   const doubt = untrusted.find(({ said }) => said.test(why))

@@ -29,7 +29,7 @@ import {
   type UpdateConfig,
 } from '../object/service.ts'
 import { expandContainer } from '../template/expand.ts'
-import { findHopeless, parseConstraints } from './constraint.ts'
+import { parseConstraints, whyUnsatisfiable } from './constraint.ts'
 import { parseImage } from './image.ts'
 import { checkServiceLabels } from './own-labels.ts'
 import { invalid, type Problem, throwFirst } from './problem.ts'
@@ -178,7 +178,7 @@ function* checkRestart(restart: RestartPolicy | undefined): Problems {
 function* checkConstraints(constraints: readonly string[]): Problems {
   for (const [index, text] of constraints.entries()) {
     try {
-      const why = parseConstraints([text]).map(findHopeless)[0]
+      const why = parseConstraints([text]).map(whyUnsatisfiable)[0]
       if (why !== undefined) {
         yield invalid(`${template}.Placement.Constraints[${index}]`, `constraint ${text}: ${why}`)
       }

@@ -4,10 +4,13 @@
 import { unreachable } from '../base/assert.ts'
 import { nodeName } from '../object/node.ts'
 import type { View } from '../store/view.ts'
-import type { Alone, Circumstances, Found } from './condition.ts'
+import type { FoundCondition, Isolation, StatusContext } from './condition.ts'
 import { formatClock } from './wording.ts'
 
-export function findAgentConditions(view: View, circumstances: Circumstances): readonly Found[] {
+export function findAgentConditions(
+  view: View,
+  circumstances: StatusContext,
+): readonly FoundCondition[] {
   const { alone } = circumstances
   const [node] = view.all('node')
   if (alone === undefined || alone.type === 'worker' || node === undefined) return []
@@ -30,9 +33,9 @@ export function findAgentConditions(view: View, circumstances: Circumstances): r
 }
 
 function wordsOf(
-  alone: Exclude<Alone, { readonly type: 'worker' }>,
-  circumstances: Circumstances,
-): Pick<Found, 'title' | 'help' | 'command'> & { readonly rest?: string } {
+  alone: Exclude<Isolation, { readonly type: 'worker' }>,
+  circumstances: StatusContext,
+): Pick<FoundCondition, 'title' | 'help' | 'command'> & { readonly rest?: string } {
   switch (alone.type) {
     case 'cut-off':
       return {

@@ -98,7 +98,7 @@ export interface Consequence {
 }
 
 /** The inputs, other than the store, from which conditions are computed. */
-export interface Circumstances {
+export interface StatusContext {
   /** The current time on the cluster's clock. */
   readonly nowMs: number
   /** The current wall-clock time, which is used for certificates. It defaults to `nowMs`. */
@@ -118,11 +118,11 @@ export interface Circumstances {
    */
   readonly silentManagers?: ReadonlyMap<NodeId, number>
   /** Set if the view contains only the queried node (see own-view.ts). */
-  readonly alone?: Alone
+  readonly alone?: Isolation
 }
 
 /** The reason why an agent knows only its own node. */
-export type Alone =
+export type Isolation =
   | { readonly type: 'worker' }
   /** `addresses` lists the managers that the agent knows. */
   | { readonly type: 'cut-off'; readonly sinceMs: number; readonly addresses: readonly string[] }
@@ -132,7 +132,7 @@ export type Alone =
   | { readonly type: 'outside'; readonly sinceMs: number }
 
 /** A condition as a finder returns it, before it is grouped under its cause. */
-export interface Found extends Condition {
+export interface FoundCondition extends Condition {
   /**
    * The IDs of possible causes. This condition becomes a consequence of the first cause that is
    * also found.

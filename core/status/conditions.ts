@@ -10,7 +10,13 @@ import { limits } from '../base/limits.ts'
 import { dayMs, formatDay } from '../base/time.ts'
 import type { View } from '../store/view.ts'
 import { findAgentConditions } from './agent-conditions.ts'
-import type { Circumstances, Condition, Conditions, Consequence, Found } from './condition.ts'
+import type {
+  Condition,
+  Conditions,
+  Consequence,
+  FoundCondition,
+  StatusContext,
+} from './condition.ts'
 import { findHostConditions } from './host-conditions.ts'
 import { findMachineConditions } from './machine-conditions.ts'
 import { findNodeConditions } from './node-conditions.ts'
@@ -18,7 +24,7 @@ import { findServiceConditions } from './service-conditions.ts'
 import { findTargetConditions } from './target-conditions.ts'
 import { asSentence } from './wording.ts'
 
-type Finder = (view: View, circumstances: Circumstances) => readonly Found[]
+type Finder = (view: View, circumstances: StatusContext) => readonly FoundCondition[]
 
 const finders: readonly Finder[] = [
   findAgentConditions,
@@ -34,7 +40,7 @@ const finders: readonly Finder[] = [
  * Returns the current conditions, in time proportional to the number of tasks. Some conditions
  * begin or end only because time passes, without any change to the view.
  */
-export function conditionsOf(view: View, circumstances: Circumstances): Conditions {
+export function conditionsOf(view: View, circumstances: StatusContext): Conditions {
   const all = underCauses(finders.flatMap((find) => find(view, circumstances))).sort(byWeight)
   return {
     conditions: all.slice(0, limits.conditionsMax),
@@ -43,7 +49,7 @@ export function conditionsOf(view: View, circumstances: Circumstances): Conditio
 }
 
 /** Returns the root causes, each with all of its direct and indirect consequences. */
-function underCauses(found: readonly Found[]): Condition[] {
+function underCauses(found: readonly FoundCondition[]): Condition[] {
   const byId = new Map(found.map((each) => [each.id, each]))
   const follows = Map.groupBy(found, (each) => rootOf(each, byId))
   return [...follows].map(([root, members]) => {
@@ -62,8 +68,8 @@ function underCauses(found: readonly Found[]): Condition[] {
  * Returns the root cause of a condition. If causes form a cycle, each of those conditions is its
  * own root.
  */
-function rootOf(found: Found, byId: ReadonlyMap<string, Found>): Found {
-  const seen = new Set<Found>()
+function rootOf(found: FoundCondition, byId: ReadonlyMap<string, FoundCondition>): FoundCondition {
+  const seen = new Set<FoundCondition>()
   for (let at = found; !seen.has(at); ) {
     seen.add(at)
     const cause = at.causeIds?.map((id) => byId.get(id)).find((each) => each !== undefined)
@@ -78,7 +84,7 @@ function punctuated<Row extends Consequence>(row: Row): Row {
   return { ...row, message: asSentence(row.message) }
 }
 
-function consequenceOf(found: Found): Consequence {
+function consequenceOf(found: FoundCondition): Consequence {
   const { id, kind, subject, message, asConsequence = message, nodeId, serviceId } = found
   return {
     id,
@@ -90,7 +96,10 @@ function consequenceOf(found: Found): Consequence {
 }
 
 /** Limits the number of consequences. The line about the remaining managers is always kept. */
-function bounded({ id, kind }: Found, follows: readonly Consequence[]): readonly Consequence[] {
+function bounded(
+  { id, kind }: FoundCondition,
+  follows: readonly Consequence[],
+): readonly Consequence[] {
   const last = follows.filter((each) => each.kind === 'managers')
   const rest = follows.filter((each) => each.kind !== 'managers')
   if (rest.length <= limits.consequencesMax) return [...rest, ...last]
@@ -136,7 +145,7 @@ const backupDaysMax = 30
  * Reports an old backup. A cluster without any backup is not reported, because its operator may use
  * another method.
  */
-function findOldBackup(view: View, { nowMs }: Circumstances): readonly Found[] {
+function findOldBackup(view: View, { nowMs }: StatusContext): readonly FoundCondition[] {
   const atMs = view.cluster()?.lastBackupMs
   if (atMs === undefined || nowMs - atMs < backupDaysMax * dayMs) return []
   return [

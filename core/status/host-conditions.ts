@@ -11,12 +11,15 @@ import { foreignTroubles } from '../store/foreign-hosts.ts'
 import { routePorts } from '../store/host-ports.ts'
 import { type Host, hostsOf, routesOfService } from '../store/hosts.ts'
 import type { View } from '../store/view.ts'
-import type { Circumstances, Found } from './condition.ts'
+import type { FoundCondition, StatusContext } from './condition.ts'
 
 /** How long before its expiry a certificate is reported. */
 const warnMs = 10 * dayMs
 
-export function findHostConditions(view: View, circumstances: Circumstances): readonly Found[] {
+export function findHostConditions(
+  view: View,
+  circumstances: StatusContext,
+): readonly FoundCondition[] {
   // A worker knows the labels of its tasks, but it has no certificate objects.
   if (circumstances.alone !== undefined) return []
   return [
@@ -28,8 +31,8 @@ export function findHostConditions(view: View, circumstances: Circumstances): re
 function ofCertificate(
   view: View,
   { name, routes }: Host,
-  { nowMs, wallMs = nowMs }: Circumstances,
-): readonly Found[] {
+  { nowMs, wallMs = nowMs }: StatusContext,
+): readonly FoundCondition[] {
   const status = certificateStatus(view, name, wallMs)
   if (status.wildcard !== undefined) return []
   const certificate = view.get('certificate', name)
@@ -77,13 +80,17 @@ function endingText({ source }: CertificateStatus, endMs: number): string | unde
  * Returns one condition for each distinct error, because the host names of a service usually share
  * a port.
  */
-function ofRoutes(view: View, service: Service, { nowMs }: Circumstances): readonly Found[] {
+function ofRoutes(
+  view: View,
+  service: Service,
+  { nowMs }: StatusContext,
+): readonly FoundCondition[] {
   const common = { kind: 'host', serviceId: service.id, follows: [] } as const
   const startedMs = view
     .tasksOfService(service.id)
     .filter(isUp)
     .reduce((first, { status }) => Math.min(first, status.runningSinceMs ?? status.atMs), nowMs)
-  const unreached = new Map<string, Found>()
+  const unreached = new Map<string, FoundCondition>()
   for (const route of routesOfService(view, service)) {
     const { trouble, mayPass, ports } = routePorts(view, { route, service })
     if (trouble === undefined || unreached.has(trouble)) continue

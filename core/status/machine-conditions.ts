@@ -4,15 +4,15 @@
 
 import { type Node, nodeName, troubleKeyOf } from '../object/node.ts'
 import type { View } from '../store/view.ts'
-import type { Found } from './condition.ts'
+import type { FoundCondition } from './condition.ts'
 import { commandOn } from './node-conditions.ts'
 import { formatBytes } from './wording.ts'
 
-export function findMachineConditions(view: View): readonly Found[] {
+export function findMachineConditions(view: View): readonly FoundCondition[] {
   return view
     .all('node')
     .filter(({ status }) => status.state !== 'down')
-    .flatMap((node) => [...diskFull(node), ...deafPorts(view, node), ...faults(node)])
+    .flatMap((node) => [...diskFull(node), ...unavailablePorts(view, node), ...faults(node)])
 }
 
 /** Returns the fields that all conditions from a node's description have in common. */
@@ -27,7 +27,7 @@ function common(node: Node, key: string) {
   }
 }
 
-function diskFull(node: Node): readonly Found[] {
+function diskFull(node: Node): readonly FoundCondition[] {
   const disk = node.description?.fullDisk
   if (disk === undefined) return []
   const name = nodeName(node)
@@ -48,7 +48,7 @@ function diskFull(node: Node): readonly Found[] {
  * Reports the ports on which a node cannot listen. This is urgent only if there is no other node to
  * serve the port.
  */
-function deafPorts(view: View, node: Node): readonly Found[] {
+function unavailablePorts(view: View, node: Node): readonly FoundCondition[] {
   return (node.description?.deafPorts ?? []).flatMap((port) => {
     const service = view.named('service', port.service)
     // A node that knows only its own tasks may not know the service, but it still reports the port.
@@ -69,7 +69,7 @@ function deafPorts(view: View, node: Node): readonly Found[] {
  * Reports the doctor's findings. The remedy comes from the node and is not trusted, so it is shown
  * as text and never offered as a command.
  */
-function faults(node: Node): readonly Found[] {
+function faults(node: Node): readonly FoundCondition[] {
   const name = nodeName(node)
   const found = (node.description?.findings ?? []).filter(({ level }) => level === 'fault')
   return found.map((finding) => ({

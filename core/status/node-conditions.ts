@@ -3,14 +3,17 @@
 import { hasLeft, type Node, nodeName, silentMessage } from '../object/node.ts'
 import { agentOf, levelFault } from '../store/level.ts'
 import type { View } from '../store/view.ts'
-import type { Circumstances, Found } from './condition.ts'
+import type { FoundCondition, StatusContext } from './condition.ts'
 import { formatClock, formatCount } from './wording.ts'
 
-export function findNodeConditions(view: View, circumstances: Circumstances): readonly Found[] {
+export function findNodeConditions(
+  view: View,
+  circumstances: StatusContext,
+): readonly FoundCondition[] {
   const nodes = view.all('node')
   const managers = nodes.filter(({ memberId }) => memberId !== undefined)
   const { leaderlessSinceMs, silentManagers } = circumstances
-  const down = nodes.filter(isMissed).map((node) => nodeDown(node, circumstances))
+  const down = nodes.filter(isUnexpectedlyDown).map((node) => nodeDown(node, circumstances))
   // Without a leader, nodes are not marked as down, so the remaining managers cannot be counted
   // from the store.
   if (leaderlessSinceMs !== undefined) {
@@ -18,7 +21,7 @@ export function findNodeConditions(view: View, circumstances: Circumstances): re
   }
   const silent = managers.flatMap((node) => {
     const sinceMs = node.status.state === 'down' ? undefined : silentManagers?.get(node.id)
-    return sinceMs === undefined ? [] : [managerSilent(view, node, sinceMs)]
+    return sinceMs === undefined ? [] : [managerUnreachable(view, node, sinceMs)]
   })
   const lost = managers.filter(
     ({ id, status }) => status.state === 'down' || silentManagers?.has(id) === true,
@@ -38,7 +41,7 @@ export function displayName(node: Node): string {
  * Reports whether a node is down unexpectedly. A drained node is considered to be under
  * maintenance.
  */
-export function isMissed(node: Node): boolean {
+export function isUnexpectedlyDown(node: Node): boolean {
   return node.status.state === 'down' && node.spec.availability !== 'drain' && !hasLeft(node)
 }
 
@@ -51,7 +54,7 @@ function hasFault({ status }: Node): boolean {
   return status.state === 'down' && status.downAtMs === undefined
 }
 
-function nodeDown(node: Node, circumstances: Circumstances): Found {
+function nodeDown(node: Node, circumstances: StatusContext): FoundCondition {
   const name = displayName(node)
   const sinceMs = downSinceMs(node)
   const { message = silentMessage } = node.status
@@ -76,13 +79,13 @@ function nodeDown(node: Node, circumstances: Circumstances): Found {
  * Returns a command that runs on the agent of the given node. A node chooses its own host name, so
  * a name with shell metacharacters is never used.
  */
-export function commandOn(node: Node, words: string): Pick<Found, 'command'> {
+export function commandOn(node: Node, words: string): Pick<FoundCondition, 'command'> {
   const isPlain = (host = ''): boolean => /^\w[\w.-]*$/.test(host)
   const host = [node.description?.hostname, node.status.address].find(isPlain)
   return host === undefined ? {} : { command: `agent --host ssh://root@${host} ${words}` }
 }
 
-function managerSilent(view: View, node: Node, sinceMs: number): Found {
+function managerUnreachable(view: View, node: Node, sinceMs: number): FoundCondition {
   const name = displayName(node)
   const title = `${name} is unreachable as a manager`
   const behind = levelFault(view, agentOf(node))
@@ -104,7 +107,7 @@ function quorumOf(managerCount: number): number {
   return Math.floor(managerCount / 2) + 1
 }
 
-function managersLeft(managerCount: number, lost: readonly Node[]): readonly Found[] {
+function managersLeft(managerCount: number, lost: readonly Node[]): readonly FoundCondition[] {
   const oldestFirst = lost.toSorted(
     (a, b) => downSinceMs(a) - downSinceMs(b) || (a.id < b.id ? -1 : 1),
   )
@@ -114,7 +117,7 @@ function managersLeft(managerCount: number, lost: readonly Node[]): readonly Fou
   // With fewer managers than a quorum there would be no leader, so some must have returned without
   // being marked as ready yet.
   if (last === undefined || spareCount < 0) return []
-  if (spareCount > 0 && !lost.some(isMissed)) return []
+  if (spareCount > 0 && !lost.some(isUnexpectedlyDown)) return []
   const subject = `${leftCount} of ${managerCount} managers`
   const summary =
     spareCount === 0
@@ -138,8 +141,8 @@ function managersLeft(managerCount: number, lost: readonly Node[]): readonly Fou
 
 function noLeader(
   managers: readonly Node[],
-  { sinceMs, ...circumstances }: Circumstances & { readonly sinceMs: number },
-): Found {
+  { sinceMs, ...circumstances }: StatusContext & { readonly sinceMs: number },
+): FoundCondition {
   const { detail, remedy } = explainQuorum(managers, circumstances.silentManagers)
   return {
     id: 'leader',
@@ -158,7 +161,7 @@ function noLeader(
 /** Counts and names the managers of a cluster without a leader, if their reachability is known. */
 function explainQuorum(
   managers: readonly Node[],
-  silentManagers: Circumstances['silentManagers'],
+  silentManagers: StatusContext['silentManagers'],
 ): { readonly detail: string; readonly remedy: string } {
   const check = 'Check that the managers are running, unlocked and connected.'
   if (silentManagers === undefined) return { detail: '', remedy: check }

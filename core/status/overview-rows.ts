@@ -4,7 +4,7 @@
 import { defined } from '../base/defined.ts'
 import type { NodeId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
-import { shownText } from '../base/text.ts'
+import { sanitizeText } from '../base/text.ts'
 import { isDirty, type TaskSlot } from '../control/slots.ts'
 import { updateConfigOf } from '../control/update-settings.ts'
 import { formatRoute } from '../object/host-labels.ts'
@@ -15,7 +15,7 @@ import { hasVolumes } from '../object/volume.ts'
 import { routesOfService } from '../store/hosts.ts'
 import { countTasks } from '../store/query.ts'
 import type { View } from '../store/view.ts'
-import type { Circumstances, Condition, Consequence } from './condition.ts'
+import type { Condition, Consequence, StatusContext } from './condition.ts'
 import { displayName, downSinceMs } from './node-conditions.ts'
 import {
   type ConditionRow,
@@ -32,7 +32,7 @@ import { imageOf, shownError, waitOf } from './task-words.ts'
 
 export function nodeRow(
   stored: Node,
-  circumstances: Circumstances & { readonly leaderId?: NodeId },
+  circumstances: StatusContext & { readonly leaderId?: NodeId },
 ): NodeRow {
   const { leaderId } = circumstances
   const node = withReachability(stored, circumstances)
@@ -63,7 +63,7 @@ export function nodeRow(
 }
 
 /** Marks an unreachable manager as down while there is no leader to record that in the store. */
-function withReachability(node: Node, { leaderlessSinceMs, silentManagers }: Circumstances): Node {
+function withReachability(node: Node, { leaderlessSinceMs, silentManagers }: StatusContext): Node {
   const downAtMs = leaderlessSinceMs === undefined ? undefined : silentManagers?.get(node.id)
   if (downAtMs === undefined || node.status.state === 'down') return node
   const message = 'the manager is unreachable'
@@ -128,7 +128,7 @@ function updateRow(service: Service, slots: readonly TaskSlot[]): UpdateRow | un
     Total: slots.length,
     Updated: countUpdated(service, slots),
     OnFailure: updateConfigOf(service).failureAction,
-    Message: shownText(message, limits.reasonCharactersMax),
+    Message: sanitizeText(message, limits.reasonCharactersMax),
   }
 }
 
@@ -155,7 +155,7 @@ function taskRow(view: View, service: Service, task: Task): TaskRow {
     NodeID: shortId(task.nodeId ?? ''),
     SinceMs: Math.floor((state === 'running' ? runningSinceMs : atMs) / 1000) * 1000,
     State: state,
-    ...(error === '' ? {} : { Error: shownText(error, limits.reasonCharactersMax) }),
+    ...(error === '' ? {} : { Error: sanitizeText(error, limits.reasonCharactersMax) }),
     ...(isDirty(service, task) ? { OldImage: imageOf(task.spec) } : {}),
   }
 }

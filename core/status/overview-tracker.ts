@@ -12,7 +12,7 @@ import type { NodeId, ServiceId } from '../base/id.ts'
 import type { Applied } from '../store/change.ts'
 import type { View } from '../store/view.ts'
 import { clusterName } from './cluster-name.ts'
-import type { Circumstances } from './condition.ts'
+import type { StatusContext } from './condition.ts'
 import { conditionsOf } from './conditions.ts'
 import {
   type ClusterRow,
@@ -29,14 +29,14 @@ import { conditionRow, nodeRow, type ServiceRows, serviceRows } from './overview
 import { formatAge } from './wording.ts'
 
 /** A snapshot of what one agent knows about the cluster. */
-export interface OverviewInput extends Circumstances {
+export interface OverviewInput extends StatusContext {
   readonly view: View
   /** The name of the node that responds. */
   readonly ownName: string
   readonly leaderId?: NodeId
 }
 
-interface Told {
+interface ReportedConditions {
   readonly Conditions: readonly ConditionRow[]
   readonly MoreConditions: number
 }
@@ -59,9 +59,9 @@ export class OverviewTracker {
   #cluster: ClusterRow | undefined
   #nodes: readonly NodeRow[] = []
   readonly #services = new Map<ServiceId, ServiceRows>()
-  #told: Told = { Conditions: [], MoreConditions: 0 }
-  #toldAtMs = -Infinity
-  #toldBasis: unknown
+  #reported: ReportedConditions = { Conditions: [], MoreConditions: 0 }
+  #reportedAtMs = -Infinity
+  #reportedBasis: unknown
   #dirty: Set<ServiceId> | 'all' = 'all'
   #areConditionsDirty = true
 
@@ -110,7 +110,7 @@ export class OverviewTracker {
       NowMs: this.#nowMs,
       IsWhole: true,
       ...defined({ Cluster: this.#cluster }),
-      ...this.#told,
+      ...this.#reported,
       Nodes: this.#nodes,
       Services: services.map(({ service }) => service),
       ...packed(services.map(({ service, tasks }) => [service.ID, tasks])),
@@ -121,19 +121,21 @@ export class OverviewTracker {
     const { view, leaderlessSinceMs, silentManagers = [], alone } = input
     const basis = [leaderlessSinceMs === undefined, [...silentManagers], alone]
     const isDirty =
-      this.#areConditionsDirty || leaderlessSinceMs !== undefined || !equal(basis, this.#toldBasis)
-    if (steadyMs - this.#toldAtMs < (isDirty ? conditionsMs : conditionsMsMax)) return {}
+      this.#areConditionsDirty ||
+      leaderlessSinceMs !== undefined ||
+      !equal(basis, this.#reportedBasis)
+    if (steadyMs - this.#reportedAtMs < (isDirty ? conditionsMs : conditionsMsMax)) return {}
     const { conditions, moreCount } = conditionsOf(view, input)
     const told = { Conditions: conditions.map(conditionRow), MoreConditions: moreCount }
     const cluster = clusterRow(input)
     const change = {
       ...(equal(cluster, this.#cluster) ? {} : { Cluster: cluster }),
-      ...(equal(told, this.#told) ? {} : told),
+      ...(equal(told, this.#reported) ? {} : told),
     }
     this.#cluster = cluster
-    this.#told = told
-    this.#toldAtMs = steadyMs
-    this.#toldBasis = basis
+    this.#reported = told
+    this.#reportedAtMs = steadyMs
+    this.#reportedBasis = basis
     this.#areConditionsDirty = false
     return change
   }

@@ -3,7 +3,7 @@
 // counted.
 
 import { limits } from '../base/limits.ts'
-import { shownText } from '../base/text.ts'
+import { sanitizeText } from '../base/text.ts'
 import { takesNewTasks } from '../control/global.ts'
 import { decideRestart, stableMs } from '../control/restart.ts'
 import { hasCompleted, isDirty, slotsOf, type TaskSlot } from '../control/slots.ts'
@@ -11,12 +11,12 @@ import { type Node, nodeName } from '../object/node.ts'
 import type { Service } from '../object/service.ts'
 import { isUp, type Task, type TaskState } from '../object/task.ts'
 import { usageOf } from '../schedule/node-usage.ts'
-import { mayHave } from '../schedule/ranking.ts'
+import { isEligible } from '../schedule/ranking.ts'
 import { explainVolumes } from '../schedule/volume-waits.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import type { View } from '../store/view.ts'
-import type { Circumstances, Consequence, Found } from './condition.ts'
-import { downSinceMs, isMissed } from './node-conditions.ts'
+import type { Consequence, FoundCondition, StatusContext } from './condition.ts'
+import { downSinceMs, isUnexpectedlyDown } from './node-conditions.ts'
 import {
   adviceOf,
   failureReason,
@@ -35,10 +35,13 @@ import { asSentence, formatCount } from './wording.ts'
 const failuresMin = 3
 const ownEnds: readonly TaskState[] = ['failed', 'rejected', 'complete']
 
-export function findServiceConditions(view: View, { nowMs }: Circumstances): readonly Found[] {
+export function findServiceConditions(
+  view: View,
+  { nowMs }: StatusContext,
+): readonly FoundCondition[] {
   const missed = view
     .all('node')
-    .filter(isMissed)
+    .filter(isUnexpectedlyDown)
     .toSorted((a, b) => downSinceMs(a) - downSinceMs(b) || (a.id < b.id ? -1 : 1))
   return view.all('service').flatMap((service) => {
     const slots = presentSlots(view, service)
@@ -84,7 +87,7 @@ export function countUpdated(service: Service, slots: readonly TaskSlot[]): numb
   }).length
 }
 
-function updatePaused(service: Service, slots: readonly TaskSlot[]): readonly Found[] {
+function updatePaused(service: Service, slots: readonly TaskSlot[]): readonly FoundCondition[] {
   const { id, spec, updateStatus: status, previousSpec } = service
   if (status?.state !== 'paused' && status?.state !== 'rollback_paused') return []
   const isBack = status.state === 'rollback_paused'
@@ -144,7 +147,11 @@ function failureIn({ tasks, active }: TaskSlot, nowMs: number): Failure | undefi
   return { task, ended, count, sinceMs: failingSinceMs ?? task.createdAtMs, isCovered }
 }
 
-function tasksFail(view: View, service: Service, failures: readonly Failure[]): readonly Found[] {
+function tasksFail(
+  view: View,
+  service: Service,
+  failures: readonly Failure[],
+): readonly FoundCondition[] {
   const [first] = failures
   if (first === undefined) return []
   const { task, ended, count } = first
@@ -203,7 +210,7 @@ function tasksWait(
   view: View,
   service: Service,
   { waiting, missed }: { readonly waiting: readonly TaskSlot[]; readonly missed: readonly Node[] },
-): readonly Found[] {
+): readonly FoundCondition[] {
   const tasks = waiting.flatMap(({ active }) => active.slice(-1))
   const [task] = tasks
   if (task === undefined) return []
@@ -243,7 +250,7 @@ function tasksWait(
 function wouldTake(view: View, node: Node, task: Task): boolean {
   if (task.nodeId !== undefined) return false
   const usage = usageOf(view, node)
-  return mayHave(view, { ...usage, node: { ...node, status: { state: 'ready' } } }, task)
+  return isEligible(view, { ...usage, node: { ...node, status: { state: 'ready' } } }, task)
 }
 
 /**
@@ -270,5 +277,5 @@ function others(
 
 /** Shortens a text to one line, because errors from engines and registries can be very long. */
 function oneLine(text: string): string {
-  return shownText(text, limits.reasonCharactersMax)
+  return sanitizeText(text, limits.reasonCharactersMax)
 }

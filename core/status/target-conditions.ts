@@ -3,13 +3,16 @@
 
 import { minuteMs } from '../base/time.ts'
 import type { View } from '../store/view.ts'
-import type { Circumstances, Found } from './condition.ts'
+import type { FoundCondition, StatusContext } from './condition.ts'
 import { formatClock } from './wording.ts'
 
 /** How long a target must be unreachable before it is reported. Retries handle shorter outages. */
 const unreachedMsMin = 5 * minuteMs
 
-export function findTargetConditions(view: View, circumstances: Circumstances): readonly Found[] {
+export function findTargetConditions(
+  view: View,
+  circumstances: StatusContext,
+): readonly FoundCondition[] {
   return (view.cluster()?.told?.targets ?? []).flatMap(({ id, fault }) => {
     const subject = view.get('secret', id)?.spec.name
     if (subject === undefined || fault === undefined) return []

@@ -4,13 +4,13 @@
 import { defined } from '../base/defined.ts'
 import type { NodeId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
-import { shownText } from '../base/text.ts'
+import { sanitizeText } from '../base/text.ts'
 import { minuteMs } from '../base/time.ts'
 import { nodeName } from '../object/node.ts'
 import { slotKey, type Task, type TaskState } from '../object/task.ts'
 import type { Applied } from '../store/change.ts'
 import type { View } from '../store/view.ts'
-import type { Circumstances } from './condition.ts'
+import type { StatusContext } from './condition.ts'
 import { failureReason, formatWait, imageOf, shortName, waitOf } from './task-words.ts'
 import { formatClock } from './wording.ts'
 
@@ -54,7 +54,7 @@ export type TaskEventAttributes = {
  * The stored form of an event. It is small because it is recorded even when no client is listening.
  * The message is built on demand.
  */
-export interface TaskHappening
+export interface TaskEventRecord
   extends Pick<Task, 'id' | 'serviceId' | 'serviceName' | 'slot' | 'nodeId' | 'jobIteration'> {
   readonly action: Exclude<TaskAction, 'move'>
   readonly createdAtMs: number
@@ -77,20 +77,20 @@ const repeatMs = 10 * minuteMs
 export class TaskHistory {
   readonly #countMax: number
   /** The events, oldest first. */
-  readonly #kept = new Set<TaskHappening>()
+  readonly #kept = new Set<TaskEventRecord>()
   /** The latest kept event for each slot and action. */
-  readonly #last = new Map<string, TaskHappening>()
+  readonly #last = new Map<string, TaskEventRecord>()
 
   constructor(countMax: number) {
     this.#countMax = countMax
   }
 
-  recent(): readonly TaskHappening[] {
+  recent(): readonly TaskEventRecord[] {
     return [...this.#kept]
   }
 
   /** Records a change and returns its event, or undefined if the change is not an event. */
-  take({ before, after }: Applied): TaskHappening | undefined {
+  take({ before, after }: Applied): TaskEventRecord | undefined {
     if (after?.kind !== 'task') return undefined
     const action = actionOf(before?.kind === 'task' ? before : undefined, after)
     if (action === undefined) return undefined
@@ -113,7 +113,7 @@ export class TaskHistory {
       action,
       atMs,
       ...defined({ nodeId, jobIteration }),
-      detail: shownText(detailOf(action, after), limits.reasonCharactersMax),
+      detail: sanitizeText(detailOf(action, after), limits.reasonCharactersMax),
       firstAtMs: isAgain ? last.firstAtMs : atMs,
       count: isAgain ? last.count + 1 : 1,
     }
@@ -129,11 +129,11 @@ export class TaskHistory {
   }
 }
 
-function keyOf(of: Pick<TaskHappening, 'serviceId' | 'slot' | 'nodeId' | 'action'>): string {
+function keyOf(of: Pick<TaskEventRecord, 'serviceId' | 'slot' | 'nodeId' | 'action'>): string {
   return `${of.serviceId}/${slotKey(of)}/${of.action}`
 }
 
-const actionOfState: Partial<Record<TaskState, TaskHappening['action']>> = {
+const actionOfState: Partial<Record<TaskState, TaskEventRecord['action']>> = {
   running: 'start',
   complete: 'complete',
   shutdown: 'stop',
@@ -142,7 +142,7 @@ const actionOfState: Partial<Record<TaskState, TaskHappening['action']>> = {
   rejected: 'fail',
 }
 
-function actionOf(before: Task | undefined, after: Task): TaskHappening['action'] | undefined {
+function actionOf(before: Task | undefined, after: Task): TaskEventRecord['action'] | undefined {
   if (waitOf(after) !== undefined) {
     return before === undefined || waitOf(before) === undefined ? 'wait' : undefined
   }
@@ -152,7 +152,7 @@ function actionOf(before: Task | undefined, after: Task): TaskHappening['action'
   return action === 'stop' && after.status.runningSinceMs === undefined ? undefined : action
 }
 
-function detailOf(action: TaskHappening['action'], task: Task): string {
+function detailOf(action: TaskEventRecord['action'], task: Task): string {
   if (action === 'wait') return formatWait(waitOf(task) ?? '')
   if (action === 'fail') return failureReason(task)
   return action === 'start' ? imageOf(task.spec) : ''
@@ -162,10 +162,10 @@ function detailOf(action: TaskHappening['action'], task: Task): string {
  * Returns the action and attributes of an event. `view` provides node names and the previous task
  * of the slot.
  */
-export function describeHappening(
+export function describeTaskEvent(
   view: View,
-  happening: TaskHappening,
-  circumstances: Pick<Circumstances, 'nowMs' | 'utcOffsetMs'>,
+  happening: TaskEventRecord,
+  circumstances: Pick<StatusContext, 'nowMs' | 'utcOffsetMs'>,
 ): { readonly action: TaskAction; readonly attributes: TaskEventAttributes } {
   const { serviceName: service, nodeId, detail, count, firstAtMs } = happening
   const nameOf = (id: NodeId): string => nodeName(view.get('node', id) ?? { id })
@@ -202,7 +202,7 @@ export function describeHappening(
  * Returns the node on which the slot last ran, if that is a different node and the task was not
  * created by an update.
  */
-function movedFrom(view: View, happening: TaskHappening): NodeId | undefined {
+function movedFrom(view: View, happening: TaskEventRecord): NodeId | undefined {
   const { serviceId, slot, createdAtMs, nodeId, specVersion, jobIteration } = happening
   if (slot === 0 || jobIteration !== undefined) return undefined
   const before = view

@@ -8,7 +8,7 @@
 import { formatRoute, hasHostLabel, hostLabel } from '../object/host-labels.ts'
 import { nodeName } from '../object/node.ts'
 import { isUp, soleListeningPort, type Task } from '../object/task.ts'
-import { knowsHosts, type ServiceRoute } from './hosts.ts'
+import { type ServiceRoute, supportsHosts } from './hosts.ts'
 import type { View } from './view.ts'
 
 export interface RoutePorts {
@@ -58,7 +58,7 @@ function outdatedNodes(view: View, tasks: readonly Task[]): readonly string[] {
   const ids = new Set(tasks.flatMap(({ nodeId }) => nodeId ?? []))
   const nodes = [...ids].flatMap((id) => view.get('node', id) ?? [])
   return nodes
-    .filter((node) => !knowsHosts(node))
+    .filter((node) => !supportsHosts(node))
     .map(nodeName)
     .sort()
 }

@@ -167,6 +167,6 @@ export function hostSecret(view: View, name: string): Secret | undefined {
  * Reports whether the node's agent can serve host names and accept requests that other nodes
  * forward to its tasks.
  */
-export function knowsHosts({ description }: Pick<Node, 'description'>): boolean {
+export function supportsHosts({ description }: Pick<Node, 'description'>): boolean {
   return (description?.stateLevel ?? 1) >= levelOfKind.certificate
 }

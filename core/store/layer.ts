@@ -72,7 +72,7 @@ export class Layer {
   /**
    * Replaces all of this layer's tokens, which invalidates every cache of node tasks and of hosts.
    */
-  turnAll(): void {
+  invalidateTokens(): void {
     this.#turnOfHosts &&= {}
     for (const id of this.#turns.keys()) this.#turns.set(id, {})
   }

@@ -43,7 +43,7 @@ export function requireLevel(draft: Draft, level: number): void {
  * Reports whether all managers support the level. Controllers check this first, because no client
  * would see their errors.
  */
-export function isKnownToAll(view: Pick<View, 'all'>, level: number): boolean {
+export function allManagersSupport(view: Pick<View, 'all'>, level: number): boolean {
   return managersBehind(view, level).length === 0
 }
 

@@ -60,7 +60,7 @@ export class Store {
     for (const kind of objectKinds) {
       for (const id of [...this.#proposed.marks(kind).keys()]) this.#proposed.forget(kind, id)
     }
-    this.#proposed.turnAll()
+    this.#proposed.invalidateTokens()
   }
 
   /**

@@ -76,42 +76,43 @@ function lengthOf(value: unknown): number {
   if (typeof value === 'string') return encodeGoText(value).length
   if (Array.isArray(value)) return value.length
   if (isMap(value)) return Object.keys(value).length
-  throw wrong(isNil(value) ? 'len of nil pointer' : `len of type ${typeName(value)}`)
+  throw invalid(isNil(value) ? 'len of nil pointer' : `len of type ${typeName(value)}`)
 }
 
 function indexOne(value: unknown, key: unknown): unknown {
   if (Array.isArray(value)) {
-    if (typeof key !== 'number') throw wrong(`cannot index slice/array with type ${typeName(key)}`)
-    if (key < 0 || key >= value.length) throw wrong(`index out of range: ${key}`)
+    if (typeof key !== 'number')
+      throw invalid(`cannot index slice/array with type ${typeName(key)}`)
+    if (key < 0 || key >= value.length) throw invalid(`index out of range: ${key}`)
     return value[key]
   }
   if (isMap(value)) return Object.hasOwn(value, String(key)) ? value[String(key)] : ''
-  if (isNil(value)) throw wrong('index of untyped nil')
+  if (isNil(value)) throw invalid('index of untyped nil')
   if (typeof value === 'string' && typeof key === 'number') {
     const byte = encodeGoText(value)[key]
-    if (byte === undefined) throw wrong(`index out of range: ${key}`)
+    if (byte === undefined) throw invalid(`index out of range: ${key}`)
     return byte
   }
-  throw wrong(`can't index item of type ${typeName(value)}`)
+  throw invalid(`can't index item of type ${typeName(value)}`)
 }
 
 function sliced(value: unknown, from: number, to: unknown): unknown {
   const isText = typeof value === 'string'
-  if (!isText && !Array.isArray(value)) throw wrong(`can't slice item of type ${typeName(value)}`)
+  if (!isText && !Array.isArray(value)) throw invalid(`can't slice item of type ${typeName(value)}`)
   const items = isText ? encodeGoText(value) : value
   const end = typeof to === 'number' ? to : items.length
   const outside = [from, end].find((index) => index < 0 || index > items.length)
-  if (outside !== undefined) throw wrong(`index out of range: ${outside}`)
-  if (from > end) throw wrong(`invalid slice index: ${from} > ${end}`)
+  if (outside !== undefined) throw invalid(`index out of range: ${outside}`)
+  if (from > end) throw invalid(`invalid slice index: ${from} > ${end}`)
   return isText ? decodeGoText(encodeGoText(value).subarray(from, end)) : value.slice(from, end)
 }
 
 function isSame(one: unknown, other: unknown): boolean {
   if (isNil(one) || isNil(other)) return isNil(one) && isNil(other)
   if (typeof one === 'object' || typeof other === 'object') {
-    throw wrong('non-comparable type: only basic values can be compared')
+    throw invalid('non-comparable type: only basic values can be compared')
   }
-  if (typeof one !== typeof other) throw wrong('incompatible types for comparison')
+  if (typeof one !== typeof other) throw invalid('incompatible types for comparison')
   return one === other
 }
 
@@ -120,7 +121,7 @@ function compare(one: unknown, other: unknown): number {
   if (typeof one === 'string' && typeof other === 'string') {
     return one < other ? -1 : one > other ? 1 : 0
   }
-  throw wrong('incompatible types for comparison')
+  throw invalid('incompatible types for comparison')
 }
 
 /** Reports whether a value counts as true in a template's `if`. */
@@ -130,6 +131,6 @@ export function isTrue(value: unknown): boolean {
   return isMap(value) ? Object.keys(value).length > 0 : true
 }
 
-function wrong(message: string): CodedError {
+function invalid(message: string): CodedError {
   return new CodedError('invalid-argument', message)
 }

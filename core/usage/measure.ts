@@ -8,11 +8,18 @@
  * The kernel's cumulative counters, which are shown as rates. CPU time is in seconds, so its rate
  * is a number of processors.
  */
-export const flows = ['Cpu', 'Received', 'Sent', 'Read', 'Written', 'Connections'] as const
+export const counterMeasures = [
+  'Cpu',
+  'Received',
+  'Sent',
+  'Read',
+  'Written',
+  'Connections',
+] as const
 /** The gauges, which measure the bytes in use at one moment. */
 export const levels = ['Memory', 'Disk'] as const
 /** All measures, in the order in which nodes of every version send them. */
-export const measures = [...flows, ...levels] as const
+export const measures = [...counterMeasures, ...levels] as const
 
 export type Measure = (typeof measures)[number]
 

@@ -116,7 +116,7 @@ export class FlowMeter {
     this.backend.bytesOut += count
     if (this.#isJudged) return
     this.#isJudged = true
-    noteAnswer(this.backend)
+    noteResponse(this.backend)
   }
 
   /**
@@ -178,7 +178,7 @@ export class BackendPool {
 
   /** Chooses a backend outside `tried` for a new connection from the client's address. Returns undefined if none is left. */
   pick(nowMs: number, tried: ReadonlySet<TaskBackend>, client = ''): TaskBackend | undefined {
-    const candidates = fittest(
+    const candidates = healthiest(
       this.all().filter((backend) => backend.isChosen && !tried.has(backend)),
       nowMs,
     )
@@ -209,7 +209,7 @@ export function noteSuccess(backend: TaskBackend): void {
 }
 
 /** Records the task's first response on a connection. */
-export function noteAnswer(backend: TaskBackend): void {
+export function noteResponse(backend: TaskBackend): void {
   backend.breaksInRow = 0
   backend.avoidedUntilMs = 0
 }
@@ -229,7 +229,7 @@ export function isUnused(backend: TaskBackend): boolean {
 }
 
 /** Leaves out the backends that refuse or break connections. If all of them refuse, returns them all. */
-function fittest(candidates: readonly TaskBackend[], nowMs: number): readonly TaskBackend[] {
+function healthiest(candidates: readonly TaskBackend[], nowMs: number): readonly TaskBackend[] {
   const taking = candidates.filter((backend) => backend.backoffUntilMs <= nowMs)
   if (taking.length === 0) return candidates
   const fit = taking.filter((backend) => backend.avoidedUntilMs <= nowMs)

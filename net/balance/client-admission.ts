@@ -51,7 +51,7 @@ export class ClientAdmission {
     const isGreedy = this.#ofClientMax > 0 && count >= this.#ofClientMax && !this.isProxy(address)
     const isFull = this.count >= limits.connectionsPerPortMax
     if (isGreedy || isFull || !descriptors.take()) {
-      if (!isGreedy) this.#makeRoom()
+      if (!isGreedy) this.#closeUnusedConnections()
       this.refused += 1
       return false
     }
@@ -66,10 +66,10 @@ export class ClientAdmission {
     if (count > 1) this.#countOf.set(address, count - 1)
     else this.#countOf.delete(address)
     this.count -= 1
-    this.#options.descriptors.giveBack()
+    this.#options.descriptors.release()
   }
 
-  #makeRoom(): void {
+  #closeUnusedConnections(): void {
     const nowMs = this.#options.clock.nowMs()
     if (nowMs - this.#roomMadeAtMs < silentMsMax / 10) return
     this.#roomMadeAtMs = nowMs

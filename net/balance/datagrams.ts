@@ -23,7 +23,7 @@ import {
   type RemoteBackend,
   type TaskBackend,
 } from './backend.ts'
-import { listenWithRetries, openForBoth } from './listen.ts'
+import { listenWithRetries, openDualStack } from './listen.ts'
 import { noteHidden, openTaskDescriptor } from './local-delivery.ts'
 import type { DatagramEvents, DatagramPipe } from './mesh/mesh.ts'
 import type { ClientAddress } from './mesh/mesh-target.ts'
@@ -171,7 +171,7 @@ export class UdpPort implements ProtocolPort {
   #openListener(tools: RelayTools): PolledDatagrams {
     const socket = new PolledDatagrams({
       tools,
-      fd: openForBoth(this.#options.port, openUdpSocket),
+      fd: openDualStack(this.#options.port, openUdpSocket),
       onMessage: (data, index) => {
         const { datagrams, poller } = tools
         const key = socketAddressKey(datagrams.memory.view, datagrams.addressAt(index))

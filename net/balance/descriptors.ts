@@ -29,11 +29,11 @@ export class Descriptors {
   /** Reserves the descriptors for one connection. Returns false if the budget is used up. */
   take(): boolean {
     if (Atomics.add(this.#connections, 0, 1) < this.connectionsMax) return true
-    this.giveBack()
+    this.release()
     return false
   }
 
-  giveBack(): void {
+  release(): void {
     Atomics.sub(this.#connections, 0, 1)
   }
 }

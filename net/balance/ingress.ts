@@ -29,7 +29,7 @@ import {
 import { createClientAddresses, hiddenReasons } from './client-address.ts'
 import { UdpPort } from './datagrams.ts'
 import { Descriptors } from './descriptors.ts'
-import { orAnotherPort } from './listen.ts'
+import { otherPortAdvice } from './listen.ts'
 import type { DatagramEvents, DatagramPipe, MeshDialer } from './mesh/mesh.ts'
 import type { MeshTarget } from './mesh/mesh-target.ts'
 import type { IngressTunnel } from './mesh/tunnel.ts'
@@ -282,7 +282,7 @@ class NodeIngress {
           state,
           totals: noTotals,
           backends: [],
-          ...(reason === undefined ? {} : { reason: reason.replace(orAnotherPort, '') }),
+          ...(reason === undefined ? {} : { reason: reason.replace(otherPortAdvice, '') }),
           protocol: 'tcp',
           isOfHosts: true,
         }),
@@ -311,7 +311,7 @@ class NodeIngress {
       case 'udp':
         return new UdpPort(options)
       case 'sctp':
-        return refusedPort(row)
+        return unsupportedPort(row)
       default:
         return unreachable(row.protocol)
     }
@@ -522,7 +522,7 @@ function addressesOf(place: BackendAddress): readonly string[] {
  * Returns a permanently failed port, as a placeholder for a protocol that the ingress does not
  * support.
  */
-function refusedPort({ port, protocol }: IngressRow): ProtocolPort {
+function unsupportedPort({ port, protocol }: IngressRow): ProtocolPort {
   const reason = `port ${port}/${protocol}: the ingress supports only tcp and udp; publish the port with mode=host`
   return {
     pool: new BackendPool(),

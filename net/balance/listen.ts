@@ -44,7 +44,7 @@ export function listenWithRetries(
 }
 
 /** Opens a dual-stack socket, or an IPv4 socket on a host without IPv6. Throws with the errno. */
-export function openForBoth(port: number, open: typeof openTcpListener): number {
+export function openDualStack(port: number, open: typeof openTcpListener): number {
   try {
     return open({ host: '::', port, hasBothVersions: true })
   } catch (error) {
@@ -65,7 +65,7 @@ function isWithoutIpv6(error: unknown): boolean {
 }
 
 /** This advice is removed from the message if host names need the port. */
-export const orAnotherPort = ', or publish another port'
+export const otherPortAdvice = ', or publish another port'
 
 /** Explains why listening on a port has failed, and how to fix it. */
 export function explainListen(port: number, protocol: 'tcp' | 'udp', error: unknown): string {
@@ -73,7 +73,7 @@ export function explainListen(port: number, protocol: 'tcp' | 'udp', error: unkn
   const code = errnoNameOf(error)
   if (code === 'EADDRINUSE') {
     const option = protocol === 'tcp' ? '-ltnp' : '-lunp'
-    return `${name} is in use by another program on this node (find it with ss ${option} 'sport = :${port}'): stop that program${orAnotherPort}; the agent retries every second`
+    return `${name} is in use by another program on this node (find it with ss ${option} 'sport = :${port}'): stop that program${otherPortAdvice}; the agent retries every second`
   }
   if (code === 'EACCES') return `${name} needs root or CAP_NET_BIND_SERVICE: run the agent as root`
   return `cannot listen on ${name}: ${reasonOf(error)}`

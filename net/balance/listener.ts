@@ -8,7 +8,7 @@ import { copyDescriptor, listen, openTcpListener } from '../linux/sockets/socket
 import type { SocketAddress } from '../linux/sockets/socket-address.ts'
 import { exhaustedResults } from '../linux/sockets/socket-calls.ts'
 import { closeFd } from '../native/ffi.ts'
-import { openForBoth } from './listen.ts'
+import { openDualStack } from './listen.ts'
 import type { RelayTools } from './relay-tools.ts'
 
 const backlog = 4_096
@@ -37,7 +37,7 @@ export class TcpListener {
   /** Starts listening. Throws with the errno (EADDRINUSE, EACCES), and leaves nothing open in that case. */
   constructor(options: TcpListenerOptions) {
     this.#options = options
-    const fd = openForBoth(options.port, openTcpListener)
+    const fd = openDualStack(options.port, openTcpListener)
     try {
       options.tools.calls.tuneListener(fd)
       listen(fd, backlog)

@@ -14,7 +14,7 @@ import type { SecureStream } from '../secure/secure-stream.ts'
 import { recordTargetBytes } from '../wire/frames.ts'
 import type { Agreement, Hello } from '../wire/messages.ts'
 import { bulkRecordBytes, Mux, type MuxHandlers } from '../wire/mux.ts'
-import type { Served } from '../wire/mux-requests.ts'
+import type { RequestContext } from '../wire/mux-requests.ts'
 import type { MuxStream } from '../wire/mux-stream.ts'
 
 /** A peer that has authenticated as a member, with its current role from the member table. */
@@ -54,7 +54,7 @@ export interface RequestHandler {
    * Returns the reply or a promise of the reply. A synchronous reply needs no timer, which matters
    * for heartbeats.
    */
-  readonly handle: (peer: MemberPeer, body: unknown, served: Served) => unknown
+  readonly handle: (peer: MemberPeer, body: unknown, served: RequestContext) => unknown
 }
 export interface StreamHandler {
   readonly from: readonly PeerRole[]
@@ -69,7 +69,7 @@ export interface PeerHandlers {
   readonly streams: Readonly<Record<string, StreamHandler>>
   /** The handlers for requests from nodes that have only a join token. */
   readonly guests: Readonly<
-    Record<string, (newcomer: Newcomer, body: unknown, served: Served) => Promise<unknown>>
+    Record<string, (newcomer: Newcomer, body: unknown, served: RequestContext) => Promise<unknown>>
   >
 }
 

@@ -177,7 +177,7 @@ function listen(server: Server, address: Address): Promise<void> {
 }
 
 function explain(error: NodeJS.ErrnoException, address: Address): string {
-  if (error.code === 'EADDRINUSE') return explainTaken(address)
+  if (error.code === 'EADDRINUSE') return explainPortInUse(address)
   if (error.code !== 'EADDRNOTAVAIL') return shortReasonOf(error)
   return `this machine has no such address; use 0.0.0.0:${address.port} to listen on all of its addresses`
 }
@@ -186,7 +186,7 @@ function explain(error: NodeJS.ErrnoException, address: Address): string {
  * Names the process that holds the port and suggests a remedy. It is usually Docker Swarm, which
  * has the same default port.
  */
-function explainTaken({ host, port }: Address): string {
+function explainPortInUse({ host, port }: Address): string {
   const holder = findPortHolder(port)
   const by = holder === undefined ? '' : ` by ${holder.name} (process ${holder.pid})`
   const other = formatAddress({ host, port: port === 65_535 ? port - 1 : port + 1 })

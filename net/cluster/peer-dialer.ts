@@ -76,7 +76,7 @@ export class PeerDialer {
   /**
    * Whether the last bulk dial for messages failed. If so, messages do not wait for the next dial.
    */
-  #isBulkDoubtful = false
+  #hasBulkDialFailed = false
 
   constructor(options: PeerDialerOptions) {
     this.#options = options
@@ -137,14 +137,14 @@ export class PeerDialer {
     const isUnderWay = this.#dials.has('bulk')
     if (!isUnderWay && clock.steadyMs() < this.#bulkRetryAtMs) return undefined
     if (!isUnderWay) this.#bulkRetryAtMs = clock.steadyMs() + bulkRetryMs
-    const wasDoubtful = this.#isBulkDoubtful
+    const wasDoubtful = this.#hasBulkDialFailed
     const dialed = this.#connect('bulk').then(
       ({ mux }) => {
-        this.#isBulkDoubtful = false
+        this.#hasBulkDialFailed = false
         return mux
       },
       () => {
-        this.#isBulkDoubtful = true
+        this.#hasBulkDialFailed = true
         return undefined
       },
     )

@@ -207,7 +207,7 @@ class PeerTable implements Peers {
       onLargeMessage: (connection) => {
         const peer = this.#peerOf(connection)
         if (peer === undefined || connection.connectionClass !== 'control') return
-        if (this.#isFar(peer)) void peer.dialer.connectBulk()
+        if (this.#hasLongRoundTrip(peer)) void peer.dialer.connectBulk()
       },
       onLeave: (connection) => {
         const peer = this.#peerOf(connection)
@@ -416,7 +416,7 @@ class PeerTable implements Peers {
       control: () => connections.usable('control')?.mux,
       bulk: () => connections.usable('bulk')?.mux,
       after: clock.after,
-      isFar: () => this.#isFar(peer),
+      isFar: () => this.#hasLongRoundTrip(peer),
       connectBulk: () => dialer.connectBulk(),
     })
     const peer: Peer = { nodeId, connections, dialer, sendQueue, bulkRouting, isUp: false }
@@ -436,7 +436,7 @@ class PeerTable implements Peers {
     return peer?.connections.has(connection) === true ? peer : undefined
   }
 
-  #isFar({ connections }: Peer): boolean {
+  #hasLongRoundTrip({ connections }: Peer): boolean {
     const { bulkRoundTripMs = bulkRoundTripMsUsual } = this.#options
     const control = connections.get('control')
     return control !== undefined && roundTripMs(control.socket) >= bulkRoundTripMs

@@ -43,7 +43,7 @@ export const vipWaitMs = 500
 const recordBytesMin = 16
 
 /** The source of queries: a container, or a client of a network's gateway. */
-export interface Asker {
+export interface QuerySource {
   /** Returns the networks whose names the client may currently resolve. */
   readonly view: () => ZoneView
   /**
@@ -63,7 +63,7 @@ export interface Asker {
 }
 
 export interface DnsResponderOptions {
-  readonly asker: Asker
+  readonly asker: QuerySource
   readonly random: Random
   readonly log: Log
   /** Calls the callback after the delay, and returns a function that cancels the timer. */
@@ -85,7 +85,7 @@ export function createResponder(options: DnsResponderOptions): DnsResponder {
    * Forwards the query. If that fails or the name does not exist, answers the question `inside`
    * instead, if there is one.
    */
-  async function forward(asked: Asked, inside: Question | undefined): Promise<Uint8Array> {
+  async function forward(asked: ParsedQuery, inside: Question | undefined): Promise<Uint8Array> {
     try {
       const answer = await asker.forward(asked.query, asked.transport)
       if (inside === undefined || parseHeader(answer).rcode !== rcodes.noSuchName) return answer
@@ -114,7 +114,7 @@ export function createResponder(options: DnsResponderOptions): DnsResponder {
 
 function zoneAnswer(
   { asker, random }: DnsResponderOptions,
-  { bytesMax }: Asked,
+  { bytesMax }: ParsedQuery,
   question: Question,
   change: Partial<ZoneView> = {},
 ): ZoneAnswer {
@@ -127,7 +127,7 @@ function zoneAnswer(
  * Strips a search domain from the queried name. Returns the resulting question if the zone knows
  * the short name.
  */
-function questionInside(options: DnsResponderOptions, asked: Asked): Question | undefined {
+function questionInside(options: DnsResponderOptions, asked: ParsedQuery): Question | undefined {
   const { question } = asked
   const name = foldName(question.name)
   const domain = options.asker.search().find((each) => name.endsWith(`.${each}`))
@@ -142,7 +142,7 @@ function questionInside(options: DnsResponderOptions, asked: Asked): Question | 
  */
 function answerInside(
   options: DnsResponderOptions,
-  asked: Asked,
+  asked: ParsedQuery,
   question: Question,
   first: ZoneAnswer = zoneAnswer(options, asked, question),
 ): Uint8Array | Promise<Uint8Array> {
@@ -176,7 +176,7 @@ async function inTime({ after }: DnsResponderOptions, promise: Promise<void>): P
   }
 }
 
-interface Asked {
+interface ParsedQuery {
   readonly query: Uint8Array
   readonly transport: DnsTransport
   readonly message: DnsMessage
@@ -190,7 +190,10 @@ interface Asked {
  * Parses a query. For an invalid query, returns an error response, or undefined if the message must
  * be ignored.
  */
-function readQuery(query: Uint8Array, transport: DnsTransport): Asked | Uint8Array | undefined {
+function readQuery(
+  query: Uint8Array,
+  transport: DnsTransport,
+): ParsedQuery | Uint8Array | undefined {
   try {
     const message = parseMessage(query, dnsLimits.queryItemsMax)
     if (message.isResponse) return undefined
@@ -202,7 +205,7 @@ function readQuery(query: Uint8Array, transport: DnsTransport): Asked | Uint8Arr
     const wished = Math.max(edns?.datagramBytesMax ?? 0, datagramBytesMin)
     const bytesMax = transport === 'tcp' ? messageBytesMax : Math.min(wished, datagramBytesMax)
     const hasEdns = edns !== undefined
-    const asked: Asked = { query, transport, message, question, hasEdns, bytesMax }
+    const asked: ParsedQuery = { query, transport, message, question, hasEdns, bytesMax }
     // The upper bits of response code 16 (BADVERS) go into the OPT record (RFC 6891 section 6.1.3).
     if (edns !== undefined && edns.version > 0) {
       return buildMessage({ ...answerTo(message), additionals: [ednsRecord(1)] }, datagramBytesMin)
@@ -241,7 +244,7 @@ function refusal(message: DnsMessage, rcode: number): Uint8Array {
 }
 
 function reply(
-  asked: Asked,
+  asked: ParsedQuery,
   parts: {
     readonly records?: readonly ResourceRecord[]
     readonly rcode?: number

@@ -29,7 +29,7 @@ export interface LinuxFeatures {
   readonly hasIp6: boolean
 }
 
-const noRight =
+const noPermission =
   'no permission to configure networks: run the agent as root, or with CAP_NET_ADMIN and CAP_SYS_ADMIN'
 
 let known: LinuxFeatures | undefined
@@ -45,7 +45,7 @@ export function linuxFeatures(): LinuxFeatures {
 }
 
 /** A probe for one feature. If `act` throws, the feature is unavailable and `why` is reported. */
-interface Trial {
+interface FeatureProbe {
   readonly name: 'tun' | 'bridge' | 'nftables' | 'conntrack' | 'socket'
   readonly isNeeded: boolean
   readonly why: string
@@ -55,7 +55,7 @@ interface Trial {
 const tapName = 'skep-probe'
 const bridgeName = 'skep-probe-br'
 
-const trials: readonly Trial[] = [
+const trials: readonly FeatureProbe[] = [
   {
     name: 'tun',
     isNeeded: true,
@@ -95,7 +95,7 @@ function probe(): LinuxFeatures {
   try {
     const failed = inNewNamespace(() => trials.flatMap(failureOf))
     if (failed.some((one) => hasErrno(one.error, 'EPERM')))
-      return { ...nothing, missing: [noRight] }
+      return { ...nothing, missing: [noPermission] }
     const texts = (isNeeded: boolean): readonly string[] =>
       failed
         .filter((one) => one.trial.isNeeded === isNeeded)
@@ -111,17 +111,17 @@ function probe(): LinuxFeatures {
     const isForbidden = error.detail['name'] === 'EPERM'
     return {
       ...nothing,
-      missing: [isForbidden ? noRight : `cannot create a network namespace: ${error.message}`],
+      missing: [isForbidden ? noPermission : `cannot create a network namespace: ${error.message}`],
     }
   }
 }
 
 interface Failure {
-  readonly trial: Trial
+  readonly trial: FeatureProbe
   readonly error: CodedError
 }
 
-function failureOf(trial: Trial): readonly Failure[] {
+function failureOf(trial: FeatureProbe): readonly Failure[] {
   try {
     trial.act()
     return []

@@ -37,7 +37,7 @@ export function closeNamespace(fd: number): void {
  */
 export function inNamespace<T>(fd: number, act: () => T): T {
   const what = `enter network namespace of descriptor ${fd}`
-  return away(() => checked(what, libc().setns(fd, CLONE_NEWNET)), act)
+  return runElsewhere(() => checked(what, libc().setns(fd, CLONE_NEWNET)), act)
 }
 
 /**
@@ -45,10 +45,10 @@ export function inNamespace<T>(fd: number, act: () => T): T {
  * The namespace disappears afterwards, unless `act` has opened it with `openOwnNamespace`.
  */
 export function inNewNamespace<T>(act: () => T): T {
-  return away(() => checked('new network namespace', libc().unshare(CLONE_NEWNET)), act)
+  return runElsewhere(() => checked('new network namespace', libc().unshare(CLONE_NEWNET)), act)
 }
 
-function away<T>(leave: () => void, act: () => T): T {
+function runElsewhere<T>(leave: () => void, act: () => T): T {
   const home = openOwnNamespace()
   try {
     leave()

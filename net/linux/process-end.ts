@@ -12,7 +12,7 @@ let poller: Poller | undefined
  * Calls `onEnd` once when the process exits. Returns a function that stops watching, or undefined
  * if the kernel cannot watch more descriptors. Throws the errors of `openPidFd`.
  */
-export function watchProcessEnd(pid: number, onEnd: () => void): (() => void) | undefined {
+export function watchProcessExit(pid: number, onEnd: () => void): (() => void) | undefined {
   poller ??= new Poller()
   const own = poller
   const fd = openPidFd(pid)

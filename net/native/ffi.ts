@@ -16,7 +16,7 @@ import type {
 import { getSystemErrorName } from 'node:util'
 import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
-import { systemWords } from '../../core/base/system-faults.ts'
+import { describeErrorCode } from '../../core/base/system-faults.ts'
 
 /**
  * The libc functions, by their C names. `int32` values are numbers, and `int64`, `uint64` and
@@ -180,13 +180,13 @@ export type NativeMemory = Pick<
 >
 export type FastName = keyof typeof fastSignatures
 
-interface Door {
+interface LoadedFfi {
   readonly ffi: Ffi
   readonly functions: Functions
   readonly errnoAddress: bigint
 }
 
-let door: Door | undefined
+let loadedFfi: LoadedFfi | undefined
 let fastFunctions: FastFunctions | undefined
 
 /** Returns the bound libc functions. Throws `unavailable` if Node lacks node:ffi. */
@@ -257,7 +257,7 @@ export function loadCode(code: Uint8Array): bigint {
  * Node does not know about these callbacks. Promises and ticks that they trigger wait until Node's
  * next own event, so use setImmediate for such work.
  */
-export function watchForGood(fd: number, onReadable: () => void): Watch {
+export function watchPermanently(fd: number, onReadable: () => void): Watch {
   const { ffi } = open()
   const { functions, lib } = ffi.dlopen(null, loopSignatures)
   const handle = Buffer.from(new ArrayBuffer(pollHandleBytes))
@@ -341,7 +341,7 @@ export function systemError(what: string, number: number, text?: string): CodedE
     ...(text === undefined ? [] : [text]),
     ...(remedies[name] === undefined ? [] : [remedies[name]]),
   ].join('; ')
-  const words = systemWords(name) ?? name
+  const words = describeErrorCode(name) ?? name
   const message = more === '' ? `${what}: ${words}` : `${what}: ${words} (${more})`
   const detail = { errno: number, name, ...defined({ text }) }
   return new CodedError(code, message, { detail })
@@ -375,12 +375,12 @@ export function closeFd(fd: number): void {
  */
 export const MADV_DONTNEED = 4
 
-function open(): Door {
-  door ??= openDoor()
-  return door
+function open(): LoadedFfi {
+  loadedFfi ??= loadFfi()
+  return loadedFfi
 }
 
-function openDoor(): Door {
+function loadFfi(): LoadedFfi {
   const ffi = process.getBuiltinModule('node:ffi')
   if (ffi === undefined) {
     throw new CodedError('unavailable', `this Node (${process.version}) has no node:ffi; use 26.10`)

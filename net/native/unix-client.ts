@@ -147,7 +147,7 @@ export class UnixClient implements ByteConnection {
     request.buffer = bytes
     request.oncomplete = (result) => {
       this.#writing--
-      if (this.#succeeded('write', result)) this.#tellDrained()
+      if (this.#succeeded('write', result)) this.#notifyDrained()
     }
     const isTaken = this.#succeeded('write', this.#handle.writeBuffer(request, bytes))
     if (isTaken && this.#state('kLastWriteWasAsync') !== 0) this.#writing++
@@ -156,7 +156,7 @@ export class UnixClient implements ByteConnection {
   drained(): Promise<void> {
     return new Promise((resolve) => {
       this.#onDrained = resolve
-      this.#tellDrained()
+      this.#notifyDrained()
     })
   }
 
@@ -172,7 +172,7 @@ export class UnixClient implements ByteConnection {
     if (this.#isClosed) return
     this.#isClosed = true
     this.#handle.close(() => this.#events.onClosed(error))
-    this.#tellDrained()
+    this.#notifyDrained()
   }
 
   #connected(result: number): void {
@@ -181,7 +181,7 @@ export class UnixClient implements ByteConnection {
     this.#unsent = undefined
     if (this.#wantsBytes) this.#succeeded('read', this.#handle.readStart())
     for (const bytes of unsent) this.write(bytes)
-    this.#tellDrained()
+    this.#notifyDrained()
   }
 
   #setReading(wantsBytes: boolean): void {
@@ -205,7 +205,7 @@ export class UnixClient implements ByteConnection {
     return this.#bindings.streamBaseState[this.#bindings[index]] ?? 0
   }
 
-  #tellDrained(): void {
+  #notifyDrained(): void {
     if (this.#isClosed || (this.#unsent === undefined && this.#writing === 0)) this.#onDrained?.()
   }
 

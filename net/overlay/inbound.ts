@@ -18,7 +18,7 @@ import type { AttachedNetwork } from './network.ts'
 import type { OverlayPeer, PeerLink } from './peer.ts'
 import { type GroupSlot, PieceReassembly } from './piece-reassembly.ts'
 import type { OverlaySession } from './session.ts'
-import { isSliceSound, SliceReassembly } from './slice-reassembly.ts'
+import { isSliceValid, SliceReassembly } from './slice-reassembly.ts'
 import { count, type Drops } from './tally.ts'
 import {
   datagramType,
@@ -256,7 +256,7 @@ export class Inbound {
       at: opened.at + sliceHeadBytes + copied,
       length: opened.length - sliceHeadBytes - copied,
     }
-    if (!isSliceSound(slice)) return count(peer.tally.dropped, 'malformed')
+    if (!isSliceValid(slice)) return count(peer.tally.dropped, 'malformed')
     const frame = { view, at: opened.at + sliceHeadBytes, length: headerLength, owner: peer.index }
     // A slice that continues a frame needs no check, because it is written with the checked header
     // of the first slice.

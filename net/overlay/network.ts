@@ -3,7 +3,7 @@
 
 import { ForwardingTable } from './forwarding-table.ts'
 import type { PlaneNetwork } from './plane.ts'
-import { Tally } from './tally.ts'
+import { TrafficCounters } from './tally.ts'
 
 /** The rate and the burst size allowed for broadcast and multicast frames from local containers. */
 const floodPerSecond = 2_000
@@ -14,7 +14,7 @@ export class AttachedNetwork {
   readonly fd: number
   readonly name: string
   readonly table: ForwardingTable
-  readonly tally = new Tally()
+  readonly tally = new TrafficCounters()
   /** The last iteration of the thread's event loop that read frames from this network. */
   lastTurn = 0
   #budget = floodBurst

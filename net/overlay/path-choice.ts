@@ -22,7 +22,7 @@ export interface PathState {
   readonly unanswered: number
 }
 
-export function silentPath(kind: PathKind): PathState {
+export function newPathState(kind: PathKind): PathState {
   return { kind, pongMs: Number.NEGATIVE_INFINITY, pingMs: Number.NEGATIVE_INFINITY, unanswered: 0 }
 }
 

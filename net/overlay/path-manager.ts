@@ -16,11 +16,11 @@ import {
   broken,
   choosePath,
   isUp,
+  newPathState,
   nextPingMs,
   type PathState,
   pinged,
   ponged,
-  silentPath,
 } from './path-choice.ts'
 import { PathProbes } from './path-probes.ts'
 import type { OverlayPeer, Path, PeerLink } from './peer.ts'
@@ -221,7 +221,7 @@ export class PathManager {
     const { peer, origin } = group
     peer.receivedMs = nowMs
     if (!group.isNewest || group.session !== peer.current) return
-    if (origin.type !== 'udp' && peer.path?.type === 'udp') this.#showPath(peer, nowMs)
+    if (origin.type !== 'udp' && peer.path?.type === 'udp') this.#advertiseUdpPath(peer, nowMs)
     if (origin.type === 'udp') {
       this.#receivedByUdp(peer, origin.addressAt, nowMs)
     } else if (origin.type === 'tcp') {
@@ -272,7 +272,7 @@ export class PathManager {
    * Pings over UDP when the peer uses a worse path than this node, so that the peer discovers the
    * UDP path.
    */
-  #showPath(peer: OverlayPeer, nowMs: number): void {
+  #advertiseUdpPath(peer: OverlayPeer, nowMs: number): void {
     if (!this.#mayPing(peer, nowMs)) return
     this.#pingPath(peer, this.#stateOf(peer), { kind: 'udp', nowMs })
   }
@@ -503,7 +503,7 @@ export class PathManager {
     const known = this.#states.get(peer)
     if (known !== undefined) return known
     const state: PeerState = {
-      paths: { udp: silentPath('udp'), tcp: silentPath('tcp'), relay: silentPath('relay') },
+      paths: { udp: newPathState('udp'), tcp: newPathState('tcp'), relay: newPathState('relay') },
       candidates: [],
       link: undefined,
       relay: undefined,

@@ -10,7 +10,7 @@ import type { PathManager } from './path-manager.ts'
 import { OverlayPeer } from './peer.ts'
 import type { HandshakeRoute, TaggedNode } from './plane-messages.ts'
 import { OverlaySession, type SessionKeys } from './session.ts'
-import { yieldsTo } from './session-choice.ts'
+import { keepsCurrentSession } from './session-choice.ts'
 
 const peersMax = 4_096
 const addressBytes = 32
@@ -174,7 +174,8 @@ export class PeerTable {
     session.isConfirmed = true
     const rival = peer.current
     const isOwnIdSmaller = this.#options.ownId < peer.id
-    if (rival !== undefined && yieldsTo(session, { rival, nowMs, isOwnIdSmaller })) return
+    if (rival !== undefined && keepsCurrentSession(session, { rival, nowMs, isOwnIdSmaller }))
+      return
     peer.current = session
   }
 

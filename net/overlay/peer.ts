@@ -3,7 +3,7 @@
 
 import type { OverlayNode } from '../../core/dispatch/overlay.ts'
 import type { OverlaySession } from './session.ts'
-import { Tally } from './tally.ts'
+import { TrafficCounters } from './tally.ts'
 import type { TcpLink } from './tcp-link.ts'
 import { headerBytes, piecesMax } from './wire.ts'
 
@@ -54,7 +54,7 @@ export class OverlayPeer {
   handshakes = 0
   /** The time at which authenticated data last arrived from this peer. */
   receivedMs = 0
-  readonly tally = new Tally()
+  readonly tally = new TrafficCounters()
 
   constructor(options: {
     readonly index: number

@@ -17,7 +17,7 @@ export const crossingMs = 3_000
  * `session`. If the peer still uses `session` after `crossingMs`, it may have restarted and have no
  * other session, so this node switches.
  */
-export function yieldsTo(
+export function keepsCurrentSession(
   session: SessionCandidate,
   {
     rival,

@@ -135,7 +135,7 @@ export class SliceReassembly {
 }
 
 /** Reports whether the lengths and the offset in a slice's header are valid. */
-export function isSliceSound(slice: {
+export function isSliceValid(slice: {
   readonly headerLength: number
   readonly offset: number
   readonly total: number

@@ -12,7 +12,7 @@ export function count(drops: Drops, reason: string, more = 1): void {
 /**
  * Counts frames and bytes as the containers send and receive them, without the tunnel's overhead.
  */
-export class Tally {
+export class TrafficCounters {
   sentPackets = 0
   sentBytes = 0
   receivedPackets = 0
@@ -26,7 +26,7 @@ export class Tally {
 }
 
 /** Returns a copy of the counters. */
-export function countersOf(tally: Tally): Counters {
+export function countersOf(tally: TrafficCounters): Counters {
   return {
     sentPackets: tally.sentPackets,
     sentBytes: tally.sentBytes,

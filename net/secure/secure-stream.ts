@@ -211,12 +211,12 @@ export class SecureStream {
       onUnit: (sealed) => {
         const plain = this.#open(sealed)
         if (plain.length > 0) listener.onRecord(plain)
-        else this.#sayGoodbye(true)
+        else this.#sendClose(true)
       },
       onEnd: (error) => {
         this.#cancelLinger?.()
         const wasSaid = this.#isClosing
-        listener.onClose(wasSaid ? undefined : (error ?? cut()))
+        listener.onClose(wasSaid ? undefined : (error ?? closedUnexpectedly()))
       },
     })
   }
@@ -243,7 +243,7 @@ export class SecureStream {
 
   /** Closes the stream gracefully, after the records that were already sent. */
   close(): void {
-    this.#sayGoodbye(false)
+    this.#sendClose(false)
   }
 
   /** Closes the socket immediately. The peer sees a lost connection. */
@@ -251,7 +251,7 @@ export class SecureStream {
     this.#units.destroy(error)
   }
 
-  #sayGoodbye(isAnswer: boolean): void {
+  #sendClose(isAnswer: boolean): void {
     if (!this.#isClosing) {
       this.#isClosing = true
       void this.#units.end(this.#seal(new Uint8Array(0))).catch(() => {})
@@ -261,7 +261,7 @@ export class SecureStream {
   }
 }
 
-function cut(): CodedError {
+function closedUnexpectedly(): CodedError {
   return new CodedError('unavailable', 'the connection was closed unexpectedly')
 }
 

@@ -7,12 +7,12 @@ import type { ConntrackFlow, FlowFilter } from '../linux/netlink/conntrack.ts'
 import type { VipPlan } from './vip.ts'
 
 /** The protocols that have no way to close a flow. */
-const endless = ['udp', 'icmp', 'icmpv6'] as const
+const connectionless = ['udp', 'icmp', 'icmpv6'] as const
 
 /**
  * Returns filters for the flows that must be deleted when the plan changes from `before` to `next`.
  */
-export function flowsToForget(before: VipPlan, next: VipPlan): readonly FlowFilter[] {
+export function flowsToDelete(before: VipPlan, next: VipPlan): readonly FlowFilter[] {
   const filters: FlowFilter[] = []
   for (const row of before.values()) {
     const now = next.get(row.vip)
@@ -25,7 +25,7 @@ export function flowsToForget(before: VipPlan, next: VipPlan): readonly FlowFilt
       const flow = { originalDestination: row.vip, replySource: address }
       if (!others.has(address)) filters.push(flow)
       else if (row.backends.includes(address)) {
-        filters.push(...endless.map((protocol) => ({ ...flow, protocol })))
+        filters.push(...connectionless.map((protocol) => ({ ...flow, protocol })))
       }
     }
   }

@@ -5,7 +5,7 @@ import { memoized } from '../../core/base/maps.ts'
 import type { FlowFilter } from '../linux/netlink/conntrack.ts'
 import type { NftOperation } from '../linux/netlink/nftables.ts'
 import { type VipPlan, vipDifference } from './vip.ts'
-import { flowsToForget } from './vip-flows.ts'
+import { flowsToDelete } from './vip-flows.ts'
 import { vipBatch } from './vip-rules.ts'
 
 type Plans = readonly VipPlan[]
@@ -24,7 +24,7 @@ export function vipStep(before: Plans, next: Plans): VipStep {
 const stepsFrom = memoized((before: Plans) =>
   memoized((next: Plans): VipStep => {
     const { from, to } = vipDifference(before, next)
-    return { operations: vipBatch(before, next), flows: flowsToForget(from, to) }
+    return { operations: vipBatch(before, next), flows: flowsToDelete(from, to) }
   }),
 )
 

@@ -3,14 +3,14 @@
 
 import type { Fields, ResponseHead } from './message.ts'
 
-export interface OwnAnswer {
+export interface LocalResponse {
   readonly status: number
   /** The body, in ASCII. A newline is appended unless the status is 200. */
   readonly text: string
   readonly fields?: Fields
 }
 
-export const busy: OwnAnswer = {
+export const busy: LocalResponse = {
   status: 503,
   text: 'too many requests are waiting on this node; try again later',
   fields: ['Retry-After', '1'],
@@ -34,8 +34,8 @@ const reasons: Readonly<Record<number, string>> = {
 }
 
 /** Builds the head and body of a response. The body is empty for a HEAD request. */
-export function spellAnswer(
-  { status, text, fields = [] }: OwnAnswer,
+export function buildResponse(
+  { status, text, fields = [] }: LocalResponse,
   method: string,
 ): { readonly head: ResponseHead; readonly body: Buffer } {
   const whole = Buffer.from(status === 200 ? text : `${text}\n`, 'latin1')

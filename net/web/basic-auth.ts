@@ -102,7 +102,7 @@ export class PasswordChecker {
     this.#current = undefined
     this.#waiting = []
     this.#guesses.clear()
-    for (const check of checks) tell(check, 'busy')
+    for (const check of checks) deliverVerdict(check, 'busy')
   }
 
   /** Returns the verdict, or undefined if the request has been queued. */
@@ -153,9 +153,9 @@ export class PasswordChecker {
     if (this.#waiting.length === 0) setImmediate(() => this.#next())
     this.#waiting.push(check)
     if (this.#waiting.length <= passwordLimits.waitingMax) return undefined
-    const last = this.#inTurn().at(-1)
+    const last = this.#inPriorityOrder().at(-1)
     this.#waiting = this.#waiting.filter((each) => each !== last)
-    if (last !== undefined) tell(last, 'busy')
+    if (last !== undefined) deliverVerdict(last, 'busy')
     return undefined
   }
 
@@ -163,7 +163,7 @@ export class PasswordChecker {
    * Sorts the waiting checks by the number of failed and already queued attempts of their client,
    * and then by arrival.
    */
-  #inTurn(): readonly Check[] {
+  #inPriorityOrder(): readonly Check[] {
     const counts = new Map<string, number>()
     const ranked = this.#waiting.map((check) => {
       const rank = counts.get(check.client) ?? this.#guesses.get(check.client) ?? 0
@@ -176,7 +176,7 @@ export class PasswordChecker {
   #next(): void {
     if (this.#current !== undefined) return
     clearTimeout(this.#idleTimer)
-    const [check] = this.#inTurn()
+    const [check] = this.#inPriorityOrder()
     if (check === undefined) {
       this.#thread?.unref()
       this.#idleTimer = setTimeout(() => this.#onIdle(), passwordLimits.idleMs).unref()
@@ -222,11 +222,11 @@ export class PasswordChecker {
     if (!isRight) remember(this.#guesses, check.client, (this.#guesses.get(check.client) ?? 0) + 1)
     this.#current = undefined
     this.#next()
-    tell(check, isRight ? 'right' : 'wrong')
+    deliverVerdict(check, isRight ? 'right' : 'wrong')
   }
 }
 
-function tell(check: Check, verdict: Verdict): void {
+function deliverVerdict(check: Check, verdict: Verdict): void {
   for (const onVerdict of check.requests) onVerdict(verdict)
 }
 

@@ -7,7 +7,7 @@ import { parseIp } from '../../core/base/address.ts'
 import type { Descriptors } from '../balance/descriptors.ts'
 import type { ProxiedPair } from '../balance/proxy-protocol.ts'
 import type { Scheme } from '../balance/web/web-messages.ts'
-import { busy, type OwnAnswer } from './answers.ts'
+import { busy, type LocalResponse } from './answers.ts'
 import type { PasswordChecker } from './basic-auth.ts'
 import type { ClientConnection } from './connection.ts'
 import { Exchange, type ExchangeHost } from './exchange.ts'
@@ -66,7 +66,7 @@ export interface Arrival {
  * The client's identity for one upstream, which depends on the load balancers that the upstream
  * trusts.
  */
-interface Visit {
+interface ClientIdentity {
   readonly upstream: Upstream
   readonly origin: Origin
   readonly pair: ProxiedPair
@@ -99,8 +99,8 @@ export class WebClient {
   #linkCount = 0
   // The last lookups are cached, because most clients repeatedly request the same host name and
   // service.
-  #last: { authority: string; sites: Sites; name: string; site: Site | OwnAnswer } | undefined
-  #visit: Visit | undefined
+  #last: { authority: string; sites: Sites; name: string; site: Site | LocalResponse } | undefined
+  #visit: ClientIdentity | undefined
 
   constructor(host: ClientHost, arrival: Arrival, idleMsMax: number) {
     this.#host = host
@@ -111,7 +111,7 @@ export class WebClient {
       tools: host.tools,
       fd: arrival.fd,
       peer: 'client',
-      onSecure: () => this.speak(this.stream.tls?.isHttp2 === true),
+      onSecure: () => this.startHttp(this.stream.tls?.isHttp2 === true),
       onClosed: () => this.#onClosed(),
     })
   }
@@ -127,7 +127,7 @@ export class WebClient {
     this.stream.secure(session)
   }
 
-  speak(isHttp2: boolean): void {
+  startHttp(isHttp2: boolean): void {
     this.#connection = (isHttp2 ? serveHttp2 : serveHttp1)(this.stream, this.#send)
   }
 
@@ -167,7 +167,7 @@ export class WebClient {
     return exchange
   }
 
-  #route(head: RequestHead): (Routed & { readonly site: Site }) | OwnAnswer {
+  #route(head: RequestHead): (Routed & { readonly site: Site }) | LocalResponse {
     const { target, authority } = head
     const sites = this.#host.sites()
     if (this.#last?.authority !== authority || this.#last.sites !== sites) {
@@ -187,7 +187,7 @@ export class WebClient {
     return { route: found.route, target: found.target, site }
   }
 
-  #siteOf(sites: Sites, name: string): Site | OwnAnswer {
+  #siteOf(sites: Sites, name: string): Site | LocalResponse {
     const { scheme } = this.#arrival
     const site = sites.find(name)
     if (site === undefined && !this.#host.isShared(scheme)) {
@@ -203,7 +203,7 @@ export class WebClient {
   #admit(exchange: Exchange, head: RequestHead, found: Routed & { readonly site: Site }): void {
     const { route, site } = found
     const { upstream, basicAuth } = route
-    const visit = this.#visitOf(upstream)
+    const visit = this.#identityFor(upstream)
     const name = this.#last?.name ?? ''
     exchange.serviceName = upstream.serviceName
     this.#idleMsMax = upstream.policy.idleTimeoutMs
@@ -214,7 +214,7 @@ export class WebClient {
     const authorization = fieldOf(head.fields, 'authorization')
     const onVerdict = exchange.awaitVerdict((verdict) => {
       if (verdict !== 'right')
-        return exchange.answer(verdict === 'busy' ? busy : ask(basicAuth.realm))
+        return exchange.answer(verdict === 'busy' ? busy : askForPassword(basicAuth.realm))
       // Only one Authorization header has been checked, so the task must not receive any others.
       const fields = withoutFields(head.fields, (one) => one === 'authorization')
       if (!basicAuth.isRemoved) fields.push('Authorization', authorization ?? '')
@@ -226,10 +226,15 @@ export class WebClient {
   #forward(
     exchange: Exchange,
     head: RequestHead,
-    { route, target, visit, name }: Routed & { readonly visit: Visit; readonly name: string },
+    {
+      route,
+      target,
+      visit,
+      name,
+    }: Routed & { readonly visit: ClientIdentity; readonly name: string },
   ): void {
     const { upstream, pair, origin } = visit
-    if (!this.#count(visit)) return exchange.answer(greedy(upstream))
+    if (!this.#count(visit)) return exchange.answer(tooManyConnections(upstream))
     // HTTP/2 does not support protocol upgrades, so such a request uses HTTP/1.1.
     const protocol =
       route.protocol === 'h2c' && head.upgrade !== undefined ? 'http' : route.protocol
@@ -270,7 +275,7 @@ export class WebClient {
    * Determines the client's address for an upstream. A PROXY header counts only if the upstream
    * trusts its sender.
    */
-  #visitOf(upstream: Upstream): Visit {
+  #identityFor(upstream: Upstream): ClientIdentity {
     if (this.#visit?.upstream === upstream) return this.#visit
     const { pair: own, proxied, scheme } = this.#arrival
     const isBelieved = proxied !== undefined && isAmong(upstream.proxies, own.source.address)
@@ -289,7 +294,7 @@ export class WebClient {
    * Counts this connection for the upstream. Returns false if the client's address has reached the
    * upstream's limit.
    */
-  #count({ upstream, origin }: Visit): boolean {
+  #count({ upstream, origin }: ClientIdentity): boolean {
     const { clientConnectionsMax } = upstream.policy
     if (clientConnectionsMax === 0 || origin.isTrusted) return true
     const key = `${upstream.key} ${origin.address}`
@@ -312,7 +317,7 @@ export class WebClient {
     },
     giveBack: (): void => {
       this.#linkCount -= 1
-      if (this.#linkCount > 0) this.#host.descriptors.giveBack()
+      if (this.#linkCount > 0) this.#host.descriptors.release()
     },
   }
 
@@ -341,27 +346,27 @@ function isSecure(head: RequestHead, origin: Origin): boolean {
  * Builds a redirect to HTTPS. It has a max-age, because browsers would otherwise cache it even
  * after HTTPS is disabled.
  */
-function redirect(name: string, target: string): OwnAnswer {
+function redirect(name: string, target: string): LocalResponse {
   const place = `https://${name.includes(':') ? `[${name}]` : name}${target === '*' ? '' : target}`
   return { status: 308, text: place, fields: ['Location', place, 'Cache-Control', 'max-age=3600'] }
 }
 
-function ask(realm: string): OwnAnswer {
+function askForPassword(realm: string): LocalResponse {
   const quoted = realm.replaceAll(/[^ -~]/g, '?').replaceAll(/["\\]/g, '\\$&')
   const fields = ['WWW-Authenticate', `Basic realm="${quoted}", charset="UTF-8"`]
   return { status: 401, text: 'a user name and password are required', fields }
 }
 
-function greedy({ serviceName, policy }: Upstream): OwnAnswer {
+function tooManyConnections({ serviceName, policy }: Upstream): LocalResponse {
   const text = `service ${serviceName} allows at most ${policy.clientConnectionsMax} connections per client address`
   return { status: 429, text }
 }
 
-const misdirected: OwnAnswer = {
+const misdirected: LocalResponse = {
   status: 421,
   text: 'this host name cannot be served on this connection; open a new connection',
 }
-const ambiguous: OwnAnswer = {
+const ambiguous: LocalResponse = {
   status: 400,
   text: 'bad request: the path is ambiguous; remove dot segments, encoded slashes and repeated slashes',
 }

@@ -10,11 +10,11 @@
 
 import { present } from '../../core/base/assert.ts'
 import type { TaskId } from '../../core/base/id.ts'
-import { busy, type OwnAnswer, spellAnswer } from './answers.ts'
+import { buildResponse, busy, type LocalResponse } from './answers.ts'
 import type { Verdict } from './basic-auth.ts'
 import { ByteQueue } from './byte-queue.ts'
 import type { TaskResponseSink } from './connection.ts'
-import { isClaim } from './forwarded.ts'
+import { isForwardingHeader } from './forwarded.ts'
 import { type HeadBudget, sizeOf } from './head-budget.ts'
 import type { LinkPool, LinkUser } from './link-pool.ts'
 import {
@@ -110,8 +110,8 @@ export class Exchange implements RequestSink, LinkUser {
   }
 
   /** Responds to the request without involving a task. */
-  answer(answer: OwnAnswer): void {
-    const { head, body } = spellAnswer(answer, this.#method)
+  answer(answer: LocalResponse): void {
+    const { head, body } = buildResponse(answer, this.#method)
     const response = this.#response
     this.#finish(answer.status)
     this.#host.soon(() => {
@@ -153,7 +153,7 @@ export class Exchange implements RequestSink, LinkUser {
 
   end(trailers?: Fields): void {
     this.#hasEnded = true
-    const kept = trailers && withoutFields(trailers, isClaim)
+    const kept = trailers && withoutFields(trailers, isForwardingHeader)
     if (kept !== undefined && (this.#state === 'held' || this.#state === 'sent')) {
       this.#trailers = kept
       this.#keep(sizeOf(trailers ?? kept))
@@ -263,7 +263,7 @@ export class Exchange implements RequestSink, LinkUser {
    * been aborted.
    */
   #settle(status: number | undefined): void {
-    this.#budget.giveBack(this.#takenBytes)
+    this.#budget.release(this.#takenBytes)
     this.#head = undefined
     this.#trailers = undefined
     this.#onVerdict = undefined

@@ -30,7 +30,7 @@ export function forwardedFields(
   ]
   if (prefix !== undefined) own.push('X-Forwarded-Prefix', prefix)
   if (!origin.isTrusted) {
-    const fields = withoutFields(head.fields, isClaim)
+    const fields = withoutFields(head.fields, isForwardingHeader)
     fields.push('X-Forwarded-For', address, ...own)
     return fields
   }
@@ -50,7 +50,7 @@ export function forwardedFields(
  * Reports whether a client could use this header to claim an identity. `name` must be in lower
  * case.
  */
-export function isClaim(name: string): boolean {
+export function isForwardingHeader(name: string): boolean {
   const first = name.charCodeAt(0)
   if (first === 0x78)
     return /^x[\W_](?:forwarded(?:[\W_]|$)|real[\W_]ip$)/.test(name) || isDisguised(name)

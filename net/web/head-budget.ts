@@ -28,9 +28,9 @@ export class HeadBudget {
     return this.#shared.take(bytes) || this.#bytes <= ownBytesMax
   }
 
-  giveBack(bytes: number): void {
+  release(bytes: number): void {
     this.#bytes -= bytes
-    this.#shared?.giveBack(bytes)
+    this.#shared?.release(bytes)
   }
 }
 

@@ -21,7 +21,7 @@ import { isAmong, parseProxies, type Site } from './sites.ts'
 import { endEvents, streamEvents } from './socket-stream.ts'
 import type { TlsContexts } from './tls-context.ts'
 import { TlsSession } from './tls-session.ts'
-import type { Served } from './web-loop.ts'
+import type { LoopHandler } from './web-loop.ts'
 
 export interface ListenerOptions {
   readonly scheme: Scheme
@@ -33,7 +33,7 @@ export interface ListenerOptions {
 }
 
 /** A client whose first bytes have not arrived yet. */
-interface Newcomer extends Served {
+interface PendingClient extends LoopHandler {
   readonly fd: number
   readonly client: SocketAddress
   readonly atMs: number
@@ -55,7 +55,7 @@ const alerts = {
 export class Listener {
   readonly #options: ListenerOptions
   readonly #admission: ClientAdmission
-  readonly #newcomers = new Set<Newcomer>()
+  readonly #newcomers = new Set<PendingClient>()
   readonly #clients = new Set<WebClient>()
   #socket: { readonly fd: number; isWatched: boolean } | undefined
   /**
@@ -113,7 +113,7 @@ export class Listener {
   /** Stops accepting clients and requests, but lets the current requests finish. */
   retire(): void {
     this.unlisten()
-    for (const newcomer of this.#newcomers) this.#sendAway(newcomer)
+    for (const newcomer of this.#newcomers) this.#handOffOrClose(newcomer)
     for (const client of this.#clients) client.retire()
   }
 
@@ -129,7 +129,7 @@ export class Listener {
     for (const newcomer of this.#newcomers) {
       // A silent client may be waiting for the other service on this port, whose protocol could
       // have the server speak first.
-      if (nowMs - newcomer.atMs >= headMsMax) this.#sendAway(newcomer)
+      if (nowMs - newcomer.atMs >= headMsMax) this.#handOffOrClose(newcomer)
     }
     for (const client of this.#clients) loop.attempt(() => client.expire(nowMs))
   }
@@ -160,7 +160,7 @@ export class Listener {
   #take(fd: number, client: SocketAddress): void {
     const { loop } = this.#options.host.tools
     if (!this.#admission.admit(client.host)) return loop.calls.reset(fd)
-    const newcomer: Newcomer = {
+    const newcomer: PendingClient = {
       fd,
       client,
       atMs: loop.nowMs,
@@ -172,14 +172,14 @@ export class Listener {
     if (!loop.add(fd, streamEvents, newcomer)) this.#drop(newcomer)
   }
 
-  #look(newcomer: Newcomer, events: number): void {
+  #look(newcomer: PendingClient, events: number): void {
     const { scheme, host } = this.#options
     const { calls } = host.tools.loop
     newcomer.events |= events
     if ((events & (EPOLLIN | endEvents)) === 0) return
     const count = calls.peek(newcomer.fd)
     if (count === -EAGAIN) return
-    if (count <= 0) return this.#sendAway(newcomer)
+    if (count <= 0) return this.#handOffOrClose(newcomer)
     const { buffer, byteOffset } = calls.bytes(count)
     const address = newcomer.client.host
     const isProxy =
@@ -191,10 +191,10 @@ export class Listener {
       isShared,
     })
     if (first !== undefined) this.#decide(newcomer, first)
-    else if ((newcomer.events & endEvents) !== 0) this.#sendAway(newcomer)
+    else if ((newcomer.events & endEvents) !== 0) this.#handOffOrClose(newcomer)
   }
 
-  #decide(newcomer: Newcomer, first: FirstBytes): void {
+  #decide(newcomer: PendingClient, first: FirstBytes): void {
     const { scheme, host, limits } = this.#options
     const { fd, client, atMs } = newcomer
     const { protocol, name, proxy } = first
@@ -204,7 +204,7 @@ export class Listener {
     const unnamed = protocol === 'tls' ? sites.findUnnamed(local) : undefined
     const site = name === undefined ? unnamed : sites.find(name)
     const isOurs = scheme === 'http' ? site !== undefined : site?.certificate !== undefined
-    if (this.isShared && !isOurs) return this.#sendAway(newcomer)
+    if (this.isShared && !isOurs) return this.#handOffOrClose(newcomer)
     const pair = { source: { address: client.host, port: client.port }, destination }
     const onClosed = (): void => {
       this.#clients.delete(web)
@@ -218,7 +218,7 @@ export class Listener {
     if (proxy !== undefined) host.tools.loop.calls.readTo(fd, host.tools.received.at, proxy.length)
     if (protocol === 'tls') this.#secure(web, isOurs ? site : undefined)
     else if (protocol === 'other') refuse(web, scheme)
-    else web.speak(protocol === 'http2')
+    else web.startHttp(protocol === 'http2')
     if (!web.stream.isClosed) web.stream.onReady(fd, newcomer.events | EPOLLIN)
   }
 
@@ -241,7 +241,7 @@ export class Listener {
    * Hands the client to the service that publishes the port, or closes the connection if there is
    * no such service.
    */
-  #sendAway(newcomer: Newcomer): void {
+  #handOffOrClose(newcomer: PendingClient): void {
     const { scheme, host, report } = this.#options
     const { fd, client } = newcomer
     if (!this.isShared) return this.#drop(newcomer)
@@ -251,7 +251,7 @@ export class Listener {
     report({ type: 'foreign', scheme, fd, client })
   }
 
-  #drop(newcomer: Newcomer): void {
+  #drop(newcomer: PendingClient): void {
     const { loop } = this.#options.host.tools
     if (!this.#newcomers.delete(newcomer)) return
     this.#admission.dismiss(newcomer.client.host)

@@ -19,7 +19,7 @@ import {
 import type { ByteStream, ByteStreamUser } from './connection.ts'
 import { type Area, readBytesMax, type StreamTools, stagedBytesMax } from './stream-tools.ts'
 import { recordBytesMax, type TlsSession } from './tls-session.ts'
-import type { Served } from './web-loop.ts'
+import type { LoopHandler } from './web-loop.ts'
 
 export const streamEvents = EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET
 export const endEvents = EPOLLRDHUP | EPOLLHUP | EPOLLERR
@@ -56,14 +56,14 @@ export interface SocketStreamOptions {
   readonly onClosed: (how: 'closed' | 'reset' | 'broken') => void
 }
 
-const nobody: ByteStreamUser = {
+const noUser: ByteStreamUser = {
   onData: () => undefined,
   onEnd: () => undefined,
   onBreak: () => undefined,
   onDrain: () => undefined,
 }
 
-export class SocketStream implements ByteStream, Served {
+export class SocketStream implements ByteStream, LoopHandler {
   /** The time of the last transfer in either direction. */
   activeAtMs: number
   /** The byte counts on the wire, including TLS overhead. */
@@ -72,7 +72,7 @@ export class SocketStream implements ByteStream, Served {
   readonly #options: SocketStreamOptions
   readonly #tools: StreamTools
   readonly #fd: number
-  #user = nobody
+  #user = noUser
   #tls: TlsSession | undefined
   #state: 'open' | 'closing' | 'lingering' | 'closed' = 'open'
   /** Outgoing wire data that the socket has not accepted yet. */
@@ -184,7 +184,7 @@ export class SocketStream implements ByteStream, Served {
   close(): void {
     if (this.#state !== 'open') return
     this.flush()
-    this.#user = nobody
+    this.#user = noUser
     this.#state = 'closing'
     this.#isPaused = false
     if (this.#isToEnd) this.#shutWhenEmpty()
@@ -194,7 +194,7 @@ export class SocketStream implements ByteStream, Served {
   reset(): void {
     // Staged data is sent first if possible, because a partial response is more useful than none.
     this.flush()
-    this.#user = nobody
+    this.#user = noUser
     this.#finish('reset')
   }
 
@@ -392,7 +392,7 @@ export class SocketStream implements ByteStream, Served {
     const { loop } = this.#tools
     const user = this.#user
     this.#state = 'closed'
-    this.#user = nobody
+    this.#user = noUser
     this.#backlog = undefined
     this.#early = undefined
     this.#tls?.free()

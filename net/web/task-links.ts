@@ -121,7 +121,8 @@ export class TaskLinks {
   /** Reports each link's traffic since the previous report. */
   reportUse(): void {
     for (const [id, { link }] of this.#open) {
-      if (link.stream.sentBytes + link.stream.receivedBytes > 0) this.#tell(id, link, undefined)
+      if (link.stream.sentBytes + link.stream.receivedBytes > 0)
+        this.#reportLink(id, link, undefined)
     }
   }
 
@@ -141,7 +142,7 @@ export class TaskLinks {
       // The report is deferred until the link's exchanges have recorded why they ended.
       tools.loop.soon(() => {
         const end = how === 'closed' ? 'closed' : link.hasFailed ? 'unanswered' : 'aborted'
-        this.#tell(id, link, end)
+        this.#reportLink(id, link, end)
       })
       request.onClosed(link)
     }
@@ -170,7 +171,7 @@ export class TaskLinks {
     return link
   }
 
-  #tell(id: number, { stream }: TaskLink, end: UseReport['end']): void {
+  #reportLink(id: number, { stream }: TaskLink, end: UseReport['end']): void {
     this.#report({
       type: 'used',
       id,

@@ -89,13 +89,13 @@ export class TlsSession {
   open(recordsAt: number, length: number, plainAt: number): number {
     const { batch, give, read, pending, inboxAt } = this.#engine
     if (length > 0) batch.call(give, inboxAt, recordsAt, length)
-    if (this.state === 'handshake') this.#shake()
+    if (this.state === 'handshake') this.#continueHandshake()
     let count = 0
     // OpenSSL reads one record at a time, and buffers an incomplete record internally.
     while (this.state === 'open' && batch.call(pending, inboxAt) > 0) {
       const result = batch.call(read, this.#sslAt, plainAt + count, recordBytesMax)
       if (result > 0) count += result
-      else this.#judge(result)
+      else this.#handleError(result)
     }
     if (this.state === 'open') return count
     while (batch.call(this.#engine.take, inboxAt, recordsAt, length) > 0);
@@ -142,13 +142,13 @@ export class TlsSession {
     this.#engine.calls.SSL_free(this.#ssl)
   }
 
-  #shake(): void {
+  #continueHandshake(): void {
     const result = this.#engine.calls.SSL_do_handshake(this.#ssl)
     if (result === 1) this.state = 'open'
-    else this.#judge(result)
+    else this.#handleError(result)
   }
 
-  #judge(result: number): void {
+  #handleError(result: number): void {
     const { batch, error } = this.#engine
     const why = batch.call(error, this.#sslAt, result)
     if (why === SSL_ERROR_ZERO_RETURN && this.state === 'open') this.state = 'ended'

@@ -10,7 +10,7 @@ import type { PolledDescriptor } from '../linux/sockets/poller.ts'
 import { SocketCalls } from '../linux/sockets/socket-calls.ts'
 import { hasErrno } from '../native/ffi.ts'
 
-export interface Served extends PolledDescriptor {
+export interface LoopHandler extends PolledDescriptor {
   /** Called if `onReady` throws. That is a bug, and it should close only this descriptor. */
   readonly onFault?: () => void
 }
@@ -24,12 +24,12 @@ export class WebLoop {
   readonly #epoll = new Epoll()
   readonly #onFault: (error: unknown) => void
   /** The handlers, indexed by descriptor. */
-  readonly #served: (Served | undefined)[] = []
+  readonly #served: (LoopHandler | undefined)[] = []
   /** The turn in which each descriptor was added, indexed by descriptor. */
   readonly #addedIn: number[] = []
   #turns = 0
   #soon: Act[] = []
-  #again = new Map<number, Served>()
+  #again = new Map<number, LoopHandler>()
 
   /** Throws unavailable. */
   constructor(onFault: (error: unknown) => void) {
@@ -40,7 +40,7 @@ export class WebLoop {
    * Starts watching a descriptor. Returns false and changes nothing if the kernel cannot watch more
    * descriptors.
    */
-  add(fd: number, events: number, served: Served): boolean {
+  add(fd: number, events: number, served: LoopHandler): boolean {
     try {
       this.#epoll.add(fd, events)
     } catch (error) {
@@ -56,7 +56,7 @@ export class WebLoop {
    * Replaces the handler of a watched descriptor. Pass undefined for a descriptor that is about to
    * be closed.
    */
-  pass(fd: number, served: Served | undefined): void {
+  pass(fd: number, served: LoopHandler | undefined): void {
     this.#served[fd] = served
   }
 
@@ -78,7 +78,7 @@ export class WebLoop {
    * Calls the handler's `onReady` once in the next turn, without event flags and after the ready
    * descriptors.
    */
-  again(fd: number, served: Served): void {
+  again(fd: number, served: LoopHandler): void {
     this.#again.set(fd, served)
   }
 

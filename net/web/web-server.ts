@@ -132,11 +132,11 @@ export class WebServer {
     drainEventFd(settings.wakeFd)
     for (let next = receive(); next !== undefined; next = receive()) {
       const command = next
-      this.#loop.attempt(() => this.#obey(command))
+      this.#loop.attempt(() => this.#execute(command))
     }
   }
 
-  #obey(command: WebCommand): void {
+  #execute(command: WebCommand): void {
     switch (command.type) {
       case 'table':
         this.#sites = new Sites(command.change, this.#sites)

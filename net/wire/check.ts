@@ -8,7 +8,7 @@
 
 import { CodedError } from '../../core/base/error.ts'
 import { asId, idLength, isId } from '../../core/base/id.ts'
-import { shownText } from '../../core/base/text.ts'
+import { sanitizeText } from '../../core/base/text.ts'
 
 /** Validates a value and returns it with its type. Errors call the value `name`. */
 export type Schema<T> = (value: unknown, name: string) => T
@@ -131,7 +131,7 @@ export function text(charactersMax: number): Schema<string> {
 
 /** A string for display. It is truncated instead of rejected, and control characters become spaces. */
 export function shown(charactersMax: number): Schema<string> {
-  return refine(text(Number.MAX_SAFE_INTEGER), (value) => shownText(value, charactersMax))
+  return refine(text(Number.MAX_SAFE_INTEGER), (value) => sanitizeText(value, charactersMax))
 }
 
 const idText = text(idLength)

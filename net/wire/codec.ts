@@ -84,14 +84,14 @@ export function decodeViews(bytes: Uint8Array, limits: DecodeLimits): unknown {
  */
 function checkPlain(value: unknown, depth: number): boolean {
   if (typeof value === 'string') {
-    if (!value.isWellFormed()) throw unfit('a string contains an unpaired surrogate', value)
+    if (!value.isWellFormed()) throw unencodable('a string contains an unpaired surrogate', value)
     return false
   }
   if (typeof value === 'number' || typeof value === 'boolean' || value === null) return false
   if (typeof value !== 'object') assert(false, `${typeof value} is not plain data`)
   if (ArrayBuffer.isView(value) && value instanceof Uint8Array) return false
   if (depth >= decodeLimits.depthMax) {
-    throw unfit(`the data is nested deeper than ${decodeLimits.depthMax} levels`, '')
+    throw unencodable(`the data is nested deeper than ${decodeLimits.depthMax} levels`, '')
   }
   let hasAbsent = false
   if (Array.isArray(value)) {
@@ -102,15 +102,15 @@ function checkPlain(value: unknown, depth: number): boolean {
   assert(prototype === Object.prototype || prototype === null, 'only plain records are encoded')
   const record = value as Readonly<Record<string, unknown>>
   for (const key in record) {
-    if (key === '__proto__') throw unfit('the key is not allowed', key)
-    if (!key.isWellFormed()) throw unfit('a key contains an unpaired surrogate', key)
+    if (key === '__proto__') throw unencodable('the key is not allowed', key)
+    if (!key.isWellFormed()) throw unencodable('a key contains an unpaired surrogate', key)
     const item = record[key]
     if (item === undefined || checkPlain(item, depth + 1)) hasAbsent = true
   }
   return hasAbsent
 }
 
-function unfit(why: string, text: string): CodedError {
+function unencodable(why: string, text: string): CodedError {
   const shown = text === '' ? '' : `: ${JSON.stringify(text.slice(0, 64))}`
   return new CodedError('invalid-argument', `${why}${shown}`)
 }

@@ -26,7 +26,7 @@ const bridgeBytes = 2
  * The recent messages of one direction of a connection. The sender and the receiver each keep an
  * instance.
  */
-export class DeltaMemory {
+export class DeltaHistory {
   readonly #slots: Uint8Array[] = []
   #next = 0
 

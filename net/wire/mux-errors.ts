@@ -15,6 +15,6 @@ export function limitReached(what: 'requests' | 'streams', count: number): Coded
 }
 
 /** Returns the error for a request that was canceled. */
-export function givenUp(kind: string): CodedError {
+export function canceledError(kind: string): CodedError {
   return new CodedError('unavailable', `${kind} was cancelled`)
 }

@@ -11,7 +11,7 @@ import type { Timers } from '../base/clock.ts'
 import { decode, decodeLimits, encode } from './codec.ts'
 import type { MessageParts } from './message-parts.ts'
 import { decodeEnvelope, decodeError, encodeEnvelope, encodeError, type Hello } from './messages.ts'
-import { givenUp, limitReached, protocolError } from './mux-errors.ts'
+import { canceledError, limitReached, protocolError } from './mux-errors.ts'
 import type { MuxSender } from './mux-sender.ts'
 
 export interface MuxRequestsOptions {
@@ -23,7 +23,7 @@ export interface MuxRequestsOptions {
   /** Returns the limits that the peer has announced. */
   readonly peersLimits: () => Pick<Hello, 'requestsMax' | 'messageBytesMax'>
   readonly takeId: () => number
-  readonly onRequest: (kind: string, body: unknown, served: Served) => unknown
+  readonly onRequest: (kind: string, body: unknown, served: RequestContext) => unknown
   readonly onFault: (error: unknown) => void
   /** Called when a request has finished. */
   readonly onSettled: () => void
@@ -38,7 +38,7 @@ export interface MuxRequestOptions {
  * The context of an incoming request. Its signal is created lazily, and aborts when the reply is no
  * longer wanted.
  */
-export type Served = Pick<AbortController, 'signal'>
+export type RequestContext = Pick<AbortController, 'signal'>
 
 /** An outgoing request that awaits its reply. */
 interface OwnRequest {
@@ -79,16 +79,16 @@ export class MuxRequests {
     const { sender, timers, peersLimits, takeId } = this.#options
     assert(timeoutMs > 0 && timeoutMs <= timeoutMsMax, 'a request has a deadline within a day')
     return new Promise((resolve, reject) => {
-      if (signal?.aborted === true) throw givenUp(kind)
+      if (signal?.aborted === true) throw canceledError(kind)
       if (this.#own.size >= peersLimits().requestsMax)
         throw limitReached('requests', this.#own.size)
       const bytes = this.#fit(kind, encodeEnvelope(kind, body, Math.ceil(timeoutMs)))
       const id = takeId()
       const cancelTimer = timers.after(timeoutMs, () => {
         const text = `no response to ${kind} within ${timeoutMs / 1_000} s`
-        this.#giveUp(id, new CodedError('timeout', text))
+        this.#cancel(id, new CodedError('timeout', text))
       })
-      const abort = (): void => this.#giveUp(id, givenUp(kind))
+      const abort = (): void => this.#cancel(id, canceledError(kind))
       signal?.addEventListener('abort', abort, { once: true })
       const release = (): void => {
         cancelTimer()
@@ -118,7 +118,7 @@ export class MuxRequests {
     const { parts, sender } = this.#options
     parts.delete(id)
     sender.withdraw(id)
-    this.#served.get(id)?.abort(givenUp('the request from the peer'))
+    this.#served.get(id)?.abort(canceledError('the request from the peer'))
     this.#served.delete(id)
     this.#options.onSettled()
   }
@@ -141,7 +141,7 @@ export class MuxRequests {
     }
     const controller = new AbortController()
     this.#served.set(id, controller)
-    const answer = this.#ask(kind, body, controller)
+    const answer = this.#callHandler(kind, body, controller)
     if (!(answer instanceof Promise)) {
       if (this.#served.get(id) === controller) this.#reply(id, kind, answer)
       this.#served.delete(id)
@@ -154,7 +154,7 @@ export class MuxRequests {
     let isLate = false
     const cancelTimer = timers.after(ms, () => {
       isLate = true
-      controller.abort(givenUp(kind))
+      controller.abort(canceledError(kind))
     })
     const isWanted = (): boolean => !isLate && this.#served.get(id) === controller
     const end = (): void => {
@@ -184,7 +184,7 @@ export class MuxRequests {
     this.#served.clear()
   }
 
-  #ask(kind: string, body: unknown, served: Served): unknown {
+  #callHandler(kind: string, body: unknown, served: RequestContext): unknown {
     try {
       return this.#options.onRequest(kind, body, served)
     } catch (error) {
@@ -209,7 +209,7 @@ export class MuxRequests {
     )
   }
 
-  #giveUp(id: number, error: CodedError): void {
+  #cancel(id: number, error: CodedError): void {
     const request = this.#settle(id)
     if (request === undefined) return
     const { parts, sender } = this.#options

@@ -9,7 +9,7 @@
 //   5 streams   round-robin within their credit; a quarter of the record is reserved for them
 
 import type { Timers } from '../base/clock.ts'
-import { DeltaMemory, deltaFeature } from './delta-encoding.ts'
+import { DeltaHistory, deltaFeature } from './delta-encoding.ts'
 import {
   encodeRecord,
   type FrameType,
@@ -78,7 +78,7 @@ export class MuxSender {
    * The recently sent urgent messages, for delta encoding. It is undefined if the peer lacks that
    * feature.
    */
-  #sentUrgent: DeltaMemory | undefined
+  #sentUrgent: DeltaHistory | undefined
   /** Whether the peer's hello has arrived. */
   #isOpen = false
   #isSending = false
@@ -135,7 +135,7 @@ export class MuxSender {
    */
   open(features: ReadonlySet<string>): void {
     this.#isOpen = true
-    if (features.has(deltaFeature)) this.#sentUrgent = new DeltaMemory()
+    if (features.has(deltaFeature)) this.#sentUrgent = new DeltaHistory()
     this.#isAesDue = features.has(aesFeature)
   }
 

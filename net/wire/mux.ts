@@ -14,7 +14,7 @@
 import { CodedError } from '../../core/base/error.ts'
 import type { Timers } from '../base/clock.ts'
 import { decodeLimits } from './codec.ts'
-import { DeltaMemory } from './delta-encoding.ts'
+import { DeltaHistory } from './delta-encoding.ts'
 import {
   decodeFrames,
   encodeFrame,
@@ -36,7 +36,7 @@ import {
   type Hello,
 } from './messages.ts'
 import { limitReached, protocolError } from './mux-errors.ts'
-import { type MuxRequestOptions, MuxRequests, type Served } from './mux-requests.ts'
+import { type MuxRequestOptions, MuxRequests, type RequestContext } from './mux-requests.ts'
 import { MuxSender, type RecordWriter } from './mux-sender.ts'
 import type { MuxStream } from './mux-stream.ts'
 import { MuxStreams } from './mux-streams.ts'
@@ -70,7 +70,7 @@ export interface MuxHandlers {
    */
   readonly onLargeMessage?: () => void
   /** Returns the reply or a promise of the reply. A thrown CodedError is sent to the requester. */
-  readonly onRequest: (kind: string, body: unknown, served: Served) => unknown
+  readonly onRequest: (kind: string, body: unknown, served: RequestContext) => unknown
   readonly onStream: (stream: MuxStream) => void
   /**
    * Called when the peer starts a graceful close. Open requests and streams continue, but no new
@@ -135,7 +135,7 @@ export class Mux {
   readonly #parts: MessageParts
   readonly #pings: { resolve: () => void; reject: (error: CodedError) => void }[] = []
   /** The recently received urgent messages, for delta decoding. */
-  readonly #receivedUrgent = new DeltaMemory()
+  readonly #receivedUrgent = new DeltaHistory()
   #nextId: number
   #agreement: Agreement | undefined
   #isLeaving = false

@@ -3,7 +3,7 @@
 
 import { CodedError } from '../../core/base/error.ts'
 import { limits } from '../../core/base/limits.ts'
-import { shownText } from '../../core/base/text.ts'
+import { sanitizeText } from '../../core/base/text.ts'
 import type { BackendReport, PortReport, PortTotals } from '../../core/object/port-report.ts'
 import {
   count,
@@ -32,7 +32,7 @@ const hidden = refine(readFields, (fields) => {
     throw invalid('hidden', `has ${entries.length} reasons, at most ${reasonsMax} are allowed`)
   }
   return Object.fromEntries(
-    entries.map(([reason, value]) => [shownText(reason, textMax), hiddenCount(value, reason)]),
+    entries.map(([reason, value]) => [sanitizeText(reason, textMax), hiddenCount(value, reason)]),
   )
 })
 

@@ -18,7 +18,7 @@ import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import { limits } from '../../core/base/limits.ts'
 import { estimateSize } from '../../core/base/size.ts'
-import { shownText } from '../../core/base/text.ts'
+import { sanitizeText } from '../../core/base/text.ts'
 import { noMeshChange } from '../../core/dispatch/mesh.ts'
 import { noOverlayChange } from '../../core/dispatch/overlay.ts'
 import type { Assignments } from '../../core/dispatch/protocol.ts'
@@ -206,7 +206,7 @@ const labels = refine(readFields, (fields) => {
     throw new CodedError('bad-request', `${entries.length} labels, at most ${itemsMax} are allowed`)
   }
   return Object.fromEntries(
-    entries.map(([key, value]) => [shownText(key, labelKeyMax), labelValue(value, key)]),
+    entries.map(([key, value]) => [sanitizeText(key, labelKeyMax), labelValue(value, key)]),
   )
 })
 

@@ -75,11 +75,11 @@ export function validate(bytes: Uint8Array, limits: DecodeLimits): void {
   let at = 0
   do {
     const start = at
-    if (at >= end) throw cutOff(at)
+    if (at >= end) throw truncated(at)
     const first = bytes[at++] ?? 0
     const { kind, size, length: shortLength } = headers[first] as Header
     if (kind === 'refused') throw malformed(`type 0x${first.toString(16)} is not allowed`, start)
-    if (end - at < size) throw cutOff(at)
+    if (end - at < size) throw truncated(at)
     const isKey = open.beginValue()
     if (isKey && kind !== 'text') throw malformed('a key is not a string', start)
     if (kind === 'fixed') {
@@ -98,7 +98,7 @@ export function validate(bytes: Uint8Array, limits: DecodeLimits): void {
       open.push(count, kind === 'map', start)
       continue
     }
-    if (end - at < length) throw cutOff(at)
+    if (end - at < length) throw truncated(at)
     if (kind === 'text') checkText(bytes, at, length)
     if (isKey && isProto(bytes, at, length)) throw malformed('key __proto__ is not allowed', at)
     at += length
@@ -156,7 +156,7 @@ class OpenContainers {
  */
 const open = new OpenContainers()
 
-function cutOff(at: number): CodedError {
+function truncated(at: number): CodedError {
   return malformed('the message is truncated', at)
 }
 

@@ -48,7 +48,7 @@ export async function packArchive(plan: {
   mkdirSync(directory, { recursive: true })
   const elf = readFileSync(agentPath)
   const libraries = await librariesOf(agentPath, emulator)
-  settle(elf)
+  setLoaderPaths(elf)
   writeFileSync(join(directory, 'agent'), elf, { mode: 0o755 })
   for (const { name, path } of libraries) copyFileSync(path, join(directory, name))
   const licenses = await licensesOf(libraries.map(({ path }) => path))
@@ -115,7 +115,7 @@ async function packageOf(library: string): Promise<string> {
  * Edits the executable so that it looks for its loader and libraries in `home`. Both paths are
  * written over the old interpreter path, and a DT_RUNPATH entry replaces the DT_DEBUG entry.
  */
-function settle(elf: Buffer): void {
+function setLoaderPaths(elf: Buffer): void {
   const image = new Image(elf)
   const interpreter = image.segments.find((row) => row.type === segmentTypes.interpreter)
   const names = Buffer.from(`${loader}\0${home}\0`)

@@ -18,7 +18,7 @@ import { licenseFile } from './licenses.ts'
 import {
   type Architecture,
   architectures,
-  isThere,
+  isInstalled,
   must,
   nodeFlags,
   strippedNode,
@@ -126,7 +126,7 @@ export async function emulatorOf(arch: Architecture): Promise<string[] | undefin
   const machine = arch === 'arm64' ? 'aarch64' : 'x86_64'
   const program = `qemu-${machine}-static`
   const libraries = `/usr/${machine}-linux-gnu`
-  return (await isThere(program)) ? [program, '-L', libraries] : undefined
+  return (await isInstalled(program)) ? [program, '-L', libraries] : undefined
 }
 
 function report(output: string, ms: number): void {

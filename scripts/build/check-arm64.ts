@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { Agent } from '../../test/support/agent.ts'
 import { startEngine } from '../../test/support/engine.ts'
 import { openLab } from '../../test/support/lab.ts'
-import { type Ended, run } from '../process.ts'
+import { type ProcessResult, run } from '../process.ts'
 import { emulatorOf } from './build.ts'
 
 const timeoutMs = 120_000
@@ -54,12 +54,12 @@ async function runDaemon(
   }
 }
 
-function runWords(words: readonly string[]): Promise<Ended> {
+function runWords(words: readonly string[]): Promise<ProcessResult> {
   const [program = '', ...args] = words
   return run(program, args, { timeoutMs })
 }
 
-function must(what: string, ended: Ended): string {
+function must(what: string, ended: ProcessResult): string {
   if (ended.code === 0) return ended.stdout
   const how = ended.timedOut ? 'timed out' : `exited with ${ended.code ?? ended.signal}`
   throw new Error(`check-arm64: ${what} ${how}:\n${ended.stdout}${ended.stderr}`)

@@ -14,14 +14,14 @@ const timeoutMs = 15 * 60_000
  */
 export async function freshAgent(arch: string = process.arch): Promise<string> {
   const path = join(root, arch === process.arch ? 'dist/agent' : `dist/agent-${arch}`)
-  if (existsSync(path) && statSync(path).mtimeMs > youngestMs()) return path
+  if (existsSync(path) && statSync(path).mtimeMs > newestSourceMs()) return path
   const build = ['--disable-warning=ExperimentalWarning', 'scripts/build/build.ts', '--arch', arch]
   const ended = await run(process.execPath, build, { timeoutMs, cwd: root, echo: true })
   if (ended.code !== 0) throw new Error(`make build exited with ${ended.code ?? ended.signal}`)
   return path
 }
 
-function youngestMs(): number {
+function newestSourceMs(): number {
   const times = sources.flatMap((source) => {
     const path = join(root, source)
     const inside = statSync(path).isDirectory()

@@ -19,7 +19,7 @@ import {
 } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { run } from '../process.ts'
-import { freeOfLibatomic } from './own-atomics.ts'
+import { removeLibatomic } from './own-atomics.ts'
 
 export const architectures = ['x64', 'arm64'] as const
 export type Architecture = (typeof architectures)[number]
@@ -61,7 +61,7 @@ export async function strippedNode(arch: Architecture): Promise<string> {
   const partial = `${path}.${process.pid}`
   await must(program, ['--strip-unneeded', '-o', partial, source])
   const elf = readFileSync(partial)
-  freeOfLibatomic(elf, arch)
+  removeLibatomic(elf, arch)
   writeFileSync(partial, elf)
   chmodSync(partial, 0o755)
   renameSync(partial, path)
@@ -113,9 +113,9 @@ async function nodeBinary(arch: Architecture, pinned: Pinned): Promise<string> {
 
 async function stripProgram(arch: Architecture): Promise<string> {
   const { program, debianPackage } = strips[arch]
-  if (await isThere(program)) return program
-  if (arch === process.arch && (await isThere('strip'))) return 'strip'
-  if (process.getuid?.() === 0 && (await isThere('apt-get'))) {
+  if (await isInstalled(program)) return program
+  if (arch === process.arch && (await isInstalled('strip'))) return 'strip'
+  if (process.getuid?.() === 0 && (await isInstalled('apt-get'))) {
     console.log(`build: installing ${debianPackage}`)
     await must('apt-get', ['update', '-qq'])
     await must('apt-get', ['install', '-y', '-qq', '--no-install-recommends', debianPackage])
@@ -125,7 +125,7 @@ async function stripProgram(arch: Architecture): Promise<string> {
 }
 
 /** Reports whether a program can be found and started. */
-export async function isThere(name: string): Promise<boolean> {
+export async function isInstalled(name: string): Promise<boolean> {
   return run(name, ['--version'], { timeoutMs }).then(
     (ended) => ended.code === 0,
     () => false,

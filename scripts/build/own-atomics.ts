@@ -45,14 +45,14 @@ export const machines: Readonly<Record<'x64' | 'arm64', Machine>> = {
  * Edits the executable in place. Throws if its layout is unexpected, and the buffer must then be
  * discarded.
  */
-export function freeOfLibatomic(elf: Buffer, arch: keyof typeof machines): void {
+export function removeLibatomic(elf: Buffer, arch: keyof typeof machines): void {
   const image = new Image(elf)
   const position = image.dynamic.findIndex(
     (row) => row.tag === tags.needed && image.text(row.value) === library,
   )
   if (position < 0) return
   const versions = skipVersions(image)
-  const address = putIn(image, Buffer.from(machines[arch].code, 'hex'))
+  const address = appendCode(image, Buffer.from(machines[arch].code, 'hex'))
   const slots = redirect(image, { versions, address, relative: machines[arch].relative })
   if (slots === 0)
     throw new Error(`build: this Node binary depends on ${library} but uses none of its symbols`)
@@ -97,7 +97,7 @@ function versionsAt(elf: Buffer, at: number): ReadonlySet<number> {
 }
 
 /** Appends the bytes to the code segment and returns their address. */
-function putIn(image: Image, code: Buffer): number {
+function appendCode(image: Image, code: Buffer): number {
   const { elf } = image
   const segment = image.segments.find(
     (row) => row.type === segmentTypes.load && (row.flags & isCode) !== 0,

@@ -20,7 +20,7 @@ import { imageArchive, importImage, webImage } from '../../test/support/images/i
 import { type Host, type Lab, openLab } from '../../test/support/lab.ts'
 import { waitFor } from '../../test/support/wait.ts'
 import { isInPath } from '../lab/packages.ts'
-import { type Ended, run } from '../process.ts'
+import { type ProcessResult, run } from '../process.ts'
 import { begun, type Visits } from './visitors.ts'
 
 const lineTimeoutMs = 120_000
@@ -39,7 +39,7 @@ export interface StagePlan {
 export async function openStage(agentPath: string, plan: StagePlan): Promise<Stage> {
   const lab = await openLab(plan)
   try {
-    await Promise.all(lab.hosts.map(furnish))
+    await Promise.all(lab.hosts.map(prepareHost))
     if (!hasEngine) await writeImages(lab.host(0))
     return new Stage(lab, agentPath)
   } catch (error) {
@@ -48,7 +48,7 @@ export async function openStage(agentPath: string, plan: StagePlan): Promise<Sta
   }
 }
 
-async function furnish(host: Host): Promise<void> {
+async function prepareHost(host: Host): Promise<void> {
   const ownVarLib = join(host.directory, 'var-lib')
   mkdirSync(ownVarLib)
   await mustRun(host, ['mount', '--bind', ownVarLib, '/var/lib'])
@@ -98,7 +98,7 @@ export class Stage {
   /**
    * Runs a shell command line on a machine. The result's stdout includes stderr, as on a terminal.
    */
-  shell(line: string, number = 1): Promise<Ended> {
+  shell(line: string, number = 1): Promise<ProcessResult> {
     const host = this.host(number)
     const [program = '', ...args] = [...host.enter, 'bash', '-c', `exec 2>&1\n${line}`]
     return run(program, args, { timeoutMs: lineTimeoutMs, env: envOf(host), cwd: '/' })

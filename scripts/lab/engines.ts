@@ -65,7 +65,7 @@ export function isRecentClient(program = 'docker'): boolean {
  * Gives the tests the client of the newest engine if this machine's client is too old (Debian 12
  * and 13).
  */
-export async function bringRecentClient(): Promise<void> {
+export async function installRecentClient(): Promise<void> {
   if (isRecentClient()) return
   const client = join((await engineRoot('forky')) ?? '/', 'usr/bin/docker')
   if (!isRecentClient(client)) {

@@ -168,7 +168,7 @@ const board = [
 ]
 
 /** Returns the reason why virtual machines cannot run here, or undefined if they can. */
-export function machineLack(): string | undefined {
+export function machineSkipReason(): string | undefined {
   if (process.getuid?.() !== 0)
     return 'needs root to create the network and disks of the virtual machines'
   return process.arch === 'x64' ? undefined : 'the virtual machines run only on an x86-64 host'

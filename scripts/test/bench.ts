@@ -9,7 +9,7 @@ import { join } from 'node:path'
 import { overBudget } from '../../test/bench/support/measurements.ts'
 import { freshAgent } from '../build/fresh-agent.ts'
 import { engineNeeds, installMissing } from '../lab/packages.ts'
-import { endGroupsOnSignal, run } from '../process.ts'
+import { run, stopGroupsOnSignal } from '../process.ts'
 
 const root = join(import.meta.dirname, '../..')
 const directory = 'test/bench'
@@ -29,7 +29,7 @@ async function main(named: readonly string[]): Promise<void> {
       'the benchmarks need root, because they start engines in namespaces; run "sudo make bench"',
     )
   }
-  endGroupsOnSignal()
+  stopGroupsOnSignal()
   await installMissing((line) => console.log(`bench: ${line}`), engineNeeds)
   const env = { ...process.env, AGENT_BIN: process.env['AGENT_BIN'] || (await freshAgent()) }
   const failed: string[] = []

@@ -60,7 +60,10 @@ interface Outcome {
 }
 
 /** Returns the first seed that fails, or undefined if all seeds pass. */
-function hunt(tree: string, seeds: { first: number; count: number }): Outcome | undefined {
+function findFailingSeed(
+  tree: string,
+  seeds: { first: number; count: number },
+): Outcome | undefined {
   const script = join(tree, 'scripts/test/sim.ts')
   const args = [script, '--seed', `${seeds.first}`, '--count', `${seeds.count}`]
   const { stdout, stderr } = spawnSync(process.execPath, args, { encoding: 'utf8' })
@@ -87,8 +90,9 @@ const survivors: Mutant[] = []
 for (const mutant of chosen) {
   const tree = plant(mutant)
   const first = Number(values.first)
-  const outcome = hunt(tree, { first, count: Number(values.seeds) })
-  const sound = outcome === undefined ? undefined : hunt(root, { first: outcome.seed, count: 1 })
+  const outcome = findFailingSeed(tree, { first, count: Number(values.seeds) })
+  const sound =
+    outcome === undefined ? undefined : findFailingSeed(root, { first: outcome.seed, count: 1 })
   const kind = String(mutant.kind).padStart(2)
   const name = mutant.name.padEnd(28)
   if (outcome === undefined || sound !== undefined) {

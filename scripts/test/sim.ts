@@ -59,7 +59,7 @@ function run(): void {
     addResult(row.table, result)
     if (result.failure !== undefined) {
       failures++
-      tellFailure(seed, result.virtualMs, result.failure)
+      reportFailure(seed, result.virtualMs, result.failure)
       if (!values['keep-going']) break
     }
     if (row.table.seeds === rowSeeds) {
@@ -72,7 +72,7 @@ function run(): void {
   process.exitCode = failures > 0 ? 1 : 0
 }
 
-function tellFailure(seed: number, virtualMs: number, failure: string): void {
+function reportFailure(seed: number, virtualMs: number, failure: string): void {
   const lines = [
     `seed ${seed} fails after ${(virtualMs / 1000).toFixed(1)} virtual seconds`,
     `  ${failure}`,

@@ -8,7 +8,7 @@
 import { existsSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
-import { endGroupsOnSignal, run } from '../process.ts'
+import { run, stopGroupsOnSignal } from '../process.ts'
 
 const root = join(import.meta.dirname, '../..')
 const directory = 'test/soak'
@@ -17,7 +17,7 @@ const simulator = 'scripts/test/sim.ts'
 const slackMs = 5 * 60_000
 
 async function main(seconds: number): Promise<void> {
-  endGroupsOnSignal()
+  stopGroupsOnSignal()
   const files = existsSync(join(root, directory)) ? readdirSync(join(root, directory)) : []
   const programs = [
     ...(existsSync(join(root, simulator)) ? [simulator] : []),

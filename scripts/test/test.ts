@@ -20,7 +20,7 @@ import { join, relative, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
 import { reasonOf } from '../../core/base/error.ts'
 import { freshAgent } from '../build/fresh-agent.ts'
-import { bringRecentClient } from '../lab/engines.ts'
+import { installRecentClient } from '../lab/engines.ts'
 import {
   installMissing,
   isInPath,
@@ -29,7 +29,7 @@ import {
   testNeeds,
   useOwnPrograms,
 } from '../lab/packages.ts'
-import { type Ended, endGroupsOnSignal, run } from '../process.ts'
+import { type ProcessResult, run, stopGroupsOnSignal } from '../process.ts'
 import {
   findTestFiles,
   type Phase,
@@ -91,7 +91,7 @@ const failuresMax = 20
 const detailLinesMax = 25
 const failedFiles: FailedFile[] = []
 /** The files that failed once and passed when they were run again. */
-const shakyFiles: FailedFile[] = []
+const flakyFiles: FailedFile[] = []
 
 /** Node caches the type-stripped and compiled sources in this directory. */
 const compileCache = join(root, 'node_modules/.cache/skep/compile')
@@ -176,7 +176,7 @@ async function runJobs(
   for (const { job, first } of retried) {
     console.log(`     running ${job.name} again`)
     const again = report(job.name, await endOf(job))
-    if (again.failed === 0) shakyFiles.push(first)
+    if (again.failed === 0) flakyFiles.push(first)
     outcomes.push(again.failed > 0 || isCi ? again : { ...again, failed: 1 })
   }
   return total(outcomes)
@@ -197,7 +197,7 @@ async function endOf(job: Job): Promise<JobEnd> {
   return { ms: ended.ms, output, tap: { ...tap, problem } }
 }
 
-function runNode(job: Pick<Job, 'command' | 'args' | 'timeoutMs'>): Promise<Ended> {
+function runNode(job: Pick<Job, 'command' | 'args' | 'timeoutMs'>): Promise<ProcessResult> {
   const cache = { NODE_COMPILE_CACHE: compileCache }
   const env = { ...process.env, ...cache, TAP: '1', NO_COLOR: '1' }
   return run(job.command, job.args, { timeoutMs: job.timeoutMs, cwd: root, env })
@@ -282,7 +282,7 @@ async function installNeeds(steps: readonly Step[]): Promise<string | undefined>
   }
   try {
     await installMissing((line) => console.log(`     ${line}`), needs)
-    if (!isShort) await bringRecentClient()
+    if (!isShort) await installRecentClient()
     return undefined
   } catch (error) {
     return `Some tests failed or were skipped because a program is missing: ${reasonOf(error)}`
@@ -320,7 +320,7 @@ function readArguments(): { readonly steps: readonly Step[]; readonly isListing:
 }
 
 async function runSteps(steps: readonly Step[]): Promise<void> {
-  endGroupsOnSignal()
+  stopGroupsOnSignal()
   useOwnPrograms()
   const started = performance.now()
   const lacking = await installNeeds(steps)
@@ -333,7 +333,7 @@ async function runSteps(steps: readonly Step[]): Promise<void> {
   }
   printFiles('FAILED', failedFiles)
   // Flaky files are printed last so that they stand out, because in CI they do not fail the run.
-  printFiles('FAILED ONCE, AND PASSED WHEN RUN AGAIN:', shakyFiles)
+  printFiles('FAILED ONCE, AND PASSED WHEN RUN AGAIN:', flakyFiles)
   const sum = total(outcomes)
   if (isCi && sum.skipped > 0) console.log('CI=true: skipped tests count as failures')
   if (lacking !== undefined) console.log(lacking)

@@ -226,7 +226,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
  * Maps an npm package or built-in module to the files that may import it. Every npm package must be
  * listed.
  */
-const moduleDoors: Readonly<Record<string, readonly string[]>> = {
+const moduleRestrictions: Readonly<Record<string, readonly string[]>> = {
   bcryptjs: ['net/web/password-match.ts'],
   msgpackr: ['net/wire/codec.ts'],
   tweetnacl: ['net/secure/crypto.ts'],
@@ -261,7 +261,7 @@ const moduleDoors: Readonly<Record<string, readonly string[]>> = {
   'node:timers/promises': ['agent/base/clock.ts'],
 }
 
-interface NameDoor {
+interface NameRestriction {
   readonly pattern: RegExp
   readonly what: string
   /** The files that may use the name. An entry that ends in a slash is a directory. */
@@ -271,7 +271,7 @@ interface NameDoor {
 const clock = 'agent/base/clock.ts'
 
 /** Restrictions on external facilities that are recognized by name instead of by an import. */
-const nameDoors: readonly NameDoor[] = [
+const nameRestrictions: readonly NameRestriction[] = [
   {
     pattern: /\bDate\.now\b|\bnew Date\(\)|\bDate\(\)/,
     what: 'reading the date',
@@ -350,7 +350,7 @@ const nameDoors: readonly NameDoor[] = [
 ]
 
 /** Restrictions on external facilities that are recognized in string literals. */
-const textDoors: readonly NameDoor[] = [
+const textRestrictions: readonly NameRestriction[] = [
   {
     // Below its root directory, a container controls where a path resolves to.
     pattern: /\/proc\/(self\/fd\/)?\$\{[^}]*\}\/(root|cwd)\b/,
@@ -438,7 +438,7 @@ export function tidy(sources: Sources): string[] {
     ...crowdedDirectories(paths),
     ...cycles(texts),
     ...unreached(texts),
-    ...lostImports(texts),
+    ...brokenImports(texts),
   ]
 }
 
@@ -528,8 +528,8 @@ function checkProductLines(path: string, text: SourceText): string[] {
     // A line that contains only a comment is ignored.
     const whole = code.trim() === '' ? '' : (text.lines[index] ?? '')
     const found = [
-      ...nameDoors.map((door) => ({ ...door, match: door.pattern.exec(code) })),
-      ...textDoors.map((door) => ({ ...door, match: door.pattern.exec(whole) })),
+      ...nameRestrictions.map((door) => ({ ...door, match: door.pattern.exec(code) })),
+      ...textRestrictions.map((door) => ({ ...door, match: door.pattern.exec(whole) })),
     ]
     for (const { match, what, doors } of found) {
       if (match === null || isOneOf(path, doors)) continue
@@ -554,7 +554,7 @@ function checkImport(path: string, { path: target, isType, names }: Import): str
     else if (!isAllowed(from, to)) findings.push(`${from} may not import ${to}`)
     return findings
   }
-  const doors = moduleDoors[target] ?? moduleDoors[packageOf(target)]
+  const doors = moduleRestrictions[target] ?? moduleRestrictions[packageOf(target)]
   // Type imports from Node are erased at run time, and the isIP functions only inspect a string.
   const isPure =
     target === 'node:net' && names.length > 0 && names.every((name) => /^isIP/.test(name))
@@ -635,7 +635,7 @@ const exportPattern =
  * Finds imports in tests that refer to a missing file or export. The compiler does not check the
  * tests.
  */
-function lostImports(texts: ReadonlyMap<string, SourceText>): string[] {
+function brokenImports(texts: ReadonlyMap<string, SourceText>): string[] {
   const exported = new Map<string, ReadonlySet<string>>()
   const exportsOf = (path: string, text: SourceText): ReadonlySet<string> => {
     const known = exported.get(path)

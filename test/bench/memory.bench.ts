@@ -12,7 +12,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { installMissing } from '../../scripts/lab/packages.ts'
 import { openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
-import { builtAgent, pageImage, type Ring, startOurs } from './support/contenders.ts'
+import { builtAgent, type Contenders, pageImage, startOurs } from './support/contenders.ts'
 import { type Measurement, printMeasurements } from './support/measurements.ts'
 import { cpuMsDuring, fsyncsDuring, type Memory, memoryOf } from './support/process-usage.ts'
 
@@ -41,7 +41,7 @@ async function untilTrimmed(pid: number): Promise<void> {
   })
 }
 
-async function createServices(ours: Ring['ours'], names: readonly string[]): Promise<void> {
+async function createServices(ours: Contenders['ours'], names: readonly string[]): Promise<void> {
   for (const name of names) {
     await ours.client.createService({ name, image: pageImage, replicas: 1 })
   }
@@ -50,7 +50,7 @@ async function createServices(ours: Ring['ours'], names: readonly string[]): Pro
   }
 }
 
-async function measure(ours: Ring['ours']): Promise<Measurement[]> {
+async function measure(ours: Contenders['ours']): Promise<Measurement[]> {
   const pid = ours.agent.pid
   if (pid === undefined) throw new Error('the agent has exited')
   const measurements: Measurement[] = []

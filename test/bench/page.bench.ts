@@ -5,8 +5,8 @@
 import { join } from 'node:path'
 import { gzipSync } from 'node:zlib'
 import { bundlePage } from '../../scripts/build/bundle.ts'
-import { openDesk } from '../e2e/support/page.ts'
-import { playAgent, playedNowMs } from '../e2e/support/played-agent.ts'
+import { openBrowserSession } from '../e2e/support/page.ts'
+import { fakeNowMs, startFakeAgent } from '../e2e/support/played-agent.ts'
 import type { Tab } from '../e2e/support/tab.ts'
 import { agentCommand } from '../support/agent.ts'
 import { type Measurement, printMeasurements } from './support/measurements.ts'
@@ -54,10 +54,10 @@ const measurements: Measurement[] = [
   },
 ]
 
-const desk = await openDesk(agentCommand())
+const desk = await openBrowserSession(agentCommand())
 try {
   for (const nodes of [50, 12]) {
-    const agent = await playAgent(join(desk.directory, `${nodes}.sock`), {
+    const agent = await startFakeAgent(join(desk.directory, `${nodes}.sock`), {
       nodes,
       services: 100,
       replicas: 50,
@@ -74,7 +74,7 @@ try {
     const firstMs = await busyMs(tab)
     for (let slot = 1; slot <= changes; slot++) {
       agent.change({
-        Tasks: { s7: [[`t7-${slot}`, slot, 'n9', playedNowMs / 1000, { State: 'failed' }]] },
+        Tasks: { s7: [[`t7-${slot}`, slot, 'n9', fakeNowMs / 1000, { State: 'failed' }]] },
       })
       await awaitDrawn(tab, `[aria-label="app7.${slot}, failed"]`)
     }

@@ -30,7 +30,7 @@ import { type Engine, startEngine } from '../support/engine.ts'
 import { importImage, shellImage } from '../support/images/images.ts'
 import { openLab } from '../support/lab.ts'
 import {
-  leaveNetwork,
+  enterNewNetworkNamespace,
   openTestRuntime,
   script,
   soon,
@@ -221,7 +221,7 @@ let host: TestRuntime | undefined
 try {
   const engine = await startEngine(lab.host(0))
   await importImage(engine, shellImage())
-  leaveNetwork()
+  enterNewNetworkNamespace()
   host = openTestRuntime()
   const log = (): void => undefined
   const { socket } = engine

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import t from 'tap'
 import { targets } from '../../agent/containers/runtime/launcher/syscall-program.ts'
 import { batchCode } from '../../net/native/syscall-batch.ts'
-import { architectures, isThere, must } from '../../scripts/build/node-binary.ts'
+import { architectures, isInstalled, must } from '../../scripts/build/node-binary.ts'
 import { machines } from '../../scripts/build/own-atomics.ts'
 import { scratchDirectory } from '../support/scratch.ts'
 
@@ -26,8 +26,8 @@ const binutils = {
 /** Returns the prefix of the binutils programs for the architecture, or undefined if they are not installed. */
 async function findPrefix(arch: keyof typeof binutils): Promise<string | undefined> {
   const { prefix } = binutils[arch]
-  if (await isThere(`${prefix}as`)) return prefix
-  return arch === process.arch && (await isThere('as')) ? '' : undefined
+  if (await isInstalled(`${prefix}as`)) return prefix
+  return arch === process.arch && (await isInstalled('as')) ? '' : undefined
 }
 
 t.test('every assembler source is compared, and exists for both architectures', async (t) => {

@@ -11,26 +11,26 @@ import {
   isUsualMachine,
   type MachineName,
   machineKinds,
-  machineLack,
   machineParts,
+  machineSkipReason,
   type UsualMachine,
 } from '../../scripts/lab/machines.ts'
-import type { Ended } from '../../scripts/process.ts'
+import type { ProcessResult } from '../../scripts/process.ts'
 import { savedImage } from '../support/images/image-store.ts'
 import { imageArchive, webImage } from '../support/images/images.ts'
 import { type Lab, openLab } from '../support/lab.ts'
 import { type Machine, startMachine } from '../support/machines/machine.ts'
 import {
+  addPageDomain,
   awaitKeeper,
   awaitNamedPage,
   awaitPage,
-  checkNarrowSockets,
+  checkI386Sockets,
   freshPackage,
-  nameThePage,
   patience,
   startNotes,
 } from '../support/machines/machine-story.ts'
-import { releasedExecutable, releasedLack } from '../support/released.ts'
+import { releasedExecutable, releasedSkipReason } from '../support/released.ts'
 import { waitFor } from '../support/wait.ts'
 
 const all = Object.keys(machineKinds) as MachineName[]
@@ -56,16 +56,17 @@ sleep 1000000 & wait
 /** Whether MACHINES is set, in which case there is time for the slower checks. */
 const isThorough = process.env['MACHINES'] !== undefined
 
-const skip = machineLack() ?? (await releasedLack()) ?? false
+const skip = machineSkipReason() ?? (await releasedSkipReason()) ?? false
 
 t.setTimeout(0) // The test runner's time limit still applies.
 
 const wanted = known.filter((name) => asked.includes('all') || asked.includes(name))
-for (const name of wanted) await t.test(machineKinds[name].about, { skip }, (t) => tell(t, name))
+for (const name of wanted)
+  await t.test(machineKinds[name].about, { skip }, (t) => testMachine(t, name))
 // This happens when `make machines` selects only machines that test/machines covers.
 if (wanted.length === 0) t.test('usual machines', { skip: 'not asked for' })
 
-async function tell(t: Test, name: UsualMachine): Promise<void> {
+async function testMachine(t: Test, name: UsualMachine): Promise<void> {
   const agent = await freshAgent()
   const parts = await machineParts(name)
   const lab = await openLab({ hosts: 0 })
@@ -112,7 +113,7 @@ async function tell(t: Test, name: UsualMachine): Promise<void> {
   })
 
   await t.test('a label publishes the page under a host name with HTTPS', async (t) => {
-    await nameThePage(first)
+    await addPageDomain(first)
     await openPorts(t, first, await first.run('agent info'))
     await awaitNamedPage(lab, first)
     note('the host name responds')
@@ -124,7 +125,7 @@ async function tell(t: Test, name: UsualMachine): Promise<void> {
     lab.startOnSwitch('httpd', server)
     const confined = await first.must(inKeeper('cat /proc/1/attr/current'))
     t.match(confined, /^(skep|docker)-default \(enforce\)$/)
-    if (confined.startsWith('skep')) await checkNarrowSockets(t, first, inKeeper)
+    if (confined.startsWith('skep')) await checkI386Sockets(t, first, inKeeper)
     await awaitTraffic(lab, first)
     note('traffic passes')
   })
@@ -150,7 +151,7 @@ async function tell(t: Test, name: UsualMachine): Promise<void> {
     const before = await first.must(`${spent}; sleep 30; ${spent}`)
     note(`CPU time of the agent since its start, in us, and 30 s later: ${before}`)
     const scene = { lab, first, parts, agent, note }
-    await withStandstill(t, scene)
+    await withFrozenAgent(t, scene)
     await withSecond(t, scene)
   }
 
@@ -215,7 +216,7 @@ async function tell(t: Test, name: UsualMachine): Promise<void> {
   if (isWhole) await withPackage(t, first, note)
 }
 
-async function withStandstill(t: Test, { lab, first, note }: Scene): Promise<void> {
+async function withFrozenAgent(t: Test, { lab, first, note }: Setup): Promise<void> {
   await t.test('a frozen agent is restarted, and its containers keep running', async (t) => {
     const keeper = await awaitKeeper(first)
     const pidOf = 'systemctl show --property=MainPID --value skep'
@@ -233,7 +234,7 @@ async function withStandstill(t: Test, { lab, first, note }: Scene): Promise<voi
   })
 }
 
-interface Scene {
+interface Setup {
   readonly lab: Lab
   readonly first: Machine
   readonly parts: MachineParts
@@ -243,7 +244,7 @@ interface Scene {
 }
 
 /** Runs the tests that need a second machine, and powers that machine off afterwards. */
-async function withSecond(t: Test, { lab, first, parts, agent, note }: Scene): Promise<void> {
+async function withSecond(t: Test, { lab, first, parts, agent, note }: Setup): Promise<void> {
   const second = await startMachine(lab, { number: 2, parts })
   note('the second machine is up')
 
@@ -301,7 +302,7 @@ async function withSecond(t: Test, { lab, first, parts, agent, note }: Scene): P
   await second.powerOff()
 }
 
-async function withPackage(t: Test, machine: Machine, note: Scene['note']): Promise<void> {
+async function withPackage(t: Test, machine: Machine, note: Setup['note']): Promise<void> {
   await t.test('apt installs and removes the package', async (t) => {
     const path = await freshPackage('x64')
     await machine.must('rm /usr/local/bin/agent')
@@ -322,7 +323,7 @@ async function withPackage(t: Test, machine: Machine, note: Scene['note']): Prom
 }
 
 /** Runs the firewall commands that the agent's output suggests for opening blocked ports. */
-async function openPorts(t: Test, machine: Machine, said: Ended): Promise<void> {
+async function openPorts(t: Test, machine: Machine, said: ProcessResult): Promise<void> {
   const text = `${said.stdout}${said.stderr}`
   if (said.code !== 0) throw new Error(`${said.timedOut ? 'it took too long: ' : ''}${text}`)
   for (const [, command = ''] of text.matchAll(/open it with "([^"]+)"/g)) {

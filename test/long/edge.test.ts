@@ -73,7 +73,7 @@ t.test('a manager keeps working with a thousand half-open connections', async (t
 })
 
 t.test('a worker behind NAT joins although it cannot accept connections', async (t) => {
-  edgeHost.hide()
+  edgeHost.putBehindNat()
   const page = `http://${edgeHost.address}:2377/`
   await t.rejects(cluster.lab.host(0).fetch(page, 2_000), /timed out|No route|refused/i)
   await cluster.must(edge, 'join', await cluster.must(0, 'token', 'worker', '-q'))
@@ -97,7 +97,7 @@ t.test('a worker behind NAT joins although it cannot accept connections', async 
 })
 
 t.test('a worker stays Ready while its slow link is saturated', async (t) => {
-  await edgeHost.lengthen(thin)
+  await edgeHost.addSlowLink(thin)
   const noise = ['sh', '-c', 'while :; do head -c 30000 /dev/urandom | base64; sleep 0.1; done']
   const here = ['--constraint', `node.hostname==${edgeHost.name}`]
   await cluster.must(
@@ -169,7 +169,7 @@ t.test('a worker stays Ready while its slow link is saturated', async (t) => {
 t.test('a manager on a slow link causes no election', async (t) => {
   const leader = await cluster.leader()
   const place = [1, 2, 0].find((index) => index !== leader) ?? 1
-  await cluster.lab.host(place).lengthen(thin)
+  await cluster.lab.host(place).addSlowLink(thin)
   const mark = [0, 1, 2].map((index) => cluster.agent(index).log().length)
   for (let count = 0; count < 10; count++) await createConfig(`c${count}`, 200_000)
   t.same(await trouble(20), [])

@@ -6,7 +6,13 @@ import t from 'tap'
 import { memoryOf } from '../bench/support/process-usage.ts'
 import { openCluster } from '../e2e/support/cluster.ts'
 import { web1 } from '../e2e/support/one-node.ts'
-import { inside, runFlow, type Spot, spotsOf, startFlow } from '../e2e/support/overlay-lab.ts'
+import {
+  inside,
+  type LabContainer,
+  labContainersOf,
+  runFlow,
+  startFlow,
+} from '../e2e/support/overlay-lab.ts'
 import { waitFor } from '../support/wait.ts'
 
 const network = 'rough-net'
@@ -29,16 +35,16 @@ await cluster.must(
   ...['--mode', 'global', web1],
 )
 await cluster.awaitRunning('rough', 3)
-const [here, near, far] = await spotsOf(cluster, 'rough')
+const [here, near, far] = await labContainersOf(cluster, 'rough')
 if (here === undefined || near === undefined || far === undefined) throw new Error('no containers')
 for (const spot of [here, near, far]) await startFlow(cluster, spot, ['serve', 9000])
 
-function addressOf(spot: Spot): string {
+function addressOf(spot: LabContainer): string {
   return spot.addresses[network] ?? ''
 }
 
 /** Sends pings, TCP data and UDP datagrams in both directions, and describes any losses. */
-async function talk(one: Spot, other: Spot): Promise<readonly string[]> {
+async function talk(one: LabContainer, other: LabContainer): Promise<readonly string[]> {
   const lost: string[] = []
   for (const [from, to] of [
     [one, other],
@@ -59,10 +65,10 @@ async function talk(one: Spot, other: Spot): Promise<readonly string[]> {
 
 t.test('traffic passes through a router with an MTU of 1400 bytes', async (t) => {
   t.strictSame(await talk(near, far), [])
-  cluster.lab.narrow(1_400)
+  cluster.lab.setRouterMtu(1_400)
   t.strictSame(await talk(near, far), [])
   t.strictSame(await talk(here, far), [])
-  cluster.lab.narrow(1_500)
+  cluster.lab.setRouterMtu(1_500)
 })
 
 t.test(
@@ -84,7 +90,7 @@ t.test('an open connection survives a change of the node address', async (t) => 
 })
 
 t.test('traffic reaches a node behind NAT', async (t) => {
-  cluster.lab.host(1).hide()
+  cluster.lab.host(1).putBehindNat()
   t.strictSame(await talk(near, far), [])
   t.strictSame(await talk(near, here), [])
 })

@@ -7,7 +7,7 @@ import t from 'tap'
 import { freshAgent } from '../../scripts/build/fresh-agent.ts'
 import { startAgent } from '../support/agent.ts'
 import { type Lab, openLab } from '../support/lab.ts'
-import { lateHeartbeats, openSlowScene } from '../support/machines/slow-worker.ts'
+import { lateHeartbeats, openSlowWorkerSetup } from '../support/machines/slow-worker.ts'
 
 t.setTimeout(600_000)
 /**
@@ -36,7 +36,7 @@ t.test('a slow worker starts its first network and 20 containers', async (t) => 
   const agent = await freshAgent()
   const lab = await openLab({ hosts: 2 })
   t.teardown(() => lab.close())
-  const { leader, token, images, startReplicas } = await openSlowScene(lab, agent)
+  const { leader, token, images, startReplicas } = await openSlowWorkerSetup(lab, agent)
   const worker = await startAgent(lab.host(1), {
     command: [agent],
     flags: ['--runtime', 'embedded'],

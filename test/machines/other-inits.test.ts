@@ -8,8 +8,8 @@ import { freshAgent } from '../../scripts/build/fresh-agent.ts'
 import {
   type MachineParts,
   machineKinds,
-  machineLack,
   machineParts,
+  machineSkipReason,
   otherInits,
 } from '../../scripts/lab/machines.ts'
 import { savedImage } from '../support/images/image-store.ts'
@@ -17,15 +17,15 @@ import { imageArchive, webImage } from '../support/images/images.ts'
 import { type Lab, openLab } from '../support/lab.ts'
 import { type Machine, startMachine } from '../support/machines/machine.ts'
 import {
+  addPageDomain,
   awaitKeeper,
   awaitNamedPage,
   awaitPage,
   freshPackage,
-  nameThePage,
   startNotes,
   waitMs,
 } from '../support/machines/machine-story.ts'
-import { narrowOutput, narrowProgram } from '../support/narrow-program.ts'
+import { i386Output, i386Program } from '../support/narrow-program.ts'
 import { waitFor } from '../support/wait.ts'
 import { checkSelinux } from './selinux.ts'
 
@@ -42,7 +42,7 @@ t.setTimeout(0) // The test runner's time limit still applies.
 
 for (const name of otherInits) {
   const isAsked = asked.includes('all') || asked.includes(name)
-  const skip = machineLack() ?? (isAsked ? false : 'part of "make machines"')
+  const skip = machineSkipReason() ?? (isAsked ? false : 'part of "make machines"')
   await t.test(machineKinds[name].about, { skip }, async (t) => {
     const note = startNotes(t)
     const agent = name === 'arm64' ? await freshPackage('arm64') : await freshAgent()
@@ -61,7 +61,7 @@ for (const name of otherInits) {
     note('the cluster is created')
     await runServices(t, { lab, machine, parts, name })
     note('services run')
-    await nameThePage(machine)
+    await addPageDomain(machine)
     await awaitNamedPage(lab, machine)
     note('the host name responds')
     if (name === 'selinux') await checkSelinux(t, machine, said.stderr)
@@ -89,7 +89,7 @@ for (const name of otherInits) {
   })
 }
 
-interface Scene {
+interface Setup {
   readonly lab: Lab
   readonly machine: Machine
   readonly parts: MachineParts
@@ -97,7 +97,7 @@ interface Scene {
 }
 
 /** Starts a web service with three replicas and a service that records SIGTERM. */
-async function runServices(t: Test, { lab, machine, parts, name }: Scene): Promise<void> {
+async function runServices(t: Test, { lab, machine, parts, name }: Setup): Promise<void> {
   const images = join(lab.directory, 'images.tar')
   const plan = webImage('1.0')
   const named = { names: [web], config: { Cmd: plan.command } }
@@ -115,14 +115,14 @@ async function runServices(t: Test, { lab, machine, parts, name }: Scene): Promi
   await machine.must(`agent service create --name keeper ${notes} ${web} sh -c "${keeper}"`)
   if (name === 'arm64') return
   const narrow = join(lab.directory, 'narrow')
-  writeFileSync(narrow, narrowProgram(), { mode: 0o755 })
+  writeFileSync(narrow, i386Program(), { mode: 0o755 })
   await machine.copy(narrow, '/srv/narrow')
   const mount = '--mount type=bind,source=/srv,target=/srv,readonly'
   const once = '--mode replicated-job --restart-condition none'
   await machine.must(
     `agent service create --name narrow ${once} ${mount} ${web} sh -c '/srv/narrow; echo $?'`,
   )
-  t.equal(`${await machine.must('agent service logs --raw narrow')}\n`, narrowOutput)
+  t.equal(`${await machine.must('agent service logs --raw narrow')}\n`, i386Output)
 }
 
 /**

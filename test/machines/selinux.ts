@@ -3,7 +3,7 @@
 
 import type { Test } from 'tap'
 import type { Machine } from '../support/machines/machine.ts'
-import { checkNarrowSockets, waitMs } from '../support/machines/machine-story.ts'
+import { checkI386Sockets, waitMs } from '../support/machines/machine-story.ts'
 import { waitFor } from '../support/wait.ts'
 
 const web = 'nigelpoulton/ddd-web:1.0'
@@ -42,7 +42,7 @@ const services = {
 }
 
 /** Shell commands to run in the `plain` service, and whether the policy must allow them. */
-const deeds = [
+const actions = [
   { name: 'a secret', line: 'cat /run/secrets/word', isAllowed: true },
   { name: 'writing a file of the image', line: 'echo >>/version', isAllowed: true },
   { name: 'writing to a bind mount', line: 'echo >/srv/written', isAllowed: true },
@@ -79,15 +79,15 @@ export async function checkSelinux(t: Test, machine: Machine, said: string): Pro
   }
   // A task with a health check counts as running only after the check has passed.
   await awaitLine(machine, 'agent service ls | grep "se_plain .* 1/1"')
-  const script = deeds.map(({ line }) => `(${line}) 2>&1 >/dev/null; echo "=$?"`).join('; ')
+  const script = actions.map(({ line }) => `(${line}) 2>&1 >/dev/null; echo "=$?"`).join('; ')
   const results = (await machine.must(`agent exec se_plain.1 sh -c '${script}'`)).split(
     /(?<==\d+)\n/,
   )
-  for (const [index, { name, isAllowed }] of deeds.entries()) {
+  for (const [index, { name, isAllowed }] of actions.entries()) {
     t.match(results[index], isAllowed ? /=0$/ : /permission denied/i, name)
   }
   t.match(await machine.must(`agent exec -t se_strict.1 ${ownContext}`), confined, 'a terminal')
-  await checkNarrowSockets(t, machine, (words) => `agent exec se_plain.1 ${words}`)
+  await checkI386Sockets(t, machine, (words) => `agent exec se_plain.1 ${words}`)
   await checkSecretLabel(t, machine)
 
   await machine.must(`kill -KILL $(ps -o ppid= -p ${pids[0]})`)

@@ -3,13 +3,13 @@
 
 import t from 'tap'
 import { freshAgent } from '../../scripts/build/fresh-agent.ts'
-import { machineLack, machineParts } from '../../scripts/lab/machines.ts'
+import { machineParts, machineSkipReason } from '../../scripts/lab/machines.ts'
 import { openLab } from '../support/lab.ts'
 import { startMachine } from '../support/machines/machine.ts'
-import { lateHeartbeats, openSlowScene } from '../support/machines/slow-worker.ts'
+import { lateHeartbeats, openSlowWorkerSetup } from '../support/machines/slow-worker.ts'
 
 const isAsked = /\b(all|debian)\b/.test(process.env['MACHINES'] ?? '')
-const skip = machineLack() ?? (isAsked ? false : 'part of "make machines"')
+const skip = machineSkipReason() ?? (isAsked ? false : 'part of "make machines"')
 
 t.setTimeout(0) // The test runner's time limit still applies.
 
@@ -20,7 +20,7 @@ t.test(
     const [agent, parts] = [await freshAgent(), await machineParts('debian')]
     const lab = await openLab({ hosts: 1 })
     t.teardown(() => lab.close())
-    const { leader, token, images, startReplicas } = await openSlowScene(lab, agent)
+    const { leader, token, images, startReplicas } = await openSlowWorkerSetup(lab, agent)
     const machine = await startMachine(lab, { number: 1, parts })
     await machine.copy(agent, '/usr/local/bin/agent')
     await machine.copy(images, 'images.tar')

@@ -6,7 +6,7 @@
 // lost member's incarnation.
 
 import { joinState } from '../../core/raft/bootstrap.ts'
-import { isBroken } from '../../core/raft/state.ts'
+import { isPromiseBroken } from '../../core/raft/state.ts'
 import type { MembershipChange } from '../../core/raft/types.ts'
 import { copyImage, type Image } from './disk.ts'
 import { startSync, takeSnapshot } from './host.ts'
@@ -258,7 +258,7 @@ function mayLose(world: World, node: Node): boolean {
 function loseDisk(world: World, node: Node, how: 'wipe' | 'rewind' | 'flip', where = 0): void {
   const { disk } = node
   if (!mayLose(world, node)) return
-  if (how === 'rewind' && !isBetrayed(world, node)) return
+  if (how === 'rewind' && !isRewindDetectable(world, node)) return
   crashNode(world, node, 1)
   disk.ghost = disk.image
   node.isLost = true
@@ -277,7 +277,7 @@ function loseDisk(world: World, node: Node, how: 'wipe' | 'rewind' | 'flip', whe
  * they know. A backup from the current start looks like a crash, unless they have recorded that the
  * disk held more data later. A backup in which the member is the only voter is never detected.
  */
-function isBetrayed(world: World, node: Node): boolean {
+function isRewindDetectable(world: World, node: Node): boolean {
   const { backup } = node.disk
   const start = node.raft?.incarnation
   if (backup === undefined || start === undefined || isOnlyVoter(backup)) return false
@@ -289,7 +289,7 @@ function isBetrayed(world: World, node: Node): boolean {
   const found = { counter: counter + 1, nonce, foundTerm, foundIndex }
   const isKnown = world.nodes.every((other) => {
     const promised = other.disk.image.hardState.promises[node.id]
-    return other === node || other.isStopped || isBroken(promised, found)
+    return other === node || other.isStopped || isPromiseBroken(promised, found)
   })
   if (isKnown) count(world, 'sim.lost-rewind-same-start', node.number)
   return isKnown

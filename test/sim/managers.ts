@@ -104,7 +104,7 @@ function play(sim: Simulation): void {
       else sim.due.push(fault)
     }
     // All finished operations are recorded before any new operation starts.
-    for (const client of clients) hear(sim, client)
+    for (const client of clients) pollResponse(sim, client)
     for (const client of clients) if (client.pending?.asked === undefined) ask(sim, client)
     made.advance(stepMs)
   }
@@ -150,7 +150,7 @@ function begin({ made, dice, ...sim }: Simulation, { user }: Client): Pending {
 }
 
 /** Checks whether the client's pending operation has a response. */
-function hear(sim: Simulation, client: Client): void {
+function pollResponse(sim: Simulation, client: Client): void {
   const { pending } = client
   if (pending === undefined) return
   const { made } = sim

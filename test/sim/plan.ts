@@ -153,7 +153,7 @@ export function drawPlan(seed: number): Plan {
     electionTicks,
     delayMsMin: isWide ? 20 : 0.2,
     delayMsMax: isWide ? dice.whole(30, 120) : dice.of([1, 2, 10, 30]),
-    noise: isContested ? drawBabel(dice) : drawNoise(dice, dice.chance(0.4) ? 0 : 0.3),
+    noise: isContested ? drawStaleMessageNoise(dice) : drawNoise(dice, dice.chance(0.4) ? 0 : 0.3),
     syncMsMin: 0.1,
     syncMsMax: dice.of([0.5, 5, 5, 30, 100]),
     applyMs: dice.of([0, 0, 0, 5, 50]),
@@ -183,7 +183,7 @@ export function drawPlan(seed: number): Plan {
     return { ...plan, faults: [...plan.faults, ...drawRewinding(dice, plan)] }
   }
   if (!dice.chance(0.3)) return dice.chance(0.05) ? oldTerm(plan) : plan
-  return dice.of([leapfrog, voteTwice, staleLeader, regrouping, quarrel])(dice, plan)
+  return dice.of([leapfrog, voteTwice, staleLeader, regrouping, membershipRace])(dice, plan)
 }
 
 // Directed seeds repeatedly steer the cluster into the situation that would expose one classic bug.
@@ -314,7 +314,7 @@ function regrouping(dice: Dice, plan: Plan): Plan {
  * voters have heard from it. The new leader is then partitioned with one other member, while the
  * old leader rejoins the rest.
  */
-function quarrel(dice: Dice, plan: Plan): Plan {
+function membershipRace(dice: Dice, plan: Plan): Plan {
   const faults: Fault[] = []
   const at = (atMs: number, action: Action): void => {
     faults.push({ atMs, after: undefined, action })
@@ -440,7 +440,7 @@ function drawReshaping(dice: Dice): Fault[] {
 /**
  * Returns network noise in which stale messages of every kind keep arriving, some of them twice.
  */
-function drawBabel(dice: Dice): Noise {
+function drawStaleMessageNoise(dice: Dice): Noise {
   return {
     loss: dice.of([0, 0.05, 0.2]),
     duplicate: dice.of([0, 0.1]),

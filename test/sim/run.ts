@@ -12,9 +12,9 @@ import { drawPlan, type Plan } from './plan.ts'
 import {
   count,
   crashNode,
-  type Happening,
   makeWorld,
   type Node,
+  type SimEvent,
   schedule,
   setRate,
   startNode,
@@ -83,7 +83,7 @@ function runUntil(world: World, isDone: () => boolean): void {
   }
 }
 
-function happen(world: World, happening: Happening): void {
+function happen(world: World, happening: SimEvent): void {
   const { kind, call } = happening
   if (kind === 'call') {
     call?.()
@@ -174,7 +174,7 @@ function converge(world: World): void {
     removeLost(world)
     if (world.acked < ackedBefore + 3) return false
     world.areClientsPaused = true
-    return isLevel(world)
+    return isCaughtUp(world)
   }
   runUntil(world, isConverged)
   world.areClientsPaused = false
@@ -246,7 +246,7 @@ function removeLost(world: World): void {
   }
 }
 
-function isLevel(world: World): boolean {
+function isCaughtUp(world: World): boolean {
   const leader = leaderNode(world)
   const { raft } = leader ?? {}
   if (leader === undefined || raft === undefined || raft.commit !== raft.lastIndex) return false
@@ -285,7 +285,7 @@ function describe(world: World): string {
  */
 function recover(world: World): void {
   world.areClientsPaused = true
-  runUntil(world, () => isLevel(world) && world.clients.every((client) => !client.operation))
+  runUntil(world, () => isCaughtUp(world) && world.clients.every((client) => !client.operation))
   const members = leaderNode(world)?.raft?.membership.members ?? []
   const id = members[world.dice.whole(0, members.length - 1)]?.id ?? ''
   const survivor = world.nodes[world.numberOf.get(id) ?? -1]

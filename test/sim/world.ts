@@ -111,7 +111,7 @@ export interface Client {
   timerMs: number
 }
 
-export interface Happening {
+export interface SimEvent {
   readonly kind: 'message' | 'wake' | 'synced' | 'work' | 'client' | 'timeout' | 'start' | 'call'
   readonly node: number
   readonly generation: number
@@ -124,7 +124,7 @@ export interface World {
   readonly plan: Plan
   readonly dice: ReturnType<typeof makeDice>
   readonly random: ReturnType<typeof numberedRandom>
-  readonly queue: Queue<Happening>
+  readonly queue: Queue<SimEvent>
   readonly nodes: Node[]
   readonly numberOf: Map<MemberId, number>
   readonly clients: Client[]
@@ -159,7 +159,7 @@ export function makeWorld(plan: Plan): World {
     plan,
     dice: makeDice(random),
     random,
-    queue: makeQueue<Happening>(),
+    queue: makeQueue<SimEvent>(),
     nodes: [],
     numberOf: new Map(),
     clients: [],
@@ -202,7 +202,7 @@ export function makeWorld(plan: Plan): World {
 
 export function schedule(
   world: World,
-  happening: Pick<Happening, 'kind' | 'node'> & Partial<Happening> & { readonly at: number },
+  happening: Pick<SimEvent, 'kind' | 'node'> & Partial<SimEvent> & { readonly at: number },
 ): void {
   const { kind, at, node } = happening
   world.queue.push(at, {

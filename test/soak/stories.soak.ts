@@ -3,15 +3,15 @@
 //
 //   node test/soak/stories.soak.ts SEED
 
-import { tellOrderStory } from '../core/machine/support/order-story.ts'
-import { tellStory } from '../core/machine/support/stories.ts'
+import { runOrderScenario } from '../core/machine/support/order-story.ts'
+import { runServiceScenario } from '../core/machine/support/stories.ts'
 
 const [onlySeed] = process.argv.slice(2)
 const first = onlySeed === undefined ? Date.now() % 2 ** 31 : Number(onlySeed)
 const end = performance.now() + Number(process.env['SOAK_SECONDS'] ?? 10) * 1_000
 let seed = first
 do {
-  const fault = tellStory(seed) ?? tellOrderStory(seed)
+  const fault = runServiceScenario(seed) ?? runOrderScenario(seed)
   if (fault !== undefined) {
     console.error(`${fault}\nrepeat: node test/soak/stories.soak.ts ${seed}`)
     process.exit(1)

@@ -4,8 +4,8 @@
 import { mkdirSync, rmSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { freshAgent } from '../../scripts/build/fresh-agent.ts'
-import { type Ended, run } from '../../scripts/process.ts'
-import { type Daemon, type DaemonEnd, tail } from './daemon.ts'
+import { type ProcessResult, run } from '../../scripts/process.ts'
+import { type Daemon, type DaemonExit, tail } from './daemon.ts'
 import type { Engine } from './engine.ts'
 import type { Host } from './lab.ts'
 import { type Answer, type Ask, request, requestJson } from './unix-http.ts'
@@ -123,12 +123,12 @@ export class Agent {
   }
 
   /** Sends SIGTERM and waits for a graceful shutdown. */
-  async stop(): Promise<DaemonEnd | undefined> {
+  async stop(): Promise<DaemonExit | undefined> {
     return this.#daemon?.stop()
   }
 
   /** Sends SIGKILL and waits for the daemon to exit. */
-  async kill(): Promise<DaemonEnd | undefined> {
+  async kill(): Promise<DaemonExit | undefined> {
     return this.#daemon?.kill()
   }
 
@@ -158,12 +158,12 @@ export class Agent {
   }
 
   /** Runs `agent ARGS` as a client of this daemon, on its host. */
-  cli(...args: readonly string[]): Promise<Ended> {
+  cli(...args: readonly string[]): Promise<ProcessResult> {
     return this.cliWith('', ...args)
   }
 
   /** Like `cli`, but also passes `input` to the command's standard input. */
-  cliWith(input: string, ...args: readonly string[]): Promise<Ended> {
+  cliWith(input: string, ...args: readonly string[]): Promise<ProcessResult> {
     const [program = '', ...rest] = [...this.host.enter, ...this.#command, ...args]
     const env = { ...process.env, AGENT_HOST: this.url, NO_COLOR: '1' }
     return run(program, rest, { timeoutMs: 120_000, env, input })

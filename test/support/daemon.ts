@@ -16,7 +16,7 @@ export interface DaemonPlan {
   readonly env?: Readonly<Record<string, string>>
 }
 
-export interface DaemonEnd {
+export interface DaemonExit {
   readonly code: number | null
   readonly signal: NodeJS.Signals | null
 }
@@ -25,10 +25,10 @@ export interface DaemonEnd {
 export class Daemon {
   readonly name: string
   readonly logPath: string
-  readonly ended: Promise<DaemonEnd>
+  readonly ended: Promise<DaemonExit>
   readonly #child: ChildProcess
   readonly #isForked: boolean
-  #end: DaemonEnd | undefined
+  #end: DaemonExit | undefined
 
   constructor(plan: DaemonPlan) {
     const [command = '', ...args] = [...plan.enter, ...plan.command]
@@ -81,18 +81,18 @@ export class Daemon {
   }
 
   /** Sends SIGTERM and waits for the program to exit. Throws after the timeout. */
-  async stop(timeoutMs = 30_000): Promise<DaemonEnd> {
+  async stop(timeoutMs = 30_000): Promise<DaemonExit> {
     this.signal('SIGTERM')
     return this.#awaitEnd(timeoutMs)
   }
 
   /** Sends SIGKILL to simulate a crash. The program's children keep running. */
-  async kill(): Promise<DaemonEnd> {
+  async kill(): Promise<DaemonExit> {
     this.signal('SIGKILL')
     return this.#awaitEnd(10_000)
   }
 
-  async #awaitEnd(timeoutMs: number): Promise<DaemonEnd> {
+  async #awaitEnd(timeoutMs: number): Promise<DaemonExit> {
     const what = `exit of ${this.name}`
     return waitFor(
       { what, timeoutMs, everyMs: 10, describe: () => tail(this.log()) },

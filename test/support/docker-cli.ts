@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { isRecentClient } from '../../scripts/lab/engines.ts'
-import { type Ended, run } from '../../scripts/process.ts'
+import { type ProcessResult, run } from '../../scripts/process.ts'
 
 export interface DockerCall {
   /** The socket, as unix://PATH. */
@@ -15,7 +15,7 @@ export interface DockerCall {
 }
 
 /** Runs `docker ARGS` with an empty temporary configuration instead of the user's. */
-export async function docker(call: DockerCall, ...args: readonly string[]): Promise<Ended> {
+export async function docker(call: DockerCall, ...args: readonly string[]): Promise<ProcessResult> {
   const config = mkdtempSync(join(tmpdir(), 'skep-docker-config-'))
   try {
     return await run('docker', ['--host', call.host, ...args], {
@@ -51,7 +51,7 @@ export async function mustDocker(call: DockerCall, ...args: readonly string[]): 
  * recorded with version 28.2. Older clients (Debian 12 has 20.10) word their own validation errors
  * and "not found" errors differently.
  */
-export function hasRecordedWords(ended: Ended): boolean {
+export function matchesRecordedWording(ended: ProcessResult): boolean {
   isRecent ??= isRecentClient()
   return isRecent || ended.code === 0
 }

@@ -19,7 +19,7 @@ import { existsSync, mkdirSync, readFileSync, realpathSync, rmSync, writeFileSyn
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { useOwnPrograms } from '../../scripts/lab/packages.ts'
-import { type Ended, run } from '../../scripts/process.ts'
+import { type ProcessResult, run } from '../../scripts/process.ts'
 import { Daemon, tail } from './daemon.ts'
 import { directoryOf, labelOfLab, removeAll, removeStale } from './lab-cleanup.ts'
 import { waitFor } from './wait.ts'
@@ -126,7 +126,7 @@ export class Lab {
   }
 
   /** Sets the MTU of the router between the two subnets, in both directions. */
-  narrow(mtu: number): void {
+  setRouterMtu(mtu: number): void {
     for (const { bridge } of [near, far]) {
       ip('-n', this.namespace('sw'), 'link', 'set', bridge, 'mtu', String(mtu))
     }
@@ -147,13 +147,13 @@ export class Lab {
    * Runs a program on the switch and waits for it to exit. To the hosts, the program is an external
    * client.
    */
-  runOnSwitch(command: readonly string[], timeoutMs = 30_000): Promise<Ended> {
+  runOnSwitch(command: readonly string[], timeoutMs = 30_000): Promise<ProcessResult> {
     const [program = '', ...args] = [...this.#enterSwitch, ...command]
     return run(program, args, { timeoutMs })
   }
 
   /** Adds a switch port (a TAP device) for a virtual machine, and returns the device's name. */
-  addSocket(number: number): string {
+  addTapPort(number: number): string {
     const [middle, name] = [this.namespace('sw'), `tap${number}`]
     ip('-n', middle, 'tuntap', 'add', 'dev', name, 'mode', 'tap')
     ip('-n', middle, 'link', 'set', name, 'master', near.bridge, 'up')
@@ -244,7 +244,7 @@ export class Host {
   }
 
   /** Runs a program on this host and waits for it to exit. */
-  run(command: readonly string[], timeoutMs = 30_000): Promise<Ended> {
+  run(command: readonly string[], timeoutMs = 30_000): Promise<ProcessResult> {
     const [program = '', ...args] = [...this.enter, ...command]
     return run(program, args, { timeoutMs })
   }
@@ -401,7 +401,7 @@ export class Host {
    * Gives this host a slow link with high latency. Each direction has the given bit rate and delay,
    * and a queue of 400 ms. Each packet is dropped with the probability `loss`.
    */
-  async lengthen(line: {
+  async addSlowLink(line: {
     readonly bitsPerSecond: number
     readonly delayMs: number
     readonly loss: number
@@ -438,7 +438,7 @@ export class Host {
    *
    *   br0 -- wan 10.99.0.(100 + n), masquerade -- pN -- eth0 10.99.0.(10 + n)
    */
-  hide(): void {
+  putBehindNat(): void {
     const [own, middle] = [this.namespace, this.lab.namespace('sw')]
     const router = this.lab.namespace(`${this.name}-rt`)
     const { bridge, subnet } = this.#underlay

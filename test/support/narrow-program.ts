@@ -5,14 +5,14 @@
  * The program's output and exit code. The code is EPERM from the filter, because keyctl itself
  * would return a different error.
  */
-export const narrowOutput = '32 bits\n1\n'
+export const i386Output = '32 bits\n1\n'
 
 const call = [0xcd, 0x80]
 /** neg eax; mov ebx, eax; exit. */
 const exitWithError = [0xf7, 0xd8, 0x89, 0xc3, 0xb8, ...word(1), ...call]
 
 /** Returns a 32-bit program that prints a line, calls keyctl and exits with the errno. */
-export function narrowProgram(): Buffer {
+export function i386Program(): Buffer {
   const text = Buffer.from('32 bits\n')
   return executable(text, (at) => [
     ...[0xb8, ...word(4), 0xbb, ...word(1), 0xb9, ...word(at), 0xba, ...word(text.length), ...call],

@@ -14,7 +14,7 @@ const root = join(import.meta.dirname, '../..')
 const git = ['-c', `safe.directory=${root}`, '-C', root] as const
 
 /** Returns the reason why the released agent cannot run here, or undefined if it can. */
-export async function releasedLack(): Promise<string | undefined> {
+export async function releasedSkipReason(): Promise<string | undefined> {
   const words = [...git, 'cat-file', '-e', `${releasedCommit}^{commit}`]
   const asked = await run('git', words, { timeoutMs: 10_000 }).catch(() => undefined)
   if (asked?.code === 0) return undefined

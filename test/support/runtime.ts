@@ -35,7 +35,7 @@ const CLONE_NEWNET = 0x4000_0000
 export const shell = 'skep/shell:1'
 
 /** Moves this process into a new network namespace. */
-export function leaveNetwork(): void {
+export function enterNewNetworkNamespace(): void {
   checked('new network namespace', libc().unshare(CLONE_NEWNET))
   const netlink = new Netlink()
   netlink.setLink({ index: 1, isUp: true })

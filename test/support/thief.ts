@@ -9,7 +9,7 @@ import { deriveKey, isEqual, keyBytes, open } from '../../net/secure/crypto.ts'
 import { decode } from '../../net/wire/codec.ts'
 
 /** Readable data, either as it is stored or after decryption. */
-export interface Loot {
+export interface RecoveredData {
   readonly path: string
   readonly bytes: Uint8Array
 }
@@ -19,18 +19,21 @@ const snapshotHeadBytes = 28
 const frameHeadBytes = 9
 
 /** Returns all data that can be read from these directories together. */
-export function plunder(directories: readonly string[]): readonly Loot[] {
+export function readRecoverableData(directories: readonly string[]): readonly RecoveredData[] {
   const files = directories.flatMap((directory) =>
     readdirSync(directory, { recursive: true, encoding: 'utf8' })
       .map((name) => join(directory, name))
       .filter((path) => lstatSync(path).isFile())
       .map((path) => ({ path, bytes: readFileSync(path) })),
   )
-  const loot: Loot[] = [...files]
+  const loot: RecoveredData[] = [...files]
   /**
    * Decrypts the parts that these keys fit, and returns the keys that the decrypted parts contain.
    */
-  const openAll = (parts: readonly Loot[], keys: readonly Uint8Array[]): readonly Uint8Array[] =>
+  const openAll = (
+    parts: readonly RecoveredData[],
+    keys: readonly Uint8Array[],
+  ): readonly Uint8Array[] =>
     parts.flatMap(({ path, bytes }) => {
       const plain = keys.map((key) => open(key, bytes)).find((each) => each !== undefined)
       if (plain === undefined) return []
@@ -66,7 +69,10 @@ function distinct(keys: readonly Uint8Array[]): readonly Uint8Array[] {
  * Returns "word: path" for each word that occurs in the data as plain text (which includes
  * MessagePack) or in base64.
  */
-export function findWords(loot: readonly Loot[], words: readonly string[]): readonly string[] {
+export function findWords(
+  loot: readonly RecoveredData[],
+  words: readonly string[],
+): readonly string[] {
   const owners = new Map(
     words.flatMap((word) => formsOf(word).map((form) => [form, word] as const)),
   )

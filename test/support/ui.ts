@@ -103,7 +103,7 @@ export function openAnswer(link: string, ask: PageAsk): Promise<IncomingMessage>
   })
 }
 
-export function spendLink(link: string): Promise<PageAnswer> {
+export function redeemLink(link: string): Promise<PageAnswer> {
   return askPage(link, { path: paths.key, body: { secret: new URL(link).hash.slice(1) } })
 }
 
@@ -126,7 +126,7 @@ export interface Look {
 
 /** Exchanges the single-use link for a key, and returns a client that uses the key. */
 export async function openPage(link: string): Promise<PageClient> {
-  const bought = await spendLink(link)
+  const bought = await redeemLink(link)
   if (bought.status !== 200) throw new Error(bought.text)
   const headers = { [keyHeader]: JSON.parse(bought.text).key }
   return {

@@ -10,15 +10,15 @@ import { encodeFrame } from '../../base/log-frames.ts'
 import type { ContainerEvent } from '../../containers/runtime/containers.ts'
 import { holdLog } from '../../containers/runtime/log-reader.ts'
 import { isOn, param } from '../http/request-context.ts'
-import { presentContainer } from './container-find.ts'
+import { requireContainer } from './container-find.ts'
 import { nextEvent } from './next-event.ts'
-import { type RawStream, takeOver } from './raw-stream.ts'
+import { hijack, type RawStream } from './raw-stream.ts'
 import type { EngineRequestContext } from './request-context.ts'
 
 /** POST /containers/{id}/attach */
 export async function attachContainer(call: EngineRequestContext): Promise<void> {
   const { attachments } = call.parts
-  const { config, state } = presentContainer(call, param(call))
+  const { config, state } = requireContainer(call, param(call))
   const isStarted = state.status === 'running'
   const hasInput = isOn(call, 'stdin') && config.hasInput
   const pipe = hasInput && !config.isTty && !isStarted ? attachments.hold(config.id) : undefined
@@ -26,7 +26,7 @@ export async function attachContainer(call: EngineRequestContext): Promise<void>
   // write a lot immediately.
   const directory = call.parts.runtime.containers.directoryOf(config.id)
   const releaseLog = isStarted ? () => undefined : holdLog(directory)
-  const stream = takeOver(call, { isFramed: !config.isTty })
+  const stream = hijack(call, { isFramed: !config.isTty })
   if (pipe !== undefined) pipeInput(stream, pipe)
   const attached = { stream, id: config.id, isStarted, hasInput, releaseLog }
   const reading = copyOutput(call, attached).finally(releaseLog)

@@ -170,7 +170,7 @@ function words(value: unknown): readonly string[] {
  * bad-request.
  */
 export function readLimits(host: JsonRecord): ContainerLimits {
-  checkOffered(host)
+  checkSupported(host)
   const cpuShares = number(host['CpuShares'])
   return { ...limitsOf(resourcesOf(host)), ...(cpuShares > 0 ? { cpuShares } : {}) }
 }
@@ -209,7 +209,7 @@ function privilegesOf(options: readonly string[]): Privileges {
   const isPlain = /^no-new-privileges([:=]true)?$/
   const offered = /^(seccomp|no-new-privileges|label[:=]disable$|apparmor[:=])/
   const other = options.find((each) => !offered.test(each))
-  if (other !== undefined) throw notOffered(`--security-opt ${other}`)
+  if (other !== undefined) throw unsupported(`--security-opt ${other}`)
   return {
     noNewPrivileges: options.some((each) => isPlain.test(each)),
     ...(options.some((each) => /^label[:=]disable$/.test(each))
@@ -311,7 +311,7 @@ function portOf(port: string, place: JsonRecord): PublishedHostPort {
     throw new CodedError('bad-request', `invalid IP address: ${ip}`)
   }
   if (version === 6 && !isAnywhere)
-    throw notOffered(`publishing a port on the specific IPv6 address ${ip}`)
+    throw unsupported(`publishing a port on the specific IPv6 address ${ip}`)
   const [first, last] = portRange(published)
   return {
     protocol: protocol === 'udp' || protocol === 'sctp' ? protocol : 'tcp',
@@ -345,7 +345,7 @@ function networkOf(
 ): Part<'network' | 'endpoints'> {
   const mode = text(host['NetworkMode'])
   if (mode === 'host' || mode === 'none') return { network: mode, endpoints: [] }
-  if (mode.includes(':')) throw notOffered(`--network ${mode}`)
+  if (mode.includes(':')) throw unsupported(`--network ${mode}`)
   const places = record(record(body['NetworkingConfig'])['EndpointsConfig'])
   const own = ['', 'default', 'bridge']
   // The agent's API has already replaced the names of cluster networks with their IDs and added the
@@ -411,10 +411,10 @@ const usual: Readonly<Record<string, readonly string[]>> = {
   Runtime: ['runc', 'skep'],
 }
 
-function checkOffered(host: JsonRecord): void {
+function checkSupported(host: JsonRecord): void {
   for (const [name, value] of Object.entries(host)) {
     if (known.has(name) || isEmpty(value) || usual[name]?.includes(text(value))) continue
-    throw notOffered(`HostConfig.${name} ${JSON.stringify(value)}`)
+    throw unsupported(`HostConfig.${name} ${JSON.stringify(value)}`)
   }
   readRestartPolicy(host)
 }
@@ -424,7 +424,7 @@ function isEmpty(value: unknown): boolean {
   return Object.values(value).every(isEmpty)
 }
 
-function notOffered(what: string): CodedError {
+function unsupported(what: string): CodedError {
   return new CodedError(
     'not-supported',
     `${what} is not supported by the built-in runtime: use a node with Docker`,

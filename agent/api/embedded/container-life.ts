@@ -14,7 +14,7 @@ import type { EngineParts } from './request-context.ts'
 const readMsMax = 30_000
 
 /** Removes each `--rm` container when it exits. Returns a function that stops watching. */
-export function removeTemporary(parts: EngineParts): () => void {
+export function startAutoRemove(parts: EngineParts): () => void {
   const { runtime, attachments, clock, log } = parts
   const removeNow = async ({ config }: Container): Promise<void> => {
     const late = new Promise<void>((resolve) => clock.after(readMsMax, resolve))

@@ -9,7 +9,7 @@ import {
 import { clientPattern } from '../../base/pattern.ts'
 import type { Container } from '../../containers/runtime/containers.ts'
 import { isOn, sendJson } from '../http/request-context.ts'
-import { presentContainer } from './container-find.ts'
+import { requireContainer } from './container-find.ts'
 import { formatContainerRow, stateOf } from './container-json.ts'
 import { sizesOf } from './disk-use.ts'
 import type { EngineRequestContext } from './request-context.ts'
@@ -50,7 +50,7 @@ export async function listContainers(call: EngineRequestContext): Promise<void> 
 function matches(call: EngineRequestContext, filters: QueryFilters, container: Container): boolean {
   const { parts } = call
   const { config, state } = container
-  const createdAtMs = (name: string): number => presentContainer(call, name).config.createdAtMs
+  const createdAtMs = (name: string): number => requireContainer(call, name).config.createdAtMs
   const tests: Readonly<Record<string, (value: string) => boolean>> = {
     ancestor: (value) => parts.images.find(value)?.id === config.image.id,
     before: (value) => config.createdAtMs < createdAtMs(value),

@@ -7,12 +7,12 @@ import { formatTime } from '../../../core/base/time.ts'
 import { drained } from '../../base/drained.ts'
 import type { InterfaceUse } from '../../containers/runtime/processes.ts'
 import { isOn, param, sendJson } from '../http/request-context.ts'
-import { presentContainer } from './container-find.ts'
+import { requireContainer } from './container-find.ts'
 import type { EngineRequestContext } from './request-context.ts'
 
 /** GET /containers/{id}/top */
 export async function topContainer(call: EngineRequestContext): Promise<void> {
-  const { config } = presentContainer(call, param(call))
+  const { config } = requireContainer(call, param(call))
   const asked = call.query.get('ps_args') ?? '-ef'
   if (!['', '-ef', 'ef', 'aux'].includes(asked)) {
     throw new CodedError('not-supported', `top ${asked}: the built-in runtime supports only -ef`)
@@ -34,7 +34,7 @@ const statsMs = 1_000
 
 /** GET /containers/{id}/stats */
 export async function containerStats(call: EngineRequestContext): Promise<void> {
-  const { config } = presentContainer(call, param(call))
+  const { config } = requireContainer(call, param(call))
   const isStream = !call.query.has('stream') || isOn(call, 'stream')
   const { clock } = call.parts
   let before = readStats(call, config.id)

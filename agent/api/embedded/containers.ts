@@ -23,13 +23,13 @@ import { discardedSettings } from '../../containers/standalone-endpoint.ts'
 import { isOn, param, readJson, sendJson, sendNothing } from '../http/request-context.ts'
 import { matchesPrune } from '../network-filters.ts'
 import { parseCreateRequest, readLimits } from './container-create.ts'
-import { presentContainer } from './container-find.ts'
+import { requireContainer } from './container-find.ts'
 import { formatContainer, stateOf } from './container-json.ts'
 import { sizesOf } from './disk-use.ts'
 import { readSize } from './exec.ts'
-import { placeOn } from './networks.ts'
+import { allocateEndpoint } from './networks.ts'
 import { nextEvent } from './next-event.ts'
-import { takeOver } from './raw-stream.ts'
+import { hijack } from './raw-stream.ts'
 import type { EngineRequestContext } from './request-context.ts'
 
 /** How long to wait for the container's processes to exit after SIGKILL. */
@@ -57,7 +57,7 @@ export async function createContainer(call: EngineRequestContext): Promise<void>
     exposedPorts: image.config.exposedPorts,
     placeOn: (term, settings) => {
       const network = runtime.networks.findLocal(term)
-      return network === undefined ? undefined : placeOn(runtime, network, settings)
+      return network === undefined ? undefined : allocateEndpoint(runtime, network, settings)
     },
   })
   const config = resolveConfig(asked, {
@@ -113,13 +113,13 @@ function checkName(name: string): void {
 
 /** GET /containers/{id}/json */
 export async function inspectContainer(call: EngineRequestContext): Promise<void> {
-  sendJson(call, 200, formatContainer(call.parts, presentContainer(call, param(call))))
+  sendJson(call, 200, formatContainer(call.parts, requireContainer(call, param(call))))
 }
 
 /** POST /containers/{id}/start */
 export async function startContainer(call: EngineRequestContext): Promise<void> {
   const { runtime, attachments, restarts } = call.parts
-  const { config, state } = presentContainer(call, param(call))
+  const { config, state } = requireContainer(call, param(call))
   if (state.status === 'running') return notModified(call)
   const input = attachments.take(config.id)
   try {
@@ -138,7 +138,7 @@ export async function startContainer(call: EngineRequestContext): Promise<void> 
 /** POST /containers/{id}/stop */
 export async function stopContainer(call: EngineRequestContext): Promise<void> {
   const { restarts } = call.parts
-  const { config, state } = presentContainer(call, param(call))
+  const { config, state } = requireContainer(call, param(call))
   const isIdle = state.status !== 'running' && !restarts.isWaiting(config.id)
   await restarts.want(config.id, false)
   // Stop even a container that looks idle, because its restart policy may be starting it right now.
@@ -150,7 +150,7 @@ export async function stopContainer(call: EngineRequestContext): Promise<void> {
 /** POST /containers/{id}/restart */
 export async function restartContainer(call: EngineRequestContext): Promise<void> {
   const { runtime, restarts } = call.parts
-  const { config } = presentContainer(call, param(call))
+  const { config } = requireContainer(call, param(call))
   await restarts.want(config.id, false)
   await stop(call, config.id)
   await restarts.want(config.id, true)
@@ -159,7 +159,7 @@ export async function restartContainer(call: EngineRequestContext): Promise<void
 }
 
 async function stop(call: EngineRequestContext, id: string): Promise<void> {
-  const { config } = presentContainer(call, id)
+  const { config } = requireContainer(call, id)
   const seconds = call.query.get('t') ?? ''
   const stopSignal = parseSignal(call.query.get('signal') ?? '')
   await call.parts.runtime.containers.stop(id, {
@@ -177,7 +177,7 @@ function graceMsOf(seconds: string, usual: number): number {
 
 /** POST /containers/{id}/kill */
 export async function killContainer(call: EngineRequestContext): Promise<void> {
-  const { config } = presentContainer(call, param(call))
+  const { config } = requireContainer(call, param(call))
   const signal = parseSignal(call.query.get('signal') ?? '') ?? SIGKILL
   if (signal === SIGKILL || signal === config.stopSignal)
     await call.parts.restarts.want(config.id, false)
@@ -194,7 +194,7 @@ export async function killContainer(call: EngineRequestContext): Promise<void> {
 
 /** DELETE /containers/{id} */
 export async function removeContainer(call: EngineRequestContext): Promise<void> {
-  const container = presentContainer(call, param(call))
+  const container = requireContainer(call, param(call))
   const { config } = container
   const state = stateOf(call.parts, container)
   if ((state === 'running' || state === 'restarting') && !isOn(call, 'force')) {
@@ -233,7 +233,7 @@ export async function pruneContainers(call: EngineRequestContext): Promise<void>
 
 /** POST /containers/{id}/rename */
 export async function renameContainer(call: EngineRequestContext): Promise<void> {
-  const { config } = presentContainer(call, param(call))
+  const { config } = requireContainer(call, param(call))
   const name = call.query.get('name')?.replace(/^\//, '') ?? ''
   checkName(name)
   await call.parts.runtime.containers.rename(config.id, name)
@@ -243,7 +243,7 @@ export async function renameContainer(call: EngineRequestContext): Promise<void>
 /** POST /containers/{id}/update changes the resource limits and the restart policy. */
 export async function updateContainer(call: EngineRequestContext): Promise<void> {
   const { parts } = call
-  const { config } = presentContainer(call, param(call))
+  const { config } = requireContainer(call, param(call))
   const kept = loadCreateRequest(parts, config.id)
   // The client sends all fields. A zero or empty value means that the field does not change.
   const { RestartPolicy: policy, ...resources } = record(await readJson(call))
@@ -263,7 +263,7 @@ export async function updateContainer(call: EngineRequestContext): Promise<void>
 /** POST /containers/{id}/pause and /unpause */
 export function freezeContainer(isFrozen: boolean): (call: EngineRequestContext) => Promise<void> {
   return async (call) => {
-    const { config } = presentContainer(call, param(call))
+    const { config } = requireContainer(call, param(call))
     call.parts.runtime.containers.freeze(config.id, isFrozen)
     sendNothing(call, 204)
   }
@@ -271,7 +271,7 @@ export function freezeContainer(isFrozen: boolean): (call: EngineRequestContext)
 
 /** POST /containers/{id}/resize */
 export async function resizeContainer(call: EngineRequestContext): Promise<void> {
-  const { config } = presentContainer(call, param(call))
+  const { config } = requireContainer(call, param(call))
   const terminal = call.parts.runtime.containers.terminal(config.id)
   terminal.resize(readSize(call))
   terminal.stream.destroy()
@@ -280,7 +280,7 @@ export async function resizeContainer(call: EngineRequestContext): Promise<void>
 
 /** POST /containers/{id}/wait sends the headers immediately, and the exit code once it is known. */
 export async function waitContainer(call: EngineRequestContext): Promise<void> {
-  const { config, state } = presentContainer(call, param(call))
+  const { config, state } = requireContainer(call, param(call))
   const condition = call.query.get('condition') ?? ''
   call.response.writeHead(200, { 'Content-Type': 'application/json' })
   call.response.flushHeaders()
@@ -312,7 +312,7 @@ export async function waitContainer(call: EngineRequestContext): Promise<void> {
 
 /** GET /containers/{id}/logs */
 export async function containerLogs(call: EngineRequestContext): Promise<void> {
-  const { config } = presentContainer(call, param(call))
+  const { config } = requireContainer(call, param(call))
   const [stdout, stderr] = [isOn(call, 'stdout'), isOn(call, 'stderr')]
   if (!stdout && !stderr) {
     throw new CodedError('bad-request', 'Bad parameters: you must choose at least one stream')
@@ -327,7 +327,7 @@ export async function containerLogs(call: EngineRequestContext): Promise<void> {
   })
   const tail = Number(call.query.get('tail') ?? Number.NaN)
   const hasTimes = isOn(call, 'timestamps')
-  const stream = takeOver(call, { isFramed: !config.isTty })
+  const stream = hijack(call, { isFramed: !config.isTty })
   const entries = call.parts.runtime.containers.logs(
     config.id,
     {

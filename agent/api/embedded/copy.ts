@@ -14,11 +14,11 @@ import { drained } from '../../base/drained.ts'
 import { type LayerDirectory, partsOf } from '../../containers/images/layer-directory.ts'
 import type { LayerWriterOptions } from '../../containers/images/layer-writer.ts'
 import { TarReader } from '../../containers/images/tar/tar-reader.ts'
-import { isMadeUp, packTree } from '../../containers/images/tar/tar-tree.ts'
+import { isVirtualFileSystem, packTree } from '../../containers/images/tar/tar-tree.ts'
 import { tarEnd } from '../../containers/images/tar/tar-writer.ts'
-import type { StoppedFiles } from '../../containers/runtime/stopped-files.ts'
+import type { ContainerFileView } from '../../containers/runtime/stopped-files.ts'
 import { isOn, param, sendNothing } from '../http/request-context.ts'
-import { presentContainer } from './container-find.ts'
+import { requireContainer } from './container-find.ts'
 import type { EngineRequestContext } from './request-context.ts'
 
 const limits = { bytesMax: Number.POSITIVE_INFINITY, entriesMax: Number.POSITIVE_INFINITY }
@@ -112,7 +112,7 @@ export async function copyIn(call: EngineRequestContext): Promise<void> {
   sendNothing(call)
 }
 
-async function writeInto(call: EngineRequestContext, view: StoppedFiles): Promise<void> {
+async function writeInto(call: EngineRequestContext, view: ContainerFileView): Promise<void> {
   const path = call.query.get('path') ?? ''
   const place = open(call, view)
   const { stat } = place
@@ -154,7 +154,7 @@ async function writeInto(call: EngineRequestContext, view: StoppedFiles): Promis
 function replacementRule(
   call: EngineRequestContext,
 ): NonNullable<LayerWriterOptions['mayReplace']> {
-  const { state } = presentContainer(call, param(call))
+  const { state } = requireContainer(call, param(call))
   const mounts = new Set(state.status === 'running' ? mountPoints(state.pid, 'latin1') : [])
   return (path, there, by) => {
     const shown = `/${partsOf(path).join('/')}`
@@ -176,14 +176,14 @@ function replacementRule(
 function viewOf(
   call: EngineRequestContext,
   { hasMounts } = { hasMounts: true },
-): Promise<StoppedFiles> {
-  const { config } = presentContainer(call, param(call))
+): Promise<ContainerFileView> {
+  const { config } = requireContainer(call, param(call))
   return call.parts.runtime.containers.files(config.id, { hasMounts })
 }
 
 function open(
   call: EngineRequestContext,
-  view: StoppedFiles,
+  view: ContainerFileView,
   path = call.query.get('path') ?? '',
 ): Place {
   const missing = (): never => {
@@ -195,7 +195,7 @@ function open(
     // A trailing slash means that a final symbolic link is followed.
     const name = path.endsWith('/') || parts.at(-1) === '..' ? '' : (parts.pop() ?? '')
     directory.go(parts, missing)
-    if (name !== '' && isMadeUp(directory)) missing()
+    if (name !== '' && isVirtualFileSystem(directory)) missing()
     const stat =
       name === ''
         ? fstatSync(directory.here.fd)

@@ -9,8 +9,8 @@ import { encodeFrame } from '../../base/log-frames.ts'
 import type { Execution } from '../../containers/runtime/exec.ts'
 import { param, readJson, sendJson, sendNothing } from '../http/request-context.ts'
 import { pipeTerminalInput } from './attach.ts'
-import { presentContainer } from './container-find.ts'
-import { type RawStream, takeOver } from './raw-stream.ts'
+import { requireContainer } from './container-find.ts'
+import { hijack, type RawStream } from './raw-stream.ts'
 import type { EngineRequestContext } from './request-context.ts'
 
 /** The exit code that Docker reports for a command that could not be executed. */
@@ -19,7 +19,7 @@ const notRunnableCode = 126
 /** POST /containers/{id}/exec */
 export async function createExec(call: EngineRequestContext): Promise<void> {
   const body = record(await readJson(call))
-  const container = presentContainer(call, param(call))
+  const container = requireContainer(call, param(call))
   if (container.state.status !== 'running') {
     throw new CodedError('conflict', `Container ${container.config.id} is not running`)
   }
@@ -64,7 +64,7 @@ export async function startExec(call: EngineRequestContext): Promise<void> {
     if (isDetached || !hasCode(error, 'invalid-argument')) throw error
     // Send the error as output, because an attached client would not display an error response.
     exec.exitCode = notRunnableCode
-    const stream = takeOver(call, { isFramed })
+    const stream = hijack(call, { isFramed })
     await writeError(stream, { isFramed, message: reasonOf(error) })
     return stream.end()
   }
@@ -81,7 +81,7 @@ export async function startExec(call: EngineRequestContext): Promise<void> {
     execution.input?.end()
     return sendNothing(call)
   }
-  const stream = takeOver(call, { isFramed })
+  const stream = hijack(call, { isFramed })
   await connect(stream, execution, { isFramed })
   const error = await ended
   if (error !== undefined) {

@@ -40,7 +40,7 @@ export function readNetwork(
     readonly nowMs: number
   },
 ): LocalRuntimeNetwork {
-  checkOffered(body)
+  checkSupported(body)
   const { id, name, others, nowMs } = given
   const options = texts(body['Options'])
   return {
@@ -54,17 +54,17 @@ export function readNetwork(
   }
 }
 
-function checkOffered(body: JsonRecord): void {
+function checkSupported(body: JsonRecord): void {
   const driver = text(body['Driver'])
   if (!['', 'bridge'].includes(driver)) {
-    throw notOffered(`network driver ${driver}`, 'use bridge, or overlay in a cluster')
+    throw unsupported(`network driver ${driver}`, 'use bridge, or overlay in a cluster')
   }
   if (body['EnableIPv6'] === true) {
-    throw notOffered('IPv6 on a local network', 'create a cluster network with --driver overlay')
+    throw unsupported('IPv6 on a local network', 'create a cluster network with --driver overlay')
   }
   const options = texts(body['Options'])
   const unknown = Object.keys(options).find((name) => name !== mtuOption && name !== nameOption)
-  if (unknown !== undefined) throw notOffered(`network option ${unknown}`, 'omit the option')
+  if (unknown !== undefined) throw unsupported(`network option ${unknown}`, 'omit the option')
   const mtu = options[mtuOption]
   if (mtu !== undefined && !(Number(mtu) >= 68 && Number(mtu) <= 65_535)) {
     throw new CodedError('bad-request', `${mtuOption} ${mtu}: must be from 68 to 65535`)
@@ -76,7 +76,7 @@ function checkOffered(body: JsonRecord): void {
   }
 }
 
-function notOffered(what: string, remedy: string): CodedError {
+function unsupported(what: string, remedy: string): CodedError {
   const message = `${what} is not supported by the built-in runtime: ${remedy}`
   return new CodedError('not-supported', message)
 }
@@ -84,7 +84,7 @@ function notOffered(what: string, remedy: string): CodedError {
 function ipamOf(body: JsonRecord): JsonRecord {
   const configs = list(record(body['IPAM'])['Config']).map(record)
   if (configs.length > 1)
-    throw notOffered('more than one subnet per network', 'specify only one subnet')
+    throw unsupported('more than one subnet per network', 'specify only one subnet')
   return configs[0] ?? {}
 }
 

@@ -15,7 +15,7 @@ import type { Runtime } from '../../containers/runtime/runtime.ts'
 import { logDiscardedSettings } from '../../containers/standalone-endpoint.ts'
 import { param, readJson, sendJson, sendNothing } from '../http/request-context.ts'
 import { checkNetworkFilters, matchesNetwork, matchesPrune } from '../network-filters.ts'
-import { presentContainer } from './container-find.ts'
+import { requireContainer } from './container-find.ts'
 import { readNetwork } from './network-create.ts'
 import { builtinNetworks, formatNetworks, usersOf } from './network-json.ts'
 import type { EngineRequestContext } from './request-context.ts'
@@ -102,7 +102,7 @@ export async function pruneNetworks(call: EngineRequestContext): Promise<void> {
 /** POST /networks/{id}/connect */
 export async function connectNetwork(call: EngineRequestContext): Promise<void> {
   const body = record(await readJson(call))
-  const { config } = presentContainer(call, text(body['Container']))
+  const { config } = requireContainer(call, text(body['Container']))
   const term = param(call)
   const network = term === 'bridge' ? undefined : present(call, term)
   if (config.network !== 'own') {
@@ -113,7 +113,7 @@ export async function connectNetwork(call: EngineRequestContext): Promise<void> 
     const message = `endpoint with name ${config.name} already exists in network ${term}`
     throw new CodedError('forbidden', message)
   }
-  const place = placeOn(call.parts.runtime, network, record(body['EndpointConfig']))
+  const place = allocateEndpoint(call.parts.runtime, network, record(body['EndpointConfig']))
   await call.parts.runtime.containers.connect(config.id, place)
   logDiscardedSettings(call.parts.log, { container: config.id, settings: body['EndpointConfig'] })
   sendNothing(call)
@@ -121,7 +121,7 @@ export async function connectNetwork(call: EngineRequestContext): Promise<void> 
 
 /** POST /networks/{id}/disconnect */
 export async function disconnectNetwork(call: EngineRequestContext): Promise<void> {
-  const { config } = presentContainer(call, text(record(await readJson(call))['Container']))
+  const { config } = requireContainer(call, text(record(await readJson(call))['Container']))
   const term = param(call)
   const id = term === 'bridge' ? undefined : present(call, term).id
   if (!config.endpoints.some(({ networkId }) => networkId === id)) {
@@ -133,7 +133,7 @@ export async function disconnectNetwork(call: EngineRequestContext): Promise<voi
 }
 
 /** Allocates an endpoint with the requested settings on a local network. */
-export function placeOn(
+export function allocateEndpoint(
   { networks, containers }: Runtime,
   network: LocalRuntimeNetwork | undefined,
   settings: JsonRecord,

@@ -34,7 +34,7 @@ const types = {
  * Hijacks the connection. After this call, the only way to report an error is to close the
  * connection.
  */
-export function takeOver(
+export function hijack(
   call: EngineRequestContext,
   { isFramed }: { readonly isFramed: boolean },
 ): RawStream {

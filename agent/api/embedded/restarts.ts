@@ -104,7 +104,7 @@ export class ContainerRestarts {
   /** Records whether the user wants the container to run, and cancels any pending restart. */
   async want(id: string, isWanted: boolean): Promise<void> {
     this.#cancel(id)
-    await this.#containers.want(id, isWanted)
+    await this.#containers.setWanted(id, isWanted)
   }
 
   close(): void {
@@ -117,7 +117,7 @@ export class ContainerRestarts {
   }
 
   #saveWanted(id: string, isWanted: boolean): void {
-    this.#containers.want(id, isWanted).catch((error: unknown) => {
+    this.#containers.setWanted(id, isWanted).catch((error: unknown) => {
       this.#options.log('warn', 'container.wish-not-kept', {
         container: id,
         reason: reasonOf(error),

@@ -15,7 +15,7 @@ import { createHttpListener } from '../http/http-listener.ts'
 import { answerRequest, type HttpApi } from '../http/request-handler.ts'
 import { pathOf, splitVersion } from '../http/version.ts'
 import { createAttachPipes } from './attach-pipes.ts'
-import { removeTemporary } from './container-life.ts'
+import { startAutoRemove } from './container-life.ts'
 import { createExecutions } from './executions.ts'
 import type { EngineParts } from './request-context.ts'
 import { ContainerRestarts } from './restarts.ts'
@@ -46,7 +46,7 @@ export async function startEngineServer(
     restarts: new ContainerRestarts(runtime),
   }
   parts.restarts.start()
-  const stopRemoving = removeTemporary(parts)
+  const stopRemoving = startAutoRemove(parts)
   const http = httpApi(parts)
   const listener = createHttpListener({
     settings: { requestTimeout: 0, shouldUpgradeCallback: canUpgrade },

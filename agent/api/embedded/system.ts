@@ -4,7 +4,7 @@ import { cpus, hostname, release, totalmem } from 'node:os'
 import { hubAddress } from '../../../core/spec/registry-login.ts'
 import { matchesExactly, matchesLabels, parseFilters } from '../../../core/store/query.ts'
 import { apiVersionMin, ownEngineVersion } from '../../base/api-version.ts'
-import { withoutLogin } from '../../base/registry-settings.ts'
+import { withoutCredentials } from '../../base/registry-settings.ts'
 import { version as agentVersion } from '../../base/version.ts'
 import type { Container, ContainerEvent } from '../../containers/runtime/containers.ts'
 import type { RegistryHttpOptions } from '../../outbound/docker-settings.ts'
@@ -112,8 +112,8 @@ function registriesOf({ insecure, mirrors, proxies }: RegistryHttpOptions): obje
       ),
       Mirrors: mirrors,
     },
-    HttpProxy: withoutLogin(proxies.http ?? ''),
-    HttpsProxy: withoutLogin(proxies.https ?? ''),
+    HttpProxy: withoutCredentials(proxies.http ?? ''),
+    HttpsProxy: withoutCredentials(proxies.https ?? ''),
     NoProxy: proxies.none ?? '',
   }
 }

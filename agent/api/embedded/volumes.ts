@@ -24,7 +24,7 @@ export async function listVolumes(call: EngineRequestContext): Promise<void> {
   const names = [...(filters.get('name') ?? [])]
   const isDangling = readSwitch(filters, 'dangling')
   const mayBeUsed = (volume: Volume): boolean =>
-    isUsed(call, volume.name) || call.parts.runtime.containers.isOfDamaged(volume)
+    isUsed(call, volume.name) || call.parts.runtime.containers.mayBelongToDamaged(volume)
   const found = call.parts.runtime.volumes
     .list()
     .filter(({ name }) => names.length === 0 || names.some((part) => name.includes(part)))
@@ -92,7 +92,7 @@ export async function pruneVolumes(call: EngineRequestContext): Promise<void> {
   for (const volume of volumes.list()) {
     const { name, isAnonymous } = volume
     if (!(isAll || isAnonymous) || !isMeant(labelsOf(volume)) || isUsed(call, name)) continue
-    if (containers.isOfDamaged(volume)) continue
+    if (containers.mayBelongToDamaged(volume)) continue
     const bytes = await bytesUnder(volumes.directoryOf(name))
     // A container may have started to use the volume while its size was being computed.
     if (isUsed(call, name)) continue

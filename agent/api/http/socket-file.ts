@@ -40,7 +40,7 @@ export async function removeStale(path: string, flag = 'socket'): Promise<void> 
 }
 
 /** Sets the mode to 0660, and sets the group to docker if that group exists. */
-export function giveToGroup(path: string): void {
+export function setSocketPermissions(path: string): void {
   const gid = groupId('docker')
   if (gid !== undefined) chownSync(path, 0, gid)
   chmodSync(path, 0o660)

@@ -14,8 +14,8 @@ import { taskLabel } from '../../containers/labels.ts'
 import { type ConnectedEndpoint, readEndpointConfig } from '../../containers/standalone-endpoint.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
 import { readBody, sendJson, sendJsonText } from '../http/request-context.ts'
-import { parseObject, refusalOf } from './engine.ts'
-import { type Passed, passBody, passThrough } from './pass-through.ts'
+import { engineErrorOf, parseObject } from './engine.ts'
+import { passBody, passThrough, type RelayedResponse } from './pass-through.ts'
 
 type Json = Readonly<Record<string, unknown>>
 
@@ -28,7 +28,7 @@ const listTimeoutMs = 600_000
 const connectTimeoutMs = 60_000
 
 /** A cluster network named in a request, and the endpoint allocated on it. */
-interface Given {
+interface AllocatedEndpoint {
   readonly name: string
   readonly place: ConnectedEndpoint
 }
@@ -87,7 +87,7 @@ function readIsTask(values: readonly string[]): boolean {
 export async function createContainer(call: ClusterRequestContext): Promise<void> {
   const body = await readBody(call)
   const spec = parseObject(body.toString('utf8')) ?? {}
-  const given: Given[] = []
+  const given: AllocatedEndpoint[] = []
   try {
     for (const name of networkNames(spec)) {
       const place = await attach(call, name, endpointsOf(spec)[name])
@@ -99,7 +99,7 @@ export async function createContainer(call: ClusterRequestContext): Promise<void
       requireFields(spec, { engine: facts.apiVersion, asked: call.version })
     }
     const asked = isOld ? withPlainMac(spec) : spec
-    const changed = given.length === 0 ? asked : withPlaces(asked, given, isOld)
+    const changed = given.length === 0 ? asked : withEndpoints(asked, given, isOld)
     const { first, others } = isOld ? onFirstNetwork(changed) : { first: changed, others: [] }
     const next = first === spec ? body : Buffer.from(JSON.stringify(first))
     const answer = await passBody(call.api.engine, call, next, async (made) => {
@@ -148,7 +148,7 @@ class Refusal extends Error {
 }
 
 async function settle(
-  given: readonly Given[],
+  given: readonly AllocatedEndpoint[],
   container: { readonly id: string } | undefined,
 ): Promise<void> {
   for (const { place } of given) await place.settle(container)
@@ -209,7 +209,7 @@ function onFirstNetwork(spec: Json): {
  */
 async function connectOthers(
   call: ClusterRequestContext,
-  made: Passed,
+  made: RelayedResponse,
   others: readonly OtherNetwork[],
 ): Promise<void> {
   if (others.length === 0) return
@@ -223,7 +223,7 @@ async function connectOthers(
         body: { Container: id, EndpointConfig: settings ?? {} },
         timeoutMs: connectTimeoutMs,
       })
-      if (answer.status !== 200) throw refusalOf(answer)
+      if (answer.status !== 200) throw engineErrorOf(answer)
     }
   } catch (error) {
     const path = `/containers/${id}?force=1&v=1`
@@ -235,7 +235,7 @@ async function connectOthers(
   }
 }
 
-function withPlaces(spec: Json, given: readonly Given[], isOld: boolean): Json {
+function withEndpoints(spec: Json, given: readonly AllocatedEndpoint[], isOld: boolean): Json {
   const host = record(spec['HostConfig'])
   const endpoints = { ...endpointsOf(spec) }
   let mode = host['NetworkMode']

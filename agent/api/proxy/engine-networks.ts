@@ -4,7 +4,7 @@
 import { CodedError } from '../../../core/base/error.ts'
 import { record, text, texts } from '../../../core/base/loose-json.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
-import { type EngineAnswer, refusalOf } from './engine.ts'
+import { type EngineAnswer, engineErrorOf } from './engine.ts'
 
 /**
  * The label of a bridge that carries a cluster network. Its value is the ID of the cluster network.
@@ -90,5 +90,5 @@ function checked<T>(answer: EngineAnswer, isExpected: (value: unknown) => value 
     )
   }
   if (status >= 200 && status < 300 && isExpected(json)) return json
-  throw refusalOf(answer)
+  throw engineErrorOf(answer)
 }

@@ -237,7 +237,7 @@ const refusalCodes: Readonly<Record<number, ErrorCode>> = {
 }
 
 /** Converts an error response to an error with the engine's message, or with `fallback` if it has no message. */
-export function refusalOf(
+export function engineErrorOf(
   { status, body, json }: EngineAnswer,
   fallback = body.trim(),
 ): CodedError {

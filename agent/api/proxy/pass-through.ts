@@ -109,7 +109,7 @@ export async function passThrough(
 }
 
 /** The engine's response, as relayed to the client. */
-export interface Passed {
+export interface RelayedResponse {
   readonly status: number
   readonly body: string
 }
@@ -125,8 +125,8 @@ export async function passBody(
   engine: EngineProxy,
   { request, response }: Pick<RequestContext, 'request' | 'response'>,
   body: Buffer,
-  before?: (answer: Passed) => Promise<void>,
-): Promise<Passed> {
+  before?: (answer: RelayedResponse) => Promise<void>,
+): Promise<RelayedResponse> {
   const path = await enginePath(engine, request)
   const headers = withBody(request, body)
   const call = engine.open({ method: request.method ?? 'POST', path, headers })

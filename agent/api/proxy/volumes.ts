@@ -83,7 +83,7 @@ export async function removeVolume(call: ClusterRequestContext): Promise<void> {
   const path = `/volumes/${encodeURIComponent(name)}?${call.query}`
   const answer = await engine.json(call, { method: 'DELETE', path, timeoutMs: volumeTimeoutMs })
   if (answer.status !== 204) return relay(call, answer)
-  await giveUpVolumes(call, [name])
+  await releaseVolumes(call, [name])
   sendNothing(call, 204)
 }
 
@@ -110,13 +110,13 @@ export async function pruneVolumes(call: ClusterRequestContext): Promise<void> {
     return relayPruned(call, await ask(asked))
   }
   const isGoing = ({ name, labels }: PrunedVolume): boolean =>
-    isUnnamed({ name, labels }) && prune.isMeant(labels)
+    isAnonymousVolume({ name, labels }) && prune.isMeant(labels)
   sendJson(call, 200, await pruneEach(ask, isGoing))
 }
 
 async function relayPruned(call: ClusterRequestContext, answer: EngineAnswer): Promise<void> {
   const deleted = list(record(answer.json)['VolumesDeleted']).map(text)
-  await giveUpVolumes(call, deleted)
+  await releaseVolumes(call, deleted)
   relay(call, answer)
 }
 
@@ -139,7 +139,7 @@ const ownUnnamedPattern = /^[0-9a-f]{32}-(image-)?\d+$/
 /**
  * Records that the user has removed these local volumes, so that tasks may create new, empty ones.
  */
-export async function giveUpVolumes(
+export async function releaseVolumes(
   { api }: Pick<ClusterRequestContext, 'api'>,
   names: readonly string[],
 ): Promise<void> {
@@ -148,7 +148,7 @@ export async function giveUpVolumes(
 }
 
 /** Reports whether the volume is anonymous. */
-export function isUnnamed({ name, labels }: PrunedVolume): boolean {
+export function isAnonymousVolume({ name, labels }: PrunedVolume): boolean {
   return unnamedPattern.test(name) || unnamedLabel in labels
 }
 

@@ -19,7 +19,7 @@ import { createViewSource } from './overview-source.ts'
  * Throws not-found, failed-precondition if the secret is not an alert target, or unavailable if
  * delivery fails.
  */
-export async function tellTarget(call: ClusterRequestContext): Promise<void> {
+export async function sendTestAlert(call: ClusterRequestContext): Promise<void> {
   const { backend, log } = call.api
   const view = await readView(call)
   const { spec } = findSecret(view, param(call))
@@ -36,7 +36,7 @@ export async function tellTarget(call: ClusterRequestContext): Promise<void> {
     cluster: clusterName(view),
   }
   const notifier = new Notifier({ clock: systemClock, log })
-  const fault = await notifier.tell(spec, statusMessage(conditionsOf(input.view, input), sender))
+  const fault = await notifier.deliver(spec, statusMessage(conditionsOf(input.view, input), sender))
   notifier.close()
   if (fault !== undefined) {
     throw new CodedError(

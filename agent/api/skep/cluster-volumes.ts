@@ -26,15 +26,15 @@ import {
   type EngineAnswer,
   type EngineJsonRequest,
   type EngineProxy,
+  engineErrorOf,
   engineTimeoutMs,
-  refusalOf,
 } from '../proxy/engine.ts'
 import {
-  giveUpVolumes,
-  isUnnamed,
+  isAnonymousVolume,
   type PrunedVolume,
   pruneEach,
   readVolumePrune,
+  releaseVolumes,
   sizesOf,
   volumeTimeoutMs,
 } from '../proxy/volumes.ts'
@@ -94,12 +94,12 @@ async function membersOf(call: ClusterRequestContext): Promise<Members> {
     throw new CodedError('not-found', `node ${asked} not found`)
   }
   const removed = gone.map(
-    (id): Member => ({ id, name: id, isOwn: false, engine: () => notThere(id) }),
+    (id): Member => ({ id, name: id, isOwn: false, engine: () => throwNodeRemoved(id) }),
   )
   return { all, removed, view }
 }
 
-function notThere(id: NodeId): never {
+function throwNodeRemoved(id: NodeId): never {
   throw new CodedError('unavailable', `node ${id} was removed from the cluster`)
 }
 
@@ -124,7 +124,7 @@ async function askAny(
 
 function resultOf(answer: EngineAnswer): JsonRecord {
   if (answer.status < 400) return record(answer.json)
-  const refusal = refusalOf(answer, `status ${answer.status}`)
+  const refusal = engineErrorOf(answer, `status ${answer.status}`)
   // These routes report a node's 403 as a failure of its engine.
   throw refusal.code === 'forbidden' ? new CodedError('engine', refusal.message) : refusal
 }
@@ -305,7 +305,7 @@ async function awaitPlace(
 ): Promise<void> {
   const [name, labels] = [text(volume['Name']), texts(volume['Labels'])]
   const kind = { driver: text(volume['Driver']), options: texts(volume['Options']) }
-  if (isUnnamed({ name, labels }) || isRemoteVolume(kind)) return
+  if (isAnonymousVolume({ name, labels }) || isRemoteVolume(kind)) return
   const { view } = backend.stale()
   const isPlaced = (object: ClusterObject | undefined): boolean =>
     object?.kind === 'volume' &&
@@ -361,12 +361,12 @@ export async function removeClusterVolume(call: ClusterRequestContext): Promise<
   const lost = [...all, ...removed]
     .filter((member) => answers.get(member) !== true && isKnownOn(member))
     .filter((member) => isForced || !isOnlyPlanned(member))
-  if (!isForced) refuseLost(name, { here, lost, removed, missed })
+  if (!isForced) rejectIfUnavailable(name, { here, lost, removed, missed })
   for (const member of [...here, ...lost.filter((each) => answers.has(each))]) {
     const question = { method: 'DELETE', path: `${path}?force=${isForced ? 1 : 0}` } as const
     try {
       await ask(call, member, question)
-      if (member.isOwn) await giveUpVolumes(call, [name])
+      if (member.isOwn) await releaseVolumes(call, [name])
     } catch (error) {
       if (!(error instanceof CodedError) || all.length === 1) throw error
       throw new CodedError(error.code, `${error.message} (node ${member.name})`, { cause: error })
@@ -387,7 +387,7 @@ export async function removeClusterVolume(call: ClusterRequestContext): Promise<
   sendNothing(call, 204)
 }
 
-function refuseLost(
+function rejectIfUnavailable(
   name: string,
   found: {
     readonly here: readonly Member[]
@@ -433,9 +433,9 @@ export async function pruneClusterVolumes(call: ClusterRequestContext): Promise<
   const { answers, missed } = await askAll({ call, members: all }, async (member) => {
     const kept = keptVolumes(view, member)
     const isGoing = (volume: PrunedVolume): boolean =>
-      isMeant(volume.labels) && (isAll ? !kept.has(volume.name) : isUnnamed(volume))
+      isMeant(volume.labels) && (isAll ? !kept.has(volume.name) : isAnonymousVolume(volume))
     const pruned = await pruneEach((question) => askAny(call, member, question), isGoing)
-    if (member.isOwn) await giveUpVolumes(call, pruned.VolumesDeleted)
+    if (member.isOwn) await releaseVolumes(call, pruned.VolumesDeleted)
     return pruned
   })
   const reports = [...answers.values()]

@@ -40,7 +40,7 @@ export function formatHost(
   }
 }
 
-export function isInTrouble({ Certificate, Routes }: HostJson): boolean {
+export function hasProblem({ Certificate, Routes }: HostJson): boolean {
   return [Certificate, ...Routes].some(({ Trouble }) => Trouble !== '')
 }
 

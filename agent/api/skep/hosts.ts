@@ -2,7 +2,7 @@
 // label.
 
 import { CodedError } from '../../../core/base/error.ts'
-import { shownText } from '../../../core/base/text.ts'
+import { sanitizeText } from '../../../core/base/text.ts'
 import { parseHostName } from '../../../core/object/host-labels.ts'
 import type { Service } from '../../../core/object/service.ts'
 import { type Host, hostsOf } from '../../../core/store/hosts.ts'
@@ -18,7 +18,7 @@ import type { View } from '../../../core/store/view.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
 import { param, sendJson, sendWarnings } from '../http/request-context.ts'
 import { readView } from '../read-view.ts'
-import { formatHost, formatWarnings, type HostJson, isInTrouble } from './host-json.ts'
+import { formatHost, formatWarnings, type HostJson, hasProblem } from './host-json.ts'
 
 /**
  * Handles GET /skep/hosts. The filters are `name` (a prefix), `service` (a full name or ID) and
@@ -37,7 +37,7 @@ export async function listHosts(call: ClusterRequestContext): Promise<void> {
     .filter(({ routes }) => routes.length > 0)
     .map((host) => formatHost(view, host, { nowMs, hasChain: false }))
     .filter((host) => matchesName(filters, host))
-    .filter((host) => wantsTrouble === undefined || wantsTrouble === isInTrouble(host))
+    .filter((host) => wantsTrouble === undefined || wantsTrouble === hasProblem(host))
   sendJson(call, 200, { Hosts, Warnings: formatWarnings(view, isAsked) })
 }
 
@@ -67,7 +67,7 @@ export async function retryHost(call: ClusterRequestContext): Promise<void> {
 function findHost(view: View, text: string): Host {
   const host = hostsOf(view).get(parseHostName(text.replace(/\/.*/s, '')) ?? '')
   if (host !== undefined) return host
-  throw new CodedError('not-found', `no service uses the host name ${shownText(text, 300)}`)
+  throw new CodedError('not-found', `no service uses the host name ${sanitizeText(text, 300)}`)
 }
 
 /** Handles GET /skep/host-ca. Throws not-found until the cluster has an internal CA. */

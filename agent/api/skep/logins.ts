@@ -6,7 +6,7 @@ import type { IncomingMessage } from 'node:http'
 import { CodedError } from '../../../core/base/error.ts'
 import { record } from '../../../core/base/loose-json.ts'
 import type { Login } from '../../../core/object/login.ts'
-import { isRegistry, noRegistry, parseImage } from '../../../core/spec/image.ts'
+import { invalidRegistry, isRegistry, parseImage } from '../../../core/spec/image.ts'
 import { explainEngine } from '../../../core/spec/pull-faults.ts'
 import {
   formatRegistryAuth,
@@ -65,7 +65,7 @@ export async function createLogin(call: ClusterRequestContext): Promise<void> {
     )
   }
   const registry = registryOf(address)
-  if (!isRegistry(registry)) throw noRegistry(registry)
+  if (!isRegistry(registry)) throw invalidRegistry(registry)
   await checkLogin(engine, { registry, login, signal: call.signal })
   const auth = formatRegistryAuth(login, addressOf(registry))
   await backend.submit({ type: 'login.set', registry, user: login.user, auth })

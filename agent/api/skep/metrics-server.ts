@@ -28,7 +28,7 @@ export interface MetricsServer {
  * The timeout for receiving a request and for idle or stalled clients. Prometheus reconnects
  * automatically.
  */
-const patienceMs = 10_000
+const idleTimeoutMs = 10_000
 const keptMs = 1_000
 
 /**
@@ -39,10 +39,10 @@ export async function openMetricsServer(address: MetricsAddress, log: Log): Prom
   let scrape: (() => Promise<Scraped>) | undefined
   const listener = createHttpListener({
     settings: {
-      headersTimeout: patienceMs,
-      requestTimeout: patienceMs,
-      keepAliveTimeout: patienceMs,
-      connectionsCheckingInterval: patienceMs,
+      headersTimeout: idleTimeoutMs,
+      requestTimeout: idleTimeoutMs,
+      keepAliveTimeout: idleTimeoutMs,
+      connectionsCheckingInterval: idleTimeoutMs,
       shouldUpgradeCallback: () => false,
     },
     connectionsMax: limits.scrapersMax,
@@ -105,7 +105,7 @@ async function answer(
     const { plain, gzipped } = await scrape()
     const isPacked = /\bgzip\b/.test(request.headers['accept-encoding'] ?? '')
     const body = isPacked ? await gzipped() : plain
-    response.setTimeout(patienceMs).writeHead(200, {
+    response.setTimeout(idleTimeoutMs).writeHead(200, {
       'Content-Type': metricsContentType,
       'Content-Length': body.length,
       ...(isPacked ? { 'Content-Encoding': 'gzip' } : {}),

@@ -2,7 +2,7 @@
 // adds the cluster-wide metrics.
 
 import { CodedError } from '../../../core/base/error.ts'
-import { shownText } from '../../../core/base/text.ts'
+import { sanitizeText } from '../../../core/base/text.ts'
 import { formatMetrics, metricsContentType } from '../../base/metrics.ts'
 import type { ControlApi } from '../backend.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
@@ -10,7 +10,7 @@ import type { ClusterRequestContext } from '../cluster-context.ts'
 export async function showMetrics({ api, query, response }: ClusterRequestContext): Promise<void> {
   const scope = query.get('scope') ?? 'node'
   if (scope !== 'node' && scope !== 'cluster') {
-    const message = `invalid value for scope: ${shownText(scope, 40)}: must be node or cluster`
+    const message = `invalid value for scope: ${sanitizeText(scope, 40)}: must be node or cluster`
     throw new CodedError('bad-request', message)
   }
   const text =

@@ -4,7 +4,7 @@
 import { CodedError } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
 import { type Node, nodeName } from '../../../core/object/node.ts'
-import type { Alone } from '../../../core/status/condition.ts'
+import type { Isolation } from '../../../core/status/condition.ts'
 import type { OverviewInput } from '../../../core/status/overview-tracker.ts'
 import { ownView } from '../../../core/status/own-view.ts'
 import type { View } from '../../../core/store/view.ts'
@@ -156,11 +156,14 @@ function nodeOverviewInput(
     ownName: nodeName(node),
     nowMs,
     utcOffsetMs: localOffsetMs(nowMs),
-    alone: aloneOf(backend, { own, since }),
+    alone: isolationOf(backend, { own, since }),
   }
 }
 
-function aloneOf(backend: ControlApi, { own, since }: { own: OwnNode; since: Since }): Alone {
+function isolationOf(
+  backend: ControlApi,
+  { own, since }: { own: OwnNode; since: Since },
+): Isolation {
   const { state, error: reason = '', remoteManagers } = backend.state()
   const nowMs = backend.nowMs()
   if (state === 'inactive') return { type: 'outside', sinceMs: since(state, nowMs) }

@@ -15,11 +15,11 @@ export async function showUsage(call: ClusterRequestContext): Promise<void> {
   const [isFollowed, hasAllTasks] = [readFlag(call, 'follow'), readFlag(call, 'tasks')]
   if (readFlag(call, 'history')) {
     if (isFollowed || hasAllTasks)
-      throw wrong('history=true cannot be combined with follow or tasks')
+      throw badRequest('history=true cannot be combined with follow or tasks')
     return sendJson(call, 200, withAlias(await readHistory(call, await api.backend.usage())))
   }
   if (query.has('node'))
-    throw wrong('node= requires history=true; current usage always includes all nodes')
+    throw badRequest('node= requires history=true; current usage always includes all nodes')
   const source = await api.backend.usage()
   const ids = new Set(query.getAll('service').map((name) => source.serviceId(name)))
   const narrowed = (usage: UsageSnapshot): UsageSnapshot =>
@@ -46,12 +46,12 @@ function readHistory(
 ): Promise<History | ServiceTrends> {
   const count = query.getAll('service').length + query.getAll('node').length
   if (count > 1)
-    throw wrong(`history=true accepts only one service or node, but ${count} were given`)
+    throw badRequest(`history=true accepts only one service or node, but ${count} were given`)
   const [service, node] = [query.get('service'), query.get('node')]
   if (service !== null) return source.serviceHistory(service, signal)
   return node === null ? source.trends(signal) : source.nodeHistory(node, signal)
 }
 
-function wrong(text: string): CodedError {
+function badRequest(text: string): CodedError {
   return new CodedError('bad-request', text)
 }

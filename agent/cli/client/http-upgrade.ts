@@ -10,14 +10,14 @@ import { type HttpTarget, openTarget } from './unix-http.ts'
  * An upgraded connection. Calling `socket.end` closes the sending direction and leaves the
  * receiving direction open.
  */
-export interface Conversation {
+export interface UpgradedConnection {
   readonly socket: Duplex
   /** The stream data that arrived together with the response head. */
   readonly head: Uint8Array
 }
 
 /** The status and body of a response that rejected the upgrade. */
-export interface UpgradeRefusal {
+export interface UpgradeRejection {
   readonly status: number
   readonly text: string
 }
@@ -29,10 +29,10 @@ const headEnd = '\r\n\r\n'
  * Sends an upgrade request with an optional JSON body. Throws unavailable if the server is not
  * listening or the connection breaks.
  */
-export async function openConversation(
+export async function openUpgradedConnection(
   target: HttpTarget,
   { path, body }: { readonly path: string; readonly body?: unknown },
-): Promise<Conversation | UpgradeRefusal> {
+): Promise<UpgradedConnection | UpgradeRejection> {
   const socket = await openTarget(target, { allowHalfOpen: true })
   const text = body === undefined ? '' : JSON.stringify(body)
   const lines = [
@@ -42,7 +42,7 @@ export async function openConversation(
   ]
   socket.write(`${lines.join('\r\n')}${headEnd}${text}`)
   try {
-    return await readAnswer(socket)
+    return await readResponse(socket)
   } catch (error) {
     socket.destroy()
     const reason = reasonOf(error)
@@ -50,7 +50,7 @@ export async function openConversation(
   }
 }
 
-function readAnswer(socket: Duplex): Promise<Conversation | UpgradeRefusal> {
+function readResponse(socket: Duplex): Promise<UpgradedConnection | UpgradeRejection> {
   return new Promise((resolve, reject) => {
     let bytes: Buffer = Buffer.alloc(0)
     const take = (chunk: Buffer): void => {

@@ -17,7 +17,7 @@ const OPOST = 1
  * `\r` before each `\n`, which breaks programs that use `\n` only to move the cursor down. Leaving
  * raw mode restores the setting.
  */
-export function passOutput(fd: number): void {
+export function disableOutputProcessing(fd: number): void {
   const settings = Buffer.alloc(termiosSize)
   checked('settings of the terminal', libc().ioctl(fd, TCGETS, settings))
   settings.writeUInt32LE(settings.readUInt32LE(outputFlagsAt) & ~OPOST, outputFlagsAt)

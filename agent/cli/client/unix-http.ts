@@ -77,7 +77,7 @@ export class HttpClient {
       connection ??= await this.#connect()
       return await connection.exchange(request, hostOf(this.#target))
     } catch (error) {
-      throw broken(error, request)
+      throw requestError(error, request)
     }
   }
 
@@ -363,13 +363,13 @@ async function* bodyOf(exchange: Exchange, request: HttpRequest): AsyncGenerator
       yield bytes
     }
   } catch (error) {
-    throw broken(error, request)
+    throw requestError(error, request)
   } finally {
     exchange.leave()
   }
 }
 
-function broken(error: unknown, request: HttpRequest): CodedError {
+function requestError(error: unknown, request: HttpRequest): CodedError {
   if (error instanceof CodedError && error.code === 'invalid-argument') return error
   const text = reasonOf(error)
   const code = request.signal?.aborted === true ? 'timeout' : 'unavailable'

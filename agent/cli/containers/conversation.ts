@@ -7,11 +7,11 @@
 import { CodedError } from '../../../core/base/error.ts'
 import { FrameDecoder } from '../../base/log-frames.ts'
 import type { CliIo, CliOutput } from '../cli-io.ts'
-import type { Conversation } from '../client/http-upgrade.ts'
+import type { UpgradedConnection } from '../client/http-upgrade.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { parseDetachKeys, withDetachKeys } from '../flags/detach-keys.ts'
 
-export interface ConversationForm {
+export interface StreamOptions {
   readonly isTerminal: boolean
   /** Whether the CLI's stdin is forwarded to the process. */
   readonly isInput: boolean
@@ -22,10 +22,10 @@ export interface ConversationForm {
  * Adds the --detach-keys sequence to the stream settings. Throws if an interactive TTY is requested
  * but stdin is not a terminal.
  */
-export function conversationForm(
+export function streamOptions(
   { flags, io }: Pick<CommandContext, 'flags' | 'io'>,
-  form: Omit<ConversationForm, 'detachKeys'>,
-): ConversationForm {
+  form: Omit<StreamOptions, 'detachKeys'>,
+): StreamOptions {
   const { isTerminal, isInput } = form
   if (isTerminal && isInput && !io.stdin.isTty) throw exitError('the input device is not a TTY', 1)
   return { ...form, detachKeys: parseDetachKeys(flags.text('detach-keys')) }
@@ -57,10 +57,10 @@ export async function forwardSize(
  * Copies data in both directions until the process closes its output. Returns true if the user
  * detached and left the process running.
  */
-export async function converse(
+export async function copyStreams(
   io: CliIo,
-  { socket, head }: Conversation,
-  { isTerminal, isInput, detachKeys }: ConversationForm,
+  { socket, head }: UpgradedConnection,
+  { isTerminal, isInput, detachKeys }: StreamOptions,
 ): Promise<boolean> {
   // A process may exit before it has read all of its input, so write errors are ignored.
   socket.on('error', () => undefined)

@@ -59,7 +59,7 @@ async function copyOut(
   archive: string,
   { from, to }: Copy,
 ): Promise<void> {
-  const isContents = isAllOf(from.path)
+  const isContents = namesContents(from.path)
   const isFollowed = flags.isOn('follow-link') || isInside(from.path)
   const whole = posix.resolve('/', from.path)
   const path = isFollowed ? ((await findInContainer(api, archive, whole))?.path ?? whole) : whole
@@ -103,7 +103,7 @@ async function copyIn(
     return send(whole, io.streamFile('-'))
   }
   const files = await io.localFiles()
-  const isContents = isAllOf(from.path)
+  const isContents = namesContents(from.path)
   const here = posix.resolve(io.directory, from.path)
   const isFollowed = flags.isOn('follow-link') || isInside(from.path)
   const source = files.find(here, isFollowed)
@@ -127,13 +127,13 @@ async function copyIn(
  * Reports whether the path ends in "/.", which means the contents of a directory instead of the
  * directory itself.
  */
-function isAllOf(path: string): boolean {
+function namesContents(path: string): boolean {
   return /(^|\/)\.$/.test(path)
 }
 
 /** Reports whether the path ends in "/" or "/.". A symbolic link at such a path is followed. */
 function isInside(path: string): boolean {
-  return path.endsWith('/') || isAllOf(path)
+  return path.endsWith('/') || namesContents(path)
 }
 
 /**

@@ -4,7 +4,7 @@
 import { type CommandContext, exitError } from '../command.ts'
 import { readEnvFiles } from '../flags/env-file.ts'
 import { envOf } from '../services/service-spec.ts'
-import { conversationForm, converse, forwardSize } from './conversation.ts'
+import { copyStreams, forwardSize, streamOptions } from './conversation.ts'
 
 interface ExecJson {
   readonly ExitCode?: number | null
@@ -28,7 +28,7 @@ export async function runExec(
   const isAttached = !flags.isOn('detach')
   const isTerminal = flags.isOn('tty')
   const isInput = flags.isOn('interactive') && isAttached
-  const form = conversationForm(context, { isTerminal, isInput })
+  const form = streamOptions(context, { isTerminal, isInput })
   const container = encodeURIComponent(await find())
   const environment = [
     ...(await readEnvFiles(io, flags.all('env-file'))),
@@ -56,7 +56,7 @@ export async function runExec(
   const conversation = await api.upgrade(`/exec/${id}/start`, start)
   const stop = isTerminal ? await forwardSize(context, `/exec/${id}`) : () => undefined
   try {
-    if (await converse(io, conversation, form)) throw exitError('read escape sequence', 1)
+    if (await copyStreams(io, conversation, form)) throw exitError('read escape sequence', 1)
   } finally {
     stop()
   }

@@ -19,12 +19,12 @@ import { writeLine, writeWarnings } from '../messages.ts'
 import { envOf } from '../services/service-spec.ts'
 import { readSmallFile } from '../small-file.ts'
 import { buildContainer, type ContainerJson } from './container-spec.ts'
-import { conversationForm, converse, forwardSize } from './conversation.ts'
+import { copyStreams, forwardSize, streamOptions } from './conversation.ts'
 
 /** Runs `container run`. */
 export async function runContainer(context: CommandContext): Promise<number | undefined> {
   const { flags, io } = context
-  const request = await asRun(context, () => readRequest(context), { isAsked: false })
+  const request = await withRunExitCodes(context, () => readRequest(context), { isAsked: false })
   if (flags.isOn('detach') && flags.isSet('attach')) {
     throw exitError('conflicting options: cannot specify both --attach and --detach', 1)
   }
@@ -32,13 +32,13 @@ export async function runContainer(context: CommandContext): Promise<number | un
   const isAttached = AttachStdin === true || AttachStdout === true || AttachStderr === true
   if (isAttached) {
     // Check the terminal and the detach keys before the container is created.
-    conversationForm(context, { isTerminal: Tty === true, isInput: AttachStdin === true })
+    streamOptions(context, { isTerminal: Tty === true, isInput: AttachStdin === true })
   }
-  const id = await asRun(context, () => createNoted(context, request))
+  const id = await withRunExitCodes(context, () => createWithIdFile(context, request))
   if (AttachStdout !== true && AttachStderr !== true) writeLine(io.stdout, id)
   const container = { id, isRemoved: flags.isOn('rm') }
   if (!isAttached) {
-    await asRun(context, () => startContainer(context.api, id))
+    await withRunExitCodes(context, () => startContainer(context.api, id))
     return undefined
   }
   return startAttached(context, {
@@ -153,7 +153,7 @@ const pulls = ['always', 'missing', 'never']
 /**
  * Creates the container and writes its ID to the file named by --cidfile, if that flag is given.
  */
-async function createNoted(context: CommandContext, request: ContainerJson): Promise<string> {
+async function createWithIdFile(context: CommandContext, request: ContainerJson): Promise<string> {
   const path = context.flags.text('cidfile')
   let id = ''
   const create = async (): Promise<Uint8Array> => {
@@ -219,7 +219,7 @@ async function startAttached(
   { id, isRemoved, isTerminal, isNew = false, isRunning = false, streams }: AttachedContainer,
 ): Promise<number | undefined> {
   const { api, flags, io } = context
-  const form = conversationForm(context, { isTerminal, isInput: streams.stdin })
+  const form = streamOptions(context, { isTerminal, isInput: streams.stdin })
   const keys = flags.text('detach-keys')
   const wanted = Object.entries(streams).flatMap(([name, isOn]) => (isOn ? [`${name}=1`] : []))
   const query = [
@@ -228,7 +228,7 @@ async function startAttached(
     ...(keys === '' ? [] : [`detachKeys=${encodeURIComponent(keys)}`]),
   ].join('&')
   const conversation = await api.upgrade(`/containers/${id}/attach?${query}`)
-  const ended = await awaitEnd(api, id, isRemoved)
+  const ended = await awaitExit(api, id, isRemoved)
   const signals = forwardSignals(context, id)
   let stopSize = (): void => undefined
   try {
@@ -240,7 +240,7 @@ async function startAttached(
       throw isNew ? runError(context, error) : error
     }
     if (isTerminal) stopSize = await forwardSize(context, `/containers/${id}`, { isRunning })
-    const isDetached = await Promise.race([converse(io, conversation, form), signals.forced])
+    const isDetached = await Promise.race([copyStreams(io, conversation, form), signals.forced])
     return isDetached ? undefined : await ended.code
   } finally {
     stopSize()
@@ -253,7 +253,7 @@ async function startAttached(
  * Resolves as soon as the daemon has started waiting for the container to exit. The result holds a
  * promise of the exit code.
  */
-async function awaitEnd(
+async function awaitExit(
   api: ApiClient,
   id: string,
   isRemoved: boolean,
@@ -278,7 +278,7 @@ async function awaitEnd(
  * The number of SIGINT or SIGTERM signals after which the CLI exits, even if the container ignores
  * them.
  */
-const endingMax = 3
+const interruptsMax = 3
 
 /**
  * Forwards signals to the container (`--sig-proxy`). The `forced` promise rejects on the third
@@ -295,8 +295,8 @@ function forwardSignals(
   }
   let endings = 0
   const stop = io.onSignal((signal) => {
-    if (['SIGINT', 'SIGTERM'].includes(signal) && ++endings === endingMax) {
-      reject(exitError(`got ${endingMax} SIGTERM/SIGINTs, forcefully exiting`, 1))
+    if (['SIGINT', 'SIGTERM'].includes(signal) && ++endings === interruptsMax) {
+      reject(exitError(`got ${interruptsMax} SIGTERM/SIGINTs, forcefully exiting`, 1))
     }
     // The container may already have exited.
     api.post(`/containers/${id}/kill`, { query: { signal } }).catch(() => undefined)
@@ -305,7 +305,7 @@ function forwardSignals(
 }
 
 /** Runs one step of `container run`, and converts any error to Docker's exit codes. */
-async function asRun<T>(
+async function withRunExitCodes<T>(
   context: CommandContext,
   work: () => Promise<T>,
   { isAsked = true }: { readonly isAsked?: boolean } = {},

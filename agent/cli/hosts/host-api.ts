@@ -40,7 +40,7 @@ export interface HostListJson {
 
 export function getHosts(api: ApiClient, filters: FilterValues): Promise<HostListJson> {
   const query = { filters: formatFilters(filters) }
-  return explainingAge(api.get<HostListJson>('/skep/hosts', { query }))
+  return explainOldAgent(api.get<HostListJson>('/skep/hosts', { query }))
 }
 
 /**
@@ -48,7 +48,7 @@ export function getHosts(api: ApiClient, filters: FilterValues): Promise<HostLis
  * route. An older agent forwards unknown routes to its engine, which responds with 404 (Docker) or
  * 501 (the built-in runtime).
  */
-export async function explainingAge<T>(answer: Promise<T>): Promise<T> {
+export async function explainOldAgent<T>(answer: Promise<T>): Promise<T> {
   try {
     return await answer
   } catch (error) {

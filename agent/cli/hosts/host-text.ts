@@ -5,7 +5,7 @@ import { formatRoute } from '../../../core/object/host-labels.ts'
 import type { HostJson, HostListJson, RouteJson } from './host-api.ts'
 
 /** Formats a host name with its path, such as "shop.example" or "shop.example/api". */
-export function formatPlace({ DisplayName }: HostJson, { Path }: RouteJson): string {
+export function formatHostPath({ DisplayName }: HostJson, { Path }: RouteJson): string {
   return formatRoute({ name: DisplayName, path: Path === '/' ? '' : Path })
 }
 
@@ -20,18 +20,18 @@ export function formatTarget({ ServiceName, Ports }: RouteJson): string {
  */
 export function formatUrlLine(host: HostJson, route: RouteJson): string {
   const { Source, Status } = host.Certificate
-  const place = formatPlace(host, route)
+  const place = formatHostPath(host, route)
   if (Source === 'off') return `http://${place}: no HTTPS`
-  const status = asWritten(host, `certificate ${Status}`)
+  const status = withDisplayName(host, `certificate ${Status}`)
   return `https://${place}: ${status.replace(/^certificate none yet/, 'no certificate yet')}`
 }
 
 /** Returns the messages about all problems with certificates and routes, without duplicates. */
-export function troublesOf({ Hosts, Warnings }: HostListJson): readonly string[] {
+export function problemsOf({ Hosts, Warnings }: HostListJson): readonly string[] {
   const ofNames = Hosts.flatMap((host) =>
     [host.Certificate, ...host.Routes]
       .filter(({ Trouble }) => Trouble !== '')
-      .map(({ Trouble }) => asWritten(host, Trouble))
+      .map(({ Trouble }) => withDisplayName(host, Trouble))
       .map((text) => (text.includes(host.DisplayName) ? text : `${host.DisplayName}: ${text}`)),
   )
   const others = Warnings.map(({ Hostname, ServiceName, Message }) =>
@@ -44,6 +44,6 @@ export function troublesOf({ Hosts, Warnings }: HostListJson): readonly string[]
  * Replaces the Punycode form of a host name, which the cluster uses in messages, with the name as
  * the user wrote it.
  */
-export function asWritten({ Name, DisplayName }: HostJson, text: string): string {
+export function withDisplayName({ Name, DisplayName }: HostJson, text: string): string {
   return text.replaceAll(Name, () => DisplayName)
 }

@@ -7,8 +7,8 @@ import { type WarningsJson, writeLine, writeWarning, writeWarnings } from '../me
 import { inspectAll } from '../output/inspect.ts'
 import { type ListForm, type ListRow, listFormat, writeList } from '../output/list.ts'
 import { compareNatural } from '../output/natural-order.ts'
-import { explainingAge, getHosts, type HostJson } from './host-api.ts'
-import { asWritten, formatPlace, formatTarget, troublesOf } from './host-text.ts'
+import { explainOldAgent, getHosts, type HostJson } from './host-api.ts'
+import { formatHostPath, formatTarget, problemsOf, withDisplayName } from './host-text.ts'
 import { waitOnHosts } from './service-hosts.ts'
 
 const hostForm: ListForm = {
@@ -43,7 +43,7 @@ export async function listHosts({ api, flags, io }: CommandContext): Promise<und
   }
   const format = listFormat(hostForm, { format: flags.text('format'), isQuiet: false })
   writeList(io.stdout, { form: hostForm, format, rows: hosts.flatMap(rowsOf) })
-  if (!isQuiet) for (const text of troublesOf(list)) writeWarning(io, text)
+  if (!isQuiet) for (const text of problemsOf(list)) writeWarning(io, text)
   return undefined
 }
 
@@ -51,14 +51,14 @@ function rowsOf(host: HostJson): readonly ListRow[] {
   const { Status, NotAfter = '', Trouble } = host.Certificate
   return host.Routes.map((route) => {
     const problems = [Trouble, route.Trouble].filter((text) => text !== '')
-    const problem = asWritten(host, problems.join('; '))
+    const problem = withDisplayName(host, problems.join('; '))
     return {
       fields: {
-        Host: formatPlace(host, route),
+        Host: formatHostPath(host, route),
         Name: host.Name,
         Path: route.Path,
         Service: formatTarget(route),
-        Certificate: asWritten(host, Status),
+        Certificate: withDisplayName(host, Status),
         Expires: NotAfter,
         Problem: problem,
         Trouble: problem,
@@ -72,7 +72,7 @@ export async function inspectHosts({ api, args, flags, io }: CommandContext): Pr
     names: args,
     format: flags.text('format'),
     type: 'any',
-    find: (name) => explainingAge(api.getRaw(`/skep/hosts/${pathPart(name)}`)),
+    find: (name) => explainOldAgent(api.getRaw(`/skep/hosts/${pathPart(name)}`)),
   })
   return undefined
 }
@@ -81,7 +81,7 @@ export async function inspectHosts({ api, args, flags, io }: CommandContext): Pr
 export async function retryHosts({ api, args, io }: CommandContext): Promise<undefined> {
   await forEachName(args, async (name) => {
     const path = `/skep/hosts/${pathPart(name)}/retry`
-    writeWarnings(io, await explainingAge(api.post<WarningsJson | undefined>(path)))
+    writeWarnings(io, await explainOldAgent(api.post<WarningsJson | undefined>(path)))
     writeLine(io.stdout, name)
   })
   return undefined
@@ -102,7 +102,7 @@ function pathPart(name: string): string {
  */
 export async function showHostRoot(context: CommandContext): Promise<undefined> {
   const { api, io } = context
-  const ask = () => explainingAge(api.get<{ readonly Certificate: string }>('/skep/host-ca'))
+  const ask = () => explainOldAgent(api.get<{ readonly Certificate: string }>('/skep/host-ca'))
   const root = await ask().catch(async (error: unknown) => {
     if (!hasCode(error, 'not-found')) throw error
     await waitOnHosts(context, {

@@ -8,7 +8,7 @@ import { type CommandContext, messageOf } from '../command.ts'
 import { interruptible, pollEveryMs } from '../interruptible.ts'
 import { writeLine, writeWarning } from '../messages.ts'
 import { getHosts, type HostJson, type HostListJson } from './host-api.ts'
-import { formatUrlLine, troublesOf } from './host-text.ts'
+import { formatUrlLine, problemsOf } from './host-text.ts'
 
 type Context = Pick<CommandContext, 'api' | 'io'>
 
@@ -31,13 +31,13 @@ export async function showHosts(
   const { io } = context
   const isDue = ({ Certificate, Routes }: HostJson): boolean =>
     Certificate.Pending || Routes.some(({ Pending }) => Pending)
-  const list = await tolerating(context, services, (filters) =>
+  const list = await hostsOrEmpty(context, services, (filters) =>
     waitOnHosts(context, { filters, isDue }),
   )
   for (const host of isQuiet ? [] : list.Hosts) {
     for (const route of host.Routes) writeLine(io.stdout, formatUrlLine(host, route))
   }
-  for (const text of troublesOf(list)) writeWarning(io, text)
+  for (const text of problemsOf(list)) writeWarning(io, text)
 }
 
 /** Writes problems with the certificates and routes of the services to standard error. */
@@ -48,7 +48,7 @@ export async function warnOfHosts(
 ): Promise<void> {
   const { Hosts, Warnings: all } = await hostsOfServices(context, services)
   const Warnings = all.filter(({ Hostname }) => Hostname === undefined || !arePortsTold)
-  for (const text of troublesOf({ Hosts, Warnings })) writeWarning(context.io, text)
+  for (const text of problemsOf({ Hosts, Warnings })) writeWarning(context.io, text)
 }
 
 /**
@@ -59,7 +59,7 @@ export async function formatHostSection(context: Context, service: string): Prom
   const list = await hostsOfServices(context, [service])
   const rows = [
     ...list.Hosts.flatMap((host) => host.Routes.map((route) => formatUrlLine(host, route))),
-    ...troublesOf(list).map((text) => `WARNING: ${text}`),
+    ...problemsOf(list).map((text) => `WARNING: ${text}`),
   ]
   return rows.length === 0 ? '' : `\nHosts:${rows.map((row) => `\n ${row}`).join('')}`
 }
@@ -84,10 +84,10 @@ export function waitOnHosts(
 }
 
 function hostsOfServices(context: Context, services: readonly string[]): Promise<HostListJson> {
-  return tolerating(context, services, (filters) => getHosts(context.api, filters))
+  return hostsOrEmpty(context, services, (filters) => getHosts(context.api, filters))
 }
 
-async function tolerating(
+async function hostsOrEmpty(
   { io }: Context,
   services: readonly string[],
   ask: (filters: FilterValues) => Promise<HostListJson>,

@@ -28,7 +28,7 @@ const partBytes = 32 * 1024 * 1024
  * The maximum number of images per group that are searched for matching layers. An image with the
  * same name usually has the layers.
  */
-const looksMax = 64
+const inspectionsMax = 64
 /** The label of the temporary images that a push creates. */
 const partLabel = 'skep.push.part'
 const dockerSocket = 'unix:///var/run/docker.sock'
@@ -90,7 +90,7 @@ export async function pushImages(context: CommandContext): Promise<undefined> {
     context,
     archives: await io.imageArchives(),
     write,
-    form: api.host.startsWith('unix://') ? undefined : formFor(info),
+    form: api.host.startsWith('unix://') ? undefined : compressionFor(info),
     machine: info.Architecture,
     isMember: info.Swarm?.LocalNodeState === 'active',
     isPartial: !isContainerdStore(info.DriverStatus ?? []),
@@ -117,7 +117,7 @@ function checkRole({ Name, Swarm }: InfoJson, host: string): void {
 }
 
 /** Chooses the compression for a transfer. Docker supports zstd since version 23. */
-function formFor({ DefaultRuntime, ServerVersion = '' }: InfoJson): 'gzip' | 'zstd' {
+function compressionFor({ DefaultRuntime, ServerVersion = '' }: InfoJson): 'gzip' | 'zstd' {
   return DefaultRuntime === 'skep' || Number.parseInt(ServerVersion, 10) >= 23 ? 'zstd' : 'gzip'
 }
 
@@ -172,7 +172,7 @@ async function pushFromEngine(target: Target, name: string): Promise<void> {
     const layers = (image.RootFS?.Layers ?? []).map((diffId) => ({ diffId }))
     const known = await findLayers(target, { layers, references: [shortName(name)] })
     const { body } = await engine.stream('GET', `/images/${encodeURIComponent(name)}/get`)
-    const options = { machine: target.machine, needless: needless(layers, known.count) }
+    const options = { machine: target.machine, needless: skippableLayers(layers, known.count) }
     const { images, close } = await archives.open(body, options)
     try {
       const [found] = images
@@ -263,7 +263,7 @@ async function findLayers(
     // Unrelated images are searched only if no earlier part and no other version of this image has
     // matching layers.
     if (count > 0 && group === others.get(false)) break
-    for (const { Id } of group.slice(0, looksMax)) {
+    for (const { Id } of group.slice(0, inspectionsMax)) {
       const there = (await inspect(api, Id))?.RootFS?.Layers ?? []
       const other = layers.findIndex(({ diffId }, at) => there[at] !== diffId)
       const common = other < 0 ? layers.length : other
@@ -279,7 +279,7 @@ async function findLayers(
  * Returns the layers that need not be sent. These are the first `count` layers, except those that
  * occur again higher up, as empty layers do.
  */
-function needless(
+function skippableLayers(
   layers: readonly Pick<ArchivedLayer, 'diffId'>[],
   count: number,
 ): ReadonlySet<string> {
@@ -353,8 +353,11 @@ async function loadOnce(
   count: number,
 ): Promise<string> {
   const { api } = context
-  const layers = image.layers.map((layer) => ({ ...layer, content: () => shown(layer, write) }))
-  const archive = archives.write({ ...image, layers }, needless(layers, count))
+  const layers = image.layers.map((layer) => ({
+    ...layer,
+    content: () => withProgress(layer, write),
+  }))
+  const archive = archives.write({ ...image, layers }, skippableLayers(layers, count))
   const answer = await api.stream('POST', '/images/load', {
     // With keep=0, a cluster keeps the image only as long as its services need it. Docker ignores
     // this parameter.
@@ -379,7 +382,7 @@ async function loadOnce(
 }
 
 /** Yields the bytes of a layer and updates its progress bar. */
-async function* shown(
+async function* withProgress(
   { diffId, archiveBytes, content }: ArchivedLayer,
   write: ProgressWriter,
 ): AsyncGenerator<Uint8Array> {

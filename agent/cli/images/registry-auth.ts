@@ -6,8 +6,8 @@
 
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import { readJson } from '../../../core/base/json.ts'
-import { systemWords } from '../../../core/base/system-faults.ts'
-import { shownText } from '../../../core/base/text.ts'
+import { describeErrorCode } from '../../../core/base/system-faults.ts'
+import { sanitizeText } from '../../../core/base/text.ts'
 import { decodeTextFile } from '../../../core/base/text-file.ts'
 import { parseImage } from '../../../core/spec/image.ts'
 import {
@@ -38,14 +38,14 @@ const tokenUser = '<token>'
 export async function registryAuth(io: CliIo, image: string): Promise<string> {
   const registry = parseImage(image)?.domain ?? 'docker.io'
   const address = registry === 'docker.io' ? hubAddress : registry
-  return formatRegistryAuth(await findKeptLogin(io, registry), address)
+  return formatRegistryAuth(await findStoredCredentials(io, registry), address)
 }
 
 /**
  * Returns the credentials stored on this machine for a registry such as "reg.example:5000" or
  * "docker.io".
  */
-export async function findKeptLogin(
+export async function findStoredCredentials(
   io: CliIo,
   registry: string,
 ): Promise<RegistryLogin | undefined> {
@@ -66,7 +66,7 @@ async function readConfig(io: CliIo, path: string): Promise<string> {
     return decodeTextFile(await io.readFile(path)).trim() || '{}'
   } catch (error) {
     // A missing file, like an empty file, means that the user has not logged in.
-    if (reasonOf(error).endsWith(systemWords('ENOENT') ?? '')) return '{}'
+    if (reasonOf(error).endsWith(describeErrorCode('ENOENT') ?? '')) return '{}'
     if (!(error instanceof CodedError) || error.detail['line'] === undefined) throw error
     // The original message is replaced because it could quote a character of a password.
     const text = `${path}:${error.detail['line']}: neither UTF-8 nor UTF-16: save the file as UTF-8`
@@ -118,7 +118,7 @@ async function askHelper(
   const said = output.trim()
   if (failure !== undefined) {
     if (said === unknownToHelper) return undefined
-    throw wrong(said === '' ? failure : `${failure}: ${shownText(said, 200)}`)
+    throw wrong(said === '' ? failure : `${failure}: ${sanitizeText(said, 200)}`)
   }
   const fields = fieldsOf(said)
   if (fields === undefined) throw wrong('did not print JSON')

@@ -6,7 +6,7 @@ import { registryOf } from '../../../core/spec/registry-login.ts'
 import { forbidCoreDumps } from '../../base/core-dump.ts'
 import type { CliIo } from '../cli-io.ts'
 import { type CommandContext, exitError } from '../command.ts'
-import { askSecretly, writeLine, writeWarning } from '../messages.ts'
+import { promptForSecret, writeLine, writeWarning } from '../messages.ts'
 import { type ListForm, writeList } from '../output/list.ts'
 import { formatHumanDuration } from '../output/units.ts'
 
@@ -85,7 +85,7 @@ async function askForLogin(
     throw exitError('cannot prompt for the password without a terminal: use --password-stdin', 1)
   }
   const username = user === '' ? await ask(io, `Username for ${registry}: `) : user
-  const password = isPiped ? await readPassword(io) : await askSecretly(io, 'Password: ')
+  const password = isPiped ? await readPassword(io) : await promptForSecret(io, 'Password: ')
   if (username === '' || password === '')
     throw exitError('the user name and the password must not be empty', 1)
   return { username, password }

@@ -69,14 +69,16 @@ function ipamConfigs(flags: FlagValues): readonly IpamConfig[] {
   }
   const configs: IpamConfig[] = []
   for (const subnet of subnets) {
-    const other = configs.find((one) => holds(one.Subnet, subnet) || holds(subnet, one.Subnet))
+    const other = configs.find(
+      (one) => subnetContains(one.Subnet, subnet) || subnetContains(subnet, one.Subnet),
+    )
     if (other !== undefined) {
       throw invalid('multiple overlapping subnet configuration is not supported')
     }
     configs.push({ Subnet: subnet, AuxiliaryAddresses: {} })
   }
   const matchingConfigs = (what: string, address: string): readonly IpamConfig[] => {
-    const matching = configs.filter((config) => holds(config.Subnet, address))
+    const matching = configs.filter((config) => subnetContains(config.Subnet, address))
     if (matching.length === 0) throw invalid(`no matching subnet for ${what} ${address}`)
     return matching
   }
@@ -109,7 +111,7 @@ function ipamConfigs(flags: FlagValues): readonly IpamConfig[] {
 }
 
 /** Reports whether a subnet contains an address, or the first address of another subnet. */
-function holds(subnet: string, address: string): boolean {
+function subnetContains(subnet: string, address: string): boolean {
   const net = parseCidr(subnet)
   if (net === undefined) throw invalid(`invalid subnet: invalid CIDR address: ${subnet}`)
   const ip = address.includes('/') ? parseCidr(address)?.ip : parseIp(address)

@@ -82,7 +82,7 @@ function replicatedView(write: ProgressWriter): ProgressView {
       }
       isDrawn = true
     }
-    const bySlot = foremost(tasks, {
+    const bySlot = currentTaskByKey(tasks, {
       keyOf: (task) => task.Slot ?? 0,
       isSeen: (task) => (task.NodeID ?? '') === '' || nodes.has(task.NodeID ?? ''),
     })
@@ -104,7 +104,10 @@ function globalView(write: ProgressWriter): ProgressView {
   let isDrawn = false
   let isDone = false
   return ({ tasks, nodes, isRollback }) => {
-    const byNode = foremost(tasks, { keyOf: (task) => task.NodeID ?? '', isSeen: () => true })
+    const byNode = currentTaskByKey(tasks, {
+      keyOf: (task) => task.NodeID ?? '',
+      isSeen: () => true,
+    })
     const total = byNode.length
     if (!isDrawn) {
       if (total === 0) {
@@ -131,7 +134,7 @@ function globalView(write: ProgressWriter): ProgressView {
  * because after a restart the old task is shutting down. If the desired states are equal, as in a
  * start-first update, the task with the earliest actual state wins.
  */
-function foremost<Key extends string | number>(
+function currentTaskByKey<Key extends string | number>(
   tasks: readonly TaskJson[],
   choice: {
     readonly keyOf: (task: TaskJson) => Key
@@ -226,7 +229,7 @@ function replicatedJobView(job: ServiceJson, write: ProgressWriter): ProgressVie
     const states = sorted.map(([, task]) => numberOf(task.Status?.State))
     const complete = states.filter((state) => state === jobTotal).length
     writeJob(states.filter((state) => state < jobTotal).length, complete)
-    checkFailed({ complete, failed: sorted.filter(([, task]) => isOver(task)).length, total })
+    checkFailed({ complete, failed: sorted.filter(([, task]) => hasFailed(task)).length, total })
     return complete === total
   }
 }
@@ -258,13 +261,13 @@ function globalJobView(job: ServiceJson, write: ProgressWriter): ProgressView {
     }
     const complete = [...byNode.values()].filter((task) => task.Status?.State === 'complete').length
     writeComplete(write, { complete, total: jobNodes.size })
-    const failed = [...byNode.values()].filter(isOver).length
+    const failed = [...byNode.values()].filter(hasFailed).length
     checkFailed({ complete, failed, total: jobNodes.size })
     return complete === jobNodes.size
   }
 }
 
-function isOver(task: TaskJson): boolean {
+function hasFailed(task: TaskJson): boolean {
   return numberOf(task.Status?.State) > jobTotal
 }
 

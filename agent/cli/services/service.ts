@@ -23,7 +23,7 @@ import { networkId, resolveConfigs, resolveNetworks, resolveSecrets } from './re
 import { buildServiceSpec, privilegesOf } from './service-spec.ts'
 import { updateServiceSpec } from './service-update.ts'
 
-interface ServiceAnswer {
+interface ServiceResponse {
   readonly ID?: string
   readonly Warnings?: readonly string[] | null
 }
@@ -70,7 +70,7 @@ export async function createService(context: CommandContext): Promise<undefined>
     },
     { isResolving: !flags.isOn('no-resolve-image'), auth },
   )
-  const answer = await api.post<ServiceAnswer>('/services/create', {
+  const answer = await api.post<ServiceResponse>('/services/create', {
     body: spec,
     headers: auth === '' ? {} : { 'X-Registry-Auth': auth },
   })
@@ -171,7 +171,7 @@ interface Update {
 /** Submits a new spec against the service version that was fetched, and prints any warnings. */
 async function sendUpdate({ api, io }: CommandContext, update: Update): Promise<void> {
   const { auth = '' } = update
-  const answer = await api.post<ServiceAnswer | undefined>(
+  const answer = await api.post<ServiceResponse | undefined>(
     `/services/${encodeURIComponent(update.service.ID)}/update`,
     {
       body: update.spec,
@@ -228,7 +228,8 @@ async function changeFiles(
   } = spec.TaskTemplate?.ContainerSpec ?? {}
   const secrets = [
     ...oldSecrets.filter(
-      (one) => !isMeant(flags.all('secret-rm'), secretNamed(one), oldSecrets.map(secretNamed)),
+      (one) =>
+        !matchesArgument(flags.all('secret-rm'), secretNamed(one), oldSecrets.map(secretNamed)),
     ),
     ...(await resolveSecrets(api, fileReferences(context, 'secret', '-add'))),
   ]
@@ -237,7 +238,7 @@ async function changeFiles(
   const usedId = hasCredentials ? '' : (container.Privileges?.CredentialSpec?.Config ?? '')
   const kept = oldConfigs.filter((one) =>
     one.Runtime === undefined
-      ? !isMeant(flags.all('config-rm'), configNamed(one), oldConfigs.map(configNamed))
+      ? !matchesArgument(flags.all('config-rm'), configNamed(one), oldConfigs.map(configNamed))
       : one.ConfigName === credentials.Config || one.ConfigID === usedId,
   )
   const runtime = hasCredentials && credentials.Config !== '' ? credentials.Config : undefined
@@ -275,7 +276,7 @@ interface Named {
  * Reports whether any typed argument refers to the secret or config `one`. An argument is matched
  * as a name if any object has that name, and otherwise as an ID or ID prefix.
  */
-function isMeant(typed: readonly string[], one: Named, all: readonly Named[]): boolean {
+function matchesArgument(typed: readonly string[], one: Named, all: readonly Named[]): boolean {
   return typed.some((word) => {
     if (word === '') return false
     const isName = all.some(({ name }) => name === word)

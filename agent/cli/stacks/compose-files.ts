@@ -14,8 +14,13 @@ import { type CommandContext, exitError } from '../command.ts'
 import { parseCsv } from '../flags/csv.ts'
 import { writeWarning } from '../messages.ts'
 import { ProjectFiles } from './project-files.ts'
-import { behind, readServiceVariables, withVariables, writeFound } from './project-variables.ts'
-import { allWrong, explained, locate } from './source-file.ts'
+import {
+  readServiceVariables,
+  warnOfFileVariables,
+  withFallbacks,
+  withVariables,
+} from './project-variables.ts'
+import { combineProblems, locate, withSourceLine } from './source-file.ts'
 import { formatYaml } from './yaml.ts'
 
 /** The merged result of all Compose files of a command. */
@@ -67,14 +72,14 @@ export async function loadFiles(
   const directory = isStdin ? io.directory : absolutePath(io.directory, `${first}/..`)
   const project = new ProjectFiles(io, options)
   const stackName = (): string | undefined => args[0] ?? project.name
-  const named = behind(io.env, { COMPOSE_PROJECT_NAME: stackName })
+  const named = withFallbacks(io.env, { COMPOSE_PROJECT_NAME: stackName })
   const env = await withVariables(io, named, {
     path: `${directory}/.env`,
     isNamed: false,
     found: project.found,
   })
   for (const path of paths) await project.add(path, { directory, env })
-  const explain = (error: unknown): unknown => explained(error, project.sources)
+  const explain = (error: unknown): unknown => withSourceLine(error, project.sources)
   try {
     const resolved: ComposeFile[] = []
     const values = new Map<string, string>()
@@ -90,10 +95,10 @@ export async function loadFiles(
       (env['COMPOSE_PROFILES'] ?? '').split(',').map((name) => name.trim())
     const asked = flags.isSet('profile') ? flags.all('profile') : listed()
     const { file, leftOut } = applyProfiles(merged, asked)
-    writeFound(io, project.found)
-    writeLeftOut(io, leftOut)
+    warnOfFileVariables(io, project.found)
+    warnOfSkippedServices(io, leftOut)
     const refuse = (problems: readonly Finding[]): CodedError =>
-      allWrong(problems.map((problem) => locate(problem, project.sources)))
+      combineProblems(problems.map((problem) => locate(problem, project.sources)))
     const stack = stackName() ?? ''
     return { stack, file, leftOut: Object.keys(leftOut), values, explain, refuse }
   } catch (error) {
@@ -115,7 +120,10 @@ function takeValues(values: Map<string, string>, file: ComposeFile, env: Environ
   }
 }
 
-function writeLeftOut(io: CliIo, leftOut: Readonly<Record<string, readonly string[]>>): void {
+function warnOfSkippedServices(
+  io: CliIo,
+  leftOut: Readonly<Record<string, readonly string[]>>,
+): void {
   const services = Object.entries(leftOut)
   if (services.length === 0) return
   const names = services.map(([name, profiles]) => `${name} (${profiles.join(', ')})`)

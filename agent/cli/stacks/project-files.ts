@@ -22,13 +22,13 @@ import { exitError } from '../command.ts'
 import { writeWarning } from '../messages.ts'
 import { type FoundVariables, withVariables } from './project-variables.ts'
 import {
-  allWrong,
+  combineProblems,
   formatFinding,
   hasPlace,
-  onceEach,
   type ReadSource,
   readSource,
   type Source,
+  uniqueFindings,
 } from './source-file.ts'
 
 /** The base directory and variables that a group of files shares. */
@@ -89,13 +89,13 @@ export class ProjectFiles {
     const source = await this.#read(path)
     const isOwn = chain.length === 0
     if (isOwn) this.name = nameOf(source, part) ?? this.name
-    const { file: all, variables } = this.#meaning(source, source.data, part)
+    const { file: all, variables } = this.#interpret(source, source.data, part)
     const { include: _, name, ...rest } = all
     const file: ComposeFile = isOwn && name !== undefined ? { ...rest, name } : rest
     const whole = path === '-' ? path : absolutePath(this.#io.directory, path)
     for (const [index, included] of includedFiles(all, directory).entries()) {
       const fail = (message: string): CodedError =>
-        allWrong([formatFinding(source, { place: ['include', index], message })])
+        combineProblems([formatFinding(source, { place: ['include', index], message })])
       const next = [...chain, whole]
       if (included.paths.some((one) => next.includes(one))) {
         throw fail(`${included.paths.join(', ')} includes itself through ${next.join(', ')}`)
@@ -124,7 +124,7 @@ export class ProjectFiles {
     const later = { ...part, file: await this.#extend(file, { source, path: whole, part }) }
     const resets = this.#resetsOf(source, file)
     this.files.push(...applyResets(this.files.splice(firstIndex), { later, resets }))
-    this.#warnOfPassedOver(source, file)
+    this.#warnOfIgnoredOverrides(source, file)
     this.sources.push({ source, variables })
   }
 
@@ -132,7 +132,7 @@ export class ProjectFiles {
    * Warns about each false, 0 or empty value in the latest file that fails to override an earlier
    * value.
    */
-  #warnOfPassedOver(source: Source, file: ComposeFile): void {
+  #warnOfIgnoredOverrides(source: Source, file: ComposeFile): void {
     for (const place of emptiedPlaces(source.data, file)) {
       // These values are replaced as a whole by the later file, so the override works.
       const isWhole =
@@ -169,13 +169,13 @@ export class ProjectFiles {
     return await readSource(this.#io, path)
   }
 
-  #meaning(source: Source, data: unknown, { env }: ProjectPart): ReadFile {
+  #interpret(source: Source, data: unknown, { env }: ProjectPart): ReadFile {
     const read = readComposeFile(data, this.#isInterpolating ? env : undefined)
-    for (const warning of onceEach(read.warnings)) {
+    for (const warning of uniqueFindings(read.warnings)) {
       writeWarning(this.#io, formatFinding(source, warning))
     }
     if (read.problems.length === 0) return read
-    throw allWrong(read.problems.map((problem) => formatFinding(source, problem)))
+    throw combineProblems(read.problems.map((problem) => formatFinding(source, problem)))
   }
 
   async #extend(
@@ -191,7 +191,7 @@ export class ProjectFiles {
     } catch (error) {
       const place = error instanceof CodedError ? placeOf(error) : undefined
       if (!(error instanceof CodedError) || place === undefined) throw error
-      throw allWrong([formatFinding(at.source, { place, message: error.message })])
+      throw combineProblems([formatFinding(at.source, { place, message: error.message })])
     }
   }
 
@@ -214,7 +214,7 @@ export class ProjectFiles {
     const services = isMapping(source.data) ? source.data['services'] : undefined
     if (!isMapping(services) || !Object.hasOwn(services, service)) return undefined
     const data = { services: { [service]: services[service] } }
-    const { file, variables } = this.#meaning(source, data, part)
+    const { file, variables } = this.#interpret(source, data, part)
     this.sources.push({ source, variables })
     return { file, resets: [...source.resets, ...emptiedPlaces(data, file)] }
   }

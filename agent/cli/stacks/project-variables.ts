@@ -58,11 +58,11 @@ export async function withVariables(
     return [name, get] as const
   })
   const before = Object.keys(earlier).map((name) => [name, () => earlier[name]] as const)
-  return behind(env, Object.fromEntries([...before, ...told]))
+  return withFallbacks(env, Object.fromEntries([...before, ...told]))
 }
 
 /** Returns `env` with lazily evaluated fallbacks for the variables that `env` does not define. */
-export function behind(
+export function withFallbacks(
   env: Environment,
   others: Readonly<Record<string, () => string | undefined>>,
 ): Environment {
@@ -78,7 +78,7 @@ export function behind(
 }
 
 /** Prints one warning for each env file that supplied a variable. */
-export function writeFound(io: CliIo, found: FoundVariables): void {
+export function warnOfFileVariables(io: CliIo, found: FoundVariables): void {
   for (const [path, names] of found) {
     const what = [...names].sort().join(', ')
     const way = `Set ${disablingVariable}=1 to ignore it.`

@@ -8,7 +8,7 @@
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import type { ComposeFile } from '../../../core/compose/compose-file.ts'
-import { type DocumentPath, misplaced } from '../../../core/compose/place.ts'
+import { type DocumentPath, errorAt } from '../../../core/compose/place.ts'
 import { profilePath } from '../../../core/compose/security-opt.ts'
 import { type NamedId, type StackObject, stackFiles } from '../../../core/compose/stack.ts'
 import { type Json, namespaceLabel } from '../../../core/compose/stack-json.ts'
@@ -28,7 +28,7 @@ import { versionDigest } from './version-digest.ts'
  * The message with which managers reject an update that would change the contents of a secret or
  * config.
  */
-export const contentChangeRefusal = 'only updates to Labels are allowed'
+export const contentChangeMessage = 'only updates to Labels are allowed'
 
 /**
  * File contents in base64. Secrets and configs are keyed like "secrets.key", and seccomp profiles
@@ -49,7 +49,7 @@ export async function readContents(
     try {
       return Buffer.from(await readSmallFile(io, path)).toString('base64')
     } catch (error) {
-      throw error instanceof CodedError ? explain(misplaced(place, error.message)) : error
+      throw error instanceof CodedError ? explain(errorAt(place, error.message)) : error
     }
   }
   for (const kind of ['secrets', 'configs'] as const) {
@@ -59,7 +59,7 @@ export async function readContents(
       const text = environment === undefined ? content : values.get(`${kind}.${key}`)
       if (environment !== undefined && text === undefined) {
         const place = [kind, key, 'environment']
-        throw explain(misplaced(place, `the variable ${environment} is not set`))
+        throw explain(errorAt(place, `the variable ${environment} is not set`))
       }
       if (text !== undefined) contents.set(`${kind}.${key}`, Buffer.from(text).toString('base64'))
       if (path !== undefined) {
@@ -93,7 +93,7 @@ interface Version extends NamedId {
  * Looks up the external secrets or configs, and returns them by their keys in the Compose file.
  * Throws if one is missing.
  */
-export async function findOutside(
+export async function findExternalObjects(
   context: CommandContext,
   { file, kind }: { readonly file: ComposeFile; readonly kind: DataObjectKind },
 ): Promise<ReadonlyMap<string, NamedId>> {
@@ -249,7 +249,7 @@ async function updateObject(
     return true
   } catch (error) {
     const message = messageOf(error)
-    if (message.includes(contentChangeRefusal)) return false
+    if (message.includes(contentChangeMessage)) return false
     throw exitError(`failed to update ${kind} ${old.Spec?.Name}: ${message}`, 1)
   }
 }

@@ -61,12 +61,12 @@ function readText(bytes: Uint8Array, path: string): YamlText {
  * Keeps only the first finding with each message. For example, many volumes may have the same
  * ignored option.
  */
-export function onceEach(findings: readonly Finding[]): readonly Finding[] {
+export function uniqueFindings(findings: readonly Finding[]): readonly Finding[] {
   return [...new Map(findings.toReversed().map((each) => [each.message, each])).values()].reverse()
 }
 
 /** Combines problems into one error. Problems beyond the limit are only counted. */
-export function allWrong(problems: readonly string[]): CodedError {
+export function combineProblems(problems: readonly string[]): CodedError {
   const rest = problems.length - limits.problemsMax
   const shown = problems.slice(0, limits.problemsMax)
   return exitError([...shown, ...(rest > 0 ? [`and ${rest} more problems`] : [])].join('\n'), 1)
@@ -81,7 +81,7 @@ export function formatFinding({ path, lineOf }: Source, { place, message }: Find
  * Adds the file name and line number to an error that refers to a document path. Other errors are
  * returned unchanged.
  */
-export function explained(error: unknown, files: readonly ReadSource[]): unknown {
+export function withSourceLine(error: unknown, files: readonly ReadSource[]): unknown {
   const place = error instanceof CodedError ? placeOf(error) : undefined
   if (!(error instanceof CodedError) || place === undefined) return error
   return exitError(locate({ place, message: error.message }, files), 1)

@@ -11,7 +11,7 @@ import { namespaceLabel, scopedName } from '../../../core/compose/stack-json.ts'
 import type { NetworkJson, ServiceJson } from '../api-json.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import type { LoadedFiles } from './compose-files.ts'
-import { type Contents, findOutside } from './secret-versions.ts'
+import { type Contents, findExternalObjects } from './secret-versions.ts'
 import { findHostProblems } from './stack-hosts.ts'
 import { stackServices } from './stack-list.ts'
 
@@ -23,7 +23,7 @@ export function checkStack({ file, refuse, stack }: LoadedFiles, contents: Conte
 }
 
 /** The external secrets and configs, by their keys in the Compose file. */
-export interface Outside {
+export interface ExternalObjects {
   readonly secrets: ReadonlyMap<string, NamedId>
   readonly configs: ReadonlyMap<string, NamedId>
 }
@@ -35,12 +35,12 @@ export interface Outside {
 export async function checkCluster(
   context: CommandContext,
   { file, leftOut, refuse, stack }: LoadedFiles,
-): Promise<Outside> {
+): Promise<ExternalObjects> {
   for (const name of stackNetworks(stack, file).external) {
     if (!predefinedNetworks.includes(name)) await checkExternal(context, name)
   }
-  const secrets = await findOutside(context, { file, kind: 'secret' })
-  const configs = await findOutside(context, { file, kind: 'config' })
+  const secrets = await findExternalObjects(context, { file, kind: 'secret' })
+  const configs = await findExternalObjects(context, { file, kind: 'config' })
   const taken = await findTakenPorts(context, { stack, file })
   const problems = [
     ...taken,

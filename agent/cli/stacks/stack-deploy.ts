@@ -55,7 +55,7 @@ export async function deployStack(context: CommandContext): Promise<undefined> {
     )
   }
   const outside = await checkCluster(context, loaded)
-  const logins = await readLogins(context, file)
+  const logins = await readCredentials(context, file)
   try {
     if (flags.isOn('prune')) await pruneServices(context, loaded)
     await createNetworks(context, { stack, file })
@@ -108,7 +108,7 @@ async function followStack(
 /**
  * Returns the X-Registry-Auth header for each image. The map is empty without --with-registry-auth.
  */
-async function readLogins(
+async function readCredentials(
   { flags, io }: CommandContext,
   { services }: ComposeFile,
 ): Promise<ReadonlyMap<string, string>> {

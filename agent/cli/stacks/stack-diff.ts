@@ -24,7 +24,7 @@ import { type Colour, paint } from '../output/colour.ts'
 import type { DataObjectKind } from '../secrets/secrets-and-configs.ts'
 import { loadFiles, writeIgnored } from './compose-files.ts'
 import {
-  contentChangeRefusal,
+  contentChangeMessage,
   findObjects,
   isVersion,
   readContents,
@@ -166,7 +166,7 @@ async function hasContent(
     return true
   } catch (error) {
     if (!hasCode(error, 'bad-request', 'internal', 'conflict')) throw error
-    return !messageOf(error).includes(contentChangeRefusal)
+    return !messageOf(error).includes(contentChangeMessage)
   }
 }
 

@@ -115,7 +115,7 @@ class NodeReader {
   read(node: unknown, depth: number): unknown {
     if (node === null || node === undefined) return null
     const here = node as Node
-    if (depth > depthMax) throw this.#wrong(here, tooDeep)
+    if (depth > depthMax) throw this.#error(here, tooDeep)
     if (isAlias(here)) return this.#resolve(here, here.source)
     const anchor = 'anchor' in here && typeof here.anchor === 'string' ? here.anchor : undefined
     if (anchor !== undefined) this.#anchors.set(anchor, undefined)
@@ -160,7 +160,7 @@ class NodeReader {
     if (isScalar(node)) return this.#scalar(node)
     this.#checkTag(node)
     if (isMap(node)) return this.#mapping(node, depth)
-    if (!isSeq(node)) throw this.#wrong(node, 'a value is missing here')
+    if (!isSeq(node)) throw this.#error(node, 'a value is missing here')
     const items: unknown[] = []
     const offsets = new Map<Key, number>()
     for (const item of node.items) {
@@ -192,7 +192,7 @@ class NodeReader {
     const { tag = '!' } = node as { readonly tag?: string }
     const name = tag.replace('tag:yaml.org,2002:', '!!')
     if (name === '!!binary')
-      throw this.#wrong(node, '!!binary is not supported: write the text itself')
+      throw this.#error(node, '!!binary is not supported: write the text itself')
     if (name === '!' || name.startsWith('!!') || resetTags.has(name)) return
     const message = `the tag ${name} is ignored; if it is text, put the whole value in quotes`
     this.warnings.push({ line: this.#lineAt(offsetOf(node) ?? 0), message })
@@ -220,7 +220,7 @@ class NodeReader {
       }
       if (values.has(name) && !merged.delete(name)) {
         const line = this.#lineAt(offsets.get(name) ?? 0)
-        throw this.#wrong(key, `duplicate key ${name}: it is already defined on line ${line}`)
+        throw this.#error(key, `duplicate key ${name}: it is already defined on line ${line}`)
       }
       const read = this.read(value, depth + 1)
       const tag = this.#tagOf(value)
@@ -239,7 +239,7 @@ class NodeReader {
     if (isScalar(node) && node.anchor === undefined) return String(node.value)
     const value = isScalar(node) || isAlias(node) ? this.read(node, depth + 1) : undefined
     if (typeof value === 'string' || value instanceof Numeral) return String(value)
-    throw this.#wrong(node, complexKey)
+    throw this.#error(node, complexKey)
   }
 
   /** Returns the mappings that a `<<` key merges. */
@@ -250,7 +250,7 @@ class NodeReader {
       if (typeof source === 'object' && source !== null && !(source instanceof Numeral)) {
         return source
       }
-      throw this.#wrong(node as Node, 'the value of << must be a mapping or a list of mappings')
+      throw this.#error(node as Node, 'the value of << must be a mapping or a list of mappings')
     })
   }
 
@@ -261,7 +261,7 @@ class NodeReader {
         ? 'refers to an anchor that contains it'
         : 'refers to an undefined anchor'
       const remedy = `put the value in quotes if it is text, or define &${name} earlier in the file`
-      throw this.#wrong(node, `*${name} ${why}: ${remedy}`)
+      throw this.#error(node, `*${name} ${why}: ${remedy}`)
     }
     this.#count(node, anchored.size)
     return anchored.value
@@ -270,13 +270,13 @@ class NodeReader {
   #count(node: Node, size: number): void {
     this.#size += size
     if (this.#size <= valuesMax) return
-    throw this.#wrong(
+    throw this.#error(
       node,
       `the file has more than ${valuesMax} values after its aliases are expanded`,
     )
   }
 
-  #wrong(node: unknown, message: string): CodedError {
+  #error(node: unknown, message: string): CodedError {
     return invalidAt(this.#lineAt(offsetOf(node) ?? 0), message)
   }
 }

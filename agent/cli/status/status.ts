@@ -2,7 +2,7 @@
 // produces the sentences (core/status), and this file formats them.
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
-import { shownText } from '../../../core/base/text.ts'
+import { sanitizeText } from '../../../core/base/text.ts'
 import {
   applyChange,
   type ConditionRow,
@@ -164,7 +164,7 @@ function warningLines(nodes: readonly NodeRow[]): readonly string[] {
  * sources.
  */
 function plain(text: string): string {
-  return shownText(text, text.length)
+  return sanitizeText(text, text.length)
 }
 
 /**

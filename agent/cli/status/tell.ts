@@ -5,7 +5,7 @@ import { type CommandContext, exitError } from '../command.ts'
 import { writeLine } from '../messages.ts'
 
 /** Sends the test alert. Throws with the reason if delivery fails. */
-export async function tellTarget({ api, flags, io }: CommandContext): Promise<undefined> {
+export async function sendTestAlert({ api, flags, io }: CommandContext): Promise<undefined> {
   const secret = flags.text('test-alert')
   if (secret === '')
     throw exitError('--test-alert requires the name of a secret with the label skep.alert', 1)

@@ -6,7 +6,7 @@ import { hasCode } from '../../../core/base/error.ts'
 import { validateAcme } from '../../../core/spec/acme.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { cut } from '../flags/key-value.ts'
-import { explainingAge } from '../hosts/host-api.ts'
+import { explainOldAgent } from '../hosts/host-api.ts'
 import { type WarningsJson, writeWarnings } from '../messages.ts'
 
 export interface AcmeRequest {
@@ -33,7 +33,10 @@ export function acmeRequest({ flags }: Pick<CommandContext, 'flags'>): AcmeReque
 }
 
 export async function sendAcme({ api, io }: CommandContext, body: AcmeRequest): Promise<void> {
-  writeWarnings(io, await explainingAge(api.post<WarningsJson | undefined>('/skep/acme', { body })))
+  writeWarnings(
+    io,
+    await explainOldAgent(api.post<WarningsJson | undefined>('/skep/acme', { body })),
+  )
 }
 
 /**
@@ -42,7 +45,7 @@ export async function sendAcme({ api, io }: CommandContext, body: AcmeRequest): 
  */
 export async function checkAcmeKnown({ api }: CommandContext): Promise<void> {
   try {
-    await explainingAge(api.get('/skep/acme'))
+    await explainOldAgent(api.get('/skep/acme'))
   } catch (error) {
     if (!hasCode(error, 'unavailable')) throw error
   }

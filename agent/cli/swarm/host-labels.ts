@@ -3,7 +3,7 @@
 
 import { formatRoute } from '../../../core/object/host-labels.ts'
 import { type CommandContext, exitError } from '../command.ts'
-import { explainingAge } from '../hosts/host-api.ts'
+import { explainOldAgent } from '../hosts/host-api.ts'
 import { confirm, type WarningsJson, writeLine, writeWarning, writeWarnings } from '../messages.ts'
 import { alignColumns, listShape } from '../output/table.ts'
 
@@ -29,7 +29,7 @@ const path = '/skep/host-labels'
 export async function prepareHostLabels(context: CommandContext): Promise<() => Promise<void>> {
   const { api, flags, io } = context
   const proxy = flags.text('host-labels')
-  const found = await explainingAge(api.get<HostLabelsJson>(path, { query: { proxy } }))
+  const found = await explainOldAgent(api.get<HostLabelsJson>(path, { query: { proxy } }))
   const set = async (): Promise<void> =>
     writeWarnings(io, await api.post<WarningsJson | undefined>(path, { body: { Proxy: proxy } }))
   if (proxy === 'none') return set

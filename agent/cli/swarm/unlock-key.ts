@@ -7,7 +7,7 @@ import type { ApiClient } from '../api.ts'
 import type { InfoJson } from '../api-json.ts'
 import type { CliIo, CliOutput } from '../cli-io.ts'
 import { type CommandContext, exitError } from '../command.ts'
-import { askSecretly, writeLine } from '../messages.ts'
+import { promptForSecret, writeLine } from '../messages.ts'
 import { getCluster, updateCluster } from './cluster-spec.ts'
 
 export async function showUnlockKey(context: CommandContext): Promise<undefined> {
@@ -68,5 +68,5 @@ export async function unlockSwarm({ api, io }: CommandContext): Promise<undefine
 export async function askForKey(io: CliIo, question: string): Promise<string> {
   forbidCoreDumps()
   if (!io.stdin.isTty) return (await io.stdin.readLine()).trim()
-  return (await askSecretly(io, question)).trim()
+  return (await promptForSecret(io, question)).trim()
 }

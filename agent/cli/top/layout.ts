@@ -10,10 +10,10 @@ import { displayWidth, ellipsis } from '../output/table.ts'
 import {
   type NodeColumn,
   type Row,
-  type Scene,
   type ServiceColumn,
   type ServiceLine,
   shown,
+  type TopData,
 } from './rows.ts'
 
 export interface Line {
@@ -89,7 +89,7 @@ const noteWidthMax = 60
 const titleWidthMin = 84
 
 /** Returns the lines of the screen and the index of the first visible service. */
-export function layOut(scene: Scene, frame: Frame): { lines: readonly Line[]; first: number } {
+export function layOut(scene: TopData, frame: Frame): { lines: readonly Line[]; first: number } {
   const { services, rows, selected } = frame
   const fitted = (lines: readonly Line[]): readonly Line[] =>
     lines.flatMap((line) => fit(line, frame))
@@ -189,7 +189,7 @@ export function formatServices(
 /**
  * Returns a title such as "berlin: 4 of 5 nodes, 10 services, 3 problems", followed by the time.
  */
-function titleOf({ overview, nowMs }: Scene, { columns }: Frame): readonly Line[] {
+function titleOf({ overview, nowMs }: TopData, { columns }: Frame): readonly Line[] {
   const { Cluster, Nodes, Services, Conditions, MoreConditions } = overview
   const members = Nodes.filter(({ HasLeft }) => HasLeft !== true)
   const upCount = members.filter(({ State }) => State === 'ready').length

@@ -1,7 +1,7 @@
 // Converts the overview and the resource usage to the sorted text rows of `agent top`. layout.ts
 // determines their widths.
 
-import { shownText } from '../../../core/base/text.ts'
+import { sanitizeText } from '../../../core/base/text.ts'
 import type { NodeRow, Overview, ServiceWithTasks, TaskRow } from '../../../core/status/overview.ts'
 import { formatAge, formatBytes } from '../../../core/status/wording.ts'
 import type { NodeUsage, Usage, UsageSnapshot } from '../../../core/usage/usage.ts'
@@ -9,7 +9,7 @@ import type { Colour } from '../output/colour.ts'
 import { capitalize } from '../output/list.ts'
 
 /** The data for one frame. */
-export interface Scene {
+export interface TopData {
   readonly overview: Overview
   /** The resource usage, which is undefined until the first report arrives. */
   readonly usage: UsageSnapshot | undefined
@@ -46,7 +46,7 @@ export type Order = (typeof orders)[number]
 const textMax = 1_000
 const none = '-'
 
-export function nodeLines({ overview, usage, nowMs }: Scene): readonly Row<NodeColumn>[] {
+export function nodeLines({ overview, usage, nowMs }: TopData): readonly Row<NodeColumn>[] {
   const used = byId(usage?.Nodes)
   const missed = byId(usage?.Missed)
   const conditions = overview.Conditions.flatMap((one) => [one, ...one.Follows])
@@ -83,12 +83,12 @@ export function nodeLines({ overview, usage, nowMs }: Scene): readonly Row<NodeC
  * Returns the service rows. A service that was named on the command line is followed by its tasks.
  */
 export function serviceLines(
-  scene: Scene,
+  scene: TopData,
   { order, filter }: { readonly order: Order; readonly filter: string },
 ): readonly ServiceLine[] {
   const { overview, usage, named } = scene
   const [used, tasks, nodes] = [byId(usage?.Services), byId(usage?.Tasks), byId(overview.Nodes)]
-  const troubles = troublesOf(overview)
+  const troubles = problemsOf(overview)
   const all = overview.Services.filter(({ ID }) => named.length === 0 || named.includes(ID))
     .filter(({ Name }) => Name.toLowerCase().includes(filter.toLowerCase()))
     .map((service) => {
@@ -138,7 +138,7 @@ interface Remark {
  * Returns the first message of `agent status` for each service, without the name that its row
  * already shows.
  */
-function troublesOf({ Conditions }: Overview): ReadonlyMap<string, Remark> {
+function problemsOf({ Conditions }: Overview): ReadonlyMap<string, Remark> {
   const troubles = new Map<string, Remark>()
   for (const cause of Conditions) {
     for (const { ServiceID, Kind, Subject, Message } of [cause, ...cause.Follows]) {
@@ -241,7 +241,7 @@ function pair([one, other]: readonly (number | undefined)[], suffix: string): st
 
 /** Removes terminal control characters, because names and errors come from other machines. */
 export function shown(text: string): string {
-  return shownText(text, textMax)
+  return sanitizeText(text, textMax)
 }
 
 function byId<One extends { readonly ID: string }>(

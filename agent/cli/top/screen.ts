@@ -14,9 +14,9 @@ import {
   nodeLines,
   type Order,
   orders,
-  type Scene,
   type ServiceLine,
   serviceLines,
+  type TopData,
 } from './rows.ts'
 
 export interface ScreenOptions {
@@ -258,7 +258,7 @@ class Screen {
     return `q quit   s sort${order}   Enter logs   / filter${this.#filter === '' ? '' : `: ${this.#filter}`}`
   }
 
-  #scene(): Scene {
+  #scene(): TopData {
     const nowMs = this.#overview.NowMs + this.#context.io.now() - this.#overviewAtMs
     return { overview: this.#overview, usage: this.#usage, named: this.#options.named, nowMs }
   }

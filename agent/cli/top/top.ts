@@ -11,7 +11,7 @@ import { readJsonLines } from '../json-lines.ts'
 import { writeLine, writeWarning } from '../messages.ts'
 import { paint } from '../output/colour.ts'
 import { formatServices, layOut } from './layout.ts'
-import { nodeLines, type Scene, serviceLines } from './rows.ts'
+import { nodeLines, serviceLines, type TopData } from './rows.ts'
 
 export async function showTop(context: CommandContext): Promise<undefined> {
   const { api, args, flags, io } = context
@@ -53,7 +53,7 @@ export async function showTop(context: CommandContext): Promise<undefined> {
 
 function printOnce(
   { io }: CommandContext,
-  what: { readonly scene: Scene; readonly format: string; readonly isWhole: boolean },
+  what: { readonly scene: TopData; readonly format: string; readonly isWhole: boolean },
 ): void {
   const { scene, format, isWhole } = what
   const services = serviceLines(scene, { order: 'trouble', filter: '' })

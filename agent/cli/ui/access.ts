@@ -1,7 +1,7 @@
 // Controls access to the web UI. A browser exchanges the secret of a one-time link for a key, and
 // then sends the key with every request.
 //
-//   makeLink --secret--> terminal --> browser --buyKey (once, within 10 minutes)--> key --> enter (on every request)
+//   makeLink --secret--> terminal --> browser --redeemLink (once, within 10 minutes)--> key --> enter (on every request)
 
 import { CodedError } from '../../../core/base/error.ts'
 import { limits } from '../../../core/base/limits.ts'
@@ -17,7 +17,10 @@ export interface Access {
    * Exchanges the secret of a link for a key. Throws unauthenticated for an invalid link. Throws
    * resource-exhausted if too many browsers are connected, in which case the link remains valid.
    */
-  readonly buyKey: (secret: string, askUserId: () => Promise<number | undefined>) => Promise<string>
+  readonly redeemLink: (
+    secret: string,
+    askUserId: () => Promise<number | undefined>,
+  ) => Promise<string>
   /**
    * Registers the start of a request, and returns a function to call when the request finishes.
    * Throws unauthenticated for an unknown key.
@@ -56,7 +59,7 @@ export function createAccess(clock: Pick<Clock, 'bootMs' | 'randomBytes'>, remed
    * Evicts the browser that has been idle the longest if the limit is reached, because the server
    * cannot tell when a browser was closed.
    */
-  const makeRoom = (): void => {
+  const evictIdleBrowser = (): void => {
     if (browsers.length < limits.uiBrowsersMax) return
     const idle = browsers.find(({ requests }) => requests === 0)
     if (idle === undefined) {
@@ -72,7 +75,7 @@ export function createAccess(clock: Pick<Clock, 'bootMs' | 'randomBytes'>, remed
       links = [...links, link].slice(-limits.uiBrowsersMax)
       return link.secret
     },
-    buyKey: async (secret, askUserId) => {
+    redeemLink: async (secret, askUserId) => {
       const userId = findLink(secret)?.userId === undefined ? undefined : await askUserId()
       // Look up the link again, because another request may have used it during the await.
       const link = findLink(secret)
@@ -80,7 +83,7 @@ export function createAccess(clock: Pick<Clock, 'bootMs' | 'randomBytes'>, remed
         const why = `this link has already been used or is more than ${limits.uiLinkMs / 60_000} minutes old`
         throw new CodedError('unauthenticated', `${why}: ${remedy}`)
       }
-      makeRoom()
+      evictIdleBrowser()
       links = links.filter((other) => other !== link)
       const browser = { key: draw(keyBytes), requests: 0 }
       browsers = [...browsers, browser]

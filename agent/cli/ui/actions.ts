@@ -5,7 +5,7 @@ import { CodedError } from '../../../core/base/error.ts'
 import { type Action, type RunLine, wordsOf } from '../../ui/protocol.ts'
 import { runCliAt } from '../cli.ts'
 import type { CliIo, CliOutput } from '../cli-io.ts'
-import type { AgentLine } from './agent-line.ts'
+import type { AgentConnection } from './agent-line.ts'
 
 /**
  * Matches the name or ID of a service or node. A matching string cannot be mistaken for a flag or
@@ -42,7 +42,7 @@ function actionsOn(word: string): readonly Action[] {
 
 export interface RunOptions {
   readonly io: CliIo
-  readonly line: AgentLine
+  readonly line: AgentConnection
   readonly send: (line: RunLine) => Promise<void>
   /** Aborting this signal interrupts the command, as Ctrl-C would. */
   readonly signal: AbortSignal

@@ -12,7 +12,7 @@ import { runProgram } from '../../base/child.ts'
 import { ApiClient, daemonPrefix } from '../api.ts'
 import { parseHost } from '../daemon-host.ts'
 
-export interface AgentLine {
+export interface AgentConnection {
   /** The client for short requests, which reuses its connections. */
   readonly shared: ApiClient
   /** Creates a separate client, which the caller must close. */
@@ -29,7 +29,7 @@ export interface AgentLine {
 /**
  * Prepares connections to the agent at `host`. Throws invalid-argument for an invalid --host value.
  */
-export function openAgentLine(host: string): AgentLine {
+export function openAgentConnection(host: string): AgentConnection {
   const target = parseHost(host)
   const login = target.type === 'program' ? sharedLogin(target.words) : undefined
   const connect = (): ApiClient =>
@@ -88,7 +88,7 @@ function sharedLogin([ssh, ...rest]: Words): { words: Words; close: () => Promis
  * Returns the message of a failed request to the agent, without the prefixes that are meant for a
  * terminal.
  */
-export function sentenceOf(error: CodedError): string {
+export function displayMessageOf(error: CodedError): string {
   return error.message
     .replace(daemonPrefix, '')
     .replace(/^GET \/\S*: /, 'the connection to the agent was lost: ')

@@ -6,7 +6,7 @@ import { CodedError } from '../../../core/base/error.ts'
 import { limits } from '../../../core/base/limits.ts'
 import type { Clock } from '../../base/clock.ts'
 import {
-  type KeyAnswer,
+  type KeyResponse,
   type PortStats,
   paths,
   type RunLine,
@@ -17,7 +17,7 @@ import type { CliIo } from '../cli-io.ts'
 import { writeLine } from '../messages.ts'
 import type { Access } from './access.ts'
 import { checkWords, namePattern, runAction } from './actions.ts'
-import type { AgentLine } from './agent-line.ts'
+import type { AgentConnection } from './agent-line.ts'
 import { readDomains, readSchedules, readStacks, readVolumes } from './lists.ts'
 import { userIdOf } from './local-browser.ts'
 import type { PageCall, PageRoute } from './server.ts'
@@ -27,7 +27,7 @@ import { sendStream } from './stream.ts'
 export interface RouteOptions {
   readonly io: CliIo
   readonly clock: Clock
-  readonly line: AgentLine
+  readonly line: AgentConnection
   readonly access: Access
   readonly machine: string
   readonly canRun: boolean
@@ -40,7 +40,7 @@ export interface RouteOptions {
 /** Returns the allowed routes, keyed by method and path. */
 export function pageRoutes(options: RouteOptions): ReadonlyMap<string, PageRoute> {
   const { uiStreamsMax, uiCommandsMax, uiRequestsMax } = limits
-  const route = (handle: typeof sellKey, atOnceMax: number): PageRoute => {
+  const route = (handle: typeof issueKey, atOnceMax: number): PageRoute => {
     return { atOnceMax, handle: (call) => handle(call, options) }
   }
   const detail = (read: (get: Get, call: PageCall) => Promise<unknown>): PageRoute =>
@@ -49,7 +49,7 @@ export function pageRoutes(options: RouteOptions): ReadonlyMap<string, PageRoute
       call.sendJson(await read(get, call))
     }, uiRequestsMax)
   return new Map([
-    [`POST ${paths.key}`, { ...route(sellKey, uiRequestsMax), isOpen: true }],
+    [`POST ${paths.key}`, { ...route(issueKey, uiRequestsMax), isOpen: true }],
     [`GET ${paths.stream}`, route(stream, uiStreamsMax)],
     [`GET ${paths.history}`, route(history, uiRequestsMax)],
     [`GET ${paths.ports}`, route(ports, uiRequestsMax)],
@@ -62,10 +62,10 @@ export function pageRoutes(options: RouteOptions): ReadonlyMap<string, PageRoute
   ])
 }
 
-async function sellKey(call: PageCall, { access }: RouteOptions): Promise<void> {
+async function issueKey(call: PageCall, { access }: RouteOptions): Promise<void> {
   const { secret } = await call.readJson()
   if (typeof secret !== 'string') throw new CodedError('bad-request', 'secret: must be a string')
-  const answer: KeyAnswer = { key: await access.buyKey(secret, () => userIdOf(call.socket)) }
+  const answer: KeyResponse = { key: await access.redeemLink(secret, () => userIdOf(call.socket)) }
   call.sendJson(answer)
 }
 
@@ -117,7 +117,7 @@ async function run(call: PageCall, { io, line, canRun }: RouteOptions): Promise<
 
 function ask<T>(
   { signal }: PageCall,
-  line: AgentLine,
+  line: AgentConnection,
   { path, query }: { readonly path: string; readonly query: Query },
 ): Promise<T> {
   return line.reached().then(() => line.shared.get<T>(path, { query, signal }))

@@ -9,9 +9,9 @@ import { CodedError, errorCodes } from '../../../core/base/error.ts'
 import { limits } from '../../../core/base/limits.ts'
 import { readText } from '../../../net/base/streams.ts'
 import { drained } from '../../base/drained.ts'
-import { keyHeader, type Refusal } from '../../ui/protocol.ts'
+import { type ErrorBody, keyHeader } from '../../ui/protocol.ts'
 import type { Access } from './access.ts'
-import { sentenceOf } from './agent-line.ts'
+import { displayMessageOf } from './agent-line.ts'
 
 export interface PageFile {
   readonly type: string
@@ -124,7 +124,7 @@ async function answer(state: ServerState, exchange: Exchange): Promise<void> {
   response.setHeaders(headersOfAll)
   const [path = '', search = ''] = (request.url ?? '').split(/\?(.*)/s)
   try {
-    if (!isOurs(request.headers.host ?? '', state.address)) {
+    if (!isAllowedHost(request.headers.host ?? '', state.address)) {
       const message =
         'the web UI must be opened by its IP address; use the link exactly as agent ui prints it'
       return sendJson(response, 421, { message })
@@ -145,7 +145,7 @@ async function answer(state: ServerState, exchange: Exchange): Promise<void> {
  * Reports whether the Host header names this server. Other domain names are rejected to prevent DNS
  * rebinding. Any port is accepted, because `ssh -L` can forward from a different port.
  */
-function isOurs(header: string, { host }: HostPort): boolean {
+function isAllowedHost(header: string, { host }: HostPort): boolean {
   const name = header.replace(/:\d{1,5}$/, '').toLowerCase()
   return ['127.0.0.1', 'localhost', '[::1]', host.includes(':') ? `[${host}]` : host].includes(name)
 }
@@ -247,7 +247,7 @@ function refuse({ request, response }: Exchange, error: CodedError): void {
   if (response.headersSent) return void response.destroy()
   // The connection cannot be reused, because the rest of the request body is not read.
   if (request.method !== 'GET' && !request.complete) response.setHeader('Connection', 'close')
-  const refusal: Refusal = { message: sentenceOf(error) }
+  const refusal: ErrorBody = { message: displayMessageOf(error) }
   const status = error.code === 'resource-exhausted' ? 429 : errorCodes[error.code].status
   sendJson(response, status, refusal)
 }

@@ -11,11 +11,11 @@ import type { Clock } from '../../base/clock.ts'
 import { beatEveryMs, type Source, type StreamLine, type StreamQuery } from '../../ui/protocol.ts'
 import { type ApiClient, formatFilters, type Query } from '../api.ts'
 import { readJsonLines } from '../json-lines.ts'
-import { type AgentLine, sentenceOf } from './agent-line.ts'
+import { type AgentConnection, displayMessageOf } from './agent-line.ts'
 import { openLog } from './log-lines.ts'
 
 export interface StreamOptions {
-  readonly line: AgentLine
+  readonly line: AgentConnection
   readonly clock: Pick<Clock, 'sleep' | 'after'>
   readonly query: StreamQuery
   /** Sends a line, and resolves when the browser can accept more. */
@@ -122,7 +122,7 @@ async function follow(
       }
     } catch (error) {
       if (!(error instanceof CodedError)) throw error
-      failure ??= sentenceOf(error)
+      failure ??= displayMessageOf(error)
     } finally {
       unwatch()
       api.close()

@@ -21,7 +21,7 @@ import type { FlagValues } from '../flags/flags.ts'
 import { readUint } from '../flags/number.ts'
 import { writeLine } from '../messages.ts'
 import { createAccess } from './access.ts'
-import { type AgentLine, openAgentLine } from './agent-line.ts'
+import { type AgentConnection, openAgentConnection } from './agent-line.ts'
 import { hasBrowser, openBrowser } from './local-browser.ts'
 import { pageRoutes } from './routes.ts'
 import { type PageFile, type PageServer, startPageServer } from './server.ts'
@@ -34,7 +34,7 @@ export interface UiTools {
 /** Runs `agent ui`. */
 export async function runUi(context: CommandContext, tools: UiTools): Promise<undefined> {
   const address = readAddress(context.flags)
-  const line = openAgentLine(context.api.host)
+  const line = openAgentConnection(context.api.host)
   const ending = new AbortController()
   const release = context.io.onSignal(() => ending.abort())
   try {
@@ -78,7 +78,7 @@ export function readAddress(flags: Pick<FlagValues, 'text' | 'isSet'>): HostPort
  * Checks that the agent is reachable and supports the web UI, so that these errors appear in the
  * terminal at startup.
  */
-async function checkAgent(line: AgentLine): Promise<void> {
+async function checkAgent(line: AgentConnection): Promise<void> {
   try {
     await line.shared.get('/skep/overview')
   } catch (cause) {
@@ -90,7 +90,7 @@ async function checkAgent(line: AgentLine): Promise<void> {
 
 interface Serving extends UiTools {
   readonly address: HostPort
-  readonly line: AgentLine
+  readonly line: AgentConnection
   readonly ending: AbortController
 }
 
@@ -102,7 +102,7 @@ async function serve({ io, flags }: CommandContext, serving: Serving): Promise<v
     clock,
     `to get a new link, press Enter in the terminal where agent ui is running on ${machine}`,
   )
-  const unseen = watchUnseen(clock, () => {
+  const unseen = startIdleTimeout(clock, () => {
     writeLine(io.stdout, 'Stopping, because the web UI has not been viewed for an hour.')
     ending.abort()
   })
@@ -145,7 +145,7 @@ function aborted(signal: AbortSignal): Promise<void> {
 }
 
 /** Calls `onOver` when no tab has been visible for `limits.uiUnseenMs`. */
-function watchUnseen(
+function startIdleTimeout(
   clock: Clock,
   onOver: () => void,
 ): { readonly onSeen: () => () => void; readonly stop: () => void } {

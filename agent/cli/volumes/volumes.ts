@@ -59,7 +59,7 @@ async function nodeQuery({ api, flags }: CommandContext): Promise<Query> {
   }
 }
 
-function warnOfMissed({ io }: CommandContext, { Missed = [] }: MissedJson): void {
+function warnOfUnreachableNodes({ io }: CommandContext, { Missed = [] }: MissedJson): void {
   // Duplicates are removed because a machine that has rejoined also appears under its former node
   // IDs.
   const texts = Missed.map(
@@ -95,7 +95,7 @@ export async function listVolumes(context: CommandContext): Promise<undefined> {
     format: isQuiet ? '{{.Name}}' : usual,
     rows: (isQuiet ? volumes.filter(isFirst) : volumes).map(rowOf),
   })
-  warnOfMissed(context, answer)
+  warnOfUnreachableNodes(context, answer)
   return undefined
 }
 
@@ -205,6 +205,6 @@ export async function pruneVolumes(context: CommandContext): Promise<undefined> 
   })
   const names = report.VolumesDeleted ?? []
   writePruned(io, { what: 'Volumes', names, bytes: report.SpaceReclaimed })
-  warnOfMissed(context, report)
+  warnOfUnreachableNodes(context, report)
   return undefined
 }

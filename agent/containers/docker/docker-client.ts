@@ -11,7 +11,7 @@ import { Readable } from 'node:stream'
 import type { Dispatcher, Pool } from 'undici'
 import { CodedError, type ErrorCode, reasonOf } from '../../../core/base/error.ts'
 import { type JsonRecord, parseJson, record, text } from '../../../core/base/loose-json.ts'
-import { systemWords } from '../../../core/base/system-faults.ts'
+import { describeErrorCode } from '../../../core/base/system-faults.ts'
 import { readPrefix } from '../../../net/base/streams.ts'
 import { apiVersionMin, dockerVersionMax, isOlder } from '../../base/api-version.ts'
 
@@ -81,14 +81,14 @@ export class DockerClient {
 
   /** Makes a quick call. Returns the parsed JSON, or undefined if the response is empty. */
   async call(request: EngineRequest, signal: AbortSignal): Promise<unknown> {
-    return await this.#answer(await this.#send('quick', request, signal), request, signal)
+    return await this.#readJson(await this.#send('quick', request, signal), request, signal)
   }
 
   /**
    * Works like `call`, but has no timeout. It is used to create, start, stop and remove containers.
    */
   async slowCall(request: EngineRequest, signal: AbortSignal): Promise<unknown> {
-    return await this.#answer(await this.#send('slow', request, signal), request, signal)
+    return await this.#readJson(await this.#send('slow', request, signal), request, signal)
   }
 
   /**
@@ -121,7 +121,7 @@ export class DockerClient {
       )
     }
     this.#engineVersionMin = isOlder(dockerVersionMax, version)
-      ? await this.#askMinimum(signal)
+      ? await this.#queryMinimumVersion(signal)
       : undefined
     this.#engineVersion = version
     return version
@@ -131,10 +131,10 @@ export class DockerClient {
    * Queries the engine's minimum API version, which newer engines and administrators
    * (DOCKER_MIN_API_VERSION) may raise.
    */
-  async #askMinimum(signal: AbortSignal): Promise<string | undefined> {
+  async #queryMinimumVersion(signal: AbortSignal): Promise<string | undefined> {
     const request = { method: 'GET', path: '/version' } as const
     const answer = await this.#request('quick', request, signal)
-    const minimum = text(record(await this.#answer(answer, request, signal))['MinAPIVersion'])
+    const minimum = text(record(await this.#readJson(answer, request, signal))['MinAPIVersion'])
     return minimum === '' ? undefined : minimum
   }
 
@@ -172,7 +172,7 @@ export class DockerClient {
     const path = `/v${version}${request.path}${formatQuery(request.query)}`
     const answer = await this.#request(poolName, { ...request, path }, signal)
     if (answer.statusCode < 400) return answer
-    throw await this.#refusal(answer, request)
+    throw await this.#errorOfResponse(answer, request)
   }
 
   async #request(
@@ -197,7 +197,7 @@ export class DockerClient {
     }
   }
 
-  async #answer(
+  async #readJson(
     answer: Dispatcher.ResponseData,
     { method, path }: EngineRequest,
     signal: AbortSignal,
@@ -249,12 +249,15 @@ export class DockerClient {
     }
     return new CodedError(
       'unavailable',
-      `cannot connect to Docker at ${this.socketPath} (${systemWords(name) ?? reasonOf(error)}); start Docker, or specify its socket with --docker-host`,
+      `cannot connect to Docker at ${this.socketPath} (${describeErrorCode(name) ?? reasonOf(error)}); start Docker, or specify its socket with --docker-host`,
       { cause: error },
     )
   }
 
-  async #refusal(answer: Dispatcher.ResponseData, request: EngineRequest): Promise<CodedError> {
+  async #errorOfResponse(
+    answer: Dispatcher.ResponseData,
+    request: EngineRequest,
+  ): Promise<CodedError> {
     // The status code is reported even if the error body cannot be read.
     const body = await readPrefix(answer.body, errorBytesMax).then(String, () => '')
     const message = text(record(parseJson(body))['message'])

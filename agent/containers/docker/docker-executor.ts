@@ -39,7 +39,7 @@ import { logQuery, parseFrames, parseLines } from './docker-logs.ts'
 import { type EndpointPlan, endpointsAtCreation, HelperNetworks } from './docker-network.ts'
 import { createDockerStandaloneRuntime } from './docker-standalone.ts'
 import { dockerVolumes } from './docker-volumes.ts'
-import { hasSilentResolver, resolvConfPastEngine } from './silent-resolver.ts'
+import { bypassResolvConf, hasResolverBug } from './silent-resolver.ts'
 import { awaitSwarmContainers } from './swarm-containers.ts'
 
 export interface DockerExecutorOptions {
@@ -142,7 +142,7 @@ class DockerExecutor {
     // connected to all of them.
     const isWhole = adopted?.state !== 'created' || task.networks.length < 2
     if (adopted !== undefined && isWhole) {
-      if (adopted.state === 'created') await this.#awaitRoom(task, signal)
+      if (adopted.state === 'created') await this.#awaitSwarmContainers(task, signal)
       return { containerId: adopted.id }
     }
     if (adopted !== undefined) await this.#remove(task.id, signal)
@@ -172,7 +172,7 @@ class DockerExecutor {
       await this.#volumes.undo(volumes, neverAborted)
       throw error
     }
-    await this.#awaitRoom(task, signal)
+    await this.#awaitSwarmContainers(task, signal)
     return { containerId }
   }
 
@@ -180,7 +180,7 @@ class DockerExecutor {
    * Waits until no Docker Swarm container uses the task's volumes or ports. Removes the task's
    * container if the wait fails.
    */
-  async #awaitRoom(task: Task, signal: AbortSignal): Promise<void> {
+  async #awaitSwarmContainers(task: Task, signal: AbortSignal): Promise<void> {
     try {
       const { clock } = this.#options
       await awaitSwarmContainers(task, { client: this.#client, clock, signal })
@@ -278,10 +278,10 @@ class DockerExecutor {
       task.networks.map(({ networkId }) => this.#networks.find(networkId, signal)),
     )
     const networks = helpers.filter((helper) => helper !== undefined)
-    const resolvConf = resolvConfPastEngine(task.spec.container, networks)
+    const resolvConf = bypassResolvConf(task.spec.container, networks)
     if (resolvConf === undefined) return undefined
     const { ServerVersion } = await this.#client.setup(signal)
-    return hasSilentResolver(text(ServerVersion)) ? resolvConf : undefined
+    return hasResolverBug(text(ServerVersion)) ? resolvConf : undefined
   }
 
   async #start(task: Task, signal: AbortSignal): Promise<Started> {

@@ -20,7 +20,7 @@ import { parseImageDocument } from '../images/image-config.ts'
 import { digestOf } from '../images/image-index.ts'
 import { writeArchive } from '../images/image-save.ts'
 import { spool } from '../images/spool.ts'
-import { notWhatWasAsked } from '../images/store-images.ts'
+import { unexpectedImageError } from '../images/store-images.ts'
 import { readRange } from '../images/unpacked.ts'
 import { parseJsonLines } from '../json-lines.ts'
 import { type LocalImages, namesFor } from '../neighbor-images.ts'
@@ -54,12 +54,12 @@ export function createDockerImageExchange(
       try {
         const incoming = await spool(archive, path, { isPlain: true, signal })
         const [found, ...more] = await readArchive(incoming)
-        if (found === undefined || more.length > 0) throw notWhatWasAsked('several images')
+        if (found === undefined || more.length > 0) throw unexpectedImageError('several images')
         const id = digestOf(found.source)
         const { digest } = image
         if (!isTrusted && id !== digest) {
           const asked = digest && (await configurationOf(incoming, digest))
-          if (id !== asked) throw notWhatWasAsked(id)
+          if (id !== asked) throw unexpectedImageError(id)
         }
         // If Docker already uses the name for another image, that image keeps the name.
         const names = namesFor(image, id).filter((name) => !name.includes('@'))

@@ -24,7 +24,7 @@ import type { DockerClient } from './docker-client.ts'
 export const endpointMacVersion = '1.44'
 
 /** An existing helper network. */
-export interface Helper {
+export interface HelperNetwork {
   readonly id: NetworkId
   readonly engineId: string
   readonly name: string
@@ -55,7 +55,7 @@ export interface EndpointPlan {
  * omitted options from default-network-opts in daemon.json. Docker ignores options that it does not
  * know.
  */
-const reliedOn: Readonly<Record<string, string>> = {
+const requiredOptions: Readonly<Record<string, string>> = {
   'com.docker.network.enable_ipv4': 'true',
   'com.docker.network.container_iface_prefix': 'eth',
   'com.docker.network.bridge.enable_icc': 'true',
@@ -84,7 +84,7 @@ export function helperRequest(plan: NetworkPlan, options: HelperName): JsonRecor
       })),
     },
     Options: {
-      ...reliedOn,
+      ...requiredOptions,
       'com.docker.network.bridge.name': bridge,
       'com.docker.network.driver.mtu': String(mtu),
     },
@@ -146,7 +146,7 @@ export class HelperNetworks {
   readonly #client: DockerClient
   readonly #nodeId: NodeId
   readonly #forwarding: Forwarding | undefined
-  readonly #known = new Map<NetworkId, Helper>()
+  readonly #known = new Map<NetworkId, HelperNetwork>()
 
   /**
    * `forwarding` controls IPv6 forwarding, which Docker enables when the first IPv6 network is
@@ -159,7 +159,7 @@ export class HelperNetworks {
   }
 
   /** Reads all helper networks of this node from Docker and refreshes the cache. */
-  async list(signal: AbortSignal): Promise<readonly Helper[]> {
+  async list(signal: AbortSignal): Promise<readonly HelperNetwork[]> {
     const filters = { label: [`${nodeLabel}=${this.#nodeId}`, networkLabel] }
     const answer = await this.#client.call(
       { method: 'GET', path: '/networks', query: { filters } },
@@ -174,7 +174,7 @@ export class HelperNetworks {
   }
 
   /** Returns the helper network of an overlay, or undefined if it does not exist. */
-  async find(id: NetworkId, signal: AbortSignal): Promise<Helper | undefined> {
+  async find(id: NetworkId, signal: AbortSignal): Promise<HelperNetwork | undefined> {
     const known = this.#known.get(id)
     if (known !== undefined) return known
     return (await this.list(signal)).find((helper) => helper.id === id)
@@ -190,7 +190,7 @@ export class HelperNetworks {
    * Creates the helper network unless it exists. Throws `conflict` or `invalid-argument` with
    * Docker's message, for example if subnets overlap. A failure leaves no network behind.
    */
-  async ensure(plan: NetworkPlan, signal: AbortSignal): Promise<Helper> {
+  async ensure(plan: NetworkPlan, signal: AbortSignal): Promise<HelperNetwork> {
     const found = (await this.list(signal)).find(({ id }) => id === plan.id)
     if (hasIp6(plan) && !plan.isInternal) {
       // Enable forwarding before Docker does. Docker does not preserve this host's routes, and up
@@ -264,7 +264,7 @@ export class HelperNetworks {
   async #create(
     plan: NetworkPlan,
     signal: AbortSignal,
-  ): Promise<Pick<Helper, 'engineId' | 'name'>> {
+  ): Promise<Pick<HelperNetwork, 'engineId' | 'name'>> {
     const names = [plan.name, `${plan.name}.${plan.id.slice(0, 10)}`]
     for (const name of names) {
       const body = helperRequest(plan, { name, nodeId: this.#nodeId })
@@ -314,12 +314,14 @@ function addAddresses(bridge: string, addresses: readonly string[]): boolean {
   }
 }
 
-function gatewayOf(subnets: readonly { readonly gateway: string }[]): Pick<Helper, 'gateway'> {
+function gatewayOf(
+  subnets: readonly { readonly gateway: string }[],
+): Pick<HelperNetwork, 'gateway'> {
   const gateway = subnets[0]?.gateway ?? ''
   return gateway === '' ? {} : { gateway }
 }
 
-function parseHelper(value: unknown): Helper | undefined {
+function parseHelper(value: unknown): HelperNetwork | undefined {
   const network = record(value)
   const id = texts(network['Labels'])[networkLabel] ?? ''
   if (id === '') return undefined

@@ -16,7 +16,7 @@ import type { StandaloneContainer, StandaloneRuntime } from '../executor.ts'
 import { parseJsonLines } from '../json-lines.ts'
 import { networkLabel, taskLabel } from '../labels.ts'
 import type { DockerClient } from './docker-client.ts'
-import type { Helper, HelperNetworks } from './docker-network.ts'
+import type { HelperNetwork, HelperNetworks } from './docker-network.ts'
 
 const ended = { pid: 0, resolvers: [] }
 
@@ -70,7 +70,7 @@ export function createDockerStandaloneRuntime(
 
 async function listStandalone(
   client: DockerClient,
-  helpers: readonly Helper[],
+  helpers: readonly HelperNetwork[],
   signal: AbortSignal,
 ): Promise<readonly StandaloneContainer[]> {
   // The query has no network filter, because that filter omits containers that have not started
@@ -110,7 +110,7 @@ async function detailsOf(
 
 function parseStandalone(
   container: JsonRecord,
-  helpers: readonly Helper[],
+  helpers: readonly HelperNetwork[],
 ): Omit<StandaloneContainer, 'pid' | 'resolvers'> & { readonly isRunning: boolean } {
   const settings = record(record(container['NetworkSettings'])['Networks'])
   const endpoints = helpers.flatMap(({ id: networkId, name, engineId }): TaskEndpoint[] => {

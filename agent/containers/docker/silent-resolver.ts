@@ -11,7 +11,7 @@ import type { ContainerSpec } from '../../../core/object/service.ts'
 import { formatResolvConf } from '../../../net/dns/resolv-conf.ts'
 import { isOlder } from '../../base/api-version.ts'
 import { resolvConfPath } from '../task-container.ts'
-import type { Helper } from './docker-network.ts'
+import type { HelperNetwork } from './docker-network.ts'
 
 /** The ranges of affected Docker releases. */
 const releases = [
@@ -21,7 +21,7 @@ const releases = [
 ] as const
 
 /** Reports whether a Docker release, such as "25.0.8" or "26.1.5+dfsg1", has the resolver bug. */
-export function hasSilentResolver(release: string): boolean {
+export function hasResolverBug(release: string): boolean {
   const [version] = /^\d+\.\d+\.\d+/.exec(release) ?? []
   if (version === undefined) return false
   return releases.some(({ from, before }) => !isOlder(version, from) && isOlder(version, before))
@@ -31,9 +31,9 @@ export function hasSilentResolver(release: string): boolean {
  * Returns a resolv.conf that bypasses Docker's resolver. Returns undefined if the container is not
  * affected or mounts its own file.
  */
-export function resolvConfPastEngine(
+export function bypassResolvConf(
   { dns = {}, mounts = [], secrets = [], configs = [] }: ContainerSpec,
-  networks: readonly Pick<Helper, 'isInternal' | 'gateway'>[],
+  networks: readonly Pick<HelperNetwork, 'isInternal' | 'gateway'>[],
 ): string | undefined {
   const gateway = networks[0]?.gateway
   if (gateway === undefined || networks.some(({ isInternal }) => !isInternal)) return undefined

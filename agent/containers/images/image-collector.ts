@@ -36,7 +36,7 @@ export class ImageCollector {
   }
 
   /** Frees as much disk space as possible. Failures are logged instead of thrown. */
-  async makeRoom(): Promise<void> {
+  async freeSpace(): Promise<void> {
     try {
       await this.#options.layers.removeUnused('all')
       await this.collect()

@@ -19,7 +19,7 @@ import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
 import { type JsonRecord, list, number, record, text } from '../../../core/base/loose-json.ts'
 import { sha256 } from '../../../net/secure/crypto.ts'
 import { writeVolatile } from '../../base/volatile-file.ts'
-import { type Damages, faultOf } from '../../storage/damage.ts'
+import { type Damages, reasonWithoutRemedy } from '../../storage/damage.ts'
 import type { Disk } from '../../storage/disk.ts'
 import {
   encodeState,
@@ -62,7 +62,7 @@ export interface ImageRow {
 }
 
 /** The index entry of an image with unreadable parts. */
-interface LostRow {
+interface DamagedRow {
   readonly row: JsonRecord
   references: readonly string[]
   /** Undefined if the layers are listed only in the unreadable configuration. */
@@ -88,7 +88,7 @@ export class ImageIndex {
   readonly images = new Map<string, ImageRow>()
   readonly layers = new Map<string, LayerRow>()
   readonly #holders = new Map<string, Set<string>>()
-  readonly #lost = new Map<string, LostRow>()
+  readonly #lost = new Map<string, DamagedRow>()
   readonly #disk: Disk
   readonly #directory: string
   readonly #damages: Damages
@@ -138,7 +138,7 @@ export class ImageIndex {
       const dot = name.indexOf('.')
       index.#holdersOf(`sha256:${name.slice(0, dot)}`).add(name.slice(dot + 1))
     }
-    if (!isWhole) await index.#setStrangersAside()
+    if (!isWhole) await index.#setUnlistedAside()
     await index.#keepReserve()
     return index
   }
@@ -156,7 +156,9 @@ export class ImageIndex {
       index = await loadState(this.#disk, path)
     } catch (error) {
       // If the index cannot be renamed, it cannot be overwritten either, so the error is ignored.
-      await this.#damages.setAside({ path, reason: faultOf(error), remedy }).catch(() => undefined)
+      await this.#damages
+        .setAside({ path, reason: reasonWithoutRemedy(error), remedy })
+        .catch(() => undefined)
     }
     if (index?.type === 'value') return { saved: record(index.value), isWhole: true }
     const copy = await loadState(this.#disk, `${path}.copy`).catch(() => undefined)
@@ -184,10 +186,10 @@ export class ImageIndex {
     }
   }
 
-  async #setStrangersAside(): Promise<void> {
+  async #setUnlistedAside(): Promise<void> {
     const directory = `${this.#directory}/layers`
     const remedy = 'check that none of your images is missing, and then delete it'
-    for (const name of await this.rubbish()) {
+    for (const name of await this.unlistedDirectories()) {
       const damage = {
         path: `${directory}/${name}`,
         reason: 'the index does not list this layer',
@@ -234,7 +236,7 @@ export class ImageIndex {
    * Returns the directories in layers/ that the index does not list. A crash or an interrupted
    * removal leaves them behind.
    */
-  async rubbish(): Promise<readonly string[]> {
+  async unlistedDirectories(): Promise<readonly string[]> {
     const known = new Set([...this.layers.values()].map((layer) => layer.folder))
     return ((await this.#directoriesThere()) ?? []).filter((name) => !known.has(name))
   }
@@ -247,7 +249,7 @@ export class ImageIndex {
 
   /** Adds an image, or new names for an image. Resolves when the change is on disk. */
   async add(row: ImageRow, source: Uint8Array): Promise<void> {
-    await this.#inTurn(async () => {
+    await this.#serialized(async () => {
       if (!this.images.has(row.id)) {
         await replaceFile(this.#disk, this.#documentPath(row.id), source)
       }
@@ -263,15 +265,15 @@ export class ImageIndex {
 
   /** Writes the current index to disk. */
   async save(): Promise<void> {
-    await this.#inTurn(() => this.#write())
+    await this.#serialized(() => this.#write())
   }
 
   /**
    * Writes the index after a removal. If the disk is full, the reserve file is deleted to free
    * space.
    */
-  async saveLess(): Promise<void> {
-    await this.#inTurn(async () => {
+  async saveAfterRemoval(): Promise<void> {
+    await this.#serialized(async () => {
       try {
         await this.#write()
       } catch (error) {
@@ -295,7 +297,7 @@ export class ImageIndex {
   }
 
   /** Runs changes to the index files one at a time. */
-  async #inTurn(change: () => Promise<void>): Promise<void> {
+  async #serialized(change: () => Promise<void>): Promise<void> {
     const saving = this.#saving.catch(() => undefined).then(change)
     this.#saving = saving
     await saving
@@ -327,20 +329,20 @@ export class ImageIndex {
    * Removes the damaged image that has one of these names from the index. Returns its ID, or
    * undefined if there is no such image.
    */
-  async removeLost(names: readonly string[]): Promise<string | undefined> {
+  async removeDamaged(names: readonly string[]): Promise<string | undefined> {
     const found = [...this.#lost].find(([id, { references }]) =>
       [id, id.slice(7), ...references].some((each) => names.includes(each)),
     )
     if (found === undefined) return undefined
     this.#lost.delete(found[0])
-    await this.saveLess()
+    await this.saveAfterRemoval()
     return found[0]
   }
 
   /** Removes an image from the index. Its layers remain until unused layers are collected. */
   async remove(id: string): Promise<void> {
     this.images.delete(id)
-    await this.saveLess()
+    await this.saveAfterRemoval()
     await this.#disk.remove(this.#documentPath(id))
   }
 

@@ -18,7 +18,7 @@ import {
 import type { Descriptor } from './registry/registry-answers.ts'
 import type { Manifest, RegistryClient } from './registry/registry-client.ts'
 import type { Access } from './registry/registry-tokens.ts'
-import { checkRoom } from './spool.ts'
+import { checkFreeSpace } from './spool.ts'
 
 export interface PullPlan extends ProgressOptions {
   readonly image: ImageReference
@@ -82,7 +82,7 @@ export interface RemoteImage {
 }
 
 /** Queries the registry for the digest and platforms of an image. */
-export async function lookInRegistry(
+export async function describeRemoteImage(
   registry: RegistryClient,
   plan: Pick<PullPlan, 'image' | 'auth' | 'signal'>,
 ): Promise<RemoteImage> {
@@ -164,7 +164,7 @@ function layerSource(
         onProgress?.({ layer, status: 'Downloading', currentBytes, totalBytes: blob.size })
       }
       onProgress?.({ layer, status: 'Pulling fs layer' })
-      await checkRoom(partial, blob.size)
+      await checkFreeSpace(partial, blob.size)
       await registry.download(image, blob, { ...access, signal, path, onBytes })
       onProgress?.({ layer, status: 'Download complete' })
       return { path, offset: 0, size: blob.size }

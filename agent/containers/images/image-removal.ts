@@ -36,7 +36,7 @@ export async function removeImage(
   const named = parseImage(reference)
   const name = named === undefined ? '' : formatImage(named)
   const isByName = row.references.includes(name)
-  const going = isByName ? goingWith(row, name) : row.references
+  const going = isByName ? namesRemovedWith(row, name) : row.references
   const stay = row.references.filter((each) => !going.includes(each))
   const [holder] = index.holders(row.id)
   const short = row.id.slice(7, 19)
@@ -56,7 +56,7 @@ export async function removeImage(
   const untagged = going.map((each) => ({ untagged: each }))
   if (stay.length > 0 || holder !== undefined) {
     row.references = stay
-    await index.saveLess()
+    await index.saveAfterRemoval()
     return untagged
   }
   const chains = chainIds(row.document.diffIds)
@@ -70,7 +70,7 @@ export async function removeImage(
  * Returns the names to remove together with `name`. Removing the last tag of a repository also
  * removes its digest references.
  */
-function goingWith(row: ImageRow, name: string): readonly string[] {
+function namesRemovedWith(row: ImageRow, name: string): readonly string[] {
   const repository = repositoryOf(name)
   const others = row.references.filter((each) => each !== name && repositoryOf(each) === repository)
   return others.some((each) => !each.includes('@')) ? [name] : [name, ...others]

@@ -25,10 +25,10 @@ import { ImageCollector } from './image-collector.ts'
 import { type ImageConfig, type ImageDocument, parseImageDocument } from './image-config.ts'
 import { digestOf, ImageIndex, type ImageRow } from './image-index.ts'
 import {
+  describeRemoteImage,
   findDigest,
   findInRegistry,
   logInToRegistry,
-  lookInRegistry,
   type RemoteImage,
 } from './image-pull.ts'
 import { type DiskSpace, type Removed, removeImage } from './image-removal.ts'
@@ -37,7 +37,7 @@ import type { IncomingImage, ProgressOptions } from './incoming-image.ts'
 import { isDiskFull, type LayerLimits, LayerStore } from './layer-store.ts'
 import { architectureName, type ImagePlatform, isOwnPlatform, platformOf } from './platform.ts'
 import { RegistryClient } from './registry/registry-client.ts'
-import { makeRoom, spool } from './spool.ts'
+import { diskFullRemedy, spool } from './spool.ts'
 import type { FileRange } from './unpack.ts'
 
 export interface StoredImage {
@@ -161,7 +161,7 @@ export class ImageStore {
     if (options.platform === undefined) {
       const known =
         image.digest === undefined
-          ? await this.#findUnmoved(image, options)
+          ? await this.#findIfTagUnchanged(image, options)
           : this.#findRow(reference)
       // An image that was pulled for another platform has the same multi-platform digest, so the
       // platform must be checked too.
@@ -170,7 +170,7 @@ export class ImageStore {
       if (isOwn) return this.#describe(known)
     }
     const partial = `${this.#options.directory}/partial`
-    return await this.#withRoom(async () => {
+    return await this.#withDiskCleanup(async () => {
       const found = await findInRegistry(this.#registry, { ...options, image, partial })
       return await this.#add({ ...found, isKept: options.isKept === true }, options)
     })
@@ -186,7 +186,7 @@ export class ImageStore {
   ): Promise<RemoteImage> {
     const image = parseImage(reference)
     if (image === undefined) throw badReference(reference)
-    return await lookInRegistry(this.#registry, { ...options, image })
+    return await describeRemoteImage(this.#registry, { ...options, image })
   }
 
   /**
@@ -276,7 +276,7 @@ export class ImageStore {
   ): Promise<readonly Removed[]> {
     const names = [reference, ...tagOf(reference)]
     const isKnown = this.#findRow(reference) !== undefined
-    const lost = isKnown ? undefined : await this.#index.removeLost(names)
+    const lost = isKnown ? undefined : await this.#index.removeDamaged(names)
     const removed =
       lost === undefined
         ? await removeImage(this.#index, this.#presentRow(reference), { reference, isForced })
@@ -391,7 +391,7 @@ export class ImageStore {
    * Returns the local image for a tag if the tag still refers to that image in the registry. The
    * check uses a HEAD request, which does not count toward Docker Hub's rate limit.
    */
-  async #findUnmoved(
+  async #findIfTagUnchanged(
     image: ImageReference,
     options: Parameters<ImageStore['pull']>[1],
   ): Promise<ImageRow | undefined> {
@@ -438,7 +438,7 @@ export class ImageStore {
     }
     const unpin = this.#layers.pin(diffIds)
     try {
-      await this.#layers.bringAll(diffIds, layers, options)
+      await this.#layers.fetchAll(diffIds, layers, options)
       return await this.#register(document, incoming)
     } finally {
       unpin()
@@ -493,14 +493,14 @@ export class ImageStore {
    * Runs an operation that adds images. If it fails because the disk is full, unused images are
    * removed before the error is rethrown.
    */
-  async #withRoom<T>(work: () => Promise<T>): Promise<T> {
+  async #withDiskCleanup<T>(work: () => Promise<T>): Promise<T> {
     try {
       return await work()
     } catch (error) {
       if (!isDiskFull(error)) throw error
-      await this.#collector.makeRoom()
+      await this.#collector.freeSpace()
       if (error instanceof CodedError) throw error
-      const text = `not enough disk space for the image in ${this.#options.directory} (${reasonOf(error)}); ${makeRoom}`
+      const text = `not enough disk space for the image in ${this.#options.directory} (${reasonOf(error)}); ${diskFullRemedy}`
       throw new CodedError('disk-full', text, { cause: error })
     }
   }
@@ -513,7 +513,7 @@ export class ImageStore {
   ): Promise<T> {
     const { directory, disk } = this.#options
     const path = `${directory}/incoming/archive-${this.#index.nextDirectory()}`
-    return await this.#withRoom(async () => {
+    return await this.#withDiskCleanup(async () => {
       try {
         return await use(await spool(source, path, options))
       } finally {

@@ -38,7 +38,7 @@ export function settleImplied(layers: readonly string[]): void {
     const below = layers.slice(0, at).toReversed()
     for (const path of list(parseJson(readFileSync(listOf(layer), 'utf8'))).map(text)) {
       const found = directoryBelow(below, path)
-      if (found !== undefined) dress(layer, path, found)
+      if (found !== undefined) setOwnerAndMode(layer, path, found)
     }
     const fd = openSync(layer, 'r')
     try {
@@ -65,7 +65,7 @@ function directoryBelow(layers: readonly string[], path: string): Stats | undefi
   return undefined
 }
 
-function dress(layer: string, path: string, { uid, gid, mode }: Stats): void {
+function setOwnerAndMode(layer: string, path: string, { uid, gid, mode }: Stats): void {
   walk(layer, path, (directory, name) => {
     if (!directory.step(name)) return
     fchownSync(directory.here.fd, uid, gid)

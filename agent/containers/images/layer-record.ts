@@ -51,7 +51,7 @@ export class LayerRecorder {
   }
 
   /** Notes that the archive can no longer be rebuilt from the unpacked files. */
-  lose(): void {
+  markIncomplete(): void {
     this.#isWhole = false
   }
 

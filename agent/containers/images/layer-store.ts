@@ -40,7 +40,7 @@ export class LayerStore {
   readonly #unpacker: Unpacker
   readonly #fetches = createSemaphore(fetchesMax)
   /** Layers that are being fetched and unpacked, by diff id. */
-  readonly #underWay = new Map<string, Promise<unknown>>()
+  readonly #inProgress = new Map<string, Promise<unknown>>()
   /**
    * For each layer, the number of pulls, loads and saves that are using it. A pinned layer is not
    * removed.
@@ -60,7 +60,8 @@ export class LayerStore {
    * behind.
    */
   async removeLeftovers(): Promise<void> {
-    for (const name of await this.#index.rubbish()) this.#removeInBackground(this.#pathOf(name))
+    for (const name of await this.#index.unlistedDirectories())
+      this.#removeInBackground(this.#pathOf(name))
   }
 
   /** Returns the directories that contain an image's files, top layer first. */
@@ -85,7 +86,7 @@ export class LayerStore {
    * Fetches and unpacks all missing layers. The first failure aborts the other downloads and is
    * rethrown.
    */
-  async bringAll(
+  async fetchAll(
     diffIds: readonly string[],
     sources: readonly LayerSource[],
     options: ProgressOptions,
@@ -96,7 +97,7 @@ export class LayerStore {
       diffIds.map(async (diffId, at) => {
         const source = sources[at]
         if (source === undefined) return
-        await this.#bring(diffId, source, { ...options, signal }).catch((error: unknown) => {
+        await this.#fetchOnce(diffId, source, { ...options, signal }).catch((error: unknown) => {
           failed.abort(error)
           throw error
         })
@@ -161,7 +162,7 @@ export class LayerStore {
     for (const { diffId } of unused) this.#index.layers.delete(diffId)
     // The index is saved first, so that a crash leaves an unlisted directory instead of an
     // incomplete layer.
-    await this.#index.saveLess()
+    await this.#index.saveAfterRemoval()
     for (const layer of unused) this.#removeInBackground(this.pathOf(layer))
     return unused.reduce((sum, layer) => sum + layer.sizeBytes, 0)
   }
@@ -175,8 +176,8 @@ export class LayerStore {
    * Fetches a layer unless it is stored. If another caller is already fetching it, waits for that
    * caller and checks again.
    */
-  async #bring(diffId: string, source: LayerSource, options: ProgressOptions): Promise<void> {
-    const others = this.#underWay
+  async #fetchOnce(diffId: string, source: LayerSource, options: ProgressOptions): Promise<void> {
+    const others = this.#inProgress
     for (let other = others.get(diffId); other !== undefined; other = others.get(diffId)) {
       await untilAborted(
         other.catch(() => undefined),
@@ -187,8 +188,8 @@ export class LayerStore {
       return options.onProgress?.({ layer: source.name, status: 'Already exists' })
     }
     const work = this.#fetchAndUnpack(diffId, source, options)
-    this.#underWay.set(diffId, work)
-    await work.finally(() => this.#underWay.delete(diffId))
+    this.#inProgress.set(diffId, work)
+    await work.finally(() => this.#inProgress.delete(diffId))
   }
 
   async #fetchAndUnpack(

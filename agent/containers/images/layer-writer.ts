@@ -33,7 +33,7 @@ import { overlayAttribute } from '../../../net/linux/user-namespace.ts'
 import { hasErrno } from '../../../net/native/ffi.ts'
 import { LayerDirectory, partsOf, removeTree } from './layer-directory.ts'
 import type { LayerRecorder } from './layer-record.ts'
-import { noRoom } from './spool.ts'
+import { diskFullError } from './spool.ts'
 import type { TarEntry, TarHandler } from './tar/tar-reader.ts'
 import { SparseCursor } from './tar/tar-sparse.ts'
 
@@ -45,7 +45,7 @@ export interface LayerLimits {
   readonly freeBytesMin: number
 }
 
-type Recorder = Pick<LayerRecorder, 'rest' | 'content' | 'lose'>
+type Recorder = Pick<LayerRecorder, 'rest' | 'content' | 'markIncomplete'>
 
 export interface LayerWriterOptions {
   readonly recorder: Recorder
@@ -123,9 +123,9 @@ export class LayerWriter implements TarHandler {
       mkdirSync(this.#directory.place(part), 0o755)
       this.#implied.add(this.#pathOf(part))
     })
-    if (name === undefined) this.#dressDirectory(entry)
+    if (name === undefined) this.#applyDirectoryMetadata(entry)
     else if (name === opaqueMark) setAttribute(this.#directory.here.fd, opaqueAttribute, opaqueYes)
-    else if (name.startsWith(whiteoutPrefix)) this.#hide(name.slice(whiteoutPrefix.length))
+    else if (name.startsWith(whiteoutPrefix)) this.#applyWhiteout(name.slice(whiteoutPrefix.length))
     else this.#make(name, entry)
     if (entry.size > 0 && this.#file === undefined) {
       throw refused(entry, 'a whiteout must not have content')
@@ -178,7 +178,7 @@ export class LayerWriter implements TarHandler {
     const spareBytes = bavail * bsize - entry.size - freeBytesMin
     this.#lookAtBytes = usedBytes + Math.min(lookBytes, spareBytes)
     if (spareBytes >= 0) return
-    throw noRoom(this.#path, bavail * bsize, freeBytesMin)
+    throw diskFullError(this.#path, bavail * bsize, freeBytesMin)
   }
 
   #make(name: string, entry: TarEntry): void {
@@ -192,7 +192,7 @@ export class LayerWriter implements TarHandler {
         this.#recorder.content(this.#pathOf(name), size)
         // The archive of a sparse file cannot be rebuilt, because its holes look the same as stored
         // zeros.
-        if (sparse !== undefined) this.#recorder.lose()
+        if (sparse !== undefined) this.#recorder.markIncomplete()
         return
       }
       case 'hard-link':
@@ -201,10 +201,10 @@ export class LayerWriter implements TarHandler {
         this.#place(name, entry, (place) => {
           symlinkSync(Buffer.from(entry.target, 'latin1'), place)
         })
-        return this.#dressPlace(name, entry)
+        return this.#applyPathMetadata(name, entry)
       case 'fifo':
         this.#place(name, entry, makeFifo)
-        return this.#dressPlace(name, entry)
+        return this.#applyPathMetadata(name, entry)
       case 'character':
       case 'block':
         this.#devices.add(this.#pathOf(name))
@@ -235,7 +235,7 @@ export class LayerWriter implements TarHandler {
     this.#mayReplace?.(this.#pathOf(name), there, type)
     // The replaced file's content is lost, so the archive cannot be rebuilt from the unpacked
     // files.
-    if (!isWhiteout(there)) this.#recorder.lose()
+    if (!isWhiteout(there)) this.#recorder.markIncomplete()
     this.#targets.leave()
     removeTree(place)
   }
@@ -252,7 +252,7 @@ export class LayerWriter implements TarHandler {
     if (there !== undefined && isWhiteout(there)) {
       setAttribute(this.#directory.here.fd, opaqueAttribute, opaqueYes)
     }
-    this.#dressDirectory(entry)
+    this.#applyDirectoryMetadata(entry)
   }
 
   #linkHard(name: string, entry: TarEntry): void {
@@ -289,7 +289,7 @@ export class LayerWriter implements TarHandler {
    * Applies a whiteout. It hides the name in the lower layers but does not affect a file of this
    * layer.
    */
-  #hide(name: string): void {
+  #applyWhiteout(name: string): void {
     if (['', '.', '..'].includes(name) || name.startsWith(whiteoutPrefix)) return
     const place = this.#directory.place(name)
     const there = lstatSync(place, { throwIfNoEntry: false })
@@ -307,21 +307,21 @@ export class LayerWriter implements TarHandler {
     if (this.#file === undefined) return
     const { fd, entry } = this.#file
     if (entry.sparse !== undefined) lengthen(fd, entry, entry.sparse.size)
-    dress(fd, entry)
+    applyMetadata(fd, entry)
     futimesSync(fd, entry.mtime, entry.mtime)
     closeSync(fd)
     this.#file = undefined
   }
 
-  #dressDirectory(entry: TarEntry): void {
+  #applyDirectoryMetadata(entry: TarEntry): void {
     if (entry.type !== 'directory') throw refused(entry, 'the root of a layer must be a directory')
     const step = this.#directory.here
     this.#implied.delete(this.#directory.path)
-    dress(step.fd, entry)
+    applyMetadata(step.fd, entry)
     step.mtime = entry.mtime
   }
 
-  #dressPlace(name: string, { uid, gid, mtime }: TarEntry): void {
+  #applyPathMetadata(name: string, { uid, gid, mtime }: TarEntry): void {
     const place = this.#directory.place(name)
     lchownSync(place, uid, gid)
     lutimesSync(place, mtime, mtime)
@@ -351,7 +351,7 @@ function lengthen(fd: number, entry: TarEntry, size: number): void {
  * Sets a file's owner, mode and extended attributes. The owner comes first, because changing it
  * clears setuid bits and capabilities.
  */
-function dress(fd: number, entry: TarEntry): void {
+function applyMetadata(fd: number, entry: TarEntry): void {
   fchownSync(fd, entry.uid, entry.gid)
   fchmodSync(fd, entry.mode)
   for (const [name, value] of entry.attributes) {

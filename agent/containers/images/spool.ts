@@ -19,7 +19,7 @@ const lookBytes = 32 * 1024 * 1024
 const freeBytesMost = 512 * 1024 * 1024
 const freeShareMin = 0.05
 /** The remedy in messages about a full disk. */
-export const makeRoom =
+export const diskFullRemedy =
   'free some disk space, or delete all images that no container uses with "agent image prune --all"'
 
 /**
@@ -37,7 +37,7 @@ export async function spool(
   const unpacker = isPlain ? await unpackerFor(head) : undefined
   try {
     const file = createWriteStream(path, { flags: 'wx', mode: 0o600 })
-    const bounded = (stream: AsyncIterable<Uint8Array>) => withRoom(stream, dirname(path))
+    const bounded = (stream: AsyncIterable<Uint8Array>) => withSpaceCheck(stream, dirname(path))
     await (unpacker === undefined
       ? pipeline(Readable.from(all), bounded, file, { signal })
       : pipeline(Readable.from(all), unpacker, bounded, file, { signal }))
@@ -73,7 +73,7 @@ async function* prepended(
 }
 
 /** Passes a stream through, and throws disk-full when the disk runs low on space. */
-export async function* withRoom(
+export async function* withSpaceCheck(
   source: AsyncIterable<Uint8Array>,
   directory: string,
 ): AsyncGenerator<Uint8Array> {
@@ -81,7 +81,7 @@ export async function* withRoom(
   for await (const bytes of source) {
     lookInBytes -= bytes.length
     if (lookInBytes < 0) {
-      lookInBytes = Math.min(lookBytes, await checkRoom(directory, bytes.length))
+      lookInBytes = Math.min(lookBytes, await checkFreeSpace(directory, bytes.length))
     }
     yield bytes
   }
@@ -91,18 +91,22 @@ export async function* withRoom(
  * Returns how much space would remain for images after writing `comingBytes`. Throws disk-full if
  * those bytes do not fit.
  */
-export async function checkRoom(directory: string, comingBytes: number): Promise<number> {
+export async function checkFreeSpace(directory: string, comingBytes: number): Promise<number> {
   const { bavail, blocks, bsize } = await statfs(directory)
   const free = bavail * bsize
   const least = Math.min(freeBytesMost, Math.floor(blocks * bsize * freeShareMin))
   const spare = free - comingBytes - least
   if (spare >= 0) return spare
-  throw noRoom(directory, free, least)
+  throw diskFullError(directory, free, least)
 }
 
-export function noRoom(directory: string, freeBytes: number, leastBytes: number): CodedError {
+export function diskFullError(
+  directory: string,
+  freeBytes: number,
+  leastBytes: number,
+): CodedError {
   const text = `not enough disk space in ${directory}: ${freeBytes} bytes are free, and ${leastBytes} must remain free after the image is stored`
-  return new CodedError('disk-full', `${text}: ${makeRoom}`)
+  return new CodedError('disk-full', `${text}: ${diskFullRemedy}`)
 }
 
 /**

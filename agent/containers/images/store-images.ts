@@ -19,7 +19,7 @@ export function storeImages(images: ImageStore): LocalImages {
       await images.load(archive, {
         signal,
         namesOf: (id) => {
-          if (!isTrusted && id !== image.digest) throw notWhatWasAsked(id)
+          if (!isTrusted && id !== image.digest) throw unexpectedImageError(id)
           // If this node already uses a name for another image, that image keeps the name.
           return namesFor(image, id).filter((name) => images.find(name) === undefined)
         },
@@ -29,6 +29,6 @@ export function storeImages(images: ImageStore): LocalImages {
 }
 
 /** Returns the error for a worker that sent an image other than the requested image. */
-export function notWhatWasAsked(id: string): CodedError {
+export function unexpectedImageError(id: string): CodedError {
   return new CodedError('permission-denied', `a node sent ${id} instead of the requested image`)
 }

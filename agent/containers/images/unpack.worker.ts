@@ -20,7 +20,7 @@ import { createSha256 } from '../../../net/secure/crypto.ts'
 import { settleImplied } from './implied-directories.ts'
 import { LayerRecorder, layerParts } from './layer-record.ts'
 import { LayerWriter } from './layer-writer.ts'
-import { makeRoom } from './spool.ts'
+import { diskFullRemedy } from './spool.ts'
 import { TarReader } from './tar/tar-reader.ts'
 import type { UnpackAnswer, UnpackJob, UnpackResult } from './unpack.ts'
 import { readRange, unpacked } from './unpacked.ts'
@@ -110,7 +110,7 @@ function failureOf(error: unknown, job: UnpackJob): UnpackAnswer {
   const errno = codeOf(error)
   const reason = reasonOf(error)
   if (errno === 'ENOSPC' || errno === 'EDQUOT') {
-    const message = `not enough disk space to unpack the image (${reason}); ${makeRoom}`
+    const message = `not enough disk space to unpack the image (${reason}); ${diskFullRemedy}`
     return { type: 'failed', code: 'disk-full', message }
   }
   return { type: 'failed', code: 'internal', message: `${job.type}: ${reason}` }

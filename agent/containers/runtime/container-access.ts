@@ -17,11 +17,11 @@ import { type PlanSources, processOf } from './plan.ts'
 import {
   type InterfaceUse,
   openProcess,
-  type ProcessFacts,
+  type ProcessInfo,
   readProcesses,
   readTraffic,
 } from './processes.ts'
-import { type StoppedFiles, viewFiles, viewRunning } from './stopped-files.ts'
+import { type ContainerFileView, viewFiles, viewRunning } from './stopped-files.ts'
 import { type ContainerTerminal, openTerminal } from './terminal.ts'
 
 export interface AccessOptions {
@@ -57,7 +57,7 @@ export class ContainerAccess {
    * Lists all processes in the container, including exec processes. Throws conflict if the
    * container is not running.
    */
-  processes(held: HeldContainer): readonly ProcessFacts[] {
+  processes(held: HeldContainer): readonly ProcessInfo[] {
     checkRunning(held)
     const { cgroups, clock } = this.#options
     return readProcesses(cgroups.processes(held.config.id), clock.nowMs())
@@ -77,7 +77,7 @@ export class ContainerAccess {
     return openTerminal(takeDescriptorOf({ pid: Number(pid), fd: Number(fd) }))
   }
 
-  async files({ config, state }: HeldContainer, hasMounts: boolean): Promise<StoppedFiles> {
+  async files({ config, state }: HeldContainer, hasMounts: boolean): Promise<ContainerFileView> {
     if (state.status === 'running' && hasMounts) return viewRunning(state.pid, config.id)
     const { directory, layersDirectory, layers } = this.#options.sourcesOf(config)
     const isDisposable = config.isDisposable === true || !hasMounts

@@ -13,7 +13,7 @@ import { isAbsent } from '../../storage/disk.ts'
 import type { DurableFiles, Found } from '../../storage/durable-files.ts'
 import { parentOf } from '../../storage/files.ts'
 import type { ContainerState, ResolvedConfig } from './container.ts'
-import type { HiddenParts, OpenConfig } from './hidden-parts.ts'
+import type { HiddenParts, RedactedConfig } from './hidden-parts.ts'
 import { launchFiles } from './launcher/launch-status.ts'
 import { parseContainer, parseRequest, parseState } from './stored-shape.ts'
 
@@ -94,7 +94,7 @@ export class ContainerFiles {
       if (found.type === 'value') containers.push(this.#stored(found.value))
       else if (found.type === 'damaged') {
         damaged.add(id)
-        this.#name(id, found)
+        this.#reportDamaged(id, found)
       } else {
         gone.add(id)
         this.#hidden.forget(id)
@@ -110,7 +110,7 @@ export class ContainerFiles {
     return names.flatMap((name) => namePattern.exec(name)?.[1] ?? [])
   }
 
-  #look(id: string): Found<OpenConfig> {
+  #look(id: string): Found<RedactedConfig> {
     const found = this.#files.look(this.#path(id, 'config'), (text) => {
       const config = parseContainer(text)
       if (config.id === id) return config
@@ -126,7 +126,10 @@ export class ContainerFiles {
    * Reports a damaged container. After a read error the directory stays in place for another
    * attempt, because it may be intact and nothing writes to it.
    */
-  #name(id: string, { reason, isUnread }: Extract<Found<unknown>, { type: 'damaged' }>): void {
+  #reportDamaged(
+    id: string,
+    { reason, isUnread }: Extract<Found<unknown>, { type: 'damaged' }>,
+  ): void {
     const path = this.at(id)
     const { damages } = this.#files
     if (isUnread) {
@@ -140,7 +143,7 @@ export class ContainerFiles {
     damages.setAside({ path, reason, remedy }, `${this.#directory}.damaged`).catch(() => undefined)
   }
 
-  #stored(open: OpenConfig): StoredContainer {
+  #stored(open: RedactedConfig): StoredContainer {
     const { id, name } = open
     const request = this.#files.read(this.#path(id, 'request'), {
       parse: parseRequest,
@@ -155,7 +158,7 @@ export class ContainerFiles {
       remedy: `the agent assumes that container ${name} should be running`,
     })
     return {
-      ...this.#hidden.recall(open, request.type === 'value' ? request.value : {}),
+      ...this.#hidden.restore(open, request.type === 'value' ? request.value : {}),
       end: end.type === 'value' ? end.value : undefined,
       isWanted:
         wanted.type === 'value' ? wanted.value : wanted.type === 'absent' ? undefined : true,
@@ -189,7 +192,7 @@ export class ContainerFiles {
       ...named.map((directory) => this.#files.disk.syncDirectory(directory)),
     ])
     this.#hidden.setHidden(config, isHidden)
-    if (isHidden !== this.#hidden.isHidden(config)) await this.followHiding({ config, request })
+    if (isHidden !== this.#hidden.isHidden(config)) await this.applyAutolock({ config, request })
   }
 
   /**
@@ -217,7 +220,7 @@ export class ContainerFiles {
    * configuration is written last, so that the next agent can tell whether the change was
    * completed.
    */
-  async followHiding(whole: Pick<StoredContainer, 'config' | 'request'>): Promise<void> {
+  async applyAutolock(whole: Pick<StoredContainer, 'config' | 'request'>): Promise<void> {
     const { config } = whole
     const isHidden = this.#hidden.isHidden(config)
     await this.changeRequest(whole)
@@ -227,15 +230,15 @@ export class ContainerFiles {
       await this.#files.disk.remove(`${this.at(config.id)}/${launchFiles.program}`)
     }
     await this.change(whole)
-    if (isHidden !== this.#hidden.isHidden(config)) await this.followHiding(whole)
+    if (isHidden !== this.#hidden.isHidden(config)) await this.applyAutolock(whole)
   }
 
-  async want(id: string, isWanted: boolean): Promise<void> {
+  async setWanted(id: string, isWanted: boolean): Promise<void> {
     await this.#files.write(this.#path(id, 'wanted'), isWanted ? 'yes' : 'no')
   }
 
   async end(config: ResolvedConfig, state: ContainerState): Promise<void> {
-    const open = this.#hidden.openState(config, state)
+    const open = this.#hidden.redactState(config, state)
     await this.#files.write(this.#path(config.id, 'end'), JSON.stringify(open))
   }
 

@@ -23,7 +23,7 @@ import { writeVolatile } from '../../base/volatile-file.ts'
 import type { Cgroups } from './cgroup.ts'
 import type { ContainerState, ResolvedConfig } from './container.ts'
 import type { ContainerFiles, StoredContainer } from './container-files.ts'
-import { describeFault } from './exec.ts'
+import { describeFailure } from './exec.ts'
 import {
   checkRunning,
   createdState,
@@ -234,7 +234,7 @@ export class ContainerSupervisor {
     await this.#storeEnd(held, state)
     held.isEnding = false
     held.state = state
-    this.#clearUp(held)
+    this.#cleanUp(held)
     this.#options.onChange('ended', held)
     for (const wake of [...held.waiting]) wake()
   }
@@ -253,7 +253,7 @@ export class ContainerSupervisor {
   }
 
   /** Releases the resources that only a running container needs. */
-  #clearUp(held: HeldContainer): void {
+  #cleanUp(held: HeldContainer): void {
     const { files, networks, log } = this.#options
     held.notifyFifo?.close()
     held.notifyFifo = undefined
@@ -324,7 +324,7 @@ export class ContainerSupervisor {
    * Stops the container for a machine shutdown, with its own grace period. The exit is attributed
    * to the shutdown regardless of the exit code.
    */
-  async stopForGood(held: HeldContainer, signal: AbortSignal): Promise<void> {
+  async stopForShutdown(held: HeldContainer, signal: AbortSignal): Promise<void> {
     held.endReason = 'this machine was shut down'
     const graceMs = Math.min(held.config.stopGraceMs, lastGraceMsMax)
     await this.stop(held, { graceMs, signal })
@@ -338,7 +338,7 @@ export class ContainerSupervisor {
     const status = readStatus(directory)
     if (missing.length > 0 && status === undefined) {
       const error = `this machine was rebooted, and with autolock enabled the container's ${missing.join(', ')} had been kept only in memory`
-      this.#endedUnseen(held, { ...createdState, exitCode: lostExitCode, error })
+      this.#recordMissedExit(held, { ...createdState, exitCode: lostExitCode, error })
       return
     }
     if (status === undefined) {
@@ -353,12 +353,12 @@ export class ContainerSupervisor {
     const isAlive = this.#listen(held)
     if (!isAlive && readTextIfAny(join(directory, 'boot')) !== this.#bootId) {
       const error = 'this machine was rebooted'
-      this.#endedUnseen(held, { ...held.state, error, exitCode: lostExitCode })
+      this.#recordMissedExit(held, { ...held.state, error, exitCode: lostExitCode })
       return
     }
     this.#options.networks.adopt(config, portsIn(directory))
     const seen = this.#readStatus(held, { isGone: !isAlive })
-    if (seen !== undefined) this.#endedUnseen(held, seen)
+    if (seen !== undefined) this.#recordMissedExit(held, seen)
   }
 
   /**
@@ -386,10 +386,10 @@ export class ContainerSupervisor {
    * Records an exit that happened while the agent was not running, so there are no waiters to
    * notify.
    */
-  #endedUnseen(held: HeldContainer, state: ContainerState): void {
+  #recordMissedExit(held: HeldContainer, state: ContainerState): void {
     held.state = { ...state, status: 'ended', pid: 0 }
     void this.#storeEnd(held, held.state)
-    this.#clearUp(held)
+    this.#cleanUp(held)
   }
 }
 
@@ -411,7 +411,7 @@ function failureOf(
   program: Program,
 ): { readonly error: string; readonly exitCode: number } {
   if (status === undefined) return { error: 'its launcher was killed', exitCode: 128 + SIGKILL }
-  const error = describeFault(
+  const error = describeFailure(
     program,
     Number(status.failedInstruction),
     Number(status.failedResult),

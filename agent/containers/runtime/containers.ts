@@ -35,15 +35,15 @@ import type { ExecRequest, Execution } from './exec.ts'
 import { checkIdle, createdState, type HeldContainer, holdContainer } from './held-container.ts'
 import { HiddenParts } from './hidden-parts.ts'
 import { launchFiles } from './launcher/launch-status.ts'
-import { endLauncher } from './launcher/launcher.ts'
+import { killLauncher } from './launcher/launcher.ts'
 import type { ReadOptions } from './log-reader.ts'
 import type { NetworkUser } from './network/lost-networks.ts'
 import type { Networks } from './network/networks.ts'
-import { type PlanSources, prepareUsualFilter } from './plan.ts'
-import type { ProcessFacts } from './processes.ts'
+import { type PlanSources, prepareDefaultFilter } from './plan.ts'
+import type { ProcessInfo } from './processes.ts'
 import type { AppArmor } from './security/apparmor.ts'
 import type { Selinux } from './security/selinux.ts'
-import type { StoppedFiles } from './stopped-files.ts'
+import type { ContainerFileView } from './stopped-files.ts'
 import type { ContainerTerminal } from './terminal.ts'
 import type { Volume, VolumeStore } from './volumes.ts'
 
@@ -146,7 +146,7 @@ export class Containers {
     for (const id of damaged) {
       // A damaged container is killed, because the agent could not prevent a second copy of it from
       // starting.
-      if (endLauncher(this.directoryOf(id))) void this.#supervisor.removeCgroups(id)
+      if (killLauncher(this.directoryOf(id))) void this.#supervisor.removeCgroups(id)
     }
     for (const stored of containers) {
       const held = holdContainer(stored)
@@ -159,7 +159,7 @@ export class Containers {
     ])
     if (isWhole) images.settleHolders(holders)
     this.#removeOldCgroups(gone)
-    networks.recall(containers.map(userOf))
+    networks.rebuildLost(containers.map(userOf))
     networks.settle()
   }
 
@@ -225,7 +225,7 @@ export class Containers {
    * Throws not-found.
    */
   requestOf(id: string): JsonRecord {
-    return this.#must(id).request
+    return this.#require(id).request
   }
 
   /**
@@ -233,14 +233,14 @@ export class Containers {
    * started or stopped. Throws not-found.
    */
   isWanted(id: string): boolean | undefined {
-    return this.#must(id).isWanted
+    return this.#require(id).isWanted
   }
 
   /**
    * Reports whether an unreadable container might use the volume. An anonymous volume is matched by
    * the container ID in its name. A named volume could belong to any container.
    */
-  isOfDamaged({ name, isAnonymous }: Pick<Volume, 'name' | 'isAnonymous'>): boolean {
+  mayBelongToDamaged({ name, isAnonymous }: Pick<Volume, 'name' | 'isAnonymous'>): boolean {
     return this.#damaged.some((id) => !isAnonymous || name.startsWith(id.slice(0, ownerLength)))
   }
 
@@ -251,7 +251,7 @@ export class Containers {
     return found.map(({ config }) => config)
   }
 
-  #must(id: string): HeldContainer {
+  #require(id: string): HeldContainer {
     const held = this.#held.get(id)
     if (held !== undefined) return held
     throw new CodedError('not-found', `No such container: ${id}`)
@@ -290,7 +290,7 @@ export class Containers {
     try {
       images.hold(image.id, id)
       await this.#files.prepare(id)
-      if (!this.#hasUsualFilter) prepareUsualFilter(this.#options.cgroups)
+      if (!this.#hasUsualFilter) prepareDefaultFilter(this.#options.cgroups)
       this.#hasUsualFilter = true
       makeFifo(join(this.directoryOf(id), launchFiles.notify))
       for (const mount of config.mounts) {
@@ -339,7 +339,7 @@ export class Containers {
   async start(id: string, { input }: { readonly input?: number } = {}): Promise<Container> {
     const policy = this.#options.selinux.pending()
     if (policy !== undefined) await policy
-    const held = this.#must(id)
+    const held = this.#require(id)
     await held.begun
     if (this.#isGoingDown) throw new CodedError('unavailable', 'this machine is being shut down')
     if (held.state.status === 'running') return viewOf(held)
@@ -364,7 +364,7 @@ export class Containers {
    * Resolves when the container has exited, or immediately if it is not running. Throws not-found.
    */
   async wait(id: string, signal: AbortSignal): Promise<ContainerState> {
-    return await waitForExit(this.#must(id), signal)
+    return await waitForExit(this.#require(id), signal)
   }
 
   /**
@@ -372,7 +372,7 @@ export class Containers {
    * paused container. Throws conflict if the container is not running.
    */
   kill(id: string, signal: number): void {
-    this.#supervisor.kill(this.#must(id), signal)
+    this.#supervisor.kill(this.#require(id), signal)
   }
 
   /**
@@ -380,7 +380,7 @@ export class Containers {
    * exited, or immediately if it already has.
    */
   async stop(id: string, options: StopOptions): Promise<void> {
-    await this.#supervisor.stop(this.#must(id), options)
+    await this.#supervisor.stop(this.#require(id), options)
   }
 
   /**
@@ -392,7 +392,7 @@ export class Containers {
     this.#isGoingDown = true
     this.#listeners.clear()
     const all = [...this.#held.values()]
-    await Promise.allSettled(all.map((held) => this.#supervisor.stopForGood(held, signal)))
+    await Promise.allSettled(all.map((held) => this.#supervisor.stopForShutdown(held, signal)))
   }
 
   /**
@@ -458,7 +458,7 @@ export class Containers {
    * Connects a running or stopped container to another network. Throws not-found or a kernel error.
    */
   async connect(id: string, endpoint: ContainerEndpoint): Promise<void> {
-    const held = this.#must(id)
+    const held = this.#require(id)
     const { networks } = this.#options
     networks.connect(held.config, endpoint, held.state.pid)
     try {
@@ -471,7 +471,7 @@ export class Containers {
 
   /** Disconnects the container from a network, if it is connected. */
   async disconnect(id: string, networkId: NetworkId | undefined): Promise<void> {
-    const held = this.#must(id)
+    const held = this.#require(id)
     const leaves = (endpoint: ContainerEndpoint): boolean => endpoint.networkId === networkId
     const { endpoints } = held.config
     for (const endpoint of endpoints.filter(leaves)) {
@@ -504,23 +504,23 @@ export class Containers {
 
   /** Renames the container. Throws conflict if the name is taken. */
   async rename(id: string, name: string): Promise<void> {
-    const held = this.#must(id)
+    const held = this.#require(id)
     this.#checkName(name)
     await this.#rewrite(held, { name })
   }
 
   /** Replaces the stored create request. */
   async changeRequest(id: string, request: JsonRecord): Promise<void> {
-    const held = this.#must(id)
+    const held = this.#require(id)
     await this.#files.changeRequest({ config: held.config, request })
     held.request = request
   }
 
   /** Records on disk whether the user wants the container to run. */
-  async want(id: string, isWanted: boolean): Promise<void> {
-    const held = this.#must(id)
+  async setWanted(id: string, isWanted: boolean): Promise<void> {
+    const held = this.#require(id)
     held.isWanted = isWanted
-    await this.#files.want(id, isWanted)
+    await this.#files.setWanted(id, isWanted)
   }
 
   #checkName(name: string): void {
@@ -536,25 +536,25 @@ export class Containers {
    * limit cannot be set.
    */
   async limit(id: string, limits: ContainerLimits): Promise<void> {
-    const held = this.#must(id)
+    const held = this.#require(id)
     if (held.state.status === 'running') this.#options.cgroups.limit(id, limits)
     await this.#rewrite(held, { limits })
   }
 
   logs(id: string, options: ReadOptions, signal: AbortSignal): AsyncIterable<LogEntry> {
-    return this.#access.logs(this.#must(id), options, signal)
+    return this.#access.logs(this.#require(id), options, signal)
   }
 
   usage(id: string): ContainerUsage {
-    return this.#access.usage(this.#must(id))
+    return this.#access.usage(this.#require(id))
   }
 
   /**
    * Lists all processes in the container, including exec processes. Throws conflict if the
    * container is not running.
    */
-  processes(id: string): readonly ProcessFacts[] {
-    return this.#access.processes(this.#must(id))
+  processes(id: string): readonly ProcessInfo[] {
+    return this.#access.processes(this.#require(id))
   }
 
   /**
@@ -562,15 +562,18 @@ export class Containers {
    * output is read from the container's log. Throws failed-precondition if there is no terminal.
    */
   terminal(id: string): ContainerTerminal {
-    return this.#access.terminal(this.#must(id))
+    return this.#access.terminal(this.#require(id))
   }
 
   /**
    * Opens the files of a running or stopped container. The caller must close the result. Without
    * the container's mounts (/proc, volumes), the files can only be read.
    */
-  async files(id: string, { hasMounts }: { readonly hasMounts: boolean }): Promise<StoppedFiles> {
-    return await this.#access.files(this.#must(id), hasMounts)
+  async files(
+    id: string,
+    { hasMounts }: { readonly hasMounts: boolean },
+  ): Promise<ContainerFileView> {
+    return await this.#access.files(this.#require(id), hasMounts)
   }
 
   /**
@@ -578,11 +581,11 @@ export class Containers {
    * running.
    */
   freeze(id: string, isFrozen: boolean): void {
-    this.#access.freeze(this.#must(id), isFrozen)
+    this.#access.freeze(this.#require(id), isFrozen)
   }
 
   isFrozen(id: string): boolean {
-    return this.#access.isFrozen(this.#must(id))
+    return this.#access.isFrozen(this.#require(id))
   }
 
   /**
@@ -590,7 +593,7 @@ export class Containers {
    * the user cannot be resolved.
    */
   async exec(id: string, request: ExecRequest): Promise<Execution> {
-    return await this.#access.exec(this.#must(id), request)
+    return await this.#access.exec(this.#require(id), request)
   }
 
   /**
@@ -599,12 +602,12 @@ export class Containers {
    */
   async hide(isHiding: boolean): Promise<void> {
     this.#hidden.isHiding = isHiding
-    const done = this.#following.then(() => this.#followHiding())
+    const done = this.#following.then(() => this.#applyAutolock())
     this.#following = done.catch(() => undefined)
     await done
   }
 
-  async #followHiding(): Promise<void> {
+  async #applyAutolock(): Promise<void> {
     const { clock, log } = this.#options
     this.#cancelHiding?.()
     let isDone = true
@@ -612,7 +615,7 @@ export class Containers {
       if (this.#hidden.isSettled(held.config)) continue
       try {
         if (held.state.status === 'ended') await this.#files.end(held.config, held.state)
-        await this.#files.followHiding(held)
+        await this.#files.applyAutolock(held)
       } catch (error) {
         // The container was removed in the meantime, together with its sensitive files.
         if (isAbsent(error)) continue

@@ -6,8 +6,8 @@ import { join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
 import type { DurableFiles } from '../../storage/durable-files.ts'
 import { openCgroups } from './cgroup.ts'
-import { endLauncher } from './launcher/launcher.ts'
-import { ownNetworkOn, type RuntimeNetwork, removeLink } from './network/network.ts'
+import { killLauncher } from './launcher/launcher.ts'
+import { defaultNetworkOn, type RuntimeNetwork, removeLink } from './network/network.ts'
 import { removeRules } from './network/network-rules.ts'
 import { parseNetworks } from './stored-shape.ts'
 import { openVolumes } from './volumes.ts'
@@ -26,7 +26,7 @@ export interface EraseOptions {
 export async function eraseRuntime({ directory, files, clock }: EraseOptions): Promise<number> {
   const containers = join(directory, 'containers')
   const ids = files.list(containers) ?? []
-  const ended = ids.filter((id) => endLauncher(join(containers, id))).length
+  const ended = ids.filter((id) => killLauncher(join(containers, id))).length
   const networks = files.look(join(directory, 'networks.json'), parseNetworks)
   if (ids.length === 0 && networks.type === 'absent') return 0
   const cgroups = openCgroups()
@@ -47,7 +47,7 @@ export async function eraseRuntime({ directory, files, clock }: EraseOptions): P
 }
 
 /** The default network, which is assumed if the network list is unreadable. */
-const usualNetwork: RuntimeNetwork = ownNetworkOn({ subnet: '', gateway: '' })
+const usualNetwork: RuntimeNetwork = defaultNetworkOn({ subnet: '', gateway: '' })
 
 /**
  * Returns the names of the named volumes, which are deleted only at the user's explicit request.

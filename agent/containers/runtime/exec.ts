@@ -20,8 +20,8 @@ import { openPipe, openSocketPair, takeDescriptorOf, waitForEnd } from '../../..
 import { openHost, writeHost } from './launcher/host-program.ts'
 import { holdRoot } from './launcher/inside-program.ts'
 import {
+  detachFromAgent,
   joinCgroup,
-  leaveAgent,
   openPty,
   setOomScore,
   setProfile,
@@ -60,14 +60,14 @@ export interface Execution {
   readonly errors: Socket | undefined
   /** Returns the process ID on the host, or 0 if the program has not started. */
   readonly pid: () => number
-  readonly ended: Promise<ExecEnd>
+  readonly ended: Promise<ExecExit>
   /** Resizes the program's terminal. */
   readonly resize: ContainerTerminal['resize']
   /** Sends a signal to the program. It does nothing if the program has exited. */
   readonly kill: (signal: number) => void
 }
 
-export interface ExecEnd {
+export interface ExecExit {
   /** The exit code. As in Docker, 126 and 127 mean that the program could not be executed. */
   readonly exitCode: number
   /** The reason why the program could not be executed. */
@@ -202,7 +202,7 @@ function killProcess(pid: number, signal: number): void {
 
 /** The agent's end of the helper's control socket. */
 class HelperControl {
-  readonly ended: Promise<ExecEnd>
+  readonly ended: Promise<ExecExit>
   pid = 0
   readonly #socket: Socket
   readonly #program: Program
@@ -215,7 +215,7 @@ class HelperControl {
     this.#socket = socket
     this.#program = program
     this.#terminal.promise.catch(() => undefined)
-    const end = Promise.withResolvers<ExecEnd>()
+    const end = Promise.withResolvers<ExecExit>()
     this.ended = end.promise
     socket.on('data', (bytes: Buffer) => this.#take(bytes))
     socket.on('error', () => undefined)
@@ -247,7 +247,7 @@ class HelperControl {
 
   #receive(kind: number, one: number, two: number): void {
     if (kind === kinds.pid) this.pid = one
-    if (kind === kinds.fault) this.#error = describeFault(this.#program, one, two)
+    if (kind === kinds.fault) this.#error = describeFailure(this.#program, one, two)
     if (kind === kinds.end) this.#wait = one
     if (kind !== kinds.terminal) return
     try {
@@ -259,7 +259,7 @@ class HelperControl {
     }
   }
 
-  #result(): ExecEnd {
+  #result(): ExecExit {
     const error = this.#error
     if (error !== undefined) return { exitCode: /not found|no such/.test(error) ? 127 : 126, error }
     // If the helper reported no exit status, it was killed with the container.
@@ -276,7 +276,7 @@ const words: Readonly<Record<string, string>> = {
 }
 
 /** Describes the step that failed and the reason, using Docker's wording for well-known errors. */
-export function describeFault(program: Program, instruction: number, result: number): string {
+export function describeFailure(program: Program, instruction: number, result: number): string {
   const step = program.stepAt(instruction)
   const errno = getSystemErrorName(result)
   const isByPath = step.startsWith('exec ') && !step.includes('/')
@@ -293,7 +293,7 @@ function execProgram(plan: ExecPlan): Program {
     program.call('write', [controlDescriptor, message, messageBytes], { onError: 'ignore' })
   }
   program.call('prctl', [PR_SET_DUMPABLE, 0])
-  leaveAgent(program, processDescriptor + 1)
+  detachFromAgent(program, processDescriptor + 1)
   const there = namespaces.map((name) => {
     const fd = program.variable()
     const options = { from: processDescriptor, flags: O_RDONLY, what: 'finding the container' }

@@ -74,10 +74,10 @@ const rules: Rules<ResolvedConfig> = {
 }
 
 /** A config as it is stored on disk. `missing` lists the sensitive parts that were omitted. */
-export type OpenConfig = ResolvedConfig & { readonly missing?: readonly string[] }
+export type RedactedConfig = ResolvedConfig & { readonly missing?: readonly string[] }
 
 /** A container's complete config and create request. */
-interface Whole {
+interface CompleteConfig {
   readonly config: ResolvedConfig
   readonly request: JsonRecord
 }
@@ -87,9 +87,9 @@ export class HiddenParts {
   readonly #directory: string
   readonly #log: Log
   /** For each container whose complete config was lost, the names of the missing parts. */
-  readonly #cut = new Map<string, readonly string[]>()
+  readonly #lostParts = new Map<string, readonly string[]>()
   /** The containers whose files on disk omit the sensitive parts. */
-  readonly #open = new Set<string>()
+  readonly #redacted = new Set<string>()
   /** Whether this node is a manager with autolock enabled. */
   isHiding = false
 
@@ -104,8 +104,8 @@ export class HiddenParts {
   }
 
   /** Returns the parts of a config that may be written to disk. */
-  open(config: ResolvedConfig): OpenConfig {
-    const lost = this.#cut.get(config.id)
+  open(config: ResolvedConfig): RedactedConfig {
+    const lost = this.#lostParts.get(config.id)
     if (lost !== undefined) return { ...config, missing: lost }
     if (!this.isHidden(config)) return config
     const { value, missing } = allowed(config, rules)
@@ -114,34 +114,34 @@ export class HiddenParts {
 
   /** Records whether the config that was just written to disk omits the sensitive parts. */
   setHidden({ id }: ResolvedConfig, isHidden: boolean): void {
-    if (isHidden) this.#open.add(id)
-    else this.#open.delete(id)
+    if (isHidden) this.#redacted.add(id)
+    else this.#redacted.delete(id)
   }
 
   /** Reports whether the container's files on disk match the current autolock setting. */
   isSettled(config: ResolvedConfig): boolean {
-    return this.#cut.has(config.id) || this.#open.has(config.id) === this.isHidden(config)
+    return this.#lostParts.has(config.id) || this.#redacted.has(config.id) === this.isHidden(config)
   }
 
   /**
    * Returns the lost parts of a container's config. A container with lost parts cannot be started.
    */
   missingOf(id: string): readonly string[] {
-    return this.#cut.get(id) ?? []
+    return this.#lostParts.get(id) ?? []
   }
 
   /**
    * Returns the state that may be written to disk. With autolock the error is omitted, because it
    * may quote the command.
    */
-  openState(config: ResolvedConfig, state: ContainerState): ContainerState {
+  redactState(config: ResolvedConfig, state: ContainerState): ContainerState {
     const { error: _error, ...open } = state
     return this.isHidden(config) ? open : state
   }
 
   /** Saves the complete config in the tmpfs, so that it survives a restart of the agent. */
-  keep({ config, request }: Whole): void {
-    if (!this.isHidden(config) || this.#cut.has(config.id)) return
+  keep({ config, request }: CompleteConfig): void {
+    if (!this.isHidden(config) || this.#lostParts.has(config.id)) return
     try {
       if (!isMemory(this.#directory)) mountMemory(this.#directory)
       const directory = join(this.#directory, config.id)
@@ -159,10 +159,13 @@ export class HiddenParts {
    * Completes a config that was read from disk with the parts in the tmpfs. `missing` lists the
    * parts that are lost.
    */
-  recall(found: OpenConfig, request: JsonRecord): Whole & { readonly missing: readonly string[] } {
+  restore(
+    found: RedactedConfig,
+    request: JsonRecord,
+  ): CompleteConfig & { readonly missing: readonly string[] } {
     const { missing, ...config } = found
     if (missing === undefined) return { config, request, missing: [] }
-    this.#open.add(config.id)
+    this.#redacted.add(config.id)
     try {
       const text = readFileSync(join(this.#directory, config.id, wholeName), 'utf8')
       const whole = JSON.parse(text) as Readonly<Record<string, unknown>>
@@ -173,15 +176,15 @@ export class HiddenParts {
       }
     } catch {
       // The tmpfs was cleared by a reboot.
-      if (missing.length > 0) this.#cut.set(config.id, missing)
+      if (missing.length > 0) this.#lostParts.set(config.id, missing)
       return { config, request, missing }
     }
   }
 
   /** Deletes the saved data of a removed container. */
   forget(id: string): void {
-    this.#cut.delete(id)
-    this.#open.delete(id)
+    this.#lostParts.delete(id)
+    this.#redacted.delete(id)
     rmSync(join(this.#directory, id), { recursive: true, force: true })
   }
 

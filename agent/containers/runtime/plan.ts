@@ -27,7 +27,12 @@ import type { ProcessPlan, ResourceLimit } from './launcher/process-program.ts'
 import { ownProcessor } from './launcher/syscalls.ts'
 import type { AppArmor } from './security/apparmor.ts'
 import { type Capability, capabilitiesOf, isAll, ownCapabilities } from './security/capabilities.ts'
-import { givenDevices, hostDevices, usualDevices, usualRules } from './security/devices.ts'
+import {
+  defaultDeviceRules,
+  defaultDevices,
+  givenDevices,
+  hostDevices,
+} from './security/devices.ts'
 import { defaultFilter, profileFilter } from './security/seccomp.ts'
 import type { Selinux } from './security/selinux.ts'
 import { findUser } from './security/users.ts'
@@ -84,7 +89,7 @@ export function processOf(
   } = {},
 ): ProcessPlan {
   const { processFd } = context
-  const places = placesOf(context)
+  const places = layerPathsOf(context)
   const textOf = (path: string): string =>
     processFd === undefined ? readTextInImage(places, path) : readRunning(processFd, path)
   const lists = { passwd: textOf('etc/passwd'), group: textOf('etc/group') }
@@ -111,7 +116,7 @@ export function processOf(
 }
 
 /** Returns the container's writable layer and its image layers, top layer first. */
-function placesOf({
+function layerPathsOf({
   directory,
   layersDirectory,
   layers,
@@ -142,7 +147,7 @@ function capabilitiesFor(
  * Compiles the default seccomp filter in advance. Otherwise the first container start would block
  * the event loop for too long.
  */
-export function prepareUsualFilter(cgroups: Cgroups): void {
+export function prepareDefaultFilter(cgroups: Cgroups): void {
   const capabilities = capabilitiesFor({ capabilityAdd: [], capabilityDrop: [] }, cgroups, false)
   defaultFilter({ processor: ownProcessor(), capabilities })
 }
@@ -172,7 +177,7 @@ export function joinEnv(all: readonly string[]): readonly string[] {
 /** Returns the device rules of a container, or undefined if all devices are allowed. */
 export function deviceRulesOf(config: ResolvedConfig): readonly DeviceRule[] | undefined {
   if (config.isPrivileged) return undefined
-  return [...usualRules, ...givenDevices(config.devices).rules]
+  return [...defaultDeviceRules, ...givenDevices(config.devices).rules]
 }
 
 /** The paths in /sys that are hidden from containers. The list is the same as Docker's. */
@@ -203,7 +208,7 @@ export function planOf(config: ResolvedConfig, context: PlanContext): LaunchPlan
   const log = logOf(config)
   const devices = config.isPrivileged
     ? hostDevices()
-    : [...usualDevices, ...givenDevices(config.devices).nodes]
+    : [...defaultDevices, ...givenDevices(config.devices).nodes]
   const isMapped = isInUserNamespace()
   return {
     process,
@@ -224,7 +229,7 @@ export function planOf(config: ResolvedConfig, context: PlanContext): LaunchPlan
       ]),
       devices: isMapped ? [] : devices,
       cgroupVersion: cgroups.version,
-      workingDirectory: resolveInImage(placesOf(context), process.directory),
+      workingDirectory: resolveInImage(layerPathsOf(context), process.directory),
       maskedPaths: [...maskedSys, ...throttlePaths()],
       shmBytes: config.shmBytes,
       sysctls: checkedSysctls(config),
@@ -275,7 +280,7 @@ function ownFiles(config: ResolvedConfig, context: PlanContext): readonly MountP
     const source = join(directory, name)
     writeFileSync(source, text)
     chmodSync(source, 0o644)
-    const target = resolveInImage(placesOf(context), `/etc/${name}`)
+    const target = resolveInImage(layerPathsOf(context), `/etc/${name}`)
     const plan = bindOf(source, target, { isFile: true, isReadOnly: config.isReadOnly })
     // The mount is skipped if a read-only volume on /etc lacks the file.
     return { ...plan, isOptional: true }
@@ -306,7 +311,7 @@ const propagations: Readonly<Record<string, number>> = {
 function mountOf(mount: ContainerMount, context: PlanContext): MountPlan {
   const { volumes } = context
   checkTarget(mount.target)
-  const target = resolveInImage(placesOf(context), mount.target)
+  const target = resolveInImage(layerPathsOf(context), mount.target)
   checkTarget(target)
   const { isReadOnly } = mount
   switch (mount.type) {

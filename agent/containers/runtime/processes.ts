@@ -8,7 +8,7 @@ import { ticksPerSecond } from '../../../net/linux/processor-times.ts'
 import { readTextIfAny } from '../../../net/linux/text-file.ts'
 import { readUserNames } from './security/users.ts'
 
-export interface ProcessFacts {
+export interface ProcessInfo {
   readonly pid: number
   readonly parent: number
   readonly user: string
@@ -44,7 +44,7 @@ export function openProcess(pid: number, containerId: string): number {
 }
 
 /** Returns details of the given processes, sorted by process ID. */
-export function readProcesses(pids: readonly number[], nowMs: number): readonly ProcessFacts[] {
+export function readProcesses(pids: readonly number[], nowMs: number): readonly ProcessInfo[] {
   const names = readUserNames(readTextIfAny('/etc/passwd'))
   const bootAtMs = nowMs - uptime() * 1_000
   return [...pids]

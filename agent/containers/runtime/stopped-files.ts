@@ -10,8 +10,8 @@ import { openPipe, waitForEnd } from '../../../net/linux/spawn.ts'
 import { readPipe } from '../../base/sockets.ts'
 import { LayerDirectory, readTextBelow } from '../images/layer-directory.ts'
 import { LayerWriter, type LayerWriterOptions } from '../images/layer-writer.ts'
-import { describeFault, type SpawnInMemory } from './exec.ts'
-import { type ImageMountPlan, leaveMounts, mountImage } from './launcher/host-program.ts'
+import { describeFailure, type SpawnInMemory } from './exec.ts'
+import { type ImageMountPlan, isolateMounts, mountImage } from './launcher/host-program.ts'
 import { failureAddress, type Program, ProgramBuilder } from './launcher/syscall-program.ts'
 import { openProcess } from './processes.ts'
 
@@ -19,7 +19,7 @@ import { openProcess } from './processes.ts'
  * Access to a container's files. It exposes functions instead of a path, because the container can
  * change the files at any time.
  */
-export interface StoppedFiles {
+export interface ContainerFileView {
   readonly enter: () => LayerDirectory
   readonly write: (options: LayerWriterOptions) => LayerWriter
   readonly close: () => void
@@ -35,7 +35,7 @@ const reportBytes = 16
  * Opens the files of a running container, including its mounts. Throws conflict if its process has
  * exited.
  */
-export function viewRunning(pid: number, containerId: string): StoppedFiles {
+export function viewRunning(pid: number, containerId: string): ContainerFileView {
   const processFd = openProcess(pid, containerId)
   try {
     return viewOf(`/proc/self/fd/${processFd}/root`, () => undefined)
@@ -53,7 +53,7 @@ export function readRunning(processFd: number, path: string): string {
 }
 
 /** Keeps the root directory open, so that it stays valid even if the process exits. */
-function viewOf(path: string, end: () => void): StoppedFiles {
+function viewOf(path: string, end: () => void): ContainerFileView {
   const fd = openSync(path, constants.O_RDONLY | constants.O_DIRECTORY)
   const root = `/proc/self/fd/${fd}/.`
   return {
@@ -70,7 +70,10 @@ function viewOf(path: string, end: () => void): StoppedFiles {
  * Mounts and opens the files of a stopped container. Throws engine if the mount fails. The files of
  * a disposable container are read-only.
  */
-export async function viewFiles(plan: ImageMountPlan, spawn: SpawnInMemory): Promise<StoppedFiles> {
+export async function viewFiles(
+  plan: ImageMountPlan,
+  spawn: SpawnInMemory,
+): Promise<ContainerFileView> {
   const program = viewProgram(plan)
   const [hold, reports] = [openPipe(), openPipe()]
   try {
@@ -96,7 +99,7 @@ export async function viewFiles(plan: ImageMountPlan, spawn: SpawnInMemory): Pro
     }
   }
   closeSync(hold.write)
-  const why = instruction < 0 ? 'killed' : describeFault(program, instruction, result)
+  const why = instruction < 0 ? 'killed' : describeFailure(program, instruction, result)
   throw new CodedError('engine', `cannot access the files of the container: ${why}`)
 }
 
@@ -107,7 +110,7 @@ function viewProgram(plan: ImageMountPlan): Program {
   program.call('exit_group', [0], { onError: 'ignore' })
   program.place(helper)
   program.call('unshare', [CLONE_NEWNS])
-  leaveMounts(program)
+  isolateMounts(program)
   // A disposable container is mounted read-only, because overlayfs rejects a writable remount after
   // a volatile mount.
   mountImage(program, { ...plan, isView: plan.isDisposable })

@@ -131,9 +131,9 @@ export class TunnelRelay
         if (isClient) this.noteTaskGone(false)
         return this.#close(true)
       case frame.credit:
-        if (length !== 4) return tunnel.breakOff('sent a malformed credit frame')
+        if (length !== 4) return tunnel.closeForViolation('sent a malformed credit frame')
         this.#credit += tunnel.input.view.getUint32(at)
-        if (this.#credit > 2 ** 31) return tunnel.breakOff('granted too much credit')
+        if (this.#credit > 2 ** 31) return tunnel.closeForViolation('granted too much credit')
         return this.#resume()
       case frame.drain:
         if (isClient && this.#plan.resetPair === undefined) this.#endSilent(false)
@@ -204,9 +204,9 @@ export class TunnelRelay
   #receive(at: number, length: number): void {
     const { tunnel, fd, tools, isClient } = this.#plan
     if (this.#hasTunnelEnded)
-      return tunnel.breakOff('sent data after closing its side of the stream')
+      return tunnel.closeForViolation('sent data after closing its side of the stream')
     if (this.#backlog.length + this.#ungrantedBytes + length > this.#windowBytes) {
-      return tunnel.breakOff(`sent more than its window of ${this.#windowBytes} bytes`)
+      return tunnel.closeForViolation(`sent more than its window of ${this.#windowBytes} bytes`)
     }
     this.noteBytes(length, !isClient)
     let sent = 0

@@ -53,7 +53,7 @@ const pieceBytesMax = recordBytesMax
  * A tunnel whose socket stays full for this long is considered slow. Sending 64 KiB takes about
  * this long at 200 Mbit/s.
  */
-const thinMsMin = 3
+const slowMsMin = 3
 /** A tunnel is no longer considered slow when its socket has not been full for this long. */
 const smoothMsMin = 200
 /**
@@ -163,7 +163,7 @@ export class IngressTunnel implements PolledDescriptor {
    * full for long.
    */
   #fullAtMs = 0
-  #isThin = false
+  #isSlow = false
   #isFlushDue = false
   #isServeDue = false
   #isEnding = false
@@ -206,17 +206,17 @@ export class IngressTunnel implements PolledDescriptor {
 
   get #takesDatagrams(): boolean {
     if (!this.#isOpen || this.#at - this.#sentAt >= unsentBytesMax) return false
-    return !this.isCrowded || this.#crowdingBytes < crowdingBytesMax
+    return !this.isCongested || this.#crowdingBytes < crowdingBytesMax
   }
 
   /** True while so much data is unsent that streams must wait. */
-  get isCrowded(): boolean {
+  get isCongested(): boolean {
     const pieces = this.#isFull ? 1 : piecesMax
     return this.#at - this.#sentAt >= pieces * this.#pieceBytes
   }
 
   get #pieceBytes(): number {
-    return this.#isThin ? pieceBytesMin : pieceBytesMax
+    return this.#isSlow ? pieceBytesMin : pieceBytesMax
   }
 
   /** A counter that increases with every read, which shows that the peer is alive. */
@@ -277,7 +277,7 @@ export class IngressTunnel implements PolledDescriptor {
   /** Sends a datagram, or drops it if the tunnel is full. */
   sendDatagram(id: number, bytes: Uint8Array): void {
     if (!this.#takesDatagrams) return
-    if (this.isCrowded) this.#crowdingBytes += frameHeaderBytes + bytes.length
+    if (this.isCongested) this.#crowdingBytes += frameHeaderBytes + bytes.length
     this.write(frame.datagram, id, bytes)
     if (this.#at - this.#sentAt >= piecesToSend * this.#pieceBytes) this.#flush()
   }
@@ -307,10 +307,10 @@ export class IngressTunnel implements PolledDescriptor {
    */
   roomFor(credit: number, isLight: boolean): number {
     const isHurried = isLight && this.#at - this.#sentAt < unsentBytesMax
-    if (this.isCrowded && !isHurried) return 0
+    if (this.isCongested && !isHurried) return 0
     if (this.#at - this.#recordAt >= recordBytesFull) this.#seal()
     const room = recordBytesMax - frameHeaderBytes - (this.#at - this.#recordAt)
-    return Math.min(credit, room, this.isCrowded ? lightBytesMax : this.#pieceBytes)
+    return Math.min(credit, room, this.isCongested ? lightBytesMax : this.#pieceBytes)
   }
 
   /**
@@ -362,7 +362,7 @@ export class IngressTunnel implements PolledDescriptor {
     if ((events & (EPOLLRDHUP | EPOLLHUP | EPOLLERR)) !== 0) this.#isEnding = true
     if ((events & EPOLLOUT) !== 0 && this.#isFull) {
       this.#isFull = false
-      this.#isThin = steadyMs() - this.#fullAtMs >= thinMsMin
+      this.#isSlow = steadyMs() - this.#fullAtMs >= slowMsMin
       this.#flush()
       this.#serveWaiting()
     }
@@ -442,13 +442,13 @@ export class IngressTunnel implements PolledDescriptor {
       if (length === 0) break
       const { fd, tools } = this.#options
       const sent = tools.calls.sendFrom(fd, this.#out.locate(this.#sentAt), length)
-      if (sent < 0 && sent !== -EAGAIN) return this.#end(cut(sent))
+      if (sent < 0 && sent !== -EAGAIN) return this.#end(lostError(sent))
       if (sent > 0) this.#sentAt += sent
       if (sent < length) {
         this.#isFull = true
         this.#fullAtMs = steadyMs()
       } else {
-        if (this.#isThin) this.#isThin = steadyMs() - this.#fullAtMs < smoothMsMin
+        if (this.#isSlow) this.#isSlow = steadyMs() - this.#fullAtMs < smoothMsMin
         this.#sentAt = 0
         this.#recordAt = 0
         this.#at = inPlaceHeaderBytes
@@ -461,7 +461,7 @@ export class IngressTunnel implements PolledDescriptor {
    * This must not be called from a stream's own operation, because it could re-enter that stream.
    */
   #serveWaiting(): void {
-    for (let turns = 0; turns < turnsMax && !this.isCrowded; turns++) {
+    for (let turns = 0; turns < turnsMax && !this.isCongested; turns++) {
       this.#crowdingBytes = 0
       this.#waiting.shift()?.onRoom?.()
     }
@@ -469,7 +469,7 @@ export class IngressTunnel implements PolledDescriptor {
   }
 
   #serveLater(): void {
-    if (this.#isServeDue || this.#waiting.length === 0 || this.isCrowded) return
+    if (this.#isServeDue || this.#waiting.length === 0 || this.isCongested) return
     this.#isServeDue = true
     this.#options.tools.poller.again(() => {
       this.#isServeDue = false
@@ -486,7 +486,7 @@ export class IngressTunnel implements PolledDescriptor {
       const room = inBytes - this.#filled
       const read = tools.calls.readTo(fd, this.input.locate(this.#filled), room)
       if (read === -EAGAIN) return
-      if (read <= 0) return this.#end(cut(read))
+      if (read <= 0) return this.#end(lostError(read))
       this.#filled += read
       this.#receivedCount++
       this.#takeRecords()
@@ -575,7 +575,7 @@ export class IngressTunnel implements PolledDescriptor {
   }
 
   /** Closes the tunnel because the peer has violated the protocol on a stream. */
-  breakOff(what: string): void {
+  closeForViolation(what: string): void {
     this.#end(broken(what))
   }
 
@@ -596,7 +596,7 @@ export class IngressTunnel implements PolledDescriptor {
   }
 }
 
-function cut(result: number): CodedError {
+function lostError(result: number): CodedError {
   const why = result === 0 ? 'the peer closed it' : `errno ${-result}`
   return new CodedError('unavailable', `the tunnel was lost: ${why}`)
 }

@@ -56,7 +56,7 @@ export class Hosts {
   /** The current web thread, and earlier threads that are finishing their last requests. */
   readonly #threads = new Set<WebThread>()
   /** The table that was last sent to the web thread. */
-  #told = emptyHostTable
+  #sentTable = emptyHostTable
   readonly #ports = new Map<Scheme, HostPort>()
 
   constructor(options: HostsOptions) {
@@ -135,7 +135,7 @@ export class Hosts {
   setPorts(ports: ReadonlyMap<Scheme, HostPort>): void {
     const thread = ports.size === 0 ? undefined : (this.#thread ?? this.#start())
     if (ports.size === 0) this.fault = undefined
-    if (thread !== undefined) this.#tell(thread)
+    if (thread !== undefined) this.#sendTable(thread)
     for (const scheme of schemes) {
       const [was, is] = [
         this.#ports.get(scheme),
@@ -157,7 +157,7 @@ export class Hosts {
     if (thread !== undefined) return
     this.#thread?.send({ type: 'finish' })
     this.#thread = undefined
-    this.#told = emptyHostTable
+    this.#sentTable = emptyHostTable
   }
 
   /** Closes the connections that have been idle for too long. */
@@ -175,10 +175,10 @@ export class Hosts {
     await Promise.all([...this.#threads].map(({ ended }) => ended))
   }
 
-  #tell(thread: WebThread): void {
-    const change = tableChange(this.#told, this.#table)
+  #sendTable(thread: WebThread): void {
+    const change = tableChange(this.#sentTable, this.#table)
     if (change !== undefined) thread.send({ type: 'table', change })
-    this.#told = this.#table
+    this.#sentTable = this.#table
   }
 
   #start(): WebThread | undefined {

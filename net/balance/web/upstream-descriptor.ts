@@ -81,7 +81,7 @@ function joinTunnel(
     backend,
     clientAddress,
     nowMs,
-    onClosed: () => descriptors.giveBack(),
+    onClosed: () => descriptors.release(),
     // Closing the pair before the web thread knows of the failure would look like an orderly end.
     resetPair: () => {
       if (isReleased) return tools.calls.close(pair.own)
@@ -110,7 +110,7 @@ function joinStream(
     isReleased = true
     if (isAborted) relay?.destroy()
     closeFd(pair.own)
-    descriptors.giveBack()
+    descriptors.release()
   }
   try {
     // Node closes its copy when the stream fails. The original keeps the pair open until the web thread has been told.
@@ -133,7 +133,7 @@ function takePair(descriptors: Descriptors): SocketPair | undefined {
   try {
     return openSocketPair(SOCK_NONBLOCK)
   } catch (error) {
-    descriptors.giveBack()
+    descriptors.release()
     throw error
   }
 }

@@ -9,7 +9,7 @@ import { startWorker } from '../../base/assets.ts'
 import { hasAes } from '../../linux/features.ts'
 import { closeEventFd, openEventFd, signalEventFd } from '../../linux/sockets/eventfd.ts'
 import type { SocketAddress } from '../../linux/sockets/socket-address.ts'
-import { type ClientFlow, noteAnswer, noteBreak, type TaskBackend } from '../backend.ts'
+import { type ClientFlow, noteBreak, noteResponse, type TaskBackend } from '../backend.ts'
 import type { Descriptors } from '../descriptors.ts'
 import type { RelayTools } from '../relay-tools.ts'
 import type {
@@ -123,7 +123,7 @@ export class WebThread {
       case 'dial':
         return this.#dial(report)
       case 'used':
-        return this.#book(report)
+        return this.#recordUse(report)
       case 'foreign':
         return this.#options.onForeign(report.scheme, report.fd, report.client)
       case 'answers':
@@ -184,7 +184,7 @@ export class WebThread {
     return true
   }
 
-  #book({ id, bytesIn, bytesOut, end }: UseReport): void {
+  #recordUse({ id, bytesIn, bytesOut, end }: UseReport): void {
     const lent = this.#lent.get(id)
     if (end !== undefined) this.#lent.delete(id)
     if (lent?.joined === undefined) return lent?.pending?.cancel()
@@ -192,7 +192,7 @@ export class WebThread {
     if (release === undefined) {
       backend.bytesIn += bytesIn
       backend.bytesOut += bytesOut
-      if (bytesOut > 0) noteAnswer(backend)
+      if (bytesOut > 0) noteResponse(backend)
       if (end === 'unanswered') noteBreak(backend, this.#options.clock.nowMs())
     }
     if (end === undefined) {
@@ -212,7 +212,7 @@ export class WebThread {
     process.off('exit', this.close)
     closeEventFd(this.#wakeFd)
     for (const id of this.#lent.keys()) {
-      this.#book({ type: 'used', id, bytesIn: 0, bytesOut: 0, end: 'aborted' })
+      this.#recordUse({ type: 'used', id, bytesIn: 0, bytesOut: 0, end: 'aborted' })
     }
     if (this.#isEnding) return
     this.#options.onFatal(new CodedError('internal', 'the web thread exited unexpectedly'))

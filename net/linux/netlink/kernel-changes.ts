@@ -6,7 +6,7 @@
 //
 // Source: linux/rtnetlink.h (RTNLGRP_*), linux/netfilter/nfnetlink.h (NFNLGRP_NFTABLES).
 
-import { checked, libc, watchForGood } from '../../native/ffi.ts'
+import { checked, libc, watchPermanently } from '../../native/ffi.ts'
 import { MSG_DONTWAIT, SOCK_CLOEXEC } from '../constants.ts'
 import { NETLINK_NETFILTER, NETLINK_ROUTE } from './netlink-socket.ts'
 
@@ -47,7 +47,7 @@ function listen(family: number, groups: readonly number[], onChange: () => void)
   )
   checked(what, libc().bind(fd, address, address.length))
   const news = Buffer.alloc(1)
-  watchForGood(fd, () => {
+  watchPermanently(fd, () => {
     // Each message is truncated to one byte, because its content is not needed. An overflow
     // (ENOBUFS) also counts as a change.
     while (libc().recv(fd, news, 1n, MSG_DONTWAIT) !== -1n);

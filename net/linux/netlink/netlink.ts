@@ -122,7 +122,7 @@ export class Netlink {
   addLink(link: NewLink): Link {
     const what = `add ${link.kind} ${link.name}`
     const header = linkHeader({ isUp: link.isUp })
-    this.#ask(what, RTM_NEWLINK, createNew, { header, attributes: encodeNewLink(link) })
+    this.#request(what, RTM_NEWLINK, createNew, { header, attributes: encodeNewLink(link) })
     // A link that was created in another namespace cannot be queried through this socket.
     const made = link.namespaceFd === undefined ? this.link(link.name) : undefined
     return made ?? { ...unseen, name: link.name, kind: link.kind }
@@ -171,7 +171,7 @@ export class Netlink {
       header: linkHeader({ index, isUp }),
       attributes: encodeLinkChange(change),
     }
-    this.#ask(`change link ${index}`, RTM_NEWLINK, 0, encoded)
+    this.#request(`change link ${index}`, RTM_NEWLINK, 0, encoded)
   }
 
   /**
@@ -181,7 +181,7 @@ export class Netlink {
   setBridgePort(change: Partial<BridgePort> & { readonly index: number }): void {
     const header = bridgePortHeader(change.index)
     const encoded = { header, attributes: encodeBridgePort(change) }
-    this.#ask(`change bridge port ${change.index}`, RTM_SETLINK, 0, encoded)
+    this.#request(`change bridge port ${change.index}`, RTM_SETLINK, 0, encoded)
   }
 
   // Addresses
@@ -205,7 +205,7 @@ export class Netlink {
     readonly hasNoDad?: boolean
   }): void {
     const what = `add address ${address.cidr} to link ${address.index}`
-    this.#ask(what, RTM_NEWADDR, createNew, encodeAddress(address))
+    this.#request(what, RTM_NEWADDR, createNew, encodeAddress(address))
   }
 
   /** Adds an address if it is missing. Returns false if the link already had it. */
@@ -239,7 +239,7 @@ export class Netlink {
   /** Adds a route, or replaces the route with the same destination, table and priority. */
   addRoute(route: RouteChange): void {
     const what = `add route to ${route.destination}`
-    this.#ask(what, RTM_NEWROUTE, createOrReplace, encodeRoute(route))
+    this.#request(what, RTM_NEWROUTE, createOrReplace, encodeRoute(route))
   }
 
   /** Removes a route. Returns false if the route did not exist. */
@@ -256,7 +256,7 @@ export class Netlink {
 
   /** Adds a rule. Throws with EEXIST if an identical rule exists. */
   addRule(rule: Rule): void {
-    this.#ask(`add rule for table ${rule.table}`, RTM_NEWRULE, createNew, encodeNewRule(rule))
+    this.#request(`add rule for table ${rule.table}`, RTM_NEWRULE, createNew, encodeNewRule(rule))
   }
 
   /** Removes the first matching rule. Returns false if no rule matched. */
@@ -293,7 +293,7 @@ export class Netlink {
     const requests = neighbors.map((neighbor) =>
       requestOf(RTM_NEWNEIGH, createOrReplace, encodeNeighbor(neighbor)),
     )
-    this.#askAll('set neighbors', requests)
+    this.#requestAll('set neighbors', requests)
   }
 
   /** Removes a neighbor entry. Returns false if the entry did not exist. */
@@ -323,7 +323,7 @@ export class Netlink {
     const requests = entries.map((entry) =>
       requestOf(RTM_NEWNEIGH, createOrReplace, encodeFdb(entry)),
     )
-    this.#askAll('set forwarding entries', requests)
+    this.#requestAll('set forwarding entries', requests)
   }
 
   /** Removes a forwarding entry. Returns false if the entry did not exist. */
@@ -332,11 +332,11 @@ export class Netlink {
     return this.#remove(what, RTM_DELNEIGH, encodeFdb(entry), 'ENOENT')
   }
 
-  #ask(what: string, type: number, flags: number, encoded: Encoded): void {
+  #request(what: string, type: number, flags: number, encoded: Encoded): void {
     this.#socket.request(what, requestOf(type, flags, encoded))
   }
 
-  #askAll(what: string, requests: readonly NetlinkRequest[]): void {
+  #requestAll(what: string, requests: readonly NetlinkRequest[]): void {
     for (let at = 0; at < requests.length; at += batchMax) {
       const flags = NLM_F_REQUEST | NLM_F_ACK
       const part = requests.slice(at, at + batchMax)

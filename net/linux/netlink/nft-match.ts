@@ -19,7 +19,7 @@ const familyNumbers = { 4: 2, 6: 10 } as const
 /** RTN_LOCAL. */
 const localAddressType = 2
 
-type Phrase = readonly NftExpression[]
+type Expressions = readonly NftExpression[]
 
 /** Loads an address of the packet into slots. */
 export function loadAddress(options: {
@@ -46,17 +46,17 @@ export function loadPort(which: 'source' | 'destination', to?: number): NftExpre
 }
 
 /** Matches the IP version. In a table of the inet family, this must precede any address match. */
-export function ipVersion(version: 4 | 6): Phrase {
+export function ipVersion(version: 4 | 6): Expressions {
   return [{ type: 'meta', key: 'familyNumber' }, equals(Uint8Array.of(familyNumbers[version]))]
 }
 
 /** Matches a source address or a subnet such as "10.0.1.0/24" (`ip saddr`). */
-export function sourceIp(text: string): Phrase {
+export function sourceIp(text: string): Expressions {
   return ipMatch('source', text)
 }
 
 /** Matches a destination address or a subnet such as "10.0.1.0/24" (`ip daddr`). */
-export function destinationIp(text: string): Phrase {
+export function destinationIp(text: string): Expressions {
   return ipMatch('destination', text)
 }
 
@@ -64,14 +64,14 @@ export function destinationIp(text: string): Phrase {
  * Loads the IPv4 source address and masks it to the prefix length, for a later lookup (`ip saddr &
  * mask`).
  */
-export function sourcePrefix(prefix: number): Phrase {
+export function sourcePrefix(prefix: number): Expressions {
   return [
     loadAddress({ version: 4, which: 'source' }),
     { type: 'bitwise', mask: maskOf(prefix, 4) },
   ]
 }
 
-function ipMatch(which: 'source' | 'destination', text: string): Phrase {
+function ipMatch(which: 'source' | 'destination', text: string): Expressions {
   const whole = encodeIp(text.split('/')[0] ?? text)
   const version = whole.bytes.length === 4 ? 4 : 6
   const load = loadAddress({ version, which })
@@ -90,32 +90,32 @@ function maskOf(prefix: number, length: number): Uint8Array {
 }
 
 /** Matches the transport protocol (`meta l4proto`). */
-export function l4Protocol(protocol: ProtocolName | number): Phrase {
+export function l4Protocol(protocol: ProtocolName | number): Expressions {
   return [{ type: 'meta', key: 'l4Protocol' }, equals(encodeNftValue('protocol', protocol))]
 }
 
 /** Matches the destination port (`th dport`). The rule must match the protocol first. */
-export function destinationPort(port: number): Phrase {
+export function destinationPort(port: number): Expressions {
   return [loadPort('destination'), equals(encodeNftValue('port', port))]
 }
 
 /** Matches the input interface (`iifname`). A trailing asterisk, as in "sk-*", matches a prefix. */
-export function inputInterface(name: string): Phrase {
+export function inputInterface(name: string): Expressions {
   return [{ type: 'meta', key: 'inputName' }, nameEquals(name, '==')]
 }
 
 /** Matches every input interface except this one (`iifname != name`). */
-export function notInputInterface(name: string): Phrase {
+export function notInputInterface(name: string): Expressions {
   return [{ type: 'meta', key: 'inputName' }, nameEquals(name, '!=')]
 }
 
 /** Matches the kind of the input interface, such as "bridge" or "veth" (`iifkind`). */
-export function inputKind(kind: string): Phrase {
+export function inputKind(kind: string): Expressions {
   return [{ type: 'meta', key: 'inputKind' }, nameEquals(kind, '==')]
 }
 
 /** Matches the input interfaces in a set (`iifname @set`). */
-export function inputInterfaceIn(set: string): Phrase {
+export function inputInterfaceIn(set: string): Expressions {
   return [
     { type: 'meta', key: 'inputName' },
     { type: 'lookup', set },
@@ -123,7 +123,7 @@ export function inputInterfaceIn(set: string): Phrase {
 }
 
 /** Matches the output interfaces in a set (`oifname @set`). */
-export function outputInterfaceIn(set: string): Phrase {
+export function outputInterfaceIn(set: string): Expressions {
   return [
     { type: 'meta', key: 'outputName' },
     { type: 'lookup', set },
@@ -133,12 +133,12 @@ export function outputInterfaceIn(set: string): Phrase {
 /**
  * Matches the output interface (`oifname`). A trailing asterisk, as in "sk-*", matches a prefix.
  */
-export function outputInterface(name: string): Phrase {
+export function outputInterface(name: string): Expressions {
   return [{ type: 'meta', key: 'outputName' }, nameEquals(name, '==')]
 }
 
 /** Matches every output interface except this one (`oifname != name`). */
-export function notOutputInterface(name: string): Phrase {
+export function notOutputInterface(name: string): Expressions {
   return [{ type: 'meta', key: 'outputName' }, nameEquals(name, '!=')]
 }
 
@@ -151,7 +151,7 @@ function nameEquals(name: string, operator: '==' | '!='): NftExpression {
 }
 
 /** Matches any of the connection states (`ct state`). */
-export function connectionState(...states: readonly (keyof typeof ctStates)[]): Phrase {
+export function connectionState(...states: readonly (keyof typeof ctStates)[]): Expressions {
   const bits = states.reduce((sum, state) => sum | ctStates[state], 0)
   return [
     { type: 'ct', key: 'state' },
@@ -161,14 +161,14 @@ export function connectionState(...states: readonly (keyof typeof ctStates)[]): 
 }
 
 /** Matches connections whose destination was rewritten by DNAT (`ct status dnat`). */
-export const destinationWasChanged: Phrase = [
+export const destinationWasChanged: Expressions = [
   { type: 'ct', key: 'status' },
   { type: 'bitwise', mask: encodeNftValue('mark', 32) },
   { type: 'compare', operator: '!=', data: new Uint8Array(4) },
 ]
 
 /** Sets the packet mark (`meta mark set`). Only the bits in the mask are changed. */
-export function setPacketMark(mark: number, mask = 0xffff_ffff): Phrase {
+export function setPacketMark(mark: number, mask = 0xffff_ffff): Expressions {
   if (mask === 0xffff_ffff) {
     return [
       { type: 'immediate', data: encodeNftValue('mark', mark) },
@@ -184,19 +184,19 @@ export function setPacketMark(mark: number, mask = 0xffff_ffff): Phrase {
 }
 
 /** Matches packets that belong to a local socket with IP_TRANSPARENT (`socket transparent 1`). */
-export const transparentSocket: Phrase = [
+export const transparentSocket: Expressions = [
   { type: 'socket', key: 'transparent' },
   equals(Uint8Array.of(1)),
 ]
 
 /** Matches packets that are addressed to this host (`fib daddr type local`). */
-export const localDestination: Phrase = [
+export const localDestination: Expressions = [
   { type: 'fib-type', of: 'destination' },
   equals(encodeNftValue('number', localAddressType)),
 ]
 
 /** Rewrites the destination address, and optionally the port (`dnat to`). */
-export function dnatTo(address: string, port?: number): Phrase {
+export function dnatTo(address: string, port?: number): Expressions {
   const what = 'destination'
   const { bytes } = encodeIp(address)
   const version = bytes.length === 4 ? 4 : 6
@@ -222,7 +222,7 @@ export function dnatToOneOf(options: {
   readonly map: string
   readonly count: number
   readonly version: 4 | 6
-}): Phrase {
+}): Expressions {
   const { map, count, version } = options
   return [
     { type: 'numgen', modulus: count },

@@ -246,7 +246,7 @@ export class Nftables {
 
   /** Returns the tables of one family, or of all families. */
   tables(family?: NftFamily): readonly NftTable[] {
-    return this.#syscalls('tables', messages.getTable, { family }).flatMap((body) => {
+    return this.#dump('tables', messages.getTable, { family }).flatMap((body) => {
       const { header, attributes } = splitBody(body, nfgenBytes)
       const found = familyName(header.readUInt8(0))
       const table = attributes.get(1)
@@ -258,7 +258,7 @@ export class Nftables {
 
   /** Returns the chains of all tables that are attached to a netfilter hook. */
   baseChains(): readonly NftBaseChain[] {
-    return this.#syscalls('chains', messages.getChain, {}).flatMap((body) => {
+    return this.#dump('chains', messages.getChain, {}).flatMap((body) => {
       const { header, attributes } = splitBody(body, nfgenBytes)
       const family = familyName(header.readUInt8(0))
       const [table, chain, hook] = [1, 3, 4].map((type) => attributes.get(type))
@@ -283,7 +283,7 @@ export class Nftables {
   }
 
   #namesOf(table: NftTable, list: { what: string; type: number; name: number }): readonly string[] {
-    const bodies = this.#syscalls(list.what, list.type, { family: table.family })
+    const bodies = this.#dump(list.what, list.type, { family: table.family })
     return bodies.flatMap((body) => {
       const { attributes } = splitBody(body, nfgenBytes)
       const name = attributes.get(list.name)
@@ -307,7 +307,7 @@ export class Nftables {
   /** Returns the undecoded rule messages of a table or chain. */
   ruleBytes({ family, table, chain }: NftRulePlace): readonly Buffer[] {
     const filter = [text(1, table), ...(chain === undefined ? [] : [text(2, chain)])]
-    return this.#syscalls('rules', messages.getRule, { family, filter })
+    return this.#dump('rules', messages.getRule, { family, filter })
   }
 
   /**
@@ -327,10 +327,10 @@ export class Nftables {
 
   #elementBytes({ family, table }: NftTable, set: string): readonly Buffer[] {
     const filter = [text(1, table), text(2, set)]
-    return this.#syscalls(`set ${set}`, messages.getElements, { family, filter })
+    return this.#dump(`set ${set}`, messages.getElements, { family, filter })
   }
 
-  #syscalls(
+  #dump(
     what: string,
     type: number,
     options: {

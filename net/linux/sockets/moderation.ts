@@ -36,7 +36,7 @@ const slots = 1_024
 export class Moderation {
   readonly #isShortOfProcessors: (nowMs: number) => boolean
   /** Contains 1 for each source that had an event in this window. */
-  readonly #heard = new Uint8Array(slots)
+  readonly #seenSources = new Uint8Array(slots)
   #sources = 0
   #events = 0
   #turns = 0
@@ -63,8 +63,8 @@ export class Moderation {
   /** Records an event of a descriptor. */
   note(source: number): void {
     this.#events++
-    if (this.#heard[source % slots] === 1) return
-    this.#heard[source % slots] = 1
+    if (this.#seenSources[source % slots] === 1) return
+    this.#seenSources[source % slots] = 1
     this.#sources++
   }
 
@@ -78,7 +78,7 @@ export class Moderation {
     else if (this.#pauseUs > 0) this.#judgePauses(1_000 * ms)
     else if (this.#restLeft > 0) this.#restLeft--
     else this.#tryPauses((1_000 * ms) / this.#events)
-    this.#heard.fill(0)
+    this.#seenSources.fill(0)
     this.#sources = 0
     this.#events = 0
     this.#turns = 0

@@ -7,7 +7,7 @@
 // descriptors doing so (moderation.ts). Node's sockets and timers are served during these pauses.
 
 import { hasCode } from '../../../core/base/error.ts'
-import { hasErrno, type Watch, watchForGood } from '../../native/ffi.ts'
+import { hasErrno, type Watch, watchPermanently } from '../../native/ffi.ts'
 import { steadyMs } from '../clock.ts'
 import { Epoll } from './epoll.ts'
 import { Moderation } from './moderation.ts'
@@ -54,7 +54,7 @@ export class Poller {
    */
   constructor(moderation: Moderator = machinesModeration()) {
     this.#moderation = moderation
-    this.#watch = watchForGood(this.#epoll.fd, this.#onWake)
+    this.#watch = watchPermanently(this.#epoll.fd, this.#onWake)
   }
 
   /**
@@ -168,7 +168,7 @@ export class Poller {
   #openTimer(): TimerFd | undefined {
     try {
       const timer = new TimerFd()
-      watchForGood(timer.fd, this.#onWake)
+      watchPermanently(timer.fd, this.#onWake)
       return timer
     } catch (error) {
       if (hasCode(error, 'unavailable')) return undefined

@@ -7,7 +7,7 @@
 // The connection is closed after a malformed request, and after a response that began before the
 // request body ended. In both cases the start of the next request is uncertain.
 
-import { type OwnAnswer, spellAnswer } from '../answers.ts'
+import { buildResponse, type LocalResponse } from '../answers.ts'
 import type { ByteStream, ByteStreamUser, ClientConnection } from '../connection.ts'
 import {
   type Fields,
@@ -35,8 +35,8 @@ export function serveHttp1(stream: ByteStream, send: Send): ClientConnection {
 }
 
 /** Sends a final response and closes the connection. */
-export function answerAndClose(stream: ByteStream, answer: OwnAnswer): void {
-  const { head, body } = spellAnswer(answer, '')
+export function answerAndClose(stream: ByteStream, answer: LocalResponse): void {
+  const { head, body } = buildResponse(answer, '')
   stream.writeText(formatResponseHead(head, 'Connection: close\r\n'))
   stream.write(body)
   stream.close()
@@ -46,7 +46,7 @@ export function answerAndClose(stream: ByteStream, answer: OwnAnswer): void {
  * One request and its response. The exchange may keep this object after the request has finished,
  * and its methods then do nothing.
  */
-class Turn implements ResponseSink {
+class ClientRequest implements ResponseSink {
   request: RequestSink | undefined
   hasAnswer = false
   isChunked = false
@@ -82,7 +82,7 @@ class Turn implements ResponseSink {
 }
 
 class Http1Client implements ClientConnection, ByteStreamUser {
-  turn: Turn | undefined
+  turn: ClientRequest | undefined
   readonly #stream: ByteStream
   readonly #send: Send
   readonly #collector = new HeadCollector({ isStrict: true })
@@ -154,12 +154,12 @@ class Http1Client implements ClientConnection, ByteStreamUser {
     this.#isFull = false
     if (this.#endedAtMs !== undefined) this.#endedAtMs = this.#stream.nowMs()
     if (this.turn !== undefined) this.turn.request?.resume()
-    else this.#goOn()
+    else this.#resumeReading()
   }
 
   // Calls from the exchange
 
-  answer(turn: Turn, head: ResponseHead): void {
+  answer(turn: ClientRequest, head: ResponseHead): void {
     const { isOld } = turn
     if (head.status === 101) return this.#upgrade(turn, head)
     if (head.status < 200) {
@@ -175,13 +175,13 @@ class Http1Client implements ClientConnection, ByteStreamUser {
     this.#isFull = !this.#stream.writeText(formatResponseHead(head, framing))
   }
 
-  write(turn: Turn, bytes: Uint8Array): boolean {
+  write(turn: ClientRequest, bytes: Uint8Array): boolean {
     if (this.#endedAtMs !== undefined) this.#endedAtMs = this.#stream.nowMs()
     this.#isFull = !(turn.isChunked ? writeChunk(this.#stream, bytes) : this.#stream.write(bytes))
     return !this.#isFull
   }
 
-  endAnswer(turn: Turn, trailers: Fields | undefined): void {
+  endAnswer(turn: ClientRequest, trailers: Fields | undefined): void {
     if (turn.isChunked) writeLastChunk(this.#stream, trailers)
     const isUnread = this.#state === 'body' && this.#endedAtMs === undefined
     if (this.#isLast) {
@@ -193,7 +193,7 @@ class Http1Client implements ClientConnection, ByteStreamUser {
     this.#state = 'head'
     // Reading pauses for a client that sends requests but does not read the responses.
     if (this.#isFull) this.#stream.pause()
-    else this.#goOn()
+    else this.#resumeReading()
   }
 
   resume(): void {
@@ -235,7 +235,7 @@ class Http1Client implements ClientConnection, ByteStreamUser {
 
   #begin(asked: ReadRequest): void {
     const { head } = asked
-    const turn = new Turn(this, asked)
+    const turn = new ClientRequest(this, asked)
     this.turn = turn
     this.#headAtMs = undefined
     this.#isLast ||= asked.isLast
@@ -266,14 +266,14 @@ class Http1Client implements ClientConnection, ByteStreamUser {
     if (this.turn?.request?.data(piece) === false) this.#stream.pause()
   }
 
-  #upgrade(turn: Turn, head: ResponseHead): void {
+  #upgrade(turn: ClientRequest, head: ResponseHead): void {
     turn.hasAnswer = true
     this.#isUpgraded = true
     this.#isLast = true
     this.#state = 'body'
     this.#body.begin('until-end')
     this.#isFull = !this.#stream.writeText(formatResponseHead(head, 'Connection: Upgrade\r\n'))
-    if (this.#endedAtMs === undefined) this.#goOn()
+    if (this.#endedAtMs === undefined) this.#resumeReading()
     else turn.request?.end()
   }
 
@@ -290,7 +290,7 @@ class Http1Client implements ClientConnection, ByteStreamUser {
    * Resumes reading. Held data is processed first, but only after the exchange's current call has
    * returned.
    */
-  #goOn(): void {
+  #resumeReading(): void {
     if (this.#held === undefined) return this.#stream.resume()
     this.#stream.soon(() => {
       const held = this.#held
@@ -304,13 +304,13 @@ class Http1Client implements ClientConnection, ByteStreamUser {
 
   // Closing
 
-  #refuse(refusal: OwnAnswer): void {
+  #refuse(refusal: LocalResponse): void {
     const request = this.turn?.request
     this.#close(refusal)
     request?.abort()
   }
 
-  #close(refusal?: OwnAnswer): void {
+  #close(refusal?: LocalResponse): void {
     this.turn = undefined
     this.#state = 'closed'
     this.#endedAtMs = undefined
@@ -329,12 +329,15 @@ class Http1Client implements ClientConnection, ByteStreamUser {
  * Adds Content-Length: 0 to an empty response that lacks it, as one from an HTTP/2 task may. The
  * client would otherwise wait for the connection to close.
  */
-function missingLength({ method }: Turn, { status, length, fields }: ResponseHead): string {
+function missingLength(
+  { method }: ClientRequest,
+  { status, length, fields }: ResponseHead,
+): string {
   if (length !== 0 || method === 'HEAD' || status === 204 || status === 304) return ''
   return fieldOf(fields, 'content-length') === undefined ? 'Content-Length: 0\r\n' : ''
 }
 
-const faults: Readonly<Record<'too-long' | 'bare-lf', OwnAnswer>> = {
+const faults: Readonly<Record<'too-long' | 'bare-lf', LocalResponse>> = {
   'too-long': {
     status: 431,
     text: `the request headers exceed the limit of ${headBytesMax} bytes`,

@@ -4,7 +4,7 @@
 // differently. A head is never forwarded verbatim. It is rewritten with a single, unambiguous
 // indication of the body's length.
 
-import type { OwnAnswer } from '../answers.ts'
+import type { LocalResponse } from '../answers.ts'
 import {
   type Fields,
   fieldsMax,
@@ -15,7 +15,7 @@ import {
 } from '../message.ts'
 
 /** The error response for a rejected request. */
-export type Refusal = OwnAnswer
+export type Refusal = LocalResponse
 
 export interface ReadRequest {
   readonly head: RequestHead

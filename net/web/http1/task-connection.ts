@@ -19,7 +19,7 @@ export function openHttp1Task(stream: ByteStream): TaskConnection {
  * One request and its response. The exchange may keep this object after the request has finished,
  * and its methods then do nothing.
  */
-class Turn implements RequestSink {
+class TaskRequest implements RequestSink {
   isSent: boolean
   hasAnswer = false
   interims = 0
@@ -63,7 +63,7 @@ class Turn implements RequestSink {
 }
 
 class Http1Task implements TaskConnection, ByteStreamUser {
-  turn: Turn | undefined
+  turn: TaskRequest | undefined
   readonly stream: ByteStream
   readonly #collector = new HeadCollector({ isStrict: false })
   readonly #body = new BodyReader()
@@ -83,7 +83,7 @@ class Http1Task implements TaskConnection, ByteStreamUser {
   }
 
   send(head: RequestHead, response: TaskResponseSink): RequestSink {
-    this.turn = new Turn(this, head, response)
+    this.turn = new TaskRequest(this, head, response)
     this.stream.writeText(formatRequestHead(head))
     return this.turn
   }
@@ -132,7 +132,7 @@ class Http1Task implements TaskConnection, ByteStreamUser {
   }
 
   /** Returns the offset after the response head, or -1 if the head is incomplete or invalid. */
-  #readHead(turn: Turn, bytes: Buffer, from: number): number {
+  #readHead(turn: TaskRequest, bytes: Buffer, from: number): number {
     const end = from < bytes.length ? this.#collector.take(bytes, from) : 'more'
     if (end === 'more') return -1
     const read =
@@ -159,7 +159,7 @@ class Http1Task implements TaskConnection, ByteStreamUser {
     if (this.turn?.response.data(piece) === false) this.stream.pause()
   }
 
-  #finish(turn: Turn): void {
+  #finish(turn: TaskRequest): void {
     this.turn = undefined
     // Reading resumes so that the task's closing of the connection is noticed.
     this.stream.resume()

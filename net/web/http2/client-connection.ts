@@ -1,6 +1,6 @@
 // Serves an HTTP/2 client connection. Each stream with a valid request head starts an exchange.
 
-import { type OwnAnswer, spellAnswer } from '../answers.ts'
+import { buildResponse, type LocalResponse } from '../answers.ts'
 import type { ByteStream, ClientConnection } from '../connection.ts'
 import type { Send } from '../message.ts'
 import { parseRequestHead } from './field-block.ts'
@@ -20,8 +20,8 @@ export function serveHttp2(stream: ByteStream, send: Send): ClientConnection {
   })
 }
 
-function answer(request: Http2Stream, refusal: OwnAnswer, method: string): void {
-  const { head, body } = spellAnswer(refusal, method)
+function answer(request: Http2Stream, refusal: LocalResponse, method: string): void {
+  const { head, body } = buildResponse(refusal, method)
   request.head(head)
   request.data(body)
   request.end()

@@ -11,7 +11,7 @@ import { asId, type ClusterId, makeId, type NodeId, type TaskId } from '../../..
 import { numberedRandom } from '../../../core/base/random.ts'
 import type { Command, CommandAnswer } from '../../../core/command/command.ts'
 import { runCommand } from '../../../core/command/run.ts'
-import { keepCertificates } from '../../../core/control/certificates.ts'
+import { reconcileCertificates } from '../../../core/control/certificates.ts'
 import { runControllers } from '../../../core/control/pipeline.ts'
 import { applyOverlay, emptyOverlay } from '../../../core/dispatch/overlay.ts'
 import { OverlayTable } from '../../../core/dispatch/overlay-table.ts'
@@ -55,7 +55,7 @@ export function createMemoryBackend(): MemoryBackend {
       wake: () => {},
     })
     if (nodeId !== undefined) {
-      keepCertificates(draft, { wallMs: Date.now(), leaderId: nodeId, managers: [nodeId] })
+      reconcileCertificates(draft, { wallMs: Date.now(), leaderId: nodeId, managers: [nodeId] })
     }
     const applied = store.apply(index, draft.changes())
     for (const listener of [...listeners]) listener(applied)

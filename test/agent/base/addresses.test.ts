@@ -1,7 +1,11 @@
 // Tests the parsing of user-supplied addresses, such as --listen-addr and --advertise-addr.
 
 import t from 'tap'
-import { formatHostPort, leadsOutward, parseHostPort } from '../../../agent/base/addresses.ts'
+import {
+  formatHostPort,
+  isExternalInterface,
+  parseHostPort,
+} from '../../../agent/base/addresses.ts'
 
 t.test('IPv4 and IPv6 addresses are parsed with or without a port', async (t) => {
   for (const [typed, want] of [
@@ -34,7 +38,7 @@ t.test('an invalid address is rejected with an error that quotes it', async (t) 
 
 t.test('container interfaces are not treated as external interfaces', async (t) => {
   const inward = ['lo', 'docker0', 'skep0', 'sk-x1', 'st-x1', 'sv28b40dd66260', 'br-0123456789ab']
-  t.same(inward.filter(leadsOutward), [])
+  t.same(inward.filter(isExternalInterface), [])
   const outward = ['eth0', 'enp3s0', 'wlan0', 'bond0', 'br0', 'wg0', 'sva0']
-  t.same(outward.filter(leadsOutward), outward)
+  t.same(outward.filter(isExternalInterface), outward)
 })

@@ -2,7 +2,7 @@
 
 import { setImmediate as settle } from 'node:timers/promises'
 import t from 'tap'
-import { createTurnstile } from '../../../agent/base/turn-limiter.ts'
+import { createTurnLimiter } from '../../../agent/base/turn-limiter.ts'
 
 t.test(
   'a burst proceeds in order over several iterations, and a single caller does not wait',
@@ -12,7 +12,7 @@ t.test(
       timers.push(callback)
       return () => {}
     }
-    const pass = createTurnstile({ after }, 2)
+    const pass = createTurnLimiter({ after }, 2)
     let through: number[] = []
     /** Returns the callers that proceeded since the last call, and starts the next iteration. */
     const turn = async (): Promise<readonly number[]> => {

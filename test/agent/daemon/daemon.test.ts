@@ -17,7 +17,7 @@ import { type Daemon, startDaemon } from '../../../agent/daemon/daemon.ts'
 import { CLONE_NEWNET } from '../../../net/linux/constants.ts'
 import { closeNamespace, openOwnNamespace } from '../../../net/linux/namespace.ts'
 import { checked, libc } from '../../../net/native/ffi.ts'
-import { leaveNetwork } from '../../support/runtime.ts'
+import { enterNewNetworkNamespace } from '../../support/runtime.ts'
 import { request, requestJson } from '../../support/unix-http.ts'
 import { startUpstream } from '../api/upstream.ts'
 
@@ -40,7 +40,7 @@ function answer({ url = '' }: IncomingMessage, response: ServerResponse): void {
 function leaveHostNetwork(): () => void {
   if (process.getuid?.() !== 0) return () => undefined
   const home = openOwnNamespace()
-  leaveNetwork()
+  enterNewNetworkNamespace()
   return () => {
     checked('back in the network of the host', libc().setns(home, CLONE_NEWNET))
     closeNamespace(home)

@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t from 'tap'
 import { scriptText } from '../../../agent/daemon/init-script.ts'
-import { type Ended, run } from '../../../scripts/process.ts'
+import { type ProcessResult, run } from '../../../scripts/process.ts'
 import { waitFor } from '../../support/wait.ts'
 
 t.test('the script starts the program, restarts it after a crash, and stops it', async (t) => {
@@ -28,7 +28,7 @@ t.test('the script starts the program, restarts it after a crash, and stops it',
   const command = [program, 'daemon', "it's one word"]
   const text = scriptText({ init: 'sysvinit', command, logPath, markPath })
   writeFileSync(script, text.replaceAll('/run/skep.pid', pidPath), { mode: 0o755 })
-  const call = (verb: string, level = ''): Promise<Ended> =>
+  const call = (verb: string, level = ''): Promise<ProcessResult> =>
     run('env', [`RUNLEVEL=${level}`, script, verb], { timeoutMs: 20_000 })
   t.teardown(async () => {
     await call('stop')

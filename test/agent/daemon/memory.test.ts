@@ -3,7 +3,7 @@
 import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
 import t from 'tap'
-import { cleanMappings, lookEveryMs, startTrimming } from '../../../agent/daemon/memory.ts'
+import { cleanMappings, idleCheckMs, startTrimming } from '../../../agent/daemon/memory.ts'
 import { manualClock } from '../../support/memory-net.ts'
 
 const root = join(import.meta.dirname, '../../..')
@@ -48,7 +48,7 @@ function intervalsTrimmed(cpuMsOfIntervals: readonly number[]): number[] {
   startTrimming({
     clock: {
       after: (ms, callback) => {
-        if (ms !== lookEveryMs) throw new Error(`looks after ${ms} ms`)
+        if (ms !== idleCheckMs) throw new Error(`looks after ${ms} ms`)
         look = callback
         return () => undefined
       },
@@ -96,7 +96,7 @@ t.test('a release that fails for lack of descriptors is retried', async (t) => {
     },
   })
   t.teardown(stop)
-  clock.advance(10 * lookEveryMs)
+  clock.advance(10 * idleCheckMs)
   t.equal(tries, 2)
 })
 

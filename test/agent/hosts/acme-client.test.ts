@@ -9,7 +9,7 @@ import { AcmeClient } from '../../../agent/hosts/acme-client.ts'
 import { thumbprintOf } from '../../../agent/hosts/jws.ts'
 import { makeP256Key } from '../../../net/secure/crypto.ts'
 import { makeRoot } from '../../../net/secure/x509.ts'
-import { becomeCustomer, never, openClient } from '../../support/web/acme-client.ts'
+import { never, openClient, registerAccount } from '../../support/web/acme-client.ts'
 import { makeSite } from '../../support/web/site-certificate.ts'
 import {
   problem,
@@ -33,7 +33,7 @@ async function open(t: Test) {
   const waitsMs: number[] = []
   const clock = { nowMs: Date.now, sleep: async (ms: number) => void waitsMs.push(ms) }
   const client = new AcmeClient({ ...trusted, http, clock })
-  const customer = await becomeCustomer(client, key)
+  const customer = await registerAccount(client, key)
   const get = async (of = name, more = {}) =>
     await customer.complete(of, await customer.order(of, more), { clock })
   const spoil = (step: Step, change: (reply: Reply) => Reply): void => {

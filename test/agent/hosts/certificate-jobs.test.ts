@@ -4,7 +4,7 @@
 import { X509Certificate } from 'node:crypto'
 import t, { type Test } from 'tap'
 import { type Clock, systemClock } from '../../../agent/base/clock.ts'
-import { keepHostCertificates } from '../../../agent/manager/host-certificates.ts'
+import { startHostCertificates } from '../../../agent/manager/host-certificates.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { asId, type NodeId } from '../../../core/base/id.ts'
 import { noLeader } from '../../../core/base/no-leader.ts'
@@ -65,7 +65,7 @@ class Manager {
         this.#watcher = undefined
       }
     }
-    this.#part = keepHostCertificates({
+    this.#part = startHostCertificates({
       nodeId: asId<NodeId>('n1'),
       clock: this.#clock(),
       certificatesDirectory: this.#directory,

@@ -128,7 +128,7 @@ async function openStage(
     onApplied: () => undefined,
     onStopped: (reason) => membership.managerStopped(reason),
     onSealed: async () => undefined,
-    isDoubted: () => membership.isDoubted,
+    isRejectedAsManager: () => membership.isDoubted,
   })
   const rotation = new KeyRotation({
     nodeKeys,
@@ -326,11 +326,11 @@ t.test('a rejected manager connects as a worker until it is recognized again', a
   const { table, welcome, membership, lifecycle, counts } = await openStage(t, { isManager: true })
   await table({ role: 'manager' })
   membership.refused(nodeIdOf(1), unknown, false)
-  t.equal(membership.isDoubted, true)
+  t.equal(membership.isRejectedAsManager, true)
   t.equal(membership.trouble, undefined)
   t.equal(counts.sessions, 1)
   await welcome()
-  t.equal(membership.isDoubted, false, 'the table still lists the node as a manager')
+  t.equal(membership.isRejectedAsManager, false, 'the table still lists the node as a manager')
   t.ok(lifecycle.manager)
 })
 

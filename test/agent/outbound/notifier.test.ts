@@ -42,7 +42,7 @@ function open(t: Test, options: Partial<NotifierOptions> = {}) {
   const notifier = new Notifier({ clock, log: () => undefined, proxies: {}, ...options })
   t.teardown(() => notifier.close())
   const tell = (url: string, format = 'webhook') =>
-    notifier.tell(
+    notifier.deliver(
       { name: 'phone', labels: { 'skep.alert': format }, data: encodeText(url) },
       message,
     )

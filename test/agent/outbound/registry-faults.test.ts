@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { get } from 'node:https'
 import { type AddressInfo, createServer } from 'node:net'
 import t from 'tap'
-import { faultOf } from '../../../agent/outbound/registry-faults.ts'
+import { describeRequestError } from '../../../agent/outbound/registry-faults.ts'
 
 t.test("an unrecognized server name is reported without OpenSSL's text", async (t) => {
   // This is the fatal alert unrecognized_name (RFC 8446, 6).
@@ -15,7 +15,7 @@ t.test("an unrecognized server name is reported without OpenSSL's text", async (
   const url = new URL(`https://127.0.0.1:${(server.address() as AddressInfo).port}/v2/`)
   const [error] = await once(get(url, { agent: false }), 'error')
   t.equal(
-    faultOf(error, { url, proxy: undefined }),
+    describeRequestError(error, { url, proxy: undefined }),
     `${url.host} resolves to a server that does not recognize this name; check its DNS record`,
   )
 })

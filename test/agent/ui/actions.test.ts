@@ -1,7 +1,7 @@
 // Tests when an action has a Run button, how its effect is described, and how it is undone.
 
 import t from 'tap'
-import { judge } from '../../../agent/ui/actions.ts'
+import { assessAction } from '../../../agent/ui/actions.ts'
 import { type Action, wordsOf } from '../../../agent/ui/protocol.ts'
 import { type Plan, statusesFor } from './overviews.ts'
 
@@ -114,7 +114,7 @@ const cases: readonly (Plan & { name: string; action: Action; want: RegExp })[] 
 
 for (const { name, action, want, ...plan } of cases) {
   t.test(name, async (t) => {
-    const { isRefused, effect, undo } = judge(action, statusesFor(plan))
+    const { isRefused, effect, undo } = assessAction(action, statusesFor(plan))
     t.match(
       `${isRefused ? 'no Run' : 'Run'}: ${effect} undo: ${undo ? wordsOf(undo).join(' ') : 'none'}`,
       want,

@@ -1,7 +1,7 @@
 // Tests the lines and labels of charts.
 
 import t from 'tap'
-import { linePath, placeBends, roundUp } from '../../../agent/ui/chart.ts'
+import { linePath, placeMarkers, roundUp } from '../../../agent/ui/chart.ts'
 
 t.test(
   'a line is interrupted at a missing value, and an isolated point becomes a dot',
@@ -21,7 +21,7 @@ t.test(
       { atMs: 901, tone: 'bad', text: 'n3 down' },
       { atMs: 1005, tone: 'move', text: '2.4.0' },
     ] as const
-    const placed = placeBends({ bends, points: Array(11).fill(0), stepMs: 100, endMs: 1000 })
+    const placed = placeMarkers({ bends, points: Array(11).fill(0), stepMs: 100, endMs: 1000 })
     t.same(
       placed.map(({ text, at, hasRoom }) => [text, Math.round(at), hasRoom]),
       [

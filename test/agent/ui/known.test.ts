@@ -1,7 +1,12 @@
 // Tests how stream lines change the state of the web UI: the clock, staleness, events and the log.
 
 import t from 'tap'
-import { type Known, nothingKnown, takeLine, whyGrey } from '../../../agent/ui/known.ts'
+import {
+  applyLine,
+  initialStreamState,
+  type StreamState,
+  staleReason,
+} from '../../../agent/ui/known.ts'
 import { logEntries } from '../../../agent/ui/logs-screen.ts'
 import type { EventJson, StreamLine } from '../../../agent/ui/protocol.ts'
 
@@ -10,8 +15,8 @@ const whole: StreamLine = { type: 'overview', value: { NowMs: 5000, IsWhole: tru
 const hello: StreamLine = { type: 'hello', machine: 'n1', canRun: true }
 
 /** Returns the state after the given lines. The line at index n arrives at time n. */
-function after(...lines: readonly StreamLine[]): Known {
-  return lines.reduce((known, line, at) => takeLine(known, line, at), nothingKnown)
+function after(...lines: readonly StreamLine[]): StreamState {
+  return lines.reduce((known, line, at) => applyLine(known, line, at), initialStreamState)
 }
 
 function event(
@@ -48,9 +53,9 @@ t.test(
         hello,
         { type: 'begun', source: 'overview' },
       ] as const
-      t.equal(whyGrey(after(...lines)), 'why')
+      t.equal(staleReason(after(...lines)), 'why')
       t.match(after(...lines), { overview: { Cluster }, heardAtMs: 1, leaderAheadMs: 4999 })
-      t.equal(whyGrey(after(...lines, whole)), undefined)
+      t.equal(staleReason(after(...lines, whole)), undefined)
     }
   },
 )
@@ -64,7 +69,7 @@ t.test(
       { type: 'usage', value },
       { type: 'broken', source: 'usage', message: 'why' },
     )
-    t.same([known.usage, whyGrey(known)], [undefined, undefined])
+    t.same([known.usage, staleReason(known)], [undefined, undefined])
   },
 )
 

@@ -20,7 +20,7 @@ export interface Contender {
   readonly socket: string
 }
 
-export interface Ring {
+export interface Contenders {
   readonly lab: Lab
   readonly ours: Contender & { readonly agent: Agent }
   readonly swarm: Contender
@@ -44,7 +44,7 @@ export function builtAgent(): string {
 }
 
 /** Starts both contenders, runs the benchmark, and removes the lab. */
-export async function withContenders(bench: (ring: Ring) => Promise<void>): Promise<void> {
+export async function withContenders(bench: (ring: Contenders) => Promise<void>): Promise<void> {
   const lab = await openLab({ hosts: 2 })
   try {
     const ours = await startOurs(lab.host(0))
@@ -58,7 +58,7 @@ export async function withContenders(bench: (ring: Ring) => Promise<void>): Prom
 }
 
 /** Starts a single-node cluster on the host with the built agent. */
-export async function startOurs(host: Host): Promise<Ring['ours']> {
+export async function startOurs(host: Host): Promise<Contenders['ours']> {
   const engine = await startEngineWithPages(host)
   const env = daemonEnvironment
   const agent = await startAgent(host, { engine, command: [builtAgent()], env })

@@ -12,7 +12,7 @@ import {
   formatIp,
   formatMac,
   hostMac,
-  isCallable,
+  isRemoteUnicast,
   lastIp,
   offsetIp,
   overlaps,
@@ -160,7 +160,7 @@ t.test('a unicast MAC is normalized, and other MACs are rejected', async (t) => 
 t.test('only unicast addresses outside loopback can belong to another machine', async (t) => {
   const isCalled = (text: string): boolean => {
     const ip = parseIp(text)
-    return ip !== undefined && isCallable(ip)
+    return ip !== undefined && isRemoteUnicast(ip)
   }
   for (const text of ['10.0.0.1', '203.0.113.7', '169.254.7.7', 'fd00::1', '2001:db8::1']) {
     t.ok(isCalled(text), text)

@@ -1,7 +1,7 @@
 // Tests the sanitizing of untrusted text for terminals.
 
 import t from 'tap'
-import { shownLines, shownText } from '../../../core/base/text.ts'
+import { sanitizeLines, sanitizeText } from '../../../core/base/text.ts'
 
 t.test('control characters are replaced, so a terminal cannot interpret them', async (t) => {
   for (const [text, want] of [
@@ -12,12 +12,12 @@ t.test('control characters are replaced, so a terminal cannot interpret them', a
     ['user\u202e\u2066txt.exe', 'user  txt.exe'],
     ['half \ud800', 'half \ufffd'],
   ] as const) {
-    t.equal(shownText(text, 100), want)
+    t.equal(sanitizeText(text, 100), want)
   }
-  t.equal(shownText('abcdef', 3), 'abc')
-  t.equal(shownText('ab👍', 3), 'ab\ufffd', 'truncation leaves no lone surrogate')
+  t.equal(sanitizeText('abcdef', 3), 'abc')
+  t.equal(sanitizeText('ab👍', 3), 'ab\ufffd', 'truncation leaves no lone surrogate')
 })
 
 t.test('shownLines preserves line breaks', async (t) => {
-  t.equal(shownLines('a\x1b[1m\n\nb\n'), 'a [1m\n\nb\n')
+  t.equal(sanitizeLines('a\x1b[1m\n\nb\n'), 'a [1m\n\nb\n')
 })

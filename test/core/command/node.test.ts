@@ -23,7 +23,7 @@ interface Refusal {
 }
 
 /** A cluster with one manager, in which each command is committed immediately. */
-class Desk {
+class TestCluster {
   readonly #store = new Store()
   readonly #random = numberedRandom(3)
   #index = 0
@@ -120,7 +120,7 @@ class Desk {
 }
 
 t.test('a join is rejected when the member table is full', async (t) => {
-  const desk = new Desk()
+  const desk = new TestCluster()
   desk.join(2, 'worker')
   const worker = desk.node(2)
   desk.write((draft) => {
@@ -138,7 +138,7 @@ t.test('a join is rejected when the member table is full', async (t) => {
 })
 
 t.test('an even number of managers, or more than seven, produces a warning', async (t) => {
-  const desk = new Desk()
+  const desk = new TestCluster()
   const two = 'A cluster with 2 managers cannot tolerate a manager failure. Add a third manager.'
   const even = (count: number): string =>
     `A cluster with ${count} managers tolerates no more manager failures than a cluster with ${count - 1}. Use an odd number of managers.`
@@ -162,7 +162,7 @@ t.test('an even number of managers, or more than seven, produces a warning', asy
 })
 
 t.test('a node can change its keys only by presenting its current keys', async (t) => {
-  const desk = new Desk()
+  const desk = new TestCluster()
   desk.join(2, 'manager')
   desk.join(3, 'worker')
   const rekey = (number: number, change: Pick<Command & { type: 'node.rekey' }, 'from' | 'keys'>) =>
@@ -203,7 +203,7 @@ t.test('a node can change its keys only by presenting its current keys', async (
 })
 
 t.test("a session can set a manager's first key, but cannot replace it", async (t) => {
-  const desk = new Desk()
+  const desk = new TestCluster()
   desk.join(2, 'worker')
   desk.setRole(2, 'manager')
   desk.describe(2)
@@ -217,7 +217,7 @@ t.test("a session can set a manager's first key, but cannot replace it", async (
 })
 
 t.test('a new state level is used only when all managers support it', async (t) => {
-  const desk = new Desk()
+  const desk = new TestCluster()
   const store = (): void => desk.write((draft) => requireLevel(draft, 2))
   const behind = (names: string): Refusal => ({
     code: 'failed-precondition',
@@ -245,7 +245,7 @@ t.test('a new state level is used only when all managers support it', async (t) 
 })
 
 t.test("an agent below the cluster's state level cannot be a manager", async (t) => {
-  const desk = new Desk()
+  const desk = new TestCluster()
   desk.join(2, 'worker')
   desk.join(3, 'manager', { stateLevel: 2 })
   for (const number of [1, 2, 3]) desk.describe(number, number === 2 ? {} : { stateLevel: 2 })
@@ -284,7 +284,7 @@ t.test("an agent below the cluster's state level cannot be a manager", async (t)
 })
 
 t.test('an unknown command from a newer version is rejected without a crash', async (t) => {
-  const desk = new Desk()
+  const desk = new TestCluster()
   for (const type of ['node.paint', 'toString']) {
     t.throws(() => desk.run({ type } as unknown as Command), {
       code: 'unimplemented',
@@ -294,7 +294,7 @@ t.test('an unknown command from a newer version is rejected without a crash', as
 })
 
 t.test('node.forget removes a node that never sent its description', async (t) => {
-  const desk = new Desk()
+  const desk = new TestCluster()
   desk.join(2, 'worker')
   const id: NodeId = nodeIdOf(2)
   desk.run({ type: 'node.forget', id })
@@ -304,7 +304,7 @@ t.test('node.forget removes a node that never sent its description', async (t) =
 t.test(
   'rotating the cluster key keeps the former keys, unless the rotation is unsigned',
   async (t) => {
-    const desk = new Desk()
+    const desk = new TestCluster()
     const signature = (first: number): Uint8Array => new Uint8Array(64).fill(first)
     const rotate = (first: number, by?: Uint8Array): void => {
       const { version, spec } = desk.cluster()

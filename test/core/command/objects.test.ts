@@ -14,7 +14,7 @@ const bytes = (text: string): Uint8Array => new TextEncoder().encode(text)
 const noData = new Uint8Array()
 
 /** A store in which each command is committed immediately. */
-class Desk {
+class TestStore {
   readonly store = new Store()
   readonly #random = numberedRandom(3)
   #index = 0
@@ -102,7 +102,7 @@ function serviceSpec(
 const rpc = 'rpc error: code ='
 
 t.test('create rejects invalid names, invalid sizes and unsupported drivers', async (t) => {
-  const desk = new Desk()
+  const desk = new TestStore()
   desk.secret('taken')
   desk.config('taken')
   const longest = 'a'.repeat(64)
@@ -176,7 +176,7 @@ t.test('create rejects invalid names, invalid sizes and unsupported drivers', as
 })
 
 t.test('update changes only labels, and requires the current version', async (t) => {
-  const desk = new Desk()
+  const desk = new TestStore()
   const id = desk.secret('pw', 'old')
   const { version } = desk.store.committed.get('secret', id) ?? { version: 0 }
   const update = (more: { name?: string; data?: Uint8Array; at?: number }): string =>
@@ -198,7 +198,7 @@ t.test('update changes only labels, and requires the current version', async (t)
 })
 
 t.test('a service can refer only to secrets and configs that exist', async (t) => {
-  const desk = new Desk()
+  const desk = new TestStore()
   const id = desk.secret('pw')
   const create = (spec: ServiceSpec): string => desk.refusal({ type: 'service.create', spec })
   const lost = asId<SecretId>('lost')
@@ -233,7 +233,7 @@ t.test('a service can refer only to secrets and configs that exist', async (t) =
 t.test(
   'a secret or config cannot be removed while a service or its rollback target uses it',
   async (t) => {
-    const desk = new Desk()
+    const desk = new TestStore()
     const secret = desk.secret('pw')
     const config = desk.config('cf')
     const wants = serviceSpec('web', { secrets: [[secret, 'pw']], config: [config, 'cf'] })

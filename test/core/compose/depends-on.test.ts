@@ -4,7 +4,7 @@ import t from 'tap'
 import type { ComposeFile } from '../../../core/compose/compose-file.ts'
 import { startOrder } from '../../../core/compose/depends-on.ts'
 import { mergeResolved, readComposeFile } from '../../../core/compose/read.ts'
-import { type ServiceSurroundings, stackService } from '../../../core/compose/stack.ts'
+import { type ServiceContext, stackService } from '../../../core/compose/stack.ts'
 
 /** Builds a Compose file from a map of service names to their `depends_on` values. */
 function fileOf(dependencies: Readonly<Record<string, unknown>>): ComposeFile {
@@ -17,7 +17,7 @@ function fileOf(dependencies: Readonly<Record<string, unknown>>): ComposeFile {
   return file
 }
 
-function specOf(file: ComposeFile, key: string, more: Partial<ServiceSurroundings> = {}) {
+function specOf(file: ComposeFile, key: string, more: Partial<ServiceContext> = {}) {
   const none = new Map<string, never>()
   const around = { stack: 'shop', file, secrets: none, configs: none, image: 'a', ...more }
   return stackService(key, around) as {

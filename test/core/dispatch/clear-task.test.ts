@@ -3,7 +3,7 @@
 
 import t from 'tap'
 import { asId, type SecretId } from '../../../core/base/id.ts'
-import { clearTask, isCut, withKnownParts } from '../../../core/dispatch/clear-task.ts'
+import { isRedacted, redactTask, withKnownParts } from '../../../core/dispatch/clear-task.ts'
 import { fileReferences } from '../../../core/dispatch/files.ts'
 import type { ContainerSpec, TaskSpec } from '../../../core/object/service.ts'
 import type { Task } from '../../../core/object/task.ts'
@@ -37,14 +37,14 @@ for (const [missing, task] of [
   ['what only a newer agent knows', taskWith({ spell: word } as Partial<ContainerSpec>)],
 ] as const) {
   t.test(`redaction removes this part and the task waits for it: ${missing}`, async (t) => {
-    const clear = clearTask(task)
+    const clear = redactTask(task)
     t.notMatch(JSON.stringify(clear), word)
     t.match(
       fileReferences(clear.spec).map(({ name }) => name),
       [missing],
     )
-    t.ok(isCut(clear))
-    t.same(clearTask(clear), clear, 'redaction is idempotent')
+    t.ok(isRedacted(clear))
+    t.same(redactTask(clear), clear, 'redaction is idempotent')
     t.same(withKnownParts({ ...clear, desiredState: 'shutdown' }, task), {
       ...task,
       desiredState: 'shutdown',
@@ -67,13 +67,13 @@ t.test('a task without confidential parts loses only labels that it does not nee
     { logDriver: { name: 'json-file', options: { 'max-size': '1m' } } },
   )
   const { env: _, ...container } = plain.spec.container
-  t.same(clearTask(plain), { ...plain, spec: { ...plain.spec, container } })
+  t.same(redactTask(plain), { ...plain, spec: { ...plain.spec, container } })
   const labelled: Task = { ...plain, serviceLabels: { team: word, 'skep.on-disconnect': 'stop' } }
-  t.same(clearTask(labelled).serviceLabels, { 'skep.on-disconnect': 'stop' })
-  t.notOk(isCut(clearTask(labelled)))
+  t.same(redactTask(labelled).serviceLabels, { 'skep.on-disconnect': 'stop' })
+  t.notOk(isRedacted(redactTask(labelled)))
   const named = taskWith({ hostname: '{{index .Service.Labels "team"}}' })
   t.ok(
-    isCut(clearTask({ ...named, serviceLabels: { team: word } })),
+    isRedacted(redactTask({ ...named, serviceLabels: { team: word } })),
     'a label that a template uses is needed',
   )
 })

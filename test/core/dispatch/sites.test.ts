@@ -6,9 +6,9 @@ import { asId, type ServiceId } from '../../../core/base/id.ts'
 import { limits } from '../../../core/base/limits.ts'
 import {
   applySites,
-  clearSites,
   noSites,
   packSites,
+  redactSites,
   type Site,
   type SiteChange,
 } from '../../../core/dispatch/sites.ts'
@@ -78,7 +78,7 @@ t.test(
 
 t.test('a redacted site has no key, and its password protection rejects everyone', async (t) => {
   const basicAuth = { realm: 'shop', users: ['ann:hash'], isRemoved: false }
-  const cleared = clearSites(pack([{ ...siteOf('shop.lan'), routes: [{ ...route, basicAuth }] }]))
+  const cleared = redactSites(pack([{ ...siteOf('shop.lan'), routes: [{ ...route, basicAuth }] }]))
   t.notMatch(JSON.stringify(cleared), /BEGIN|hash/)
   t.strictSame(cleared.sites[0]?.routes[0]?.basicAuth, { ...basicAuth, users: [] })
   t.strictSame(cleared.sites[0]?.certificate, { isStandIn: false, isOffline: true })

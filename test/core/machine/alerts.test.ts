@@ -17,7 +17,7 @@ const noRoute = { reason: 'there is no route to it', isRefusal: false }
 
 function open(...targets: readonly string[]): { cluster: SmallCluster; inbox: Inbox } {
   const [cluster, inbox] = [new SmallCluster(), new Inbox()]
-  cluster.tellTo(inbox)
+  cluster.sendAlertsTo(inbox)
   for (const name of ['n2', 'n3', 'n4', 'n5']) cluster.startWorker(name)
   for (const name of targets) cluster.submit(targetOf(name))
   cluster.advance(20_000)
@@ -315,7 +315,7 @@ t.test(
     // The leader checks its own join once more, so wait until that timer has fired.
     pass(cluster, 16)
     t.equal(cluster.wakeAtMs, undefined)
-    cluster.tellTo(inbox)
+    cluster.sendAlertsTo(inbox)
     const id = asId<SecretId>(cluster.submit(targetOf('phone')).id)
     pass(cluster, 1)
     t.not(cluster.wakeAtMs, undefined)
@@ -382,7 +382,7 @@ t.test('the 17th target is rejected, even if its label is added later', async (t
 
 function openManagers(ids: readonly string[]): { managers: SeveralManagers; inbox: Inbox } {
   const [managers, inbox] = [new SeveralManagers(ids), new Inbox()]
-  managers.tellTo(inbox)
+  managers.sendAlertsTo(inbox)
   managers.submit('n1', targetOf('phone'))
   return { managers, inbox }
 }

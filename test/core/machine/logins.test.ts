@@ -5,7 +5,7 @@ import t from 'tap'
 import { asId, type NodeId, type ServiceId } from '../../../core/base/id.ts'
 import { limits } from '../../../core/base/limits.ts'
 import { assignmentChanges, completeAssignments } from '../../../core/dispatch/assignments.ts'
-import { clearTask, isCut } from '../../../core/dispatch/clear-task.ts'
+import { isRedacted, redactTask } from '../../../core/dispatch/clear-task.ts'
 import { noOverlayChange } from '../../../core/dispatch/overlay.ts'
 import type { Login } from '../../../core/object/login.ts'
 import { formatRegistryAuth } from '../../../core/spec/registry-login.ts'
@@ -111,9 +111,9 @@ t.test(
     }).tasks
     if (task === undefined) return t.fail('no task')
     t.equal(task.registryAuth, authOf('ann'))
-    const clear = clearTask(task)
+    const clear = redactTask(task)
     t.notMatch(JSON.stringify(clear), authOf('ann'))
-    t.notOk(isCut(clear))
+    t.notOk(isRedacted(clear))
   },
 )
 

@@ -95,7 +95,7 @@ t.test('entries in flight are sent again after the connection to a manager is lo
     made.leader().machine.raft.followers.find(({ id }) => id === 'n2')?.state
   t.equal(stateOf(), 'replicate')
   made.post('n1', config('lost'))
-  made.loseLine('n1', 'n2')
+  made.loseConnection('n1', 'n2')
   t.equal(stateOf(), 'probe', "the leader probes the follower's log before it sends more entries")
   made.advance(1_000)
   t.equal(stateOf(), 'replicate')

@@ -4,7 +4,7 @@
 import t from 'tap'
 import type { ServiceId } from '../../../core/base/id.ts'
 import { numberedRandom } from '../../../core/base/random.ts'
-import { findCircle } from '../../../core/control/dependencies.ts'
+import { findCycle } from '../../../core/control/dependencies.ts'
 import { runControllers } from '../../../core/control/pipeline.ts'
 import { putSpec } from '../../../core/control/spec-change.ts'
 import { dependenciesOf, dependsOnLabel } from '../../../core/object/dependency.ts'
@@ -362,8 +362,8 @@ t.test('cycle detection handles a chain of 20,000 services', async (t) => {
     spec: { labels: labels(Number(name.slice(1)) % 20_000) },
   })
   const view = { named } as Pick<View, 'named'>
-  t.equal(findCircle(view, 'web', dependenciesOf(labels(0))), undefined)
-  t.equal(findCircle(view, 's1', dependenciesOf(labels(1)))?.length, 20_001)
+  t.equal(findCycle(view, 'web', dependenciesOf(labels(0))), undefined)
+  t.equal(findCycle(view, 's1', dependenciesOf(labels(1)))?.length, 20_001)
 })
 
 t.test('a job does not count as failed between two of its tasks', async (t) => {

@@ -92,7 +92,7 @@ t.test("a postponed snapshot is not taken while the leader's snapshot is being r
   store.restore(10_000, configs(10_001))
   snapshots.takeIfDue(0)
   snapshots.read({ id: 's', index: 20_000 } as Snapshot)
-  snapshots.takeIfPutOff(60_000)
+  snapshots.takeIfPostponed(60_000)
   t.same(effects, ['readSnapshot'])
 })
 

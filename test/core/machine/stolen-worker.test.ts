@@ -7,7 +7,7 @@
 
 import fc from 'fast-check'
 import t from 'tap'
-import { hostMac, isCallable, parseIp, parseNodeAddress } from '../../../core/base/address.ts'
+import { hostMac, isRemoteUnicast, parseIp, parseNodeAddress } from '../../../core/base/address.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { asId, type NetworkId, type NodeId, type TaskId } from '../../../core/base/id.ts'
 import type { Command } from '../../../core/command/command.ts'
@@ -365,7 +365,7 @@ t.test(
     for (const place of places) t.ok(parseNodeAddress(place), place)
     for (const host of hosts) {
       const ip = parseIp(host)
-      t.ok(ip !== undefined && isCallable(ip), host)
+      t.ok(ip !== undefined && isRemoteUnicast(ip), host)
     }
   },
 )

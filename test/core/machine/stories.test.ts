@@ -4,8 +4,8 @@
 // new seeds.
 
 import t from 'tap'
-import { tellOrderStory } from './support/order-story.ts'
-import { tellStory } from './support/stories.ts'
+import { runOrderScenario } from './support/order-story.ts'
+import { runServiceScenario } from './support/stories.ts'
 
 const only = process.env['SEED']
 const first = Number(only ?? 90_100)
@@ -14,11 +14,11 @@ const testMs = 4_000
 const stories = [
   {
     name: 'a service stays as available as possible in random scenarios',
-    tell: tellStory,
+    tell: runServiceScenario,
   },
   {
     name: 'the services of a stack start in dependency order in random scenarios',
-    tell: tellOrderStory,
+    tell: runOrderScenario,
   },
 ]
 for (const { name, tell } of stories) {

@@ -1,7 +1,7 @@
 // Tests which storage operations are merged.
 
 import t from 'tap'
-import { joinOperations } from '../../../core/raft/join-operations.ts'
+import { mergeOperations } from '../../../core/raft/join-operations.ts'
 import type { StorageOperation } from '../../../core/raft/types.ts'
 
 /** Returns an append operation with entries of 10 bytes each. */
@@ -44,7 +44,7 @@ const table: readonly {
 for (const { name, given, want } of table) {
   t.test(name, async (t) => {
     const before = structuredClone(given)
-    t.strictSame(joinOperations(given, 40), want ?? before)
+    t.strictSame(mergeOperations(given, 40), want ?? before)
     t.strictSame(given, before, 'the input is not modified')
   })
 }

@@ -5,7 +5,7 @@ import t from 'tap'
 import { CodedError } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
 import type { Node } from '../../../core/object/node.ts'
-import { findHopeless, matchesNode, parseConstraints } from '../../../core/spec/constraint.ts'
+import { matchesNode, parseConstraints, whyUnsatisfiable } from '../../../core/spec/constraint.ts'
 
 const bare: Node = {
   kind: 'node',
@@ -102,7 +102,7 @@ t.test("invalid constraints are rejected with Swarm's messages", async (t) => {
 })
 
 t.test('constraints that can never match are detected', async (t) => {
-  const why = (text: string) => parseConstraints([text]).map(findHopeless)[0]
+  const why = (text: string) => parseConstraints([text]).map(whyUnsatisfiable)[0]
   for (const text of ['node.id==x', 'Node.IP==10.0.0.0/8', 'node.ip!=::1', 'ENGINE.labels.x!=y']) {
     t.equal(why(text), undefined, text)
   }

@@ -7,7 +7,7 @@ import { encodeText } from '../../../core/base/text.ts'
 import { dayMs } from '../../../core/base/time.ts'
 import type { NodeDescription } from '../../../core/object/node.ts'
 import type { ClusterObject } from '../../../core/object/object.ts'
-import type { Circumstances } from '../../../core/status/condition.ts'
+import type { StatusContext } from '../../../core/status/condition.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { beginMs, CertificateWorld } from '../machine/support/certificate-world.ts'
 import { labelNode, named } from '../machine/support/host-story.ts'
@@ -39,7 +39,7 @@ const drained = { spec: { availability: 'drain' } } as const
 const table: readonly {
   readonly name: string
   readonly given: readonly ClusterObject[]
-  readonly circumstances?: Partial<Circumstances>
+  readonly circumstances?: Partial<StatusContext>
   readonly want: readonly string[]
 }[] = [
   {
@@ -262,7 +262,7 @@ t.test('subjects keep their released values, because they are metric labels', as
   const { description: _, ...undescribed } = worker('n2', downFor(1))
   const status = { ...undescribed.status, address: '10.0.0.9' }
   const backedUp = cluster({ lastBackupMs: nowMs - 34 * dayMs })
-  const subjectsOf = (given: readonly ClusterObject[], more: Partial<Circumstances> = {}) =>
+  const subjectsOf = (given: readonly ClusterObject[], more: Partial<StatusContext> = {}) =>
     conditionsOf(viewOf(given), { nowMs, ...more }).conditions.map(({ subject }) => subject)
   t.same(subjectsOf([backedUp]), ['the last backup'])
   t.same(subjectsOf(three, { leaderlessSinceMs: minutesAgo(1) }), ['no manager'])

@@ -13,7 +13,7 @@ import type { Node, NodeDescription } from '../../../core/object/node.ts'
 import type { ClusterObject } from '../../../core/object/object.ts'
 import type { Service, TaskSpec } from '../../../core/object/service.ts'
 import type { Task, TaskStatus } from '../../../core/object/task.ts'
-import type { Circumstances } from '../../../core/status/condition.ts'
+import type { StatusContext } from '../../../core/status/condition.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { Store } from '../../../core/store/store.ts'
 import type { View } from '../../../core/store/view.ts'
@@ -130,7 +130,7 @@ export function viewOf(objects: readonly ClusterObject[]): View {
  * Formats each condition with its consequences and its command. Urgent conditions are marked with
  * "!".
  */
-export function linesOf(view: View, circumstances: Circumstances): readonly string[] {
+export function linesOf(view: View, circumstances: StatusContext): readonly string[] {
   return conditionsOf(view, circumstances).conditions.flatMap((each) => [
     `${each.isUrgent ? '!' : '-'} ${each.message}`,
     ...each.follows.map(({ message }) => `  ${message}`),

@@ -9,7 +9,7 @@ import { dayMs } from '../../../core/base/time.ts'
 import type { ClusterObject } from '../../../core/object/object.ts'
 import type { Volume } from '../../../core/object/volume.ts'
 import { scheduleTasks } from '../../../core/schedule/scheduler.ts'
-import type { Circumstances } from '../../../core/status/condition.ts'
+import type { StatusContext } from '../../../core/status/condition.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { Store } from '../../../core/store/store.ts'
 import { cluster, downFor, manager, nowMs, service, task, viewOf, worker } from './objects.ts'
@@ -65,7 +65,7 @@ const scenario = fc.record({
   isUnclaimed: fc.boolean(),
   constraints: fc.subarray(['node.hostname!=n1', 'node.hostname!=n2']),
   failure: fc.constantFrom('failed' as const, 'rejected' as const, 'orphaned' as const),
-  circumstances: fc.constantFrom<Partial<Circumstances>>(
+  circumstances: fc.constantFrom<Partial<StatusContext>>(
     {},
     { silentManagers: new Map([[asId<NodeId>('n2'), nowMs]]) },
     { leaderlessSinceMs: nowMs, silentManagers: new Map([[asId<NodeId>('n2'), nowMs]]) },

@@ -1,7 +1,7 @@
 // Tests the task events that a small cluster produces.
 
 import t from 'tap'
-import { describeHappening, TaskHistory } from '../../../core/status/task-event.ts'
+import { describeTaskEvent, TaskHistory } from '../../../core/status/task-event.ts'
 import { Store } from '../../../core/store/store.ts'
 import { create, open, running, spec } from '../machine/support/one-service.ts'
 import type { SmallCluster } from '../machine/support/small-cluster.ts'
@@ -10,8 +10,8 @@ import { objectsOf } from './small-store.ts'
 function record(small: SmallCluster, countMax = 256) {
   const [store, history] = [new Store(), new TaskHistory(countMax)]
   const series = new Set<string>()
-  const describe = (each: Parameters<typeof describeHappening>[1]) =>
-    describeHappening(small.view, each, small)
+  const describe = (each: Parameters<typeof describeTaskEvent>[1]) =>
+    describeTaskEvent(small.view, each, small)
   return {
     series,
     pass: (ms: number): void => {

@@ -2,7 +2,7 @@
 // Docker Swarm, with both the docker CLI and the agent's CLI.
 
 import t from 'tap'
-import { hasRecordedWords } from '../../support/docker-cli.ts'
+import { matchesRecordedWording } from '../../support/docker-cli.ts'
 import { openOneNode, web1 } from '../support/one-node.ts'
 import { normalise, printed } from '../support/transcript.ts'
 
@@ -196,10 +196,10 @@ t.test('invalid commands fail with the same messages as in Docker Swarm', async 
   const before = await specs()
   for (const { args, want, wantOurs = want } of rows) {
     const [theirs, ours] = await Promise.all([node.docker(...args), node.agent.cli(...args)])
-    if (hasRecordedWords(theirs))
+    if (matchesRecordedWording(theirs))
       t.equal(printed(theirs), normalise(want), `docker ${args.join(' ')}`)
     else t.match(printed(theirs), exitOf(want), `docker ${args.join(' ')} (older CLI)`)
-    t.equal(printed(ours), inOurWords(normalise(wantOurs)), `agent ${args.join(' ')}`)
+    t.equal(printed(ours), asAgentOutput(normalise(wantOurs)), `agent ${args.join(' ')}`)
   }
   t.equal(await specs(), before, 'the rejected commands changed nothing')
 })
@@ -238,7 +238,7 @@ function exitOf(text: string): RegExp {
 }
 
 /** Converts docker's expected output to the agent's by replacing the program name in commands. */
-function inOurWords(text: string): string {
+function asAgentOutput(text: string): string {
   return text
     .replaceAll('docker service', 'agent service')
     .replace(/"docker swarm (init|join|leave|unlock)"/g, '"agent $1"')

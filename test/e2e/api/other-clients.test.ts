@@ -7,7 +7,7 @@ import { createRequire } from 'node:module'
 import { PassThrough } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import t from 'tap'
-import { type Ended, run } from '../../../scripts/process.ts'
+import { type ProcessResult, run } from '../../../scripts/process.ts'
 import { agentCommand } from '../../support/agent.ts'
 import { docker as dockerCli, mustDocker } from '../../support/docker-cli.ts'
 import { waitFor } from '../../support/wait.ts'
@@ -16,7 +16,7 @@ import { shell } from '../support/one-node.ts'
 
 const cluster = await openCluster(t, { managers: 1, workers: 1 })
 const agent = cluster.agent(0)
-const docker = (...args: readonly string[]): Promise<Ended> =>
+const docker = (...args: readonly string[]): Promise<ProcessResult> =>
   dockerCli({ host: agent.url }, ...args)
 const must = (...args: readonly string[]): Promise<string> =>
   mustDocker({ host: agent.url }, ...args)

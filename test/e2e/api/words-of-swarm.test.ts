@@ -10,7 +10,7 @@ import { mustDocker } from '../../support/docker-cli.ts'
 import { startEngine } from '../../support/engine.ts'
 import { importTestImages } from '../../support/images/images.ts'
 import { openOneNode } from '../support/one-node.ts'
-import { type Client, type Player, replay } from '../support/replay.ts'
+import { type Client, type ReplayHost, replay } from '../support/replay.ts'
 import { differences, readTranscript } from '../support/transcript.ts'
 
 const steps = readTranscript(
@@ -24,7 +24,7 @@ const swarm = await startEngine(node.client)
 await importTestImages(swarm)
 await mustDocker({ host: swarm.url }, 'swarm', 'init')
 
-function player({ host, socket }: { host: Player['machine']; socket: string }): Player {
+function player({ host, socket }: { host: ReplayHost['machine']; socket: string }): ReplayHost {
   return { machine: host, socket, start: async () => {} }
 }
 

@@ -14,8 +14,8 @@ import { numberedRandom } from '../../../core/base/random.ts'
 import { type Agent, sourceCommand, startAgent } from '../../support/agent.ts'
 import type { Daemon } from '../../support/daemon.ts'
 import { startEngine } from '../../support/engine.ts'
-import { sendWrong } from '../../support/fuzz/wrong-http.ts'
-import { drawWrong, withWrongKernel } from '../../support/fuzz/wrong-kernel.ts'
+import { sendInvalidRequest } from '../../support/fuzz/wrong-http.ts'
+import { drawSyscallFault, withSyscallFaults } from '../../support/fuzz/wrong-kernel.ts'
 import { importImage, shellImage } from '../../support/images/images.ts'
 import { type Host, openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
@@ -51,7 +51,7 @@ async function startProgram(host: Host, name: string, ...args: readonly string[]
 }
 
 /** Tracks the process ID and log of an agent between health checks. */
-class Patient {
+class MonitoredAgent {
   readonly agent: Agent
   #pid: number | undefined
   #logLength = 0
@@ -100,7 +100,7 @@ class Patient {
 async function surface(name: string, run: (t: Test) => Promise<void>): Promise<void> {
   if (!name.includes(only)) return
   await t.test(name, async (t) => {
-    await furnish(patient)
+    await createTestObjects(patient)
     await run(t)
     await patient.examine(t)
   })
@@ -134,7 +134,7 @@ const ports = [
  * Creates the cluster, a network, a service with published ports and a container, unless they
  * already exist.
  */
-async function furnish(patient: Patient): Promise<void> {
+async function createTestObjects(patient: MonitoredAgent): Promise<void> {
   const isMember = (await patient.ask('GET', '/info')).includes('"LocalNodeState":"active"')
   if (!isMember) {
     await patient.ask('POST', '/swarm/leave?force=1')
@@ -160,18 +160,18 @@ async function furnish(patient: Patient): Promise<void> {
 
 const [host, dockerHost, liarHost] = [lab.host(0), lab.host(1), lab.host(2)]
 const probePath = join(host.directory, 'memory')
-const patient = new Patient(
+const patient = new MonitoredAgent(
   await startAgent(host, {
     command: agentWith('memory-probe.program.ts'),
     env: { MEMORY_PROBE: probePath },
   }),
 )
 await importImage(patient.agent, shellImage('shell'))
-await furnish(patient)
+await createTestObjects(patient)
 
 await surface('the agent survives invalid API requests', async (t) => {
   const count = await repeatFor(0.2, 8, (turn) => {
-    return sendWrong(patient.agent.socket, numberedRandom(seed + turn))
+    return sendInvalidRequest(patient.agent.socket, numberedRandom(seed + turn))
   })
   t.comment(`${count} requests`)
 })
@@ -269,7 +269,7 @@ await surface('the agent survives invalid messages from a member', async () => {
 })
 
 /** Forces new tasks on every fifth turn, so that the nodes have more status changes to report. */
-async function redeploy(patient: Patient, turn: number): Promise<void> {
+async function redeploy(patient: MonitoredAgent, turn: number): Promise<void> {
   const { Version, Spec } = JSON.parse((await patient.ask('GET', '/services/web')) || '{}')
   if (Spec === undefined || turn % 5 > 0) return
   Spec.TaskTemplate.ForceUpdate = turn
@@ -282,16 +282,20 @@ await surface('the agent survives failing system calls', async (t) => {
   const count = await repeatFor(0.25, 1, async (turn) => {
     const { pid } = patient.agent
     if (pid === undefined) return
-    const wrong = drawWrong(random)
-    const work = (): Promise<unknown> => Promise.all([liveOnce(patient, turn), look(patient)])
-    refused += await withWrongKernel(pid, wrong, { tracePath: join(host.directory, 'trace'), work })
+    const wrong = drawSyscallFault(random)
+    const work = (): Promise<unknown> =>
+      Promise.all([runContainerLifecycle(patient, turn), look(patient)])
+    refused += await withSyscallFaults(pid, wrong, {
+      tracePath: join(host.directory, 'trace'),
+      work,
+    })
     if (patient.agent.pid === undefined) t.fail(`the agent has exited: ${wrong}`)
   })
   t.comment(`${refused} system calls failed in ${count} rounds`)
 })
 
 /** Creates, starts, uses and removes one container. */
-async function liveOnce(patient: Patient, turn: number): Promise<void> {
+async function runContainerLifecycle(patient: MonitoredAgent, turn: number): Promise<void> {
   const path = `/containers/life-${turn}`
   const HostConfig = {
     Binds: ['data:/data'],
@@ -309,7 +313,7 @@ async function liveOnce(patient: Patient, turn: number): Promise<void> {
 }
 
 /** Exercises the agent's other features concurrently. */
-async function look(patient: Patient): Promise<void> {
+async function look(patient: MonitoredAgent): Promise<void> {
   const config = { Name: `c${performance.now()}`, Data: 'YQ==' }
   await Promise.all([
     ...['/info', '/services/web/logs?stdout=1', '/networks', '/system/df', '/events?until=1'].map(
@@ -328,11 +332,11 @@ await surface('the agent survives invalid engine responses', async (t) => {
   const socket = join(dockerHost.directory, 'crooked.sock')
   const proxy = await startProgram(dockerHost, 'crooked-proxy', socket, engine.socket, String(seed))
   const flags = ['--docker-host', `unix://${socket}`]
-  const other = new Patient(await startAgent(dockerHost, { flags }))
-  await furnish(other)
+  const other = new MonitoredAgent(await startAgent(dockerHost, { flags }))
+  await createTestObjects(other)
   proxy.signal('SIGUSR2')
   const count = await repeatFor(0.2, 2, async (turn) => {
-    await Promise.all([liveOnce(other, turn), look(other), redeploy(other, turn)])
+    await Promise.all([runContainerLifecycle(other, turn), look(other), redeploy(other, turn)])
   })
   t.comment(`${count} rounds`)
   await other.examine(t)
@@ -356,7 +360,8 @@ await surface('invalid requests leak no memory or file descriptors', async (t) =
     // Every round repeats the same requests, so objects from the first round are not created again.
     let turn = 0
     const client = async (): Promise<void> => {
-      while (turn < turns) await sendWrong(patient.agent.socket, numberedRandom(seed + turn++))
+      while (turn < turns)
+        await sendInvalidRequest(patient.agent.socket, numberedRandom(seed + turn++))
     }
     await Promise.all(Array.from({ length: 8 }, client))
     sizes.push(await measure())

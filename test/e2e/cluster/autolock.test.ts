@@ -7,7 +7,7 @@ import { cpSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node
 import { dirname, join } from 'node:path'
 import t from 'tap'
 import { agentCommand } from '../../support/agent.ts'
-import { findWords, plunder } from '../../support/thief.ts'
+import { findWords, readRecoverableData } from '../../support/thief.ts'
 import { waitFor } from '../../support/wait.ts'
 import { openBareNode, openOneNode, shell, web1 } from '../support/one-node.ts'
 
@@ -221,20 +221,24 @@ t.test(
     const copy = join(bare.host.directory, 'copy')
     const filter = (path: string): boolean => !/\.sock$|\/bell$/.test(path)
     cpSync(stateDirectory, copy, { recursive: true, filter })
-    const found = findWords(plunder([copy]), before)
+    const found = findWords(readRecoverableData([copy]), before)
     for (const word of before)
       t.match(found.join('\n'), word, 'without autolock, every marker can be read')
     const text = await bare.must('swarm', 'update', '--autolock=true')
     key = /SWMKEY-1-\S+/.exec(text)?.[0] ?? ''
     t.same(
-      findWords(plunder([stateDirectory]), [...before, key]),
+      findWords(readRecoverableData([stateDirectory]), [...before, key]),
       [],
       'no marker can be read once the command has returned',
     )
     const late = await plant('late')
     const check = (what: string): void => {
-      t.same(findWords(plunder([stateDirectory]), [...before, ...late, key]), [], what)
-      t.same(findWords(plunder([stateDirectory, copy]), [...late, key]), [], `${what}, with a copy`)
+      t.same(findWords(readRecoverableData([stateDirectory]), [...before, ...late, key]), [], what)
+      t.same(
+        findWords(readRecoverableData([stateDirectory, copy]), [...late, key]),
+        [],
+        `${what}, with a copy`,
+      )
     }
     check('running')
     await bare.agent.restart('kill')

@@ -15,7 +15,7 @@ import {
 } from '../../../agent/storage/keystore.ts'
 import { createWorkerStore } from '../../../agent/storage/worker-store.ts'
 import { isEqual } from '../../../net/secure/crypto.ts'
-import { type Ended, run } from '../../../scripts/process.ts'
+import { type ProcessResult, run } from '../../../scripts/process.ts'
 import { agentCommand } from '../../support/agent.ts'
 import { mustDocker } from '../../support/docker-cli.ts'
 import { waitFor } from '../../support/wait.ts'
@@ -159,7 +159,7 @@ const planted = 'correct horse battery staple'
 let key = ''
 
 /** Runs the unlock command of either CLI with the key on standard input. */
-function unlock(index: number, words: readonly string[], text: string): Promise<Ended> {
+function unlock(index: number, words: readonly string[], text: string): Promise<ProcessResult> {
   const { host, url } = cluster.agent(index)
   const [program = '', ...rest] = [...host.enter, ...words]
   const env = { ...process.env, AGENT_HOST: url, DOCKER_HOST: url, DOCKER_CONFIG: '/nonexistent' }

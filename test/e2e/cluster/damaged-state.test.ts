@@ -54,7 +54,7 @@ const spoils = {
  * Stops the agent, corrupts the matching state files and starts the agent again. Returns the
  * corrupt contents by path.
  */
-async function spoil(
+async function corrupt(
   patterns: readonly string[],
   how: Spoil,
 ): Promise<ReadonlyMap<string, Buffer>> {
@@ -94,7 +94,7 @@ for (const [what, how] of Object.entries(spoils)) {
     async (t) => {
       const others = ['worker/*', 'members.state', 'runtime-kind', 'version']
       const runtime = ['networks.json', 'volumes/*/volume.json', 'images/index']
-      const spoilt = await spoil([...others, ...runtime.map((name) => `runtime/${name}`)], how)
+      const spoilt = await corrupt([...others, ...runtime.map((name) => `runtime/${name}`)], how)
       t.ok(spoilt.size >= 9, [...spoilt.keys()].join())
       await awaitRunning('lost', 'linked', 'plain', 'web')
       await checkKept(t, spoilt)
@@ -105,7 +105,10 @@ for (const [what, how] of Object.entries(spoils)) {
 }
 
 t.test('containers and their networks work again after file damage and a power cut', async (t) => {
-  await spoil(['runtime/networks.json', 'runtime/containers/*/{request.json,wanted}'], spoils.empty)
+  await corrupt(
+    ['runtime/networks.json', 'runtime/containers/*/{request.json,wanted}'],
+    spoils.empty,
+  )
   await host.powerOff()
   await host.powerOn()
   await agent.start()
@@ -117,7 +120,7 @@ t.test('containers and their networks work again after file damage and a power c
 
 t.test('a container with an unreadable configuration is set aside with its files', async (t) => {
   await must('exec', 'lost', 'sh', '-c', 'echo mine > /own')
-  const spoilt = await spoil([`runtime/containers/${lost}/config.json`], spoils.garbage)
+  const spoilt = await corrupt([`runtime/containers/${lost}/config.json`], spoils.garbage)
   await awaitRunning('linked', 'plain', 'web')
   await checkKept(t, spoilt)
   const aside = join(state, 'runtime/containers.damaged', `${lost}.damaged`)
@@ -137,7 +140,7 @@ t.test(
     const segments = globSync(join(state, 'raft/wal/*'))
     await agent.stop()
     const before = segments.map((path) => [path, readFileSync(path)] as const)
-    const spoilt = await spoil(['raft/wal/*'], spoils.garbage)
+    const spoilt = await corrupt(['raft/wal/*'], spoils.garbage)
     t.match(await info(), /^error false .*(demote|restore)/s)
     t.match((await docker({ host: agent.url }, 'service', 'ls')).stderr, /does not vote/)
     await must('kill', await must('ps', '--quiet', '--filter', 'name=web'))
@@ -150,7 +153,7 @@ t.test(
     await waitFor({ what: 'the manager', timeoutMs: 30_000 }, async () => {
       return (await info()).startsWith('active true')
     })
-    const [[path = '', bytes] = []] = await spoil(['manager.key'], spoils.garbage)
+    const [[path = '', bytes] = []] = await corrupt(['manager.key'], spoils.garbage)
     t.match(await info(), /^error false .*manager\.key/s)
     await awaitRunning('linked', 'plain', 'web')
     t.same(readFileSync(path), bytes)
@@ -160,7 +163,7 @@ t.test(
 t.test(
   'a node that cannot read its identity keeps its containers and can leave by force',
   async (t) => {
-    const spoilt = await spoil(['node.key'], spoils.empty)
+    const spoilt = await corrupt(['node.key'], spoils.empty)
     await awaitRunning('linked', 'plain', 'web')
     t.match((await agent.cli('init')).stderr, /node\.key .*agent leave --force/)
     t.match((await agent.cli('info')).stderr, /WARNING: .*node\.key/)

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import t from 'tap'
 import { waitFor } from '../../support/wait.ts'
-import { type Copy, type NodeLine, openCluster } from '../support/cluster.ts'
+import { type NodeLine, openCluster, type TaskContainer } from '../support/cluster.ts'
 import { shell } from '../support/one-node.ts'
 
 const managers = [0, 1, 2]
@@ -39,9 +39,9 @@ async function elsewhere(places: readonly number[]): Promise<readonly string[]> 
 }
 
 /** Waits until `web` has `count` running tasks and exactly one container for each slot. */
-async function settled(count = 6): Promise<readonly Copy[]> {
+async function settled(count = 6): Promise<readonly TaskContainer[]> {
   await cluster.awaitRunning('web', count)
-  let seen: readonly Copy[] = []
+  let seen: readonly TaskContainer[] = []
   await waitFor({ what: `${count} containers, one per slot`, timeoutMs: 30_000 }, async () => {
     seen = await cluster.copies('web')
     return seen.length === count && new Set(seen.map(({ slot }) => slot)).size === count
@@ -222,7 +222,7 @@ t.test('every manager shows the current state of the nodes', async (t) => {
 
 t.test('a paused node gets no new tasks, and a drained node loses its tasks', async (t) => {
   const [place = 3, other = 4] = workers
-  const on = (list: readonly Copy[], at: number): number =>
+  const on = (list: readonly TaskContainer[], at: number): number =>
     list.filter((copy) => copy.place === at).length
   const before = await settled(12)
   await cluster.must(0, 'node', 'update', '--availability', 'pause', cluster.lab.host(place).name)

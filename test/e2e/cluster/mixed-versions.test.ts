@@ -10,7 +10,7 @@ import { Agent } from '../../support/agent.ts'
 import { recordApi } from '../../support/api-record.ts'
 import { mustDocker } from '../../support/docker-cli.ts'
 import { type Host, openLab } from '../../support/lab.ts'
-import { releasedCommit, releasedLack } from '../../support/released.ts'
+import { releasedCommit, releasedSkipReason } from '../../support/released.ts'
 import type { Answer } from '../../support/unix-http.ts'
 import { waitFor } from '../../support/wait.ts'
 import { type MixedCluster, openMixedCluster } from '../support/mixed-cluster.ts'
@@ -104,7 +104,7 @@ await t.test(
   },
 )
 
-const lack = await releasedLack()
+const lack = await releasedSkipReason()
 const skip = lack ?? false
 let cluster: MixedCluster
 t.teardown(() => cluster?.lab.close())

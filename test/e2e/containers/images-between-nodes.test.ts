@@ -6,7 +6,7 @@ import { randomBytes } from 'node:crypto'
 import { cpSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
-import { type Ended, run } from '../../../scripts/process.ts'
+import { type ProcessResult, run } from '../../../scripts/process.ts'
 import { agentCommand, startAgent } from '../../support/agent.ts'
 import { mustDocker } from '../../support/docker-cli.ts'
 import { startEngine } from '../../support/engine.ts'
@@ -81,7 +81,7 @@ await t.test('an image name is resolved on the node where the service was create
 })
 
 /** Runs `agent image push` from a client machine outside the cluster. */
-function push(host: string, ...words: readonly string[]): Promise<Ended> {
+function push(host: string, ...words: readonly string[]): Promise<ProcessResult> {
   const [program = '', ...rest] = agentCommand()
   const line = [...rest, '--host', host, 'image', 'push', ...words]
   return run(program, line, { timeoutMs: 60_000 })

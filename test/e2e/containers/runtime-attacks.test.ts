@@ -29,8 +29,8 @@ import type { Mount } from '../../../core/object/service.ts'
 import type { Task } from '../../../core/object/task.ts'
 import { addressOf, checkedSize, libc } from '../../../net/native/ffi.ts'
 import {
+  enterNewNetworkNamespace,
   execToEnd,
-  leaveNetwork,
   openTestRuntime,
   runToEnd,
   script,
@@ -39,7 +39,7 @@ import {
 } from '../../support/runtime.ts'
 
 t.setTimeout(120_000)
-leaveNetwork()
+enterNewNetworkNamespace()
 const outside = mkdtempSync(join(tmpdir(), 'skep-outside-'))
 t.teardown(() => rmSync(outside, { recursive: true, force: true }))
 writeFileSync(join(outside, 'secret'), 'of the host\n')

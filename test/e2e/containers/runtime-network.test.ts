@@ -16,7 +16,7 @@ import { countRules } from '../../../net/linux/netlink/nftables.ts'
 import { openUdpSocket } from '../../../net/linux/sockets/socket.ts'
 import { listSysctls, readSysctl } from '../../../net/linux/sysctl.ts'
 import {
-  leaveNetwork,
+  enterNewNetworkNamespace,
   openTestRuntime,
   outputOf,
   runToEnd,
@@ -26,7 +26,7 @@ import {
 import { waitFor } from '../../support/wait.ts'
 
 t.setTimeout(120_000)
-leaveNetwork()
+enterNewNetworkNamespace()
 const host = openTestRuntime()
 const { executor, runtime } = host
 t.teardown(() => host.close())

@@ -10,10 +10,10 @@ import { readStatus } from '../../../agent/containers/runtime/launcher/launch-st
 import { nsPerSecond } from '../../../core/base/time.ts'
 import { addressOf, checkedSize, cString, libc } from '../../../net/native/ffi.ts'
 import { makeTask } from '../../agent/containers/task.ts'
-import { narrowOutput, narrowProgram, socketProgram } from '../../support/narrow-program.ts'
+import { i386Output, i386Program, socketProgram } from '../../support/narrow-program.ts'
 import {
+  enterNewNetworkNamespace,
   execToEnd,
-  leaveNetwork,
   openTestRuntime,
   outputOf,
   runToEnd,
@@ -24,7 +24,7 @@ import {
 import { waitFor } from '../../support/wait.ts'
 
 t.setTimeout(120_000)
-leaveNetwork()
+enterNewNetworkNamespace()
 const host = openTestRuntime({ env: ['FROM=image', 'GONE=1'], volumes: ['/data'] })
 const { executor, runtime } = host
 t.teardown(() => host.close())
@@ -111,11 +111,11 @@ function addKey(name: string): void {
 
 t.test('a 32-bit program runs under the same seccomp filter', async (t) => {
   const path = join(host.directory, 'narrow')
-  writeFileSync(path, narrowProgram(), { mode: 0o755 })
+  writeFileSync(path, i386Program(), { mode: 0o755 })
   const isKnown = spawnSync(path).stdout.length > 0 // Some kernels cannot run 32-bit programs.
   const mounts = [{ type: 'bind', source: path, target: '/narrow', readOnly: true }] as const
   const { output } = await runToEnd(executor, script('/narrow; echo $?', { mounts }))
-  t.match(output, isKnown ? narrowOutput : /12[67]\n$/)
+  t.match(output, isKnown ? i386Output : /12[67]\n$/)
 })
 
 t.test('a 32-bit program can create sockets with socketcall, as its C library does', async (t) => {

@@ -17,7 +17,7 @@ import { parsePem } from '../../../net/secure/der.ts'
 import { useOwnPrograms } from '../../../scripts/lab/packages.ts'
 import { run } from '../../../scripts/process.ts'
 import { Daemon } from '../../support/daemon.ts'
-import { becomeCustomer, never, openClient } from '../../support/web/acme-client.ts'
+import { never, openClient, registerAccount } from '../../support/web/acme-client.ts'
 import { type Pebble, type PebbleOptions, startPebble } from '../../support/web/pebble.ts'
 
 t.setTimeout(300_000)
@@ -63,7 +63,7 @@ async function start(
 
 // Pebble rejects a third of all nonces in every test that uses this instance.
 const { pebble, client, http } = await start({ address: own(1), refusedNonces: 33 })
-const customer = await becomeCustomer(client, key)
+const customer = await registerAccount(client, key)
 await pebble.setAddresses('shop.example', [nodeAddress])
 
 t.test("a host name gets a certificate chain that verifies against the CA's root", async (t) => {

@@ -8,7 +8,7 @@ import { run } from '../../../scripts/process.ts'
 import { agentCommand, startAgent } from '../../support/agent.ts'
 import { docker } from '../../support/docker-cli.ts'
 import { openLab } from '../../support/lab.ts'
-import { releasedCommand, releasedLack } from '../../support/released.ts'
+import { releasedCommand, releasedSkipReason } from '../../support/released.ts'
 import { waitFor } from '../../support/wait.ts'
 import { startPebble } from '../../support/web/pebble.ts'
 import { formCluster } from '../support/cluster.ts'
@@ -95,7 +95,7 @@ t.test('a locked manager reports that it does not serve HTTPS', async (t) => {
 
 t.test(
   'the CLI reports that the released agent is too old for host names',
-  { skip: await releasedLack() },
+  { skip: await releasedSkipReason() },
   async (t) => {
     await agent.stop()
     agent.wipe()

@@ -6,13 +6,13 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { importTestImages } from '../../support/images/images.ts'
-import { releasedLack } from '../../support/released.ts'
+import { releasedSkipReason } from '../../support/released.ts'
 import { waitFor } from '../../support/wait.ts'
 import { openMixedCluster } from '../support/mixed-cluster.ts'
 import { shell } from '../support/one-node.ts'
 
 t.setTimeout(560_000)
-const lack = await releasedLack()
+const lack = await releasedSkipReason()
 if (lack !== undefined) {
   t.plan(0, lack)
   process.exit(0)

@@ -5,7 +5,7 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
-import type { Ended } from '../../../scripts/process.ts'
+import type { ProcessResult } from '../../../scripts/process.ts'
 import { startAgent } from '../../support/agent.ts'
 import { openLab } from '../../support/lab.ts'
 
@@ -25,7 +25,7 @@ function deploy(
   stack: string,
   services: Readonly<Record<string, string | Labels>>,
   { flags = [], secret }: { readonly flags?: readonly string[]; readonly secret?: string } = {},
-): Promise<Ended> {
+): Promise<ProcessResult> {
   const all = Object.entries(services).map(([key, said]) => {
     const labels = typeof said === 'string' ? { 'skep.host': said } : said
     return [key, { image: 'web', deploy: { replicas: 0, labels } }]

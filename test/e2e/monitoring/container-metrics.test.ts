@@ -13,7 +13,7 @@ import { startEngine } from '../../support/engine.ts'
 import { importImage, shellImage } from '../../support/images/images.ts'
 import { openLab } from '../../support/lab.ts'
 import {
-  leaveNetwork,
+  enterNewNetworkNamespace,
   openTestRuntime,
   outputOf,
   script,
@@ -90,7 +90,7 @@ await t.test('with Docker, the metrics match those of docker stats', async (t) =
   t.equal(new Kernel().findSources(container), undefined, 'a removed container has no metrics')
 })
 
-leaveNetwork()
+enterNewNetworkNamespace()
 
 async function burnWithoutDocker(t: Test, options: TestOptions): Promise<Amounts> {
   const host = openTestRuntime({}, options)

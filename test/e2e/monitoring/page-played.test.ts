@@ -8,16 +8,16 @@ import t, { type Test } from 'tap'
 import { agentCommand } from '../../support/agent.ts'
 import { waitFor } from '../../support/wait.ts'
 import { findIllegible } from '../support/legibility.ts'
-import { lookOver, openDesk } from '../support/page.ts'
-import { playAgent, playedNowMs, type Size } from '../support/played-agent.ts'
+import { checkLegibility, openBrowserSession } from '../support/page.ts'
+import { fakeNowMs, type Size, startFakeAgent } from '../support/played-agent.ts'
 
 t.setTimeout(1_200_000)
-const desk = await openDesk(agentCommand())
+const desk = await openBrowserSession(agentCommand())
 t.teardown(desk.close)
 let played = 0
 
 async function open(t: Test, size: Size) {
-  const agent = await playAgent(join(desk.directory, `${++played}.sock`), size)
+  const agent = await startFakeAgent(join(desk.directory, `${++played}.sock`), size)
   t.teardown(agent.close)
   const { tab, link } = await desk.open(agent.url)
   await tab.setScreen({ width: 1280, theme: 'light' })
@@ -37,7 +37,7 @@ t.test(
     ] as const) {
       await tab.go(hash, last)
       trees.push(await tab.accessibilityTree())
-      t.same(await lookOver(tab, `played-${hash.split('/')[1]}`), [])
+      t.same(await checkLegibility(tab, `played-${hash.split('/')[1]}`), [])
     }
     // Times are masked, because the clock advances during the test.
     const tree = trees
@@ -68,7 +68,7 @@ t.test(
     const { agent, tab } = await open(t, { nodes: 50, services: 100, replicas: 50 })
     t.equal(await tab.text('.map .name a'), 'edge-3')
     t.equal((await tab.text('.mini span')).split('\n').length, 50)
-    agent.change({ Tasks: { s7: [['t7-1', 1, 'n40', playedNowMs / 1000, { State: 'failed' }]] } })
+    agent.change({ Tasks: { s7: [['t7-1', 1, 'n40', fakeNowMs / 1000, { State: 'failed' }]] } })
     await tab.awaitText(/^edge-3\nedge-40$/, '.map .name a')
     t.equal(await tab.text('.task.is-bad'), 'app7.1')
     t.match(
@@ -76,7 +76,7 @@ t.test(
       /^app7 failed/,
       'the service with a failed task is listed first',
     )
-    t.same(await lookOver(tab, 'fifty'), [])
+    t.same(await checkLegibility(tab, 'fifty'), [])
     t.same(tab.errors, [])
   },
 )
@@ -156,7 +156,7 @@ t.test('the navigation leads to stacks, volumes, domains and the help', async (t
     await tab.choose(name)
     await tab.awaitText(pattern, 'main')
     t.match(await tab.text('header'), /^Skep berlin .* Help$/)
-    t.same(await lookOver(tab, `played-${name.toLowerCase()}`), [])
+    t.same(await checkLegibility(tab, `played-${name.toLowerCase()}`), [])
   }
   t.same(tab.errors, [])
 })

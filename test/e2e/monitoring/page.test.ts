@@ -11,14 +11,14 @@ import { type Agent, agentCommand, startAgent } from '../../support/agent.ts'
 import { importImage, shellImage, webImage } from '../../support/images/images.ts'
 import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
-import { lookOver, openDesk } from '../support/page.ts'
+import { checkLegibility, openBrowserSession } from '../support/page.ts'
 import { openTab, type Screen, type Tab } from '../support/tab.ts'
 
 t.setTimeout(1_500_000)
 const command = agentCommand()
 const lab = await openLab({ hosts: 4 })
 t.teardown(() => lab.close())
-const desk = await openDesk(command)
+const desk = await openBrowserSession(command)
 t.teardown(desk.close)
 
 async function startNode(place: number, name: string): Promise<Agent> {
@@ -103,7 +103,7 @@ scene('the link opens the web UI, and its secret is removed from the address bar
   t.equal(await tab.run(() => globalThis.location.hash), '#/')
   await tab.awaitText(/shop_db\.1 (runs|started) .*on edge-3/, '.events')
   t.notMatch(ui.log(), /warning|code cache/i, 'agent ui prints no Node warnings')
-  t.same(await lookOver(tab, 'day'), [])
+  t.same(await checkLegibility(tab, 'day'), [])
 })
 
 scene('a service can be scaled, and the change undone, with only the keyboard', async (t) => {
@@ -123,7 +123,7 @@ scene('a service can be scaled, and the change undone, with only the keyboard', 
   t.equal(await replicas(), '4')
   t.equal(await tab.focused(), 'Command')
   await tab.awaitText(/4 of 4 running.*Connections by entry node.*shop_web\.4 /)
-  t.same(await lookOver(tab, 'service'), [])
+  t.same(await checkLegibility(tab, 'service'), [])
   await tab.choose('Undo')
   await tab.awaitText(/^agent service scale shop_web=3 .* Run Cancel$/, '#panel')
   await tab.choose('Run')
@@ -167,12 +167,12 @@ scene('a rolling update shows its progress and can be rolled back', async (t) =>
     /^agent service rollback shop_web Copy The service will be rolled back to shop\/web:2\.3\.1/,
     '#panel',
   )
-  t.same(await lookOver(tab, 'roll-out'), [])
+  t.same(await checkLegibility(tab, 'roll-out'), [])
   await tab.choose('Run')
   await tab.awaitText(/3 of 3 running shop\/web:2\.3\.1/, '.facts')
   await tab.awaitText(/rolled back on request/, '.outcome')
   await tab.go('#/events', /shop_web started updating from shop\/web:2\.3\.1 to shop\/web:2\.4\.0/)
-  t.same(await lookOver(tab, 'events'), [])
+  t.same(await checkLegibility(tab, 'events'), [])
 })
 
 scene(
@@ -190,7 +190,7 @@ scene(
       await tab.awaitText(/drain edge-3/, '#panel'),
       /shop_db\.1, because its volume is stored here.* run this command in a terminal\. Close$/,
     )
-    t.same(await lookOver(tab, 'node'), [])
+    t.same(await checkLegibility(tab, 'node'), [])
   },
 )
 
@@ -224,20 +224,20 @@ scene('stacks, volumes, domains, schedules and the configuration are shown', asy
     '#/',
     /blog_backup \S+ 0 3 1 1 \*, next run [\d :-]+ idle .*Domain Service blog\.example\.com blog_web/,
   )
-  t.same(await lookOver(tab, 'cluster-domains'), [])
+  t.same(await checkLegibility(tab, 'cluster-domains'), [])
   await tab.go('#/stacks', /blog blog_backup blog_web 1\/1/)
-  t.same(await lookOver(tab, 'stacks'), [])
+  t.same(await checkLegibility(tab, 'stacks'), [])
   await tab.go('#/volumes', /data in use edge-3 shop_db\.1/)
-  t.same(await lookOver(tab, 'volumes'), [])
+  t.same(await checkLegibility(tab, 'volumes'), [])
   await tab.go('#/domains', /blog\.example\.com \/ routes to blog_web .*Internal CA \d{4}-/)
-  t.same(await lookOver(tab, 'domains'), [])
+  t.same(await checkLegibility(tab, 'domains'), [])
   await tab.go('#/service/blog_backup', /schedule 0 3 1 1 \* next run .*Replicated job/)
-  t.same(await lookOver(tab, 'job'), [])
+  t.same(await checkLegibility(tab, 'job'), [])
   await tab.go('#/service/blog_web', /tmpfs at \/cache.*node\.hostname==edge-2 Limits 64 MiB/)
   await agent.mustCli('service', 'update', '--detach', '--entrypoint', '/missing', 'blog_web')
   await tab.awaitText(/failed and was rolled back automatically.*Cause: .*missing/, '.outcome')
   t.notMatch(await tab.text(), 'hunter2')
-  t.same(await lookOver(tab, 'rolled-back'), [])
+  t.same(await checkLegibility(tab, 'rolled-back'), [])
   await tab.go('#/events', /Events/)
   await agent.mustCli('service', 'rm', 'blog_web', 'blog_backup')
 })
@@ -260,11 +260,11 @@ scene('hostile names and log lines are shown as plain text', async (t) => {
   for (const text of [name, '<script>alert(1)</script>', '\\x1b]0;title\\x07 \\u202etxt.exe'])
     t.ok(log.includes(text), text)
   t.equal(await tab.text('.ansi-red'), 'colour')
-  t.same(await lookOver(tab, 'hostile-logs'), [])
+  t.same(await checkLegibility(tab, 'hostile-logs'), [])
   await tab.go(`#/service/${service}`, /<img src=x/)
-  t.same(await lookOver(tab, 'hostile-service'), [])
+  t.same(await checkLegibility(tab, 'hostile-service'), [])
   await tab.go('#/', /<img src=x/)
-  t.same(await lookOver(tab, 'hostile'), [])
+  t.same(await checkLegibility(tab, 'hostile'), [])
   t.equal(
     await tab.run(() => globalThis.document.querySelectorAll('body img, body script').length),
     0,
@@ -279,7 +279,7 @@ scene('hostile names and log lines are shown as plain text', async (t) => {
   const alone = await desk.open(odd.url)
   await alone.tab.awaitText(/./, '.notice')
   t.equal(await alone.tab.text('.map .name a'), name, 'a worker shows only itself, with a notice')
-  t.same([...(await lookOver(alone.tab, 'alone')), ...alone.tab.errors], [])
+  t.same([...(await checkLegibility(alone.tab, 'alone')), ...alone.tab.errors], [])
   await alone.tab.go('#/volumes', /is not an active manager.*Run agent ui on a manager/)
   await alone.tab.call('Page.close')
   await tab.call('Page.bringToFront')
@@ -323,7 +323,7 @@ scene('the log follows new lines, and pauses when the user scrolls up', async (t
   await tab.call('Input.insertText', { text: `${later}` })
   await tab.awaitText(new RegExp(`^${later}$`), '.log mark')
   t.same(await numbers(), [later])
-  t.same(await lookOver(tab, 'logs'), [])
+  t.same(await checkLegibility(tab, 'logs'), [])
   await tab.go('#/', /Recent events/)
   await agent.mustCli('service', 'rm', 'counter')
 })
@@ -407,9 +407,9 @@ scene('when the leader is killed, the cause is listed above its consequences', a
   t.match(await tab.text('.then'), /2 of 3 managers/)
   t.match(await tab.run(() => globalThis.document.title), /^\(\d\) berlin · Skep$/)
   await photograph('page', { width: 1000, height: 530, theme: 'light' })
-  t.same(await lookOver(tab, 'night'), [])
+  t.same(await checkLegibility(tab, 'night'), [])
   await tab.go('#/services', /iot_collector keeps failing.*shop_report waiting for a node/)
-  t.same(await lookOver(tab, 'services'), [])
+  t.same(await checkLegibility(tab, 'services'), [])
 })
 
 scene('without a leader the overview stays visible, and actions are disabled', async (t) => {
@@ -419,13 +419,13 @@ scene('without a leader the overview stays visible, and actions are disabled', a
   await survivor.kill()
   await tab.awaitText(/lead.*edge-2/, '.notice')
   await tab.awaitText(/until the cluster has a leader\. Close$/, '#panel')
-  t.same(await lookOver(tab, 'leaderless'), [])
+  t.same(await checkLegibility(tab, 'leaderless'), [])
   await tab.go('#/', /Nodes and tasks/)
   await tab.awaitText(/^edge-[13]\nedge-[13]$/, '.map .name a.bad')
   t.match(await tab.text('.map'), /edge-[13] manager (unreachable|down)/)
-  t.same(await lookOver(tab, 'leaderless-cluster'), [])
+  t.same(await checkLegibility(tab, 'leaderless-cluster'), [])
   await tab.go('#/volumes', /Used by.*The cluster has no leader/)
-  t.same(await lookOver(tab, 'leaderless-volumes'), [])
+  t.same(await checkLegibility(tab, 'leaderless-volumes'), [])
   await tab.go('#/service/shop_web', /Restart/)
   await tab.choose('Restart')
   await survivor.start()
@@ -449,5 +449,5 @@ scene('when agent ui exits, the web UI turns grey and keeps its last data', asyn
   )
   t.not(await colour(), red)
   t.match(await tab.text('.wrong'), /edge-\d (is|has been) down/)
-  t.same(await lookOver(tab, 'grey'), [])
+  t.same(await checkLegibility(tab, 'grey'), [])
 })

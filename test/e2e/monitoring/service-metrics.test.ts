@@ -12,12 +12,12 @@ import { type Agent, agentCommand, startAgent } from '../../support/agent.ts'
 import { startEngine } from '../../support/engine.ts'
 import { importImage, shellImage, webImage } from '../../support/images/images.ts'
 import { openLab } from '../../support/lab.ts'
-import { releasedCommand, releasedLack } from '../../support/released.ts'
+import { releasedCommand, releasedSkipReason } from '../../support/released.ts'
 import { waitFor } from '../../support/wait.ts'
 
 t.setTimeout(600_000)
 const timeoutMs = 120_000
-const lack = await releasedLack()
+const lack = await releasedSkipReason()
 const lab = await openLab({ hosts: lack === undefined ? 3 : 2 })
 const tmuxSocket = join(lab.directory, 'tmux.sock')
 const tmux = async (...words: readonly string[]): Promise<string> =>

@@ -4,15 +4,15 @@
 import t from 'tap'
 import { applyChange, type OverviewChange } from '../../../core/status/overview.ts'
 import type { TaskEventJson } from '../../../core/status/task-event.ts'
-import type { Ended } from '../../../scripts/process.ts'
+import type { ProcessResult } from '../../../scripts/process.ts'
 import { waitFor } from '../../support/wait.ts'
 import { openCluster } from '../support/cluster.ts'
 import { shell } from '../support/one-node.ts'
 
 const cluster = await openCluster(t, { managers: 3, workers: 1 })
 
-function awaitStatus(place: number, pattern: RegExp): Promise<Ended> {
-  let last: Ended | undefined
+function awaitStatus(place: number, pattern: RegExp): Promise<ProcessResult> {
+  let last: ProcessResult | undefined
   const what = `status like ${pattern}`
   return waitFor(
     { what, timeoutMs: 90_000, everyMs: 500, describe: () => JSON.stringify(last) },

@@ -7,12 +7,12 @@ import t from 'tap'
 import { createClientAddresses } from '../../../net/balance/client-address.ts'
 import { closeNamespace, inNamespace, openNamespace } from '../../../net/linux/namespace.ts'
 import { Netlink } from '../../../net/linux/netlink/netlink.ts'
-import { type Ended, run } from '../../../scripts/process.ts'
+import { type ProcessResult, run } from '../../../scripts/process.ts'
 import { sendAdvertisement } from '../../support/neighbors.ts'
 import { waitFor } from '../../support/wait.ts'
 import { openCluster } from '../support/cluster.ts'
 import { shell } from '../support/one-node.ts'
-import { inside, spotsOf } from '../support/overlay-lab.ts'
+import { inside, labContainersOf } from '../support/overlay-lab.ts'
 
 const [manager, worker] = [0, 1]
 const cluster = await openCluster(t, { managers: 1, workers: 1 })
@@ -44,12 +44,12 @@ async function createWho(name: string, place: number, ...words: readonly string[
 }
 
 /** Runs a program on the switch, which is directly connected to all nodes. */
-function onSwitch(...command: readonly string[]): Promise<Ended> {
+function onSwitch(...command: readonly string[]): Promise<ProcessResult> {
   const enter = [`--net=/run/netns/${lab.namespace('sw')}`, '--']
   return run('nsenter', [...enter, ...command], { timeoutMs: 10_000 })
 }
 
-type Runner = (...command: readonly string[]) => Promise<Ended>
+type Runner = (...command: readonly string[]) => Promise<ProcessResult>
 
 /** Returns the client address that the page at the URL reports. */
 async function who(url: string, runner: Runner = onSwitch): Promise<string> {
@@ -154,7 +154,7 @@ t.test("a task on overlay networks sees the client's address over IPv4 and IPv6"
     route,
     "the node keeps its route after Docker's bridge is created",
   )
-  const [spot] = await spotsOf(cluster, 'both')
+  const [spot] = await labContainersOf(cluster, 'both')
   const container = spot && (await inside(cluster, spot, 'ip -6 -o addr')).text
   const [address = ''] = /fd00:50::[0-9a-f]+/.exec(container ?? '') ?? []
   await onSwitch('ip', 'route', 'add', `${address}/128`, 'via', lab.host(worker).address6)
@@ -165,7 +165,7 @@ t.test("a task on overlay networks sees the client's address over IPv4 and IPv6"
     ...['--mode', 'global', '--network', 'back', shell],
   )
   await cluster.awaitRunning('near', 2)
-  for (const spot of await spotsOf(cluster, 'near')) {
+  for (const spot of await labContainersOf(cluster, 'near')) {
     const { address, name } = lab.host(spot.place)
     const asked = await inside(cluster, spot, `wget -q -O - http://${address}:8081/`)
     t.equal(

@@ -17,11 +17,17 @@ import { watchKernelChanges } from '../../../net/linux/netlink/kernel-changes.ts
 import { Netlink } from '../../../net/linux/netlink/netlink.ts'
 import { readSysctl, setSysctl } from '../../../net/linux/sysctl.ts'
 import { openNeighbor } from '../../support/neighbors.ts'
-import { leaveNetwork, openTestRuntime, runToEnd, script, soon } from '../../support/runtime.ts'
+import {
+  enterNewNetworkNamespace,
+  openTestRuntime,
+  runToEnd,
+  script,
+  soon,
+} from '../../support/runtime.ts'
 import { waitFor } from '../../support/wait.ts'
 
 t.setTimeout(120_000)
-leaveNetwork()
+enterNewNetworkNamespace()
 const [lan, plant] = [openNeighbor('eth0', 1), openNeighbor('eth1', 2)]
 t.teardown(() => {
   for (const neighbor of [lan, plant]) neighbor.close()
@@ -127,7 +133,7 @@ t.test('running containers does not turn the host into a router for other machin
   await host.executor.stop(server, 0, soon())
   await host.executor.remove(server.id, soon())
   await host.runtime.networks.remove(networkId, [])
-  host.runtime.networks.rest()
+  host.runtime.networks.releaseIfIdle()
   t.same(forwards(), ['0', '0'], 'the original settings are restored')
   t.equal(readSysctl('net/ipv6/conf/eth0/accept_ra'), '1')
   t.equal(advertisedRoute(), route)
@@ -143,7 +149,7 @@ t.test('a host that is already a router keeps routing', async (t) => {
   t.equal(await lan.ask('10.9.2.2', 80), 'plant')
   t.equal(await lan.ask(addresses[0] ?? '', 80), '', 'neighbors cannot reach containers directly')
   await host.executor.stop(server, 0, soon())
-  host.runtime.networks.rest()
+  host.runtime.networks.releaseIfIdle()
   t.same(forwards(), ['1', '0'])
   t.equal(await lan.ask('10.9.2.2', 80), 'plant')
 })
@@ -224,7 +230,7 @@ t.test(
     await refuses(t, ['10.9.2.2', addresses[0] ?? ''])
     stop()
     await executor.stop(server, 0, soon())
-    runtime.networks.rest()
+    runtime.networks.releaseIfIdle()
     const left = execFileSync('iptables', ['-S'], { encoding: 'utf8' })
     t.notMatch(left, /skep/, "the other program's rules are restored")
     execFileSync('nft', ['flush', 'ruleset'])
@@ -247,7 +253,7 @@ t.test(
     plant.routeByHost('10.9.4.0/24')
     t.equal(await other.ask('10.9.2.2', 80), 'plant')
     await executor.stop(task, 0, soon())
-    runtime.networks.rest()
+    runtime.networks.releaseIfIdle()
     t.same(forwards(), ['1', '0'])
     t.equal(await other.ask('10.9.2.2', 80), 'plant')
     await refuses(t, ['10.9.2.2'])

@@ -13,7 +13,7 @@ import { startTraffic } from '../support/traffic.ts'
 
 const [manager, worker, hidden] = [0, 1, 2]
 const cluster = await openCluster(t, { managers: 1, workers: 1, spares: 1 })
-cluster.lab.host(hidden).hide()
+cluster.lab.host(hidden).putBehindNat()
 const token = await cluster.must(manager, 'token', 'worker', '-q')
 await cluster.must(hidden, 'join', token)
 

@@ -536,7 +536,7 @@ t.test(
     }
     await until('the tunnel is congested', () => {
       flood()
-      return tunnel.isCrowded
+      return tunnel.isCongested
     })
     flood()
     t.ok(tunnel.isUsable, 'the tunnel accepts new connections')

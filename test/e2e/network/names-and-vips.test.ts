@@ -18,7 +18,7 @@ import {
 } from '../../../agent/network/container-services.ts'
 import { asId, type NetworkId, type NodeId, type ServiceId } from '../../../core/base/id.ts'
 import type { LogFields } from '../../../core/base/log-record.ts'
-import { systemWords } from '../../../core/base/system-faults.ts'
+import { describeErrorCode } from '../../../core/base/system-faults.ts'
 import {
   emptyOverlay,
   type NetworkState,
@@ -446,14 +446,14 @@ t.test('an unreachable resolver causes an immediate failure, and DNS keeps worki
     const resolver = `192.0.2.${index + 2}`
     t.equal((await asker.run(['ip', 'route', 'add', route, resolver])).code, 0)
     await node.order({ attach: { ...askersPlace, resolvers: [resolver] } })
-    await ask(`UDP to ${resolver} port 53: ${systemWords(error)}`)
+    await ask(`UDP to ${resolver} port 53: ${describeErrorCode(error)}`)
   }
   const drop = ['--protocol', 'udp', '--destination', '127.0.0.8', '--jump', 'DROP']
   t.equal((await asker.run(['iptables', '--wait', '--insert', 'OUTPUT', ...drop])).code, 0)
   const others = { '127.0.0.7': 'ECONNREFUSED', '127.0.0.8': 'EPERM', 'fe80::1%gone': 'EINVAL' }
   for (const [resolver, error] of Object.entries(others)) {
     await node.order({ attach: { ...askersPlace, resolvers: [resolver] } })
-    await ask(systemWords(error) ?? error)
+    await ask(describeErrorCode(error) ?? error)
   }
   node.setResolvers(['192.0.2.1', '127.0.0.9'])
   await node.order({ attach: askersPlace })

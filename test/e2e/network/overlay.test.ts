@@ -9,11 +9,11 @@ import { openCluster } from '../support/cluster.ts'
 import { web1 } from '../support/one-node.ts'
 import {
   inside,
+  type LabContainer,
+  labContainerOf,
+  labContainersOf,
   lookup,
   runFlow,
-  type Spot,
-  spotOf,
-  spotsOf,
   startCapture,
   startFlow,
 } from '../support/overlay-lab.ts'
@@ -42,17 +42,17 @@ await cluster.must(
   ...['--replicas', String(replicas), web1],
 )
 await cluster.awaitRunning(service, replicas)
-const spots = await spotsOf(cluster, service)
+const spots = await labContainersOf(cluster, service)
 /** One container from each node. */
 const ones = [0, 1, 2, 3].map((place) => first(spots.filter((spot) => spot.place === place)))
 
-function first(list: readonly Spot[]): Spot {
+function first(list: readonly LabContainer[]): LabContainer {
   const [spot] = list
   if (spot === undefined) throw new Error('no container there')
   return spot
 }
 
-function addressOf(spot: Spot): string {
+function addressOf(spot: LabContainer): string {
   return spot.addresses[network] ?? ''
 }
 
@@ -203,7 +203,7 @@ t.test(
     const create = ['service', 'create', '--detach', '--name', 'later', '--network', network]
     await cluster.must(0, ...create, ...here, web1)
     await cluster.awaitRunning('later', 1)
-    const later = first(await spotsOf(cluster, 'later'))
+    const later = first(await labContainersOf(cluster, 'later'))
     for (const other of [near, far]) {
       const ping = `ping -c 1 -w 5 -q ${addressOf(other)} >/dev/null && echo ok`
       t.equal((await inside(cluster, later, ping)).text, 'ok', `to ${other.name}`)
@@ -223,7 +223,7 @@ t.test('a standalone container can join a network only if the network is attacha
     `Could not attach to network ${network}: rpc error: code = PermissionDenied desc = network ${network} not manually attachable`,
   )
   await cluster.must(0, 'network', 'create', '-d', 'overlay', '--attachable', 'open-net')
-  const places: Spot[] = []
+  const places: LabContainer[] = []
   for (const place of [0, 3]) {
     // One container has a custom MAC address, which cannot be derived from its IP address.
     const mac = place === 3 ? ['--mac-address', ownMac] : []
@@ -231,7 +231,7 @@ t.test('a standalone container can join a network only if the network is attacha
       { host: cluster.agent(place).url },
       ...['run', '--detach', '--name', `plain${place}`, '--network', 'open-net', ...mac, web1],
     )
-    places.push(await spotOf(cluster, place, id))
+    places.push(await labContainerOf(cluster, place, id))
   }
   const [near, far] = places
   if (near === undefined || far === undefined) return

@@ -31,7 +31,7 @@ writeFileSync(file, 'text\n')
 type Run = (...args: readonly string[]) => Promise<string>
 
 /** A combination of a CLI and a cluster that creates the service. */
-interface Way {
+interface Variant {
   readonly name: string
   readonly run: Run
   readonly port: number
@@ -39,17 +39,17 @@ interface Way {
   readonly engine: { readonly url: string; readonly host: { readonly directory: string } }
 }
 
-const real: Way = {
+const real: Variant = {
   name: 'swarm',
   run: (...args) => mustDocker({ host: swarm.url }, ...args),
   port: 8091,
   engine: swarm,
 }
-const ways: readonly Way[] = [
+const ways: readonly Variant[] = [
   { name: 'docker', run: (...args) => node.must(...args), port: 8092, engine: node.engine },
   { name: 'agent', run: (...args) => node.agent.mustCli(...args), port: 8093, engine: node.engine },
 ]
-const bare: Way = {
+const bare: Variant = {
   name: 'bare',
   run: (...args) => bareNode.must(...args),
   port: 8094,
@@ -64,7 +64,7 @@ for (const { run } of [real, ...ways.slice(0, 1), bare]) {
 
 const stay = "trap 'exit 0' TERM INT; sleep 1000000 & wait"
 
-function createFlags({ name, port }: Way): readonly string[] {
+function createFlags({ name, port }: Variant): readonly string[] {
   return [
     ...['--detach', '--no-resolve-image', '--name', `all-${name}`, '--replicas', '1'],
     ...['--entrypoint', 'sh -c', '--workdir', '/tmp', '--user', 'nobody', '--group', '100'],
@@ -103,7 +103,7 @@ function createFlags({ name, port }: Way): readonly string[] {
   ]
 }
 
-function updateFlags({ port }: Way): readonly string[] {
+function updateFlags({ port }: Variant): readonly string[] {
   return [
     ...[
       '--detach',
@@ -150,7 +150,7 @@ function updateFlags({ port }: Way): readonly string[] {
 }
 
 /** Returns the service's spec without the names, IDs and ports that differ between the variants. */
-async function specOf({ name, run, port }: Way): Promise<unknown> {
+async function specOf({ name, run, port }: Variant): Promise<unknown> {
   const text = await run('service', 'inspect', `all-${name}`, '--format', '{{json .Spec}}')
   const same = text
     .replaceAll(`all-${name}`, 'all')
@@ -185,7 +185,7 @@ interface MountJson {
 }
 
 /** Returns the ID of the service's newest container. */
-async function newestOf({ name, engine }: Way, isFirst: boolean): Promise<string> {
+async function newestOf({ name, engine }: Variant, isFirst: boolean): Promise<string> {
   const filter = `label=com.docker.swarm.service.name=all-${name}`
   return await waitFor({ what: `a container of all-${name}`, timeoutMs: 30_000 }, async () => {
     const ids = (await mustDocker({ host: engine.url }, 'ps', '-aq', '--filter', filter)).split(
@@ -196,7 +196,7 @@ async function newestOf({ name, engine }: Way, isFirst: boolean): Promise<string
 }
 
 /** Inspects the newest container and removes the fields that are expected to differ. */
-async function containerOf(way: Way, isFirst: boolean): Promise<ContainerJson> {
+async function containerOf(way: Variant, isFirst: boolean): Promise<ContainerJson> {
   const { port, engine } = way
   const text = (await mustDocker({ host: engine.url }, 'inspect', await newestOf(way, isFirst)))
     .replaceAll(new RegExp(`"${port}"|"${port + 10}"`, 'g'), '"1"')
@@ -244,7 +244,7 @@ const ofEngines = [
 ]
 
 /** Returns the container's settings without empty values and engine defaults. */
-function said(container: ContainerJson): unknown {
+function explicitSettings(container: ContainerJson): unknown {
   const isEmpty = (value: unknown): boolean =>
     typeof value === 'object' && value !== null
       ? Object.keys(value).length === 0
@@ -270,7 +270,7 @@ const look = `id; hostname; pwd; env | grep -v DOCKER_RESOURCE | sort
   awk '{ split($4, options, ","); print $2, $3, options[1] }' /proc/self/mounts | sort |
     grep -vE '^/(sys/fs/cgroup|sbin/docker-init|proc/interrupts|sys/devices/virtual/powercap)'`
 
-async function seenIn(way: Way, isFirst: boolean): Promise<string> {
+async function seenIn(way: Variant, isFirst: boolean): Promise<string> {
   const id = await newestOf(way, isFirst)
   const text = await mustDocker({ host: way.engine.url }, 'exec', id, 'sh', '-c', `(${look}) 2>&1`)
   // Docker's runc sometimes raises the soft limit on open files for programs started with exec.
@@ -290,8 +290,8 @@ async function compare(t: Test, isFirst: boolean): Promise<void> {
     )
   }
   t.same(
-    said(await containerOf(bare, isFirst)),
-    said(container),
+    explicitSettings(await containerOf(bare, isFirst)),
+    explicitSettings(container),
     'the container on a node without Docker matches',
   )
   t.equal(

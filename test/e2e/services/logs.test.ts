@@ -9,7 +9,7 @@ import { docker, mustDocker } from '../../support/docker-cli.ts'
 import { waitFor } from '../../support/wait.ts'
 import { openCluster } from '../support/cluster.ts'
 import { shell } from '../support/one-node.ts'
-import { withoutOurs } from '../support/ours-alone.ts'
+import { withoutAgentOnlyOutput } from '../support/ours-alone.ts'
 
 const cluster = await openCluster(t, { managers: 3, workers: 2 })
 const hostnames = cluster.lab.hosts.map(({ name }) => name)
@@ -178,7 +178,7 @@ t.test('both CLIs print the same output on every manager', async (t) => {
           await cluster.must(index, ...words),
           await dockerAt(index, ...words),
         ]
-        return withoutOurs(ours) === theirs ? true : undefined
+        return withoutAgentOnlyOutput(ours) === theirs ? true : undefined
       })
     }
   }

@@ -4,9 +4,9 @@
 import { existsSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
-import { type Ended, run } from '../../../scripts/process.ts'
+import { type ProcessResult, run } from '../../../scripts/process.ts'
 import { agentCommand, startAgent } from '../../support/agent.ts'
-import { docker, hasRecordedWords } from '../../support/docker-cli.ts'
+import { docker, matchesRecordedWording } from '../../support/docker-cli.ts'
 import { waitFor } from '../../support/wait.ts'
 import { openOneNode, shell, type TaskJson } from '../support/one-node.ts'
 import { printed } from '../support/transcript.ts'
@@ -60,9 +60,12 @@ async function awaitPlaced(count: number): Promise<void> {
  * Checks that both CLIs print the same output. If an older docker CLI uses different wording, only
  * the exit codes are compared.
  */
-function sayTheSame(t: Test, said: { ours: Ended; theirs: Ended; what: string }): void {
+function sayTheSame(
+  t: Test,
+  said: { ours: ProcessResult; theirs: ProcessResult; what: string },
+): void {
   const { ours, theirs, what } = said
-  if (!hasRecordedWords(theirs)) t.equal(ours.code, theirs.code, what)
+  if (!matchesRecordedWording(theirs)) t.equal(ours.code, theirs.code, what)
   else t.equal(printed(ours), printed(theirs).replaceAll('docker service', 'agent service'), what)
 }
 
@@ -271,7 +274,9 @@ t.test('a service with an invalid reference to a secret or config is rejected', 
  * Creates and removes the service "form". Returns the command's result and, on success, the
  * container spec.
  */
-async function outcomeOf(create: () => Promise<Ended>): Promise<readonly [Ended, string]> {
+async function outcomeOf(
+  create: () => Promise<ProcessResult>,
+): Promise<readonly [ProcessResult, string]> {
   const ended = await create()
   if (ended.code !== 0) return [ended, '']
   const { Spec } = (await node.agent.json({ path: '/services/form' })) as {

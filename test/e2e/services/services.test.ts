@@ -4,7 +4,7 @@
 import t, { type Test } from 'tap'
 import { waitFor } from '../../support/wait.ts'
 import { openOneNode, web1, web2 } from '../support/one-node.ts'
-import { withoutOurs } from '../support/ours-alone.ts'
+import { withoutAgentOnlyOutput } from '../support/ours-alone.ts'
 import { normalise, printed } from '../support/transcript.ts'
 
 const unreachable = (
@@ -58,7 +58,7 @@ async function same(t: Test, ...args: readonly string[]): Promise<string> {
   let [ours, theirs] = ['', '']
   for (let round = 0; round < 5; round += 1) {
     const [agent, docker] = [await node.agent.cli(...args), await node.docker(...args)]
-    ours = `${withoutOurs(agent.stdout)}${agent.stderr}${agent.code}`
+    ours = `${withoutAgentOnlyOutput(agent.stdout)}${agent.stderr}${agent.code}`
     theirs = `${docker.stdout}${docker.stderr}${docker.code}`
     if (ours === theirs) break
   }

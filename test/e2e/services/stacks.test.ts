@@ -6,7 +6,7 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
-import type { Ended } from '../../../scripts/process.ts'
+import type { ProcessResult } from '../../../scripts/process.ts'
 import { importImage, standInImage } from '../../support/images/images.ts'
 import { waitFor } from '../../support/wait.ts'
 import { openOneNode, type TaskJson } from '../support/one-node.ts'
@@ -39,11 +39,11 @@ await importImage(node.engine, standInImage('shop/web', '1.0'))
 for (const image of images)
   if (image !== firstImage) await node.engineMust('tag', firstImage, image)
 
-type Cli = (...args: readonly string[]) => Promise<Ended>
+type Cli = (...args: readonly string[]) => Promise<ProcessResult>
 const agent: Cli = (...args) => node.agent.cli(...args)
 const docker: Cli = (...args) => node.docker(...args)
 
-function deploy(cli: Cli, stack: Stack): Promise<Ended> {
+function deploy(cli: Cli, stack: Stack): Promise<ProcessResult> {
   const paths = stacks[stack].files.flatMap((file) => ['-c', join(directory, file)])
   return cli('stack', 'deploy', '--detach=true', '--resolve-image=never', ...paths, stack)
 }

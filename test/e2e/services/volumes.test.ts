@@ -5,9 +5,9 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
-import type { Ended } from '../../../scripts/process.ts'
+import type { ProcessResult } from '../../../scripts/process.ts'
 import { type Agent, startAgent } from '../../support/agent.ts'
-import { docker, hasRecordedWords } from '../../support/docker-cli.ts'
+import { docker, matchesRecordedWording } from '../../support/docker-cli.ts'
 import { type Engine, startEngine } from '../../support/engine.ts'
 import { importTestImages } from '../../support/images/images.ts'
 import { type Host, openLab } from '../../support/lab.ts'
@@ -90,7 +90,7 @@ function homeOf(name: Name): Host {
  */
 async function awaitAtHome(name: Name, lines: number): Promise<void> {
   const format = '{{.Node}} {{.CurrentState}} {{.Error}}'
-  const ps = (): Promise<Ended> =>
+  const ps = (): Promise<ProcessResult> =>
     cluster.cli(0, 'service', 'ps', '--no-trunc', '--format', format, name)
   const describe = async (): Promise<string> => {
     const logs = agents.map((agent) => agent.log().split('\n').slice(-8).join('\n'))
@@ -144,7 +144,7 @@ t.test('agent volume prints the same output as docker volume', async (t) => {
     ['prune', '--force', '--filter', 'label=nothing'],
     ['rm'],
   ]
-  const atEngine = (...words: readonly string[]): Promise<Ended> =>
+  const atEngine = (...words: readonly string[]): Promise<ProcessResult> =>
     docker({ host: engine.url }, 'volume', ...words)
   for (const words of lines) {
     await atEngine('create', '--label', 'a=b', 'words')
@@ -160,7 +160,7 @@ t.test('agent volume prints the same output as docker volume', async (t) => {
       text.replace(/\[(.*)\]/, (_all, ids: string) => ids.split(', ').sort().join())
     t.equal(ours.code, theirs.code, words.join(' '))
     t.equal(ours.stdout, named(theirs.stdout), words.join(' '))
-    if (!hasRecordedWords(theirs)) continue
+    if (!matchesRecordedWording(theirs)) continue
     t.equal(sorted(ours.stderr), sorted(named(theirs.stderr)), words.join(' '))
   }
   const list = await cluster.must(0, 'volume', 'ls', '--size')

@@ -2,7 +2,7 @@
 // queries that multi-node tests share.
 
 import type { Test } from 'tap'
-import type { Ended } from '../../../scripts/process.ts'
+import type { ProcessResult } from '../../../scripts/process.ts'
 import { type Agent, type AgentOptions, startAgent } from '../../support/agent.ts'
 import { type Engine, startEngine } from '../../support/engine.ts'
 import { importTestImages } from '../../support/images/images.ts'
@@ -40,7 +40,7 @@ export interface NodeLine {
 }
 
 /** A container of a service, and the index of the host that runs it. */
-export interface Copy {
+export interface TaskContainer {
   readonly task: string
   readonly slot: string
   readonly place: number
@@ -110,7 +110,7 @@ export class Cluster {
     return agent
   }
 
-  cli(index: number, ...args: readonly string[]): Promise<Ended> {
+  cli(index: number, ...args: readonly string[]): Promise<ProcessResult> {
     return this.agent(index).cli(...args)
   }
 
@@ -204,7 +204,7 @@ export class Cluster {
   }
 
   /** Returns the service's running containers on all engines that respond. */
-  async copies(service: string): Promise<readonly Copy[]> {
+  async copies(service: string): Promise<readonly TaskContainer[]> {
     const filters = encodeURIComponent(
       JSON.stringify({ label: [`com.docker.swarm.service.name=${service}`], status: ['running'] }),
     )

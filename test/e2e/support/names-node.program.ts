@@ -7,13 +7,13 @@
 
 import { createInterface } from 'node:readline'
 import { systemClock } from '../../../agent/base/clock.ts'
-import type { ServicePlace } from '../../../agent/network/container-dns.ts'
+import type { ContainerNetworkConfig } from '../../../agent/network/container-dns.ts'
 import { createContainerServices } from '../../../agent/network/container-services.ts'
 import { applyOverlay, emptyOverlay, type NetworkChange } from '../../../core/dispatch/overlay.ts'
 
 interface Order {
   readonly networks?: readonly NetworkChange[]
-  readonly attach?: ServicePlace
+  readonly attach?: ContainerNetworkConfig
   readonly detach?: string
 }
 

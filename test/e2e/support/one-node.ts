@@ -2,7 +2,7 @@
 // queries that single-node tests share.
 
 import type { Test } from 'tap'
-import type { Ended } from '../../../scripts/process.ts'
+import type { ProcessResult } from '../../../scripts/process.ts'
 import { type Agent, startAgent } from '../../support/agent.ts'
 import { docker, mustDocker } from '../../support/docker-cli.ts'
 import { type Engine, startEngine } from '../../support/engine.ts'
@@ -107,7 +107,7 @@ export class OneNode {
   }
 
   /** Runs the real docker CLI against the agent's socket. */
-  docker(...args: readonly string[]): Promise<Ended> {
+  docker(...args: readonly string[]): Promise<ProcessResult> {
     return docker({ host: this.agent.url }, ...args)
   }
 

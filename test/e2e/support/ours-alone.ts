@@ -2,7 +2,7 @@
 // CLI.
 
 /** Removes a service's ingress statistics and a node's agent version from the text. */
-export function withoutOurs(text: string): string {
+export function withoutAgentOnlyOutput(text: string): string {
   return text
     .replace(/\nIngress:(?:\n .*)+/, '')
     .replace(/\nAgent Version:.*/, '')

@@ -7,7 +7,7 @@ import { waitFor } from '../../support/wait.ts'
 import type { Cluster } from './cluster.ts'
 
 /** A container on some host of the lab. */
-export interface Spot {
+export interface LabContainer {
   readonly place: number
   readonly container: string
   /** The name of the task or container. */
@@ -24,15 +24,22 @@ const capture = `${import.meta.dirname}/../../support/programs/capture.program.t
 let started = 0
 
 /** Returns the details of a service's running containers, ordered by host and slot. */
-export async function spotsOf(cluster: Cluster, service: string): Promise<readonly Spot[]> {
+export async function labContainersOf(
+  cluster: Cluster,
+  service: string,
+): Promise<readonly LabContainer[]> {
   const copies = await cluster.copies(service)
   const spots = await Promise.all(
-    copies.map(({ place, container }) => spotOf(cluster, place, container)),
+    copies.map(({ place, container }) => labContainerOf(cluster, place, container)),
   )
   return spots.sort((a, b) => a.place - b.place || (a.name < b.name ? -1 : 1))
 }
 
-export async function spotOf(cluster: Cluster, place: number, container: string): Promise<Spot> {
+export async function labContainerOf(
+  cluster: Cluster,
+  place: number,
+  container: string,
+): Promise<LabContainer> {
   const found = (await engineOf(cluster, place).json({
     path: `/containers/${container}/json`,
   })) as {
@@ -62,7 +69,7 @@ function engineOf(cluster: Cluster, place: number): Cluster['engines'][number] {
 /** Runs a shell script in the container and returns its exit code and combined output. */
 export async function inside(
   cluster: Cluster,
-  spot: Spot,
+  spot: LabContainer,
   script: string,
 ): Promise<{ readonly code: number | null; readonly text: string }> {
   const call = { host: engineOf(cluster, spot.place).url, timeoutMs: 60_000 }
@@ -76,7 +83,7 @@ export async function inside(
  */
 export async function lookup(
   cluster: Cluster,
-  spot: Spot,
+  spot: LabContainer,
   name: string,
 ): Promise<readonly string[]> {
   const { text } = await inside(cluster, spot, `nslookup -type=a ${name}`)
@@ -88,7 +95,7 @@ export async function lookup(
 /** Runs flow.program.ts in the container's network namespace and returns its parsed JSON output. */
 export async function runFlow(
   cluster: Cluster,
-  spot: Spot,
+  spot: LabContainer,
   words: readonly (string | number)[],
   timeoutMs = 60_000,
 ): Promise<Readonly<Record<string, unknown>>> {
@@ -105,7 +112,7 @@ export async function runFlow(
  */
 export async function startFlow(
   cluster: Cluster,
-  spot: Spot,
+  spot: LabContainer,
   words: readonly (string | number)[],
 ): Promise<Running> {
   const command = [...enter(spot), ...node, flow, ...words.map(String)]
@@ -141,6 +148,6 @@ async function begin(daemon: Daemon): Promise<Running> {
   }
 }
 
-function enter(spot: Spot): readonly string[] {
+function enter(spot: LabContainer): readonly string[] {
   return ['nsenter', `--net=/proc/${spot.pid}/ns/net`, '--']
 }

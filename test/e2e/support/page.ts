@@ -16,7 +16,7 @@ export interface OpenPage {
   readonly tab: Tab
 }
 
-export interface Desk {
+export interface BrowserSession {
   readonly browser: Browser
   /** A directory for the test's files, which `close` removes. */
   readonly directory: string
@@ -25,7 +25,7 @@ export interface Desk {
   readonly close: () => Promise<void>
 }
 
-export async function openDesk(command: readonly string[]): Promise<Desk> {
+export async function openBrowserSession(command: readonly string[]): Promise<BrowserSession> {
   const directory = mkdtempSync(join(tmpdir(), 'skep-page-'))
   const browser = await openBrowser(directory, [
     '--host-resolver-rules=MAP * ~NOTFOUND,EXCLUDE 127.0.0.1',
@@ -60,7 +60,7 @@ export async function openDesk(command: readonly string[]): Promise<Desk> {
  * Returns the readability problems of the tab's current screen, in both themes and three widths.
  * `SHOTS=DIRECTORY` also saves screenshots.
  */
-export async function lookOver(tab: Tab, name: string): Promise<readonly string[]> {
+export async function checkLegibility(tab: Tab, name: string): Promise<readonly string[]> {
   const found: string[] = []
   const directory = process.env['SHOTS']
   for (const width of [320, 390, 1280]) {

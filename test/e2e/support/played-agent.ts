@@ -11,7 +11,7 @@ import type {
   UsageSnapshot,
 } from '../../../core/usage/usage.ts'
 
-export interface PlayedAgent {
+export interface FakeAgent {
   readonly url: string
   /** Sends an overview change to every client that follows the overview. */
   readonly change: (change: Omit<OverviewChange, 'NowMs'>) => void
@@ -25,10 +25,10 @@ export interface Size {
 }
 
 /** The fake agent's current time, which is 03:12:40 in the cluster's time zone. */
-export const playedNowMs = Date.UTC(2020, 10, 12, 2, 12, 40)
+export const fakeNowMs = Date.UTC(2020, 10, 12, 2, 12, 40)
 const [minuteMs, hourMs] = [60_000, 3_600_000]
 
-export async function playAgent(socket: string, size: Size): Promise<PlayedAgent> {
+export async function startFakeAgent(socket: string, size: Size): Promise<FakeAgent> {
   const followers = new Set<ServerResponse>()
   const line = (value: unknown): string => `${JSON.stringify(value)}\n`
   const server = createServer((request, response) => {
@@ -53,7 +53,7 @@ export async function playAgent(socket: string, size: Size): Promise<PlayedAgent
   return {
     url: `unix://${socket}`,
     change: (change) => {
-      for (const follower of followers) follower.write(line({ NowMs: playedNowMs, ...change }))
+      for (const follower of followers) follower.write(line({ NowMs: fakeNowMs, ...change }))
     },
     close: () => {
       server.close()
@@ -72,13 +72,13 @@ function numbers(count: number): readonly number[] {
  */
 export function overviewOf({ nodes, services, replicas }: Size): OverviewChange {
   const up = numbers(nodes).filter((node) => node !== 3)
-  const DownSinceMs = playedNowMs - 14 * minuteMs
+  const DownSinceMs = fakeNowMs - 14 * minuteMs
   const task = (service: number, slot: number): PackedTask => {
     const first = [
       `t${service}-${slot}`,
       slot,
       `n${up[(service * replicas + slot) % up.length]}`,
-      (playedNowMs - 144 * hourMs) / 1000,
+      (fakeNowMs - 144 * hourMs) / 1000,
     ] as const
     return service === 1 && slot > 1
       ? [...first, slot === 2 ? { State: 'starting' } : { State: 'running', OldImage: 0 }]
@@ -86,14 +86,14 @@ export function overviewOf({ nodes, services, replicas }: Size): OverviewChange 
   }
   const Update = {
     State: 'updating',
-    StartedMs: playedNowMs - 20 * minuteMs,
+    StartedMs: fakeNowMs - 20 * minuteMs,
     Done: 1,
     Total: replicas,
     OnFailure: 'pause',
     Message: '',
   } as const
   return {
-    NowMs: playedNowMs,
+    NowMs: fakeNowMs,
     IsWhole: true,
     Texts: ['registry.local/shop/app:2.3.1'],
     Cluster: { Name: 'berlin', Scope: 'cluster', AnsweredBy: 'edge-1', UtcOffsetMs: hourMs },
@@ -148,7 +148,7 @@ function snapshotOf({ nodes, services, replicas }: Size): UsageSnapshot {
   const usage = { Cpu: 0.46, Memory: 412e6, Received: 4e5, Sent: 16e5, Connections: 38 }
   const machine = { Cpus: 4, MemoryTotal: 8.2e9, Disk: 48e9, DiskTotal: 118e9, Tasks: 0 }
   return {
-    AtMs: playedNowMs,
+    AtMs: fakeNowMs,
     EveryMs: 2000,
     Tasks: [],
     Missed: [],
@@ -187,7 +187,7 @@ function seriesOf(count: number, StepMs: number): UsageSeries {
 }
 
 const history: History = {
-  AtMs: playedNowMs,
+  AtMs: fakeNowMs,
   Hour: seriesOf(60, minuteMs),
   Day: seriesOf(288, 5 * minuteMs),
   Missed: [],
@@ -200,7 +200,7 @@ function trendsOf({ services }: Size): ServiceTrends {
     Name: `app${service}`,
     Cpu,
   }))
-  return { AtMs: playedNowMs, StepMs, Services, Missed: [] }
+  return { AtMs: fakeNowMs, StepMs, Services, Missed: [] }
 }
 
 const events = [
@@ -232,7 +232,7 @@ const events = [
 ].map(({ agoMs, Attributes, ...rest }) => ({
   ...rest,
   Actor: { ID: Attributes.name, Attributes },
-  timeNano: (playedNowMs - agoMs) * 1e6,
+  timeNano: (fakeNowMs - agoMs) * 1e6,
 }))
 
 const app1 = {
@@ -258,6 +258,6 @@ const hosts = [
   Certificate: {
     Source,
     Trouble,
-    NotAfter: new Date(playedNowMs + days * 24 * hourMs).toISOString(),
+    NotAfter: new Date(fakeNowMs + days * 24 * hourMs).toISOString(),
   },
 }))

@@ -21,13 +21,13 @@ import { importTestImages } from '../../support/images/images.ts'
 import { type Lab, openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 import { formCluster } from './cluster.ts'
-import { type Client, type Player, replay } from './replay.ts'
+import { type Client, type ReplayHost, replay } from './replay.ts'
 import { differences, readTranscript, writeTranscript } from './transcript.ts'
 
 const managers = 3
 const workers = 2
 
-async function formSwarm(lab: Lab): Promise<readonly Player[]> {
+async function formSwarm(lab: Lab): Promise<readonly ReplayHost[]> {
   const engines = await Promise.all(lab.hosts.map((host) => startEngine(host)))
   await Promise.all(engines.map(importTestImages))
   const [first, ...others] = engines
@@ -56,7 +56,7 @@ async function formSwarm(lab: Lab): Promise<readonly Player[]> {
   }))
 }
 
-async function formOurs(lab: Lab): Promise<readonly Player[]> {
+async function formOurs(lab: Lab): Promise<readonly ReplayHost[]> {
   const { agents, engines } = await formCluster(lab, { managers, workers })
   return agents.map((agent, index) => ({
     machine: agent.host,
@@ -68,7 +68,11 @@ async function formOurs(lab: Lab): Promise<readonly Player[]> {
   }))
 }
 
-async function compare(players: readonly Player[], file: string, client: Client): Promise<void> {
+async function compare(
+  players: readonly ReplayHost[],
+  file: string,
+  client: Client,
+): Promise<void> {
   const steps = readTranscript(readFileSync(file, 'utf8'))
   const played = await replay(players, client, steps)
   writeFileSync(`${file}.${client}`, writeTranscript(played))

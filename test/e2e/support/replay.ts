@@ -6,7 +6,7 @@ import { execFileSync } from 'node:child_process'
 import { chmodSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { type Ended, run } from '../../../scripts/process.ts'
+import { type ProcessResult, run } from '../../../scripts/process.ts'
 import { agentCommand } from '../../support/agent.ts'
 import type { Host } from '../../support/lab.ts'
 import { requestJson } from '../../support/unix-http.ts'
@@ -20,7 +20,7 @@ const lineTimeoutMs = 45_000
 const asksForState = /\b(service|node|stack) (ps|ls|logs|services)\b|--pretty/
 
 /** A host in the transcript, with the API socket that its commands use. */
-export interface Player {
+export interface ReplayHost {
   readonly machine: Host
   readonly socket: string
   /** Starts the host's daemons after `poweron`. */
@@ -31,7 +31,7 @@ export type Client = 'docker' | 'agent'
 
 /** Runs the steps in order on their hosts, and returns the steps with their output. */
 export async function replay(
-  players: readonly Player[],
+  players: readonly ReplayHost[],
   client: Client,
   steps: readonly Step[],
 ): Promise<readonly Step[]> {
@@ -80,7 +80,7 @@ function byAgent(socket: string): string {
 async function textOf(plan: {
   readonly line: string
   readonly host: string
-  readonly player: Player
+  readonly player: ReplayHost
   readonly directory: string
 }): Promise<string> {
   const { line, host, player, directory } = plan
@@ -106,7 +106,7 @@ async function textOf(plan: {
  * Formats a result as standard output, then standard error prefixed with "2> ", then the exit
  * status.
  */
-function linesOf({ stdout, stderr, code, timedOut }: Ended): string {
+function linesOf({ stdout, stderr, code, timedOut }: ProcessResult): string {
   const whole = (text: string): string => (text === '' || text.endsWith('\n') ? text : `${text}\n`)
   const exit = timedOut ? '(no end)\n' : code === 0 ? '' : `(exit status ${code})\n`
   return whole(stdout) + whole(stderr).replace(/^(?=.*\n)/gm, '2> ') + exit
@@ -123,7 +123,7 @@ interface ServiceJson {
 }
 
 /** Waits until no task has changed state for a moment. Gives up silently if tasks keep failing. */
-async function settle([first]: readonly Player[]): Promise<void> {
+async function settle([first]: readonly ReplayHost[]): Promise<void> {
   const socket = first?.socket ?? ''
   let [last, since] = ['', Date.now()]
   const isQuiet = async (): Promise<boolean> => {

@@ -1,7 +1,7 @@
 // Reads, writes and compares transcripts of command output. Comparisons ignore IDs, times and other
 // details that vary between runs.
 
-import type { Ended } from '../../../scripts/process.ts'
+import type { ProcessResult } from '../../../scripts/process.ts'
 
 /**
  * Replaces object IDs, container IDs and ages with placeholders, and collapses table padding. About
@@ -25,7 +25,7 @@ export function normalise(text: string): string {
 /**
  * Returns both output streams and the exit code in the format of the transcripts of a real Swarm.
  */
-export function printed(ended: Ended): string {
+export function printed(ended: ProcessResult): string {
   const exit = ended.code === 0 ? '' : `(exit status ${ended.code})\n`
   return normalise(`${ended.stdout}${ended.stderr}${exit}`)
 }

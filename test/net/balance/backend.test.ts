@@ -7,9 +7,9 @@ import {
   type BackendAddress,
   BackendPool,
   type ClientFlow,
-  noteAnswer,
   noteBreak,
   noteFailure,
+  noteResponse,
   noteSuccess,
   type TaskBackend,
 } from '../../../net/balance/backend.ts'
@@ -166,7 +166,7 @@ t.test('a backend is avoided after it breaks three connections in a row', async 
   t.strictSame([pick(pool, 1_000), pick(pool, 1_000)].sort(), ['a', 'b'])
   breakOne(1_000)
   t.strictSame([pick(pool, 2_999), pick(pool, 2_999)], ['b', 'b'])
-  noteAnswer(a)
+  noteResponse(a)
   t.strictSame([pick(pool, 2_999), pick(pool, 2_999)].sort(), ['a', 'b'])
 })
 

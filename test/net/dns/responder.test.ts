@@ -17,7 +17,7 @@ import {
   rcodes,
   recordTypes,
 } from '../../../net/dns/message.ts'
-import { type Asker, createResponder, vipWaitMs } from '../../../net/dns/responder.ts'
+import { createResponder, type QuerySource, vipWaitMs } from '../../../net/dns/responder.ts'
 
 const id = asId<NetworkId>('front')
 const serviceId = asId<ServiceId>('web')
@@ -62,12 +62,12 @@ function query(name: string, parts: Partial<DnsMessage> = {}): Buffer {
 }
 
 interface Setup {
-  readonly asker?: Partial<Asker>
+  readonly asker?: Partial<QuerySource>
   readonly transport?: 'udp' | 'tcp'
 }
 
 /** Returns a fake upstream resolver that responds to every query with this response code. */
-function outside(rcode: number): Asker['forward'] {
+function outside(rcode: number): QuerySource['forward'] {
   return async (asked) => {
     const message = parseMessage(asked)
     return buildMessage({ ...message, isResponse: true, rcode, additionals: [] }, 512)
@@ -78,7 +78,7 @@ function outside(rcode: number): Asker['forward'] {
 const timers: { readonly ms: number; readonly fire: () => void }[] = []
 
 async function ask(bytes: Uint8Array, setup: Setup = {}): Promise<DnsMessage | undefined> {
-  const asker: Asker = {
+  const asker: QuerySource = {
     view: () => ({ networks: [network], hasVips: true }),
     whenVipsStand: () => undefined,
     mayForward: () => true,

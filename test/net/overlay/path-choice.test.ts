@@ -6,16 +6,16 @@ import {
   choosePath,
   groupPiecesAt,
   isUp,
+  newPathState,
   nextLoss,
   nextPingMs,
   type PathState,
   pinged,
   ponged,
   shorterMtu,
-  silentPath,
 } from '../../../net/overlay/path-choice.ts'
 
-const up = (kind: PathState['kind']): PathState => ponged(silentPath(kind), 0)
+const up = (kind: PathState['kind']): PathState => ponged(newPathState(kind), 0)
 const down = (kind: PathState['kind']): PathState => {
   let path = up(kind)
   for (let time = 1; time <= 4; time++) path = pinged(path, time)
@@ -23,7 +23,7 @@ const down = (kind: PathState['kind']): PathState => {
 }
 
 const choices = [
-  { name: 'no path responds', given: [silentPath('udp'), silentPath('tcp')], want: undefined },
+  { name: 'no path responds', given: [newPathState('udp'), newPathState('tcp')], want: undefined },
   { name: 'all paths respond', given: [up('relay'), up('tcp'), up('udp')], want: 'udp' },
   { name: 'UDP has stopped responding', given: [down('udp'), up('tcp'), up('relay')], want: 'tcp' },
   {

@@ -1,7 +1,11 @@
 // Tests which of two sessions with a peer is used.
 
 import t from 'tap'
-import { crossingMs, type SessionCandidate, yieldsTo } from '../../../net/overlay/session-choice.ts'
+import {
+  crossingMs,
+  keepsCurrentSession,
+  type SessionCandidate,
+} from '../../../net/overlay/session-choice.ts'
 
 const ours = (createdMs: number): SessionCandidate => ({ createdMs, isInitiator: true })
 const theirs = (createdMs: number): SessionCandidate => ({ createdMs, isInitiator: false })
@@ -31,7 +35,7 @@ for (const { name, session, rival, want } of table) {
   t.test(name, async (t) => {
     const nowMs = Math.max(session.createdMs, rival.createdMs)
     for (const isOwnIdSmaller of [true, false]) {
-      t.equal(yieldsTo(session, { rival, nowMs, isOwnIdSmaller }), want)
+      t.equal(keepsCurrentSession(session, { rival, nowMs, isOwnIdSmaller }), want)
     }
   })
 }
@@ -43,19 +47,35 @@ t.test(
       // The winning session is `ours` on the node with the smaller ID, and `theirs` on the other
       // node.
       t.equal(
-        yieldsTo(theirs(createdMs), { rival: ours(20), nowMs: 50, isOwnIdSmaller: true }),
+        keepsCurrentSession(theirs(createdMs), {
+          rival: ours(20),
+          nowMs: 50,
+          isOwnIdSmaller: true,
+        }),
         true,
       )
       t.equal(
-        yieldsTo(ours(createdMs), { rival: theirs(20), nowMs: 50, isOwnIdSmaller: true }),
+        keepsCurrentSession(ours(createdMs), {
+          rival: theirs(20),
+          nowMs: 50,
+          isOwnIdSmaller: true,
+        }),
         false,
       )
       t.equal(
-        yieldsTo(theirs(createdMs), { rival: ours(20), nowMs: 50, isOwnIdSmaller: false }),
+        keepsCurrentSession(theirs(createdMs), {
+          rival: ours(20),
+          nowMs: 50,
+          isOwnIdSmaller: false,
+        }),
         false,
       )
       t.equal(
-        yieldsTo(ours(createdMs), { rival: theirs(20), nowMs: 50, isOwnIdSmaller: false }),
+        keepsCurrentSession(ours(createdMs), {
+          rival: theirs(20),
+          nowMs: 50,
+          isOwnIdSmaller: false,
+        }),
         true,
       )
     }
@@ -64,5 +84,5 @@ t.test(
 
 t.test('a node switches to the other session if the peer keeps using it', async (t) => {
   const nowMs = 100 + crossingMs
-  t.equal(yieldsTo(theirs(20), { rival: ours(0), nowMs, isOwnIdSmaller: true }), false)
+  t.equal(keepsCurrentSession(theirs(20), { rival: ours(0), nowMs, isOwnIdSmaller: true }), false)
 })

@@ -19,7 +19,7 @@ import {
   type VipPlan,
   vipDifference,
 } from '../../../net/vip/vip.ts'
-import { flowsToForget, strayFlows } from '../../../net/vip/vip-flows.ts'
+import { flowsToDelete, strayFlows } from '../../../net/vip/vip-flows.ts'
 import { removeVips, vipBatch } from '../../../net/vip/vip-rules.ts'
 import { vipStep } from '../../../net/vip/vip-step.ts'
 import { Visits } from '../../support/visits.ts'
@@ -151,7 +151,7 @@ t.test(
     for (const [what, a, b, want] of rows) {
       const before = planVips(stateOf(a))
       const { from, to } = vipDifference([before.plan], [planVips(stateOf(b), before).plan])
-      t.same(flowsToForget(from, to), want, what)
+      t.same(flowsToDelete(from, to), want, what)
     }
   },
 )
@@ -310,7 +310,7 @@ t.test('containers on the same networks share one step, and its messages', async
   const other = planVips(stateOf({ db: { vips: ['10.0.1.99'], tasks: '9' } })).plan
   const step = vipStep([from, other], [to, other])
   t.same(step.operations, vipBatch([from, other], [to, other]))
-  t.same(step.flows, flowsToForget(from, to))
+  t.same(step.flows, flowsToDelete(from, to))
   t.equal(vipStep([from, other], [to, other]), step)
   t.equal(encodeNftBatch(step.operations), encodeNftBatch(step.operations))
   t.same(

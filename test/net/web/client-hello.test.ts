@@ -8,7 +8,7 @@ import { type ConnectionOptions, connect } from 'node:tls'
 import t from 'tap'
 import { numberedRandom } from '../../../core/base/random.ts'
 import { readClientHello } from '../../../net/web/client-hello.ts'
-import { spoilBytes } from '../../support/fuzz/spoil.ts'
+import { corruptBytes } from '../../support/fuzz/spoil.ts'
 
 const name = 'shop.test'
 
@@ -110,6 +110,6 @@ t.test('a hello without a readable name is reported without waiting for more byt
 
 t.test('a corrupted hello never causes an exception', async (t) => {
   const random = numberedRandom(1)
-  const types = Array.from({ length: 5_000 }, () => readClientHello(spoilBytes(random, old)).type)
+  const types = Array.from({ length: 5_000 }, () => readClientHello(corruptBytes(random, old)).type)
   t.strictSame([...new Set(types)].sort(), ['hello', 'more', 'not-tls'])
 })

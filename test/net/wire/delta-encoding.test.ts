@@ -3,15 +3,15 @@
 
 import fc from 'fast-check'
 import t from 'tap'
-import { DeltaMemory } from '../../../net/wire/delta-encoding.ts'
+import { DeltaHistory } from '../../../net/wire/delta-encoding.ts'
 
 /**
- * Sends a message from one DeltaMemory to the other, and returns the received message and its size
+ * Sends a message from one DeltaHistory to the other, and returns the received message and its size
  * on the wire.
  */
 function say(
-  said: DeltaMemory,
-  heard: DeltaMemory,
+  said: DeltaHistory,
+  heard: DeltaHistory,
   message: Uint8Array,
 ): { readonly came: Uint8Array; readonly bytes: number } {
   const echo = said.shorten(message)
@@ -22,7 +22,7 @@ function say(
 }
 
 t.test('a heartbeat in which only a counter changes takes a few bytes', async (t) => {
-  const [said, heard] = [new DeltaMemory(), new DeltaMemory()]
+  const [said, heard] = [new DeltaHistory(), new DeltaHistory()]
   const beat = new Uint8Array(195).fill(7)
   for (let count = 0; count < 300; count++) {
     new DataView(beat.buffer).setUint16(100, count)
@@ -45,7 +45,7 @@ t.test('any sequence of messages round-trips', async (t) => {
   )
   fc.assert(
     fc.property(fc.array(message, { maxLength: 60 }), (messages) => {
-      const [said, heard] = [new DeltaMemory(), new DeltaMemory()]
+      const [said, heard] = [new DeltaHistory(), new DeltaHistory()]
       for (const each of messages) {
         const { came } = say(said, heard, each)
         if (Buffer.compare(came, each) !== 0) return false
@@ -59,7 +59,7 @@ t.test('any sequence of messages round-trips', async (t) => {
 })
 
 t.test('an invalid delta is rejected', async (t) => {
-  const heard = new DeltaMemory()
+  const heard = new DeltaHistory()
   heard.remember(new Uint8Array(10))
   for (const bytes of [[], [3], [0, 0], [0, 0, 9, 2, 1], [0, 0, 9, 2, 1, 1], [0, 1, 0, 1, 5]]) {
     t.throws(() => heard.restore(Uint8Array.from(bytes)), { code: 'bad-request' }, `${bytes}`)

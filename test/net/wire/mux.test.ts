@@ -7,7 +7,7 @@ import { encode } from '../../../net/wire/codec.ts'
 import { encodeFrame, type FrameType, recordTargetBytes } from '../../../net/wire/frames.ts'
 import { encodeEnvelope, encodeHello, type Hello } from '../../../net/wire/messages.ts'
 import { Mux, type MuxHandlers, muxLimits } from '../../../net/wire/mux.ts'
-import type { Served } from '../../../net/wire/mux-requests.ts'
+import type { RequestContext } from '../../../net/wire/mux-requests.ts'
 import type { MuxStream } from '../../../net/wire/mux-stream.ts'
 import {
   type ManualClock,
@@ -279,7 +279,7 @@ t.test(
 
 t.test('a request that times out or is aborted is canceled on the other side', async (t) => {
   const signals: AbortSignal[] = []
-  const never = (_kind: string, _body: unknown, { signal }: Served): Promise<unknown> => {
+  const never = (_kind: string, _body: unknown, { signal }: RequestContext): Promise<unknown> => {
     signals.push(signal)
     return new Promise(() => {})
   }

@@ -74,19 +74,19 @@ export function chance(random: Random, oneIn: number): boolean {
 }
 
 /** Returns the value with some of its nested parts changed, removed or added. */
-export function spoil(random: Random, value: unknown, oneIn: number): unknown {
+export function corrupt(random: Random, value: unknown, oneIn: number): unknown {
   if (chance(random, oneIn)) return pick(random, odd)
   if (Array.isArray(value)) {
-    const items = value.map((each) => spoil(random, each, oneIn))
+    const items = value.map((each) => corrupt(random, each, oneIn))
     return chance(random, oneIn) ? [...items, ...items, pick(random, odd)] : items
   }
   if (value instanceof Uint8Array) {
-    return chance(random, oneIn) ? new Uint8Array(spoilBytes(random, Buffer.from(value))) : value
+    return chance(random, oneIn) ? new Uint8Array(corruptBytes(random, Buffer.from(value))) : value
   }
   if (typeof value !== 'object' || value === null) return value
   const entries = Object.entries(value)
     .filter(() => !chance(random, oneIn * 2))
-    .map(([key, each]) => [key, spoil(random, each, oneIn)] as const)
+    .map(([key, each]) => [key, corrupt(random, each, oneIn)] as const)
   if (chance(random, oneIn))
     entries.push([String(pick(random, odd)).slice(0, 80), pick(random, odd)])
   return Object.fromEntries(entries)
@@ -96,7 +96,7 @@ export function spoil(random: Random, value: unknown, oneIn: number): unknown {
  * Returns the value with one leaf changed. The rest stays valid, so the value passes more
  * validation steps.
  */
-export function spoilLeaf(random: Random, value: unknown): unknown {
+export function corruptLeaf(random: Random, value: unknown): unknown {
   if (typeof value !== 'object' || value === null || value instanceof Uint8Array) {
     return pick(random, odd)
   }
@@ -106,13 +106,13 @@ export function spoilLeaf(random: Random, value: unknown): unknown {
   // Keys are corrupted too, because users choose the names of labels and options.
   const key = chance(random, 10) ? String(pick(random, odd)).slice(0, 80) : chosen
   const entries = Object.entries(value).map(([name, each]) =>
-    name === chosen ? [key, spoilLeaf(random, each)] : [name, each],
+    name === chosen ? [key, corruptLeaf(random, each)] : [name, each],
   )
   return Array.isArray(value) ? entries.map(([, each]) => each) : Object.fromEntries(entries)
 }
 
 /** Returns the bytes with some of them changed, removed, duplicated or inserted. */
-export function spoilBytes(random: Random, bytes: Buffer): Buffer {
+export function corruptBytes(random: Random, bytes: Buffer): Buffer {
   const at = below(random, bytes.length + 1)
   const end = Math.min(bytes.length, at + below(random, 30))
   const middle = pick(random, [

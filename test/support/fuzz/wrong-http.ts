@@ -9,7 +9,7 @@ import { routes } from '../../../agent/api/routes.ts'
 import { below, type Random } from '../../../core/base/random.ts'
 import { request } from '../unix-http.ts'
 import { goodBodies } from './good-bodies.ts'
-import { chance, odd, pick, spoil, spoilBytes, spoilLeaf } from './spoil.ts'
+import { chance, corrupt, corruptBytes, corruptLeaf, odd, pick } from './spoil.ts'
 
 /** The parts of a request that can be invalid. */
 const faults = ['path', 'query', 'body', 'head', 'bytes', 'manner', 'all', 'none'] as const
@@ -87,8 +87,8 @@ function filtersOf(random: Random, isWrong: boolean): string {
 function bodyOf(random: Random, good: unknown, isWrong: boolean): string {
   if (isWrong && chance(random, 20)) return oddText(random, 2_000)
   if (isWrong && chance(random, 100)) return '['.repeat(200_000)
-  const wrong = chance(random, 3) ? spoil(random, good, pick(random, [8, 50])) : undefined
-  const value = isWrong ? (wrong ?? spoilLeaf(random, good)) : good
+  const wrong = chance(random, 3) ? corrupt(random, good, pick(random, [8, 50])) : undefined
+  const value = isWrong ? (wrong ?? corruptLeaf(random, good)) : good
   const json = JSON.stringify(value).replace(
     '"Name":"new"',
     `"Name":"new-${below(random, madeMax)}"`,
@@ -159,7 +159,7 @@ function makeRequest(
   const bytes = Buffer.from(`${head.join('\r\n')}\r\n\r\n${isChunked ? chunks : body}`)
   return {
     line: line.slice(0, 300),
-    bytes: isWrong('bytes') ? spoilBytes(random, bytes) : bytes,
+    bytes: isWrong('bytes') ? corruptBytes(random, bytes) : bytes,
     manner: isWrong('manner') ? pick(random, manners) : 'waits',
   }
 }
@@ -193,7 +193,7 @@ async function detailsFor(
 }
 
 /** Sends one invalid request, and returns its request line and the first bytes of the response. */
-export async function sendWrong(
+export async function sendInvalidRequest(
   socketPath: string,
   random: Random,
 ): Promise<{ readonly line: string; readonly answer: string }> {

@@ -15,7 +15,7 @@ const noRoom = ['EMFILE', 'ENFILE', 'ENOMEM'] as const
 const noWay = ['ENETUNREACH', 'EHOSTUNREACH', 'EPERM', 'ENOBUFS'] as const
 
 /** Maps each system call to errnos from its man page in section 2. */
-export const wrongAnswers: Readonly<Record<string, readonly string[]>> = {
+export const syscallErrors: Readonly<Record<string, readonly string[]>> = {
   accept4: [...noRoom, 'ENOBUFS', 'ECONNABORTED', 'EPERM', 'ENETDOWN', 'EPROTO', 'EHOSTUNREACH'],
   access: ['EACCES', 'EIO', 'ELOOP'],
   bind: ['EADDRINUSE', 'EACCES', 'EADDRNOTAVAIL'],
@@ -60,15 +60,15 @@ export const wrongAnswers: Readonly<Record<string, readonly string[]>> = {
  * Returns a random strace injection such as "openat:error=EMFILE:when=3..5". strace counts the
  * calls of each thread from the moment it attaches.
  */
-export function drawWrong(random: Random): string {
-  const call = pick(random, Object.keys(wrongAnswers))
-  const errno = pick(random, wrongAnswers[call] ?? [])
+export function drawSyscallFault(random: Random): string {
+  const call = pick(random, Object.keys(syscallErrors))
+  const errno = pick(random, syscallErrors[call] ?? [])
   const first = 1 + below(random, pick(random, [2, 10, 40]))
   return `${call}:error=${errno}:when=${first}..${first + below(random, 4)}`
 }
 
 /** Injects the failures while `work` runs, and returns the number of calls that failed. */
-export async function withWrongKernel(
+export async function withSyscallFaults(
   pid: number,
   wrong: string,
   options: { readonly tracePath: string; readonly work: () => Promise<unknown> },

@@ -54,7 +54,7 @@ export function awaitPage(lab: Lab, machine: Machine): Promise<string> {
 }
 
 /** Gives the web service a private domain name, which needs no public CA. */
-export async function nameThePage(machine: Machine): Promise<void> {
+export async function addPageDomain(machine: Machine): Promise<void> {
   await machine.must('agent service update --label-add skep.host=web.lan web-fe', waitMs)
 }
 
@@ -101,7 +101,7 @@ export function awaitKeeper(machine: Machine): Promise<string> {
  * inspect. `inContainer` returns the command line that runs a program in a container on the
  * machine.
  */
-export async function checkNarrowSockets(
+export async function checkI386Sockets(
   t: Test,
   machine: Machine,
   inContainer: (words: string) => string,

@@ -12,7 +12,7 @@
 import { existsSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import type { MachineParts } from '../../../scripts/lab/machines.ts'
-import type { Ended } from '../../../scripts/process.ts'
+import type { ProcessResult } from '../../../scripts/process.ts'
 import { type Daemon, tail } from '../daemon.ts'
 import type { Lab } from '../lab.ts'
 import { waitFor } from '../wait.ts'
@@ -59,7 +59,7 @@ export class Machine {
     this.#lab = lab
     this.#plan = plan
     this.#disk = plan.isFirst === true ? plan.parts.disk : join(lab.directory, `${this.name}.disk`)
-    this.#socket = lab.addSocket(plan.number)
+    this.#socket = lab.addTapPort(plan.number)
     this.#sessionPath = join(lab.directory, `${this.name}.session`)
   }
 
@@ -147,7 +147,7 @@ export class Machine {
   }
 
   /** Runs a shell command line on the machine as root. */
-  run(line: string, timeoutMs = commandTimeoutMs): Promise<Ended> {
+  run(line: string, timeoutMs = commandTimeoutMs): Promise<ProcessResult> {
     return this.#lab.runOnSwitch(
       ['ssh', ...this.#sshOptions(), `root@${this.address}`, line],
       timeoutMs,

@@ -13,7 +13,7 @@ import { waitFor } from '../wait.ts'
 const web = 'nigelpoulton/ddd-web:1.0'
 const replicas = 20
 
-export interface SlowScene {
+export interface SlowWorkerSetup {
   readonly leader: Agent
   readonly token: string
   /** The path of the image archive that the worker must load. */
@@ -26,7 +26,7 @@ export interface SlowScene {
 }
 
 /** Starts the leader on the lab's first host. The leader is drained, so it runs no tasks. */
-export async function openSlowScene(lab: Lab, agent: string): Promise<SlowScene> {
+export async function openSlowWorkerSetup(lab: Lab, agent: string): Promise<SlowWorkerSetup> {
   const leader = await startAgent(lab.host(0), {
     command: [agent],
     flags: ['--runtime', 'embedded'],
@@ -36,7 +36,7 @@ export async function openSlowScene(lab: Lab, agent: string): Promise<SlowScene>
   const plan = webImage('1.0')
   const config = { Cmd: plan.command }
   writeFileSync(images, savedImage({ layers: [imageArchive(plan)], names: [web], config }))
-  const startReplicas: SlowScene['startReplicas'] = async (t, describe) => {
+  const startReplicas: SlowWorkerSetup['startReplicas'] = async (t, describe) => {
     const from = performance.now()
     await leader.mustCli('network', 'create', '--driver', 'overlay', 'first')
     const create = ['service', 'create', '--detach', '--network', 'first', '--name', 'web']

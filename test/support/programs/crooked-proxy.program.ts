@@ -10,7 +10,7 @@ import { rmSync } from 'node:fs'
 import { createServer, type IncomingMessage, request, type ServerResponse } from 'node:http'
 import { connect, type NetConnectOpts } from 'node:net'
 import { below, numberedRandom } from '../../../core/base/random.ts'
-import { chance, pick, spoil, spoilBytes } from '../fuzz/spoil.ts'
+import { chance, corrupt, corruptBytes, pick } from '../fuzz/spoil.ts'
 
 const [listen = '', target = '', seed = '1'] = process.argv.slice(2)
 const random = numberedRandom(Number(seed))
@@ -71,7 +71,7 @@ function passOn(incoming: IncomingMessage, answer: ServerResponse): void {
     }
     let left = below(random, 5_000)
     reply.on('data', (bytes: Buffer) => {
-      const changed = how === 7 && chance(random, 3) ? spoilBytes(random, bytes) : bytes
+      const changed = how === 7 && chance(random, 3) ? corruptBytes(random, bytes) : bytes
       if (!answer.destroyed) answer.write(changed.subarray(0, bytes.length))
       left -= bytes.length
       if (how === 8 && left < 0) fail()
@@ -86,10 +86,10 @@ async function sendSpoiled(reply: IncomingMessage, answer: ServerResponse): Prom
   for await (const chunk of reply) chunks.push(chunk as Buffer)
   let body: Buffer = Buffer.concat(chunks)
   try {
-    const value = spoil(random, JSON.parse(body.toString()), pick(random, [4, 20, 100]))
+    const value = corrupt(random, JSON.parse(body.toString()), pick(random, [4, 20, 100]))
     body = Buffer.from(JSON.stringify(value))
   } catch {
-    body = spoilBytes(random, body)
+    body = corruptBytes(random, body)
   }
   const { 'transfer-encoding': _, ...headers } = reply.headers
   answer.writeHead(reply.statusCode ?? 200, { ...headers, 'content-length': body.length })

@@ -4,7 +4,7 @@
 
 import { below, numberedRandom } from '../../../core/base/random.ts'
 import { encode as honest } from '../../../net/wire/codec.ts'
-import { spoil } from '../fuzz/spoil.ts'
+import { corrupt } from '../fuzz/spoil.ts'
 
 export { decode, decodeLimits, decodeViews } from '../../../net/wire/codec.ts'
 
@@ -17,7 +17,7 @@ process.on('SIGUSR2', () => {
 export function encode(value: unknown): Uint8Array {
   if (!isLying || below(random, 3) > 0) return honest(value)
   try {
-    return honest(spoil(random, value, [5, 15, 50][below(random, 3)] ?? 15))
+    return honest(corrupt(random, value, [5, 15, 50][below(random, 3)] ?? 15))
   } catch {
     // The corrupted value cannot be encoded, so the original is sent.
     return honest(value)

@@ -12,14 +12,14 @@ import { join } from 'node:path'
 import { getCallSites } from 'node:util'
 import { openEventFd } from '../../../net/linux/sockets/eventfd.ts'
 import { descriptorOf } from '../../../net/linux/sockets/socket.ts'
-import { fastLibc, libc, watchForGood } from '../../../net/native/ffi.ts'
+import { fastLibc, libc, watchPermanently } from '../../../net/native/ffi.ts'
 import { missingBindings } from '../../../net/native/unix-client.ts'
 
 /** Each function makes the product bind at least one table. */
 const binders = [
   libc,
   fastLibc,
-  () => watchForGood(openEventFd(), () => {}),
+  () => watchPermanently(openEventFd(), () => {}),
   async () => (await import('../../../net/web/openssl.ts')).openSsl(),
   () => import('../../../net/web/http2/nghttp2.ts'),
 ]

@@ -15,7 +15,7 @@ import { type JoinToken, parseJoinToken } from '../../../net/secure/join-token.t
 import { dialSecure } from '../../../net/secure/secure-stream.ts'
 import { encodeFrame, type FrameType } from '../../../net/wire/frames.ts'
 import { encodeEnvelope } from '../../../net/wire/messages.ts'
-import { chance, pick, spoil, spoilBytes } from '../fuzz/spoil.ts'
+import { chance, corrupt, corruptBytes, pick } from '../fuzz/spoil.ts'
 
 interface Plan {
   readonly seed: number
@@ -45,8 +45,8 @@ const words: readonly (() => Buffer)[] = [
   // These two imitate the start of Skep's handshake and of a TLS handshake.
   () => Buffer.concat([Buffer.from([0, 32]), Buffer.alloc(32, below(random, 256)), noise(100)]),
   () => Buffer.concat([Buffer.from('1603010200010001fc0303', 'hex'), noise(500)]),
-  () => spoilBytes(random, question),
-  () => Buffer.concat([Buffer.from([0, question.length]), spoilBytes(random, question)]),
+  () => corruptBytes(random, question),
+  () => Buffer.concat([Buffer.from([0, question.length]), corruptBytes(random, question)]),
 ]
 
 async function visit(place: string): Promise<void> {
@@ -96,7 +96,7 @@ async function intrude(place: string, token: JoinToken): Promise<void> {
     for (let left = 1 + below(random, 6); left > 0; left--) {
       const payload = pick(random, [
         () => noise(200),
-        () => encodeEnvelope(pick(random, ['join', 'session.open', 'x']), spoil(random, join, 8)),
+        () => encodeEnvelope(pick(random, ['join', 'session.open', 'x']), corrupt(random, join, 8)),
         () => new Uint8Array(below(random, 5_000)),
       ])
       const frame = {

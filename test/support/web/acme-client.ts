@@ -22,7 +22,7 @@ export interface Trusted {
   readonly root: string
 }
 
-export interface Customer {
+export interface AcmeTestAccount {
   readonly account: Required<Account>
   readonly order: (name: string, more?: Partial<NewOrder>) => Promise<Order>
   readonly complete: (name: string, order: Order, more?: Partial<Completion>) => Promise<Chain>
@@ -57,7 +57,7 @@ export function openClient(
 }
 
 /** Registers an ACME account with the key. */
-export async function becomeCustomer(client: AcmeClient, key: string): Promise<Customer> {
+export async function registerAccount(client: AcmeClient, key: string): Promise<AcmeTestAccount> {
   const account = { key, url: await client.register({ key }, never) }
   return {
     account,

@@ -11,7 +11,7 @@
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { makeRoot } from '../../../net/secure/x509.ts'
-import type { Ended } from '../../../scripts/process.ts'
+import type { ProcessResult } from '../../../scripts/process.ts'
 import { type Daemon, tail } from '../daemon.ts'
 import type { Lab } from '../lab.ts'
 import { waitFor } from '../wait.ts'
@@ -134,7 +134,7 @@ function writeSettings(
   return { configPath, trustPath: write('https-root.pem', root.certificate) }
 }
 
-function outputOf({ code, stdout, stderr }: Ended): string {
+function outputOf({ code, stdout, stderr }: ProcessResult): string {
   if (code !== 0) throw new Error(stderr.trim())
   return stdout
 }

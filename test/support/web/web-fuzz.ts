@@ -14,7 +14,7 @@ import { below, numberedRandom, type Random } from '../../../core/base/random.ts
 import { serveHttp1 } from '../../../net/web/http1/client-connection.ts'
 import { openHttp1Task } from '../../../net/web/http1/task-connection.ts'
 import { type Fields, fieldOf, withoutFields } from '../../../net/web/message.ts'
-import { chance, pick, spoilBytes } from '../fuzz/spoil.ts'
+import { chance, corruptBytes, pick } from '../fuzz/spoil.ts'
 import { MemoryStream } from './memory-stream.ts'
 
 /** A request as one of the parsers has read it. */
@@ -128,7 +128,7 @@ function makeRequest(random: Random): string {
 
 /** Corrupts the text, mostly where parsers disagree: next to line endings, colons and spaces. */
 function spoilText(random: Random, text: string): string {
-  if (chance(random, 5)) return spoilBytes(random, Buffer.from(text, 'latin1')).toString('latin1')
+  if (chance(random, 5)) return corruptBytes(random, Buffer.from(text, 'latin1')).toString('latin1')
   const seams = [...text.matchAll(/[\r\n:; ]/g)].map(({ index }) => index + below(random, 2))
   const at =
     chance(random, 4) || seams.length === 0 ? below(random, text.length + 1) : pick(random, seams)

@@ -4,7 +4,7 @@
 import type { IncomingMessage } from 'node:http'
 import { CodedError, reasonOf } from '../../../../core/base/error.ts'
 import { list, parseJson, record, text } from '../../../../core/base/loose-json.ts'
-import { shownText } from '../../../../core/base/text.ts'
+import { sanitizeText } from '../../../../core/base/text.ts'
 import { formatDuration, nsPerSecond } from '../../../../core/base/time.ts'
 import type { ImageReference } from '../../../../core/spec/image.ts'
 import { readBytes } from '../../../../net/base/streams.ts'
@@ -56,7 +56,7 @@ export async function readAll(
 }
 
 /** An error response from a registry. */
-export interface Refusal {
+export interface ErrorResponse {
   readonly answer: IncomingMessage
   readonly bytes: Uint8Array
   /** The host that responded, which may be the target of a redirect. */
@@ -73,7 +73,11 @@ export interface Refusal {
  * image, and resource-exhausted for a rate limit. Otherwise it is unavailable, and the error's
  * detail contains the status.
  */
-export function refusal(from: Repository, name: string, refused: Refusal): CodedError {
+export function errorOfResponse(
+  from: Repository,
+  name: string,
+  refused: ErrorResponse,
+): CodedError {
   const { answer, host, login } = refused
   const status = answer.statusCode ?? 0
   const why = reasonIn(refused)
@@ -111,7 +115,7 @@ const reasonCharactersMax = 300
  * Extracts the reason from a body of the form `{"errors":[{"code":"DENIED","message":"..."}]}` or
  * `{"details":"..."}`, or from plain text.
  */
-function reasonIn({ answer, bytes }: Refusal): string {
+function reasonIn({ answer, bytes }: ErrorResponse): string {
   const body = Buffer.from(bytes).toString('utf8').trim()
   const json = record(parseJson(body))
   const [error] = list(json['errors']).map(record)
@@ -121,7 +125,7 @@ function reasonIn({ answer, bytes }: Refusal): string {
   const places = [error?.['message'], json['details'], json['message'], json['error_description']]
   const said = places.map(text).find((each) => each !== '') ?? plain
   const parts = [code, said].filter((part) => part !== '')
-  return shownText(parts.join(': '), reasonCharactersMax)
+  return sanitizeText(parts.join(': '), reasonCharactersMax)
 }
 
 /**
@@ -151,7 +155,7 @@ export function wrongDigest(from: Repository, wanted: string, found: string): Co
   )
 }
 
-export function tooMuch(from: Repository, blob: Descriptor): CodedError {
+export function oversizedBlobError(from: Repository, blob: Descriptor): CodedError {
   return new CodedError(
     'damaged-data',
     `${from.domain} sent more than the expected ${blob.size} bytes for ${blob.digest}`,

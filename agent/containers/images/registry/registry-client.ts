@@ -18,10 +18,10 @@ import {
   type Descriptor,
   documentBytesMax,
   nameOf,
+  oversizedBlobError,
   type Repository,
   readAll,
   readChunks,
-  tooMuch,
   wrongDigest,
 } from './registry-answers.ts'
 import { RegistryRequests } from './registry-requests.ts'
@@ -83,7 +83,7 @@ export class RegistryClient {
     const bytes = await readAll(answer, url.host)
     const digest = digestOf(bytes)
     if (name.includes(':') && name !== digest) {
-      if (this.#requests.mirrors.restAll(from)) return await this.manifest(from, name, access)
+      if (this.#requests.mirrors.suspendAll(from)) return await this.manifest(from, name, access)
       throw wrongDigest(from, name, digest)
     }
     const json = record(parseJson(Buffer.from(bytes).toString('utf8')))
@@ -122,7 +122,7 @@ export class RegistryClient {
     const { answer, url } = await this.#requests.get(from, `blobs/${blob.digest}`, access)
     const bytes = await readAll(answer, url.host, Math.min(blob.size, documentBytesMax))
     if (digestOf(bytes) === blob.digest) return bytes
-    if (this.#requests.mirrors.restAll(from)) return await this.document(from, blob, access)
+    if (this.#requests.mirrors.suspendAll(from)) return await this.document(from, blob, access)
     throw wrongDigest(from, blob.digest, digestOf(bytes))
   }
 
@@ -146,7 +146,7 @@ export class RegistryClient {
         failures = nowBytes > mostBytes ? 0 : failures + 1
         mostBytes = Math.max(mostBytes, nowBytes)
         // A mirror may have caused the failure, so the mirrors are skipped for a while.
-        const hasRest = failures > 0 && this.#requests.mirrors.restAll(from)
+        const hasRest = failures > 0 && this.#requests.mirrors.suspendAll(from)
         const isAgain = isWrong && startBytes > 0 && failures < 2
         const isHopeful = hasRest || isAgain || hasCode(error, 'unavailable')
         if (!isHopeful || failures >= failuresMax) throw error
@@ -174,7 +174,7 @@ export class RegistryClient {
         const answer = await this.#openBlob(from, blob, { ...into, file, startBytes })
         for await (const bytes of readChunks(answer, from.domain)) {
           at += bytes.length
-          if (at > blob.size) throw tooMuch(from, blob)
+          if (at > blob.size) throw oversizedBlobError(from, blob)
           hash.update(bytes)
           await file.write(bytes)
           into.onBytes(at)

@@ -6,7 +6,7 @@ import { defined } from '../../../../core/base/defined.ts'
 import { CodedError } from '../../../../core/base/error.ts'
 import { type Connection, ConnectionPool, sendRequest } from '../../../outbound/connections.ts'
 import type { RegistryHttpOptions } from '../../../outbound/docker-settings.ts'
-import { faultOf, type Way } from '../../../outbound/registry-faults.ts'
+import { describeRequestError, type RequestRoute } from '../../../outbound/registry-faults.ts'
 import { type HostTrust, trustOf } from '../../../outbound/registry-hosts.ts'
 
 export interface RegistryRequest {
@@ -20,7 +20,7 @@ export interface RegistryRequest {
   readonly signal: AbortSignal
 }
 
-export interface RegistryAnswer {
+export interface RegistryResponse {
   readonly answer: IncomingMessage
   /** The URL that responded, after all redirects. */
   readonly url: URL
@@ -57,7 +57,7 @@ export class RegistryHttp {
    * Sends a request and follows redirects. Throws unavailable if there is no response, forbidden if a redirect leads
    * to a host that is not allowed, and invalid-argument for an unusable proxy or certificate.
    */
-  async get(first: URL, request: RegistryRequest): Promise<RegistryAnswer> {
+  async get(first: URL, request: RegistryRequest): Promise<RegistryResponse> {
     let { form } = request
     let url = first
     for (let hops = 0; hops <= redirectsMax; hops++) {
@@ -142,10 +142,10 @@ export class RegistryHttp {
   }
 
   /** Drops the host's cached address, certificates and scheme, which may have caused the failure, and describes it. */
-  #forget({ url, proxy }: Way, cause: unknown): CodedError {
+  #forget({ url, proxy }: RequestRoute, cause: unknown): CodedError {
     this.#connections.forget(url)
     const roots = this.#forgetRoots(url)
-    const fault = faultOf(cause, { url, proxy })
+    const fault = describeRequestError(cause, { url, proxy })
     const others = roots.flatMap((root) => root.fault ?? []).filter((each) => each !== fault)
     const text = [fault, ...others.map((each) => `over TLS: ${each}`)]
     return new CodedError('unavailable', text.join('; '), { cause })
@@ -164,7 +164,7 @@ export function tooManyRedirects({ host }: URL): CodedError {
 
 /** Applies the list of insecure registries to a host. Throws unavailable if its name cannot be resolved. */
 async function registryTrustOf(
-  way: Way,
+  way: RequestRoute,
   { insecure, mirrors }: RegistryHttpOptions,
 ): Promise<HostTrust> {
   // A mirror that is configured with http:// counts as an insecure registry.
@@ -177,7 +177,7 @@ async function registryTrustOf(
       isDialled: way.proxy === undefined,
     })
   } catch (cause) {
-    throw new CodedError('unavailable', faultOf(cause, way), { cause })
+    throw new CodedError('unavailable', describeRequestError(cause, way), { cause })
   }
 }
 

@@ -4,12 +4,12 @@
 import type { Clock } from '../../../base/clock.ts'
 import type { Repository } from './registry-answers.ts'
 
-const restMs = 60_000
+const suspensionMs = 60_000
 
 export class RegistryMirrors {
   readonly #urls: readonly URL[]
   readonly #clock: Pick<Clock, 'steadyMs'>
-  readonly #restingUntilMs = new Map<string, number>()
+  readonly #suspendedUntilMs = new Map<string, number>()
 
   constructor(urls: readonly string[], clock: Pick<Clock, 'steadyMs'>) {
     this.#urls = urls.map((url) => new URL(url))
@@ -20,20 +20,20 @@ export class RegistryMirrors {
   of({ domain, path }: Repository): readonly URL[] {
     if (domain !== 'docker.io' || path === '') return []
     const nowMs = this.#clock.steadyMs()
-    return this.#urls.filter(({ href }) => nowMs >= (this.#restingUntilMs.get(href) ?? 0))
+    return this.#urls.filter(({ href }) => nowMs >= (this.#suspendedUntilMs.get(href) ?? 0))
   }
 
-  rest({ href }: URL): void {
-    this.#restingUntilMs.set(href, this.#clock.steadyMs() + restMs)
+  suspend({ href }: URL): void {
+    this.#suspendedUntilMs.set(href, this.#clock.steadyMs() + suspensionMs)
   }
 
   /**
    * Suspends all mirrors after a failed download, because any of them may have caused it. Reports
    * whether any mirror was in use.
    */
-  restAll(from: Repository): boolean {
+  suspendAll(from: Repository): boolean {
     const asked = this.of(from)
-    for (const url of asked) this.rest(url)
+    for (const url of asked) this.suspend(url)
     return asked.length > 0
   }
 }

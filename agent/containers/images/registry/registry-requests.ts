@@ -8,13 +8,13 @@ import { CodedError, hasCode } from '../../../../core/base/error.ts'
 import type { RegistryLogin } from '../../../../core/spec/registry-login.ts'
 import type { Clock } from '../../../base/clock.ts'
 import type { RegistryHttpOptions } from '../../../outbound/docker-settings.ts'
-import { type Repository, readAll, refusal } from './registry-answers.ts'
+import { errorOfResponse, type Repository, readAll } from './registry-answers.ts'
 import { parseChallenge } from './registry-challenge.ts'
 import {
   isSameRegistry,
-  type RegistryAnswer,
   RegistryHttp,
   type RegistryRequest,
+  type RegistryResponse,
   redirectsMax,
   tooManyRedirects,
 } from './registry-http.ts'
@@ -39,7 +39,7 @@ export class RegistryRequests {
    * For a status other than 200 or 206, throws the error from `refusal`. Also throws unavailable or
    * forbidden.
    */
-  async get(from: Repository, path: string, request: Request): Promise<RegistryAnswer> {
+  async get(from: Repository, path: string, request: Request): Promise<RegistryResponse> {
     const misses: string[] = []
     for (const mirror of this.mirrors.of(from)) {
       const found = await this.#askMirror(mirror, { from, path, request })
@@ -78,7 +78,7 @@ export class RegistryRequests {
   async #askMirror(
     mirror: URL,
     { from, path, request }: { from: Repository; path: string; request: Request },
-  ): Promise<RegistryAnswer | string | undefined> {
+  ): Promise<RegistryResponse | string | undefined> {
     const url = new URL(`v2/${from.path}/${path}`, mirror)
     try {
       return await this.#ask(from, url, { ...request, credentials: undefined })
@@ -94,7 +94,7 @@ export class RegistryRequests {
         if (typeof found === 'object') found.answer.destroy()
         return found
       }
-      this.mirrors.rest(mirror)
+      this.mirrors.suspend(mirror)
       return `mirror ${mirror.host}: ${error.message}`
     }
   }
@@ -103,7 +103,7 @@ export class RegistryRequests {
     from: Repository,
     first: URL,
     { credentials, ...request }: Request,
-  ): Promise<RegistryAnswer> {
+  ): Promise<RegistryResponse> {
     const loginFor = (url: URL): RegistryLogin | undefined =>
       isSameRegistry(url, first) ? credentials : undefined
     const authorizationFor = (url: URL): string | undefined => this.#tokens.find(url, loginFor(url))
@@ -139,14 +139,14 @@ function hostOf({ domain }: Repository): string {
 async function refusalOf(
   from: Repository,
   first: URL,
-  refused: { readonly got: RegistryAnswer; readonly credentials: RegistryLogin | undefined },
+  refused: { readonly got: RegistryResponse; readonly credentials: RegistryLogin | undefined },
 ): Promise<CodedError> {
   const { answer, url } = refused.got
   const hasLogin = refused.credentials !== undefined
   const isElsewhere = !isSameRegistry(url, first)
   const { scheme, fields } = parseChallenge(answer.headers['www-authenticate']) ?? {}
   const isRefused = scheme === 'basic' || fields?.['error'] === 'invalid_token'
-  const error = refusal(from, first.pathname.replace(/^.*\//, ''), {
+  const error = errorOfResponse(from, first.pathname.replace(/^.*\//, ''), {
     answer,
     bytes: await readAll(answer, url.host),
     host: url.host === hostOf(from) ? from.domain : url.host,

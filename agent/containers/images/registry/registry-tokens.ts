@@ -7,9 +7,9 @@ import { CodedError } from '../../../../core/base/error.ts'
 import { number, parseJson, record, text } from '../../../../core/base/loose-json.ts'
 import type { RegistryLogin } from '../../../../core/spec/registry-login.ts'
 import type { Clock } from '../../../base/clock.ts'
-import { type Repository, readAll, refusal } from './registry-answers.ts'
+import { errorOfResponse, type Repository, readAll } from './registry-answers.ts'
 import { basicHeader, parseChallenge } from './registry-challenge.ts'
-import { isSameRegistry, type RegistryAnswer, type RegistryHttp } from './registry-http.ts'
+import { isSameRegistry, type RegistryHttp, type RegistryResponse } from './registry-http.ts'
 
 export interface Access {
   readonly credentials: RegistryLogin | undefined
@@ -59,7 +59,11 @@ export class RegistryTokens {
    * Obtains an authorization for a challenge and caches it for `find`. Returns false if none can be
    * obtained. Throws unavailable, forbidden, or the error from the token service.
    */
-  async fetch(from: Repository, { answer, url }: RegistryAnswer, access: Access): Promise<boolean> {
+  async fetch(
+    from: Repository,
+    { answer, url }: RegistryResponse,
+    access: Access,
+  ): Promise<boolean> {
     const header = answer.headers['www-authenticate']
     const authorization = await this.#answer(header, { from, url }, access)
     if (authorization === undefined) return false
@@ -96,7 +100,7 @@ export class RegistryTokens {
       const host =
         place.host === url.host ? url.host : `${place.host} (the token service of ${url.host})`
       const login = credentials === undefined ? 'none' : 'refused'
-      throw refusal(from, '', { answer, bytes, host, login })
+      throw errorOfResponse(from, '', { answer, bytes, host, login })
     }
     const body = record(parseJson(bytes.toString('utf8')))
     const token = text(body['token']) || text(body['access_token'])

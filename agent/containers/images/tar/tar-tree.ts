@@ -21,7 +21,7 @@ const chunkBytes = 256 * 1024
  * The f_type values (see statfs(2) and linux/magic.h) of the kernel's virtual file systems. Their
  * files report no size, and reading some of them has side effects.
  */
-const madeUp = {
+const virtualFileSystems = {
   proc: 0x9fa0,
   sysfs: 0x6265_6572,
   cgroup: 0x27_e0eb,
@@ -40,14 +40,14 @@ const madeUp = {
   configfs: 0x6265_6570,
   fusectl: 0x6573_5543,
 } as const
-const madeUpTypes: ReadonlySet<number> = new Set(Object.values(madeUp))
+const virtualTypes: ReadonlySet<number> = new Set(Object.values(virtualFileSystems))
 
 /**
  * Reports whether the directory is on a virtual file system such as /proc or /sys. As in Docker,
  * its contents are not copied.
  */
-export function isMadeUp(directory: LayerDirectory): boolean {
-  return madeUpTypes.has(statfsSync(`/proc/self/fd/${directory.here.fd}`).type)
+export function isVirtualFileSystem(directory: LayerDirectory): boolean {
+  return virtualTypes.has(statfsSync(`/proc/self/fd/${directory.here.fd}`).type)
 }
 
 /**
@@ -88,7 +88,7 @@ export function* packTree(
     // forever.
     if (name !== '' && !directory.step(name)) return
     yield tarHeader({ ...head, type: 'directory', path: `${path}/` })
-    if (isMadeUp(directory)) return
+    if (isVirtualFileSystem(directory)) return
     const names =
       unlessGone(() => readdirSync(`/proc/self/fd/${directory.here.fd}`, 'latin1')) ?? []
     const inside = partsOf(directory.path)

@@ -23,7 +23,7 @@ import { isInUserNamespace } from '../../../../net/linux/user-namespace.ts'
 import { hold, openInside, resolutions, root } from './inside-program.ts'
 import { makeReadOnly, mountOwn } from './own-program.ts'
 import type { InstructionOptions, ProgramBuilder } from './syscall-program.ts'
-import { here } from './syscalls.ts'
+import { AT_FDCWD } from './syscalls.ts'
 
 /** A host path that is mounted in the container. */
 export interface HostSource {
@@ -84,7 +84,7 @@ export function openHost(
   path: string,
   options: InstructionOptions & { readonly from?: number; readonly flags: number },
 ): void {
-  const { from = here, flags, ...common } = options
+  const { from = AT_FDCWD, flags, ...common } = options
   program.callPath('openat', [from, program.text(path), flags | O_CLOEXEC, 0], common)
 }
 
@@ -102,7 +102,7 @@ export function writeHost(
 }
 
 /** Stops later mounts from propagating out of this process's mount namespace. */
-export function leaveMounts(program: ProgramBuilder): void {
+export function isolateMounts(program: ProgramBuilder): void {
   program.callPath('mount', [0, program.text('/'), 0, MS_REC | MS_SLAVE, 0], {
     what: 'isolating the mount namespace',
   })
@@ -196,7 +196,7 @@ function gather(program: ProgramBuilder, plan: HostSource, index: number): void 
 /**
  * Switches to the container's root and detaches the host's file system from the mount namespace.
  */
-export function leaveHost(program: ProgramBuilder): void {
+export function detachHost(program: ProgramBuilder): void {
   program.call('fchdir', [root])
   program.callPath('pivot_root', [program.text('.'), program.text('.')])
   program.callPath('umount2', [program.text('.'), MNT_DETACH], {
@@ -206,7 +206,7 @@ export function leaveHost(program: ProgramBuilder): void {
 }
 
 /** Removes the staging tmpfs. The mounts that were bound from it remain. */
-export function leaveSources(program: ProgramBuilder): void {
+export function removeStaging(program: ProgramBuilder): void {
   const what = 'clearing /dev'
   program.callPath('umount2', [program.text(`/proc/self/fd/${gathered}`), MNT_DETACH], { what })
   program.callPath('unlinkat', [dev, program.text(gatheredName), AT_REMOVEDIR], { what })

@@ -27,7 +27,7 @@ import type {
   ProgramBuilder,
   ProgramValue,
 } from './syscall-program.ts'
-import { here, openFlags } from './syscalls.ts'
+import { AT_FDCWD, openFlags } from './syscalls.ts'
 
 export interface OpenOptions {
   /** The variable that receives the descriptor. */
@@ -84,7 +84,7 @@ export function holdRoot(program: ProgramBuilder, path = '/'): void {
 function openRoot(program: ProgramBuilder, path: string): ProgramValue {
   const fd = program.variable()
   const flags = O_PATH | O_CLOEXEC | openFlags(program.processor).directory
-  program.callPath('openat', [here, program.text(path), flags, 0], {
+  program.callPath('openat', [AT_FDCWD, program.text(path), flags, 0], {
     to: fd,
     what: `open of ${path}`,
   })
@@ -221,7 +221,7 @@ function checkTarget(program: ProgramBuilder, path: string): void {
   program.call('fstatfs', [target, facts])
   program.subtract({ address: facts }, procType, { onZero: inProc })
   const name = [program.text(targetPath), program.space(pathBytesMax), pathBytesMax] as const
-  program.callPath('readlinkat', [here, ...name], { to: length })
+  program.callPath('readlinkat', [AT_FDCWD, ...name], { to: length })
   program.subtract(length, '/'.length, { onZero: isRoot })
   program.jump(fine)
   program.place(inProc)

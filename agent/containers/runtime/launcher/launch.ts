@@ -38,7 +38,7 @@ import {
   ProgramBuilder,
   type ProgramValue,
 } from './syscall-program.ts'
-import { here, type Processor } from './syscalls.ts'
+import { AT_FDCWD, type Processor } from './syscalls.ts'
 
 export interface LaunchPlan {
   readonly root: RootPlan
@@ -94,10 +94,10 @@ export function launchProgram(plan: LaunchPlan, given: number): Program {
   const status = Object.fromEntries(statusWords.map((word) => [word, program.variable()])) as Status
   const statusFile = program.variable(-1)
 
-  leaveAgent(program, given)
+  detachFromAgent(program, given)
   program.callPath('chdir', [program.text(plan.root.directory)])
   const statusFlags = O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC
-  program.callPath('openat', [here, program.text(launchFiles.status), statusFlags, 0o600], {
+  program.callPath('openat', [AT_FDCWD, program.text(launchFiles.status), statusFlags, 0o600], {
     to: statusFile,
   })
   program.call('getpid', [], { to: status.launcher })
@@ -182,7 +182,7 @@ function reportPhase(
  * Detaches the process from the agent with a fork and a new session, and closes the agent's other
  * descriptors.
  */
-export function leaveAgent(program: ProgramBuilder, given: number): void {
+export function detachFromAgent(program: ProgramBuilder, given: number): void {
   const alone = program.label()
   program.call('clone', [SIGCHLD, 0, 0, 0, 0], { onZero: alone })
   program.call('exit_group', [0])

@@ -65,7 +65,7 @@ export function findNotifyFifo(
  * Kills a launcher, which also kills its container. Returns false if the launcher has already
  * exited.
  */
-export function endLauncher(directory: string): boolean {
+export function killLauncher(directory: string): boolean {
   const pid = Number(readStatus(directory)?.launcher ?? 0)
   if (pid <= 1 || !isIn(pid, directory)) return false
   process.kill(pid, 'SIGKILL')

@@ -11,7 +11,7 @@ import { O_CLOEXEC, O_WRONLY } from '../../../../net/linux/constants.ts'
 import { headerBytes, readBytes } from '../log-record.ts'
 import { launchFiles, logName } from './launch-status.ts'
 import type { Label, ProgramBuilder, ProgramValue } from './syscall-program.ts'
-import { here } from './syscalls.ts'
+import { AT_FDCWD } from './syscalls.ts'
 
 export interface LogPlan {
   /** The size limit of one log file. */
@@ -107,7 +107,7 @@ function labels(program: ProgramBuilder): readonly [Label, Label, Label, Label] 
 function openLog(program: ProgramBuilder, { file, size }: LogFile): void {
   const path = program.text(launchFiles.log)
   const flags = O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC
-  program.callPath('openat', [here, path, flags, 0o640], { to: file, onError: 'ignore' })
+  program.callPath('openat', [AT_FDCWD, path, flags, 0o640], { to: file, onError: 'ignore' })
   program.call('lseek', [file, 0, SEEK_END], { to: size, onError: 'ignore' })
 }
 
@@ -143,12 +143,14 @@ function rotateLog(
   if (filesMax > 1) awaitReader(program, { oldest: logName(filesMax - 1), pid })
   for (let number = filesMax - 1; number >= 1; number--) {
     const from = program.text(logName(number - 1))
-    const paths = [here, from, here, program.text(logName(number))]
+    const paths = [AT_FDCWD, from, AT_FDCWD, program.text(logName(number))]
     program.callPath('renameat', paths, { onError: 'ignore' })
   }
   program.call('close', [log.file], { onError: 'ignore' })
   if (filesMax === 1) {
-    program.callPath('unlinkat', [here, program.text(launchFiles.log), 0], { onError: 'ignore' })
+    program.callPath('unlinkat', [AT_FDCWD, program.text(launchFiles.log), 0], {
+      onError: 'ignore',
+    })
   }
   openLog(program, log)
 }
@@ -166,7 +168,7 @@ function awaitReader(
   ]
   const file = program.variable()
   const end = program.space(siginfoBytes)
-  program.callPath('openat', [here, program.text(oldest), O_CLOEXEC, 0], {
+  program.callPath('openat', [AT_FDCWD, program.text(oldest), O_CLOEXEC, 0], {
     to: file,
     onError: none,
   })

@@ -11,14 +11,14 @@
 import { posix } from 'node:path'
 import type { DeviceNode } from '../security/devices.ts'
 import {
+  detachHost,
   emptyFile,
   gatherSources,
   type HostSource,
   type ImageMountPlan,
-  leaveHost,
-  leaveMounts,
-  leaveSources,
+  isolateMounts,
   mountImage,
+  removeStaging,
   sourcePath,
 } from './host-program.ts'
 import {
@@ -112,7 +112,7 @@ const deviceLinks = {
 export function enterRoot(program: ProgramBuilder, plan: RootPlan, insideDev: () => void): void {
   const { directory, mounts, isPrivileged } = plan
   program.call('umask', [0])
-  leaveMounts(program)
+  isolateMounts(program)
   mountImage(program, plan)
   holdRoot(program, `${directory}/root`)
   // In a user namespace, the kernel allows these two mounts only while the host's /proc and /sys
@@ -122,7 +122,7 @@ export function enterRoot(program: ProgramBuilder, plan: RootPlan, insideDev: ()
   mountTop(program, 'dev', { kind: 'tmpfs', flags: noSuid, options: 'mode=755,size=65536k' })
   const sources = mounts.filter((mount) => mount.type === 'bind')
   gatherSources(program, sources)
-  leaveHost(program)
+  detachHost(program)
 
   fillDev(program, plan)
   insideDev()
@@ -147,7 +147,7 @@ export function enterRoot(program: ProgramBuilder, plan: RootPlan, insideDev: ()
   }
   // The masks come after the user's mounts, which may include the host's /sys.
   if (!isPrivileged) for (const path of plan.maskedPaths) maskInside(program, path, emptyFile)
-  leaveSources(program)
+  removeStaging(program)
   makeDirectory(program, plan.workingDirectory)
   if (plan.isReadOnly) makeRootReadOnly(program)
 }

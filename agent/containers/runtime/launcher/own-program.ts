@@ -14,7 +14,7 @@ import {
 } from '../../../../net/linux/constants.ts'
 import type { DeviceNode } from '../security/devices.ts'
 import type { ProgramBuilder } from './syscall-program.ts'
-import { here } from './syscalls.ts'
+import { AT_FDCWD } from './syscalls.ts'
 
 /** Options for mounting a new file system. */
 export interface MountOptions {
@@ -36,7 +36,7 @@ const MS_REMOUNT = 32
 
 /** Mounts a file system, creating the mount point if necessary. */
 export function mountOwn(program: ProgramBuilder, path: string, plan: MountOptions): void {
-  program.callPath('mkdirat', [here, program.text(path), 0o755], { onError: 'ignore' })
+  program.callPath('mkdirat', [AT_FDCWD, program.text(path), 0o755], { onError: 'ignore' })
   mountAt(program, path, { ...plan, what: `mount of ${plan.kind} on ${path}` })
 }
 
@@ -56,7 +56,7 @@ export function mountAt(
 /** Bind-mounts a file to another path within /proc, /dev or /sys. */
 export function bindOwn(program: ProgramBuilder, source: string, path: string): void {
   const what = `mount of ${source} on ${path}`
-  program.callPath('mknodat', [here, program.text(path), S_IFREG | 0o600, 0], { what })
+  program.callPath('mknodat', [AT_FDCWD, program.text(path), S_IFREG | 0o600, 0], { what })
   program.callPath('mount', [program.text(source), program.text(path), 0, MS_BIND, 0], { what })
 }
 
@@ -66,12 +66,12 @@ export function makeDevices(program: ProgramBuilder, nodes: readonly DeviceNode[
   const makeDirectory = (path: string): void => {
     if (made.has(path)) return
     makeDirectory(posix.dirname(path))
-    program.callPath('mkdirat', [here, program.text(path), 0o755])
+    program.callPath('mkdirat', [AT_FDCWD, program.text(path), 0o755])
     made.add(path)
   }
   for (const { path, ...node } of nodes) {
     makeDirectory(posix.dirname(path))
-    makeDevice(program, { ...node, path, directory: here })
+    makeDevice(program, { ...node, path, directory: AT_FDCWD })
   }
 }
 
@@ -96,7 +96,7 @@ export function makeDevice(
 
 /** Creates a symbolic link. */
 export function linkOwn(program: ProgramBuilder, path: string, to: string): void {
-  program.callPath('symlinkat', [program.text(to), here, program.text(path)], {
+  program.callPath('symlinkat', [program.text(to), AT_FDCWD, program.text(path)], {
     what: `link ${path}`,
   })
 }
@@ -109,7 +109,10 @@ export function writeOwn(
 ): void {
   const fd = program.variable()
   const bytes = Buffer.from(text)
-  program.callPath('openat', [here, program.text(path), O_WRONLY | O_CLOEXEC, 0], { to: fd, what })
+  program.callPath('openat', [AT_FDCWD, program.text(path), O_WRONLY | O_CLOEXEC, 0], {
+    to: fd,
+    what,
+  })
   program.call('write', [fd, program.bytes(bytes), bytes.length], { what })
   program.call('close', [fd])
 }
@@ -165,7 +168,7 @@ export function makeReadOnly(
 ): void {
   const done = program.label()
   const attributes = program.words([MS_RDONLY, 0, 0, 0])
-  const values = [here, program.text(path), isRecursive ? AT_RECURSIVE : 0, attributes, 32]
+  const values = [AT_FDCWD, program.text(path), isRecursive ? AT_RECURSIVE : 0, attributes, 32]
   program.callPath('mount_setattr', values, { onError: 'ignore', onZero: done })
   program.callPath('mount', [0, program.text(path), 0, MS_BIND | MS_REMOUNT | MS_RDONLY, 0], {
     what,

@@ -10,12 +10,12 @@ import { table32 } from './syscalls-32.ts'
 
 export type Processor = 'x64' | 'arm64'
 /** The 32-bit architectures. */
-export type NarrowProcessor = 'x86' | 'arm'
+export type Processor32 = 'x86' | 'arm'
 /** Maps each 64-bit architecture to the 32-bit architecture that it can also run. */
-export const narrowOf = { x64: 'x86', arm64: 'arm' } as const
+export const processor32Of = { x64: 'x86', arm64: 'arm' } as const
 
 /** AT_FDCWD, which makes a path relative to the working directory. */
-export const here = -100
+export const AT_FDCWD = -100
 
 /** Returns the values of O_DIRECTORY and O_NOFOLLOW, which differ between architectures. */
 export function openFlags(processor: Processor): {
@@ -114,10 +114,10 @@ listxattrat:465:465 removexattrat:466:466 uretprobe:335:
 
 type Numbers = ReadonlyMap<string, number>
 
-const known = new Map<Processor | NarrowProcessor, Numbers>()
+const known = new Map<Processor | Processor32, Numbers>()
 
 /** Returns the system call numbers of an architecture, by name. */
-export function syscallNumbers(processor: Processor | NarrowProcessor): Numbers {
+export function syscallNumbers(processor: Processor | Processor32): Numbers {
   const found = known.get(processor)
   if (found !== undefined) return found
   const numbers = new Map<string, number>()

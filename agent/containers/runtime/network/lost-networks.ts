@@ -12,7 +12,7 @@ import {
   subnetOf,
 } from '../../../../core/base/address.ts'
 import type { ResolvedConfig } from '../container.ts'
-import { ownNetworkOn, type RuntimeNetwork } from './network.ts'
+import { defaultNetworkOn, type RuntimeNetwork } from './network.ts'
 
 /** The network settings with which a container was created. */
 export interface NetworkUser {
@@ -44,7 +44,7 @@ export function networksOf(users: readonly NetworkUser[]): readonly RuntimeNetwo
     const here = places.filter(({ networkId }) => networkId === id)
     const subnet = subnetOfAll(here.flatMap(({ addresses }) => addresses))
     if (subnet === undefined || (id !== undefined && id.length !== localIdLength)) return []
-    if (id === undefined) return [ownNetworkOn(subnet)]
+    if (id === undefined) return [defaultNetworkOn(subnet)]
     const name = here.map(({ network }) => network).find((each) => each !== '')
     const createdAtMs = Math.min(...here.map((place) => place.createdAtMs))
     return [

@@ -43,7 +43,7 @@ export class NetworkList {
    * Rebuilds lost networks from the containers found at startup. The default network may be missing
    * even from an intact file, because it is saved in the background.
    */
-  recall(containers: readonly NetworkUser[]): void {
+  rebuildLost(containers: readonly NetworkUser[]): void {
     const lost = networksOf(containers).filter(({ id }) => {
       return !this.#known.has(id) && (this.#isLost || id === undefined)
     })

@@ -86,8 +86,8 @@ export function writeRules(
     expressions,
   })
   runNft([
-    ...anew(where),
-    ...anew(both),
+    ...recreateTable(where),
+    ...recreateTable(both),
     { type: 'add-set', ...ports },
     { type: 'add-set', ...addressPorts },
     ...[nat('prerouting', -100), nat('output', -100), nat('postrouting', 100)],
@@ -231,7 +231,7 @@ type AddRule = (chain: string, ...expressions: readonly NftExpression[]) => NftO
  * Returns the operations that recreate a table. It is added first, because deleting a missing table
  * would fail.
  */
-function anew(table: NftTable): readonly NftOperation[] {
+function recreateTable(table: NftTable): readonly NftOperation[] {
   return [
     { type: 'add-table', ...table },
     { type: 'delete-table', ...table },
@@ -297,5 +297,5 @@ export function ruleCount(): number {
 
 /** Removes all of the runtime's rules when the agent is uninstalled. */
 export function removeRules(): void {
-  runNft([where, both].flatMap((table) => anew(table).slice(0, 2)))
+  runNft([where, both].flatMap((table) => recreateTable(table).slice(0, 2)))
 }

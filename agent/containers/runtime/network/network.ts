@@ -143,11 +143,11 @@ export function removeBridgeNetwork(network: RuntimeNetwork): void {
 }
 
 /** Returns a default network on an unused subnet. Throws failed-precondition. */
-export function chooseOwnNetwork(others: readonly RuntimeNetwork[] = []): RuntimeNetwork {
-  return ownNetworkOn(chooseSubnet(others))
+export function chooseDefaultNetwork(others: readonly RuntimeNetwork[] = []): RuntimeNetwork {
+  return defaultNetworkOn(chooseSubnet(others))
 }
 
-export function ownNetworkOn(subnet: RuntimeNetwork['subnets'][number]): RuntimeNetwork {
+export function defaultNetworkOn(subnet: RuntimeNetwork['subnets'][number]): RuntimeNetwork {
   return { name: 'bridge', bridge: ownBridge, mtu: 1500, isInternal: false, subnets: [subnet] }
 }
 

@@ -19,7 +19,7 @@ import { type ForwardedPort, holdPorts } from './host-ports.ts'
 import type { NetworkUser } from './lost-networks.ts'
 import {
   attachPorts,
-  chooseOwnNetwork,
+  chooseDefaultNetwork,
   createBridgeNetwork,
   type LocalNetwork,
   nextAddress,
@@ -63,7 +63,7 @@ export class Networks {
   readonly #options: NetworksOptions
   readonly #list: NetworkList
   /** The networks whose bridges this process has set up. */
-  readonly #raised = new Set<NetworkId | undefined>()
+  readonly #configured = new Set<NetworkId | undefined>()
   /** The running containers and their published ports. */
   readonly #running = new Map<string, { config: ResolvedConfig; ports: readonly ForwardedPort[] }>()
   readonly #lastAddresses = new Map<NetworkId | undefined, string>()
@@ -78,8 +78,8 @@ export class Networks {
   }
 
   /** Rebuilds lost networks from the containers found at startup. */
-  recall(containers: readonly NetworkUser[]): void {
-    this.#list.recall(containers)
+  rebuildLost(containers: readonly NetworkUser[]): void {
+    this.#list.rebuildLost(containers)
   }
 
   /** Returns the overlays that are set up in this runtime. */
@@ -120,39 +120,39 @@ export class Networks {
    */
   async ensure(network: RuntimeNetwork): Promise<void> {
     const before = this.find(network.id)
-    if (isSame(before, network) && this.#raised.has(network.id)) return
-    this.#raise(network)
+    if (isSame(before, network) && this.#configured.has(network.id)) return
+    this.#setUp(network)
     try {
       await this.#list.put(network)
     } catch (error) {
-      if (before === undefined) this.#lower(network)
+      if (before === undefined) this.#tearDown(network)
       throw error
     } finally {
-      this.#followRules()
+      this.#updateRules()
     }
   }
 
-  #raise(network: RuntimeNetwork): void {
+  #setUp(network: RuntimeNetwork): void {
     createBridgeNetwork(network)
-    this.#raised.add(network.id)
+    this.#configured.add(network.id)
     if (!network.isInternal && linuxFeatures().hasNftables) {
       const has6 = network.subnets.some(({ subnet }) => subnet.includes(':'))
       this.#options.forwarding.open(has6 ? [4, 6] : [4])
     }
   }
 
-  #lower(network: RuntimeNetwork): void {
+  #tearDown(network: RuntimeNetwork): void {
     removeBridgeNetwork(network)
-    this.#raised.delete(network.id)
+    this.#configured.delete(network.id)
   }
 
   /**
    * Restores the host's forwarding settings if no container or overlay needs them. The next
    * container enables them again.
    */
-  rest(): void {
+  releaseIfIdle(): void {
     if (this.#running.size > 0 || this.overlays().length > 0) return
-    this.#raised.clear()
+    this.#configured.clear()
     this.#options.forwarding.close()
   }
 
@@ -165,8 +165,8 @@ export class Networks {
       const text = `network ${network.name} has active endpoints: container ${user.name}`
       throw new CodedError('conflict', text)
     }
-    this.#lower(network)
-    await this.#list.remove(id).finally(() => this.#followRules())
+    this.#tearDown(network)
+    await this.#list.remove(id).finally(() => this.#updateRules())
   }
 
   /** Allocates an address for a new container on the given network, or on the default network. */
@@ -182,8 +182,8 @@ export class Networks {
   }
 
   #own(): RuntimeNetwork {
-    const found = this.find(undefined) ?? chooseOwnNetwork(this.all())
-    this.#raiseSoon(found)
+    const found = this.find(undefined) ?? chooseDefaultNetwork(this.all())
+    this.#setUpAndSaveSoon(found)
     return found
   }
 
@@ -191,11 +191,11 @@ export class Networks {
    * Sets up a network and saves it in the background. If that write is lost, the network can be
    * rebuilt from its containers.
    */
-  #raiseSoon(network: RuntimeNetwork): void {
-    if (this.#raised.has(network.id)) return
-    this.#raise(network)
+  #setUpAndSaveSoon(network: RuntimeNetwork): void {
+    if (this.#configured.has(network.id)) return
+    this.#setUp(network)
     if (!isSame(this.find(network.id), network)) this.#list.putSoon(network)
-    this.#followRules()
+    this.#updateRules()
   }
 
   /**
@@ -213,10 +213,13 @@ export class Networks {
     try {
       if (held.length > 0 && !linuxFeatures().hasNftables) throw noRules()
       const address = reachedAt(endpoints)
-      const ports = held.map(({ port }) => ({ port, address: address ?? noWayIn(port) }))
+      const ports = held.map(({ port }) => ({
+        port,
+        address: address ?? throwUnreachablePort(port),
+      }))
       const networkFd = openNetwork({ id: config.id, endpoints })
       try {
-        if (ports.length > 0) this.#mendRules()
+        if (ports.length > 0) this.#repairRules()
         changePorts('add', ports)
       } catch (error) {
         closeFd(networkFd)
@@ -243,7 +246,7 @@ export class Networks {
       throw new CodedError('not-found', `network ${id} does not exist on this node`)
     }
     // After a reboot, a node-local network is set up on first use.
-    if (network.local !== undefined) this.#raiseSoon(network)
+    if (network.local !== undefined) this.#setUpAndSaveSoon(network)
     return network
   }
 
@@ -288,20 +291,20 @@ export class Networks {
     const used = [...this.#running.values()].flatMap(({ config }) => config.endpoints)
     for (const { networkId } of used) {
       const network = this.find(networkId)
-      if (network !== undefined && !this.#raised.has(networkId)) this.#raise(network)
+      if (network !== undefined && !this.#configured.has(networkId)) this.#setUp(network)
     }
-    const raised = this.all().filter(({ id }) => this.#raised.has(id))
+    const raised = this.all().filter(({ id }) => this.#configured.has(id))
     const changed = raised.filter(createBridgeNetwork).map(({ bridge }) => `bridge ${bridge}`)
     const ports = raised.length === 0 ? 0 : attachPorts(raised.map(({ bridge }) => bridge))
     return [
       ...changed,
       ...(ports === 0 ? [] : [`${ports} bridge ports`]),
-      ...(this.#mendRules() ? ['table skep-runtime'] : []),
+      ...(this.#repairRules() ? ['table skep-runtime'] : []),
       ...this.#options.forwarding.repair(),
     ]
   }
 
-  #mendRules(): boolean {
+  #repairRules(): boolean {
     if (this.#ruleCount === 0 || ruleCount() >= this.#ruleCount) return false
     this.#writeRules()
     return true
@@ -321,7 +324,7 @@ export class Networks {
   }
 
   /** Updates the firewall rules after the networks have changed. */
-  #followRules(): void {
+  #updateRules(): void {
     const [before, networks] = [this.#written, this.all()]
     try {
       const isWhole = before !== undefined && ruleCount() >= this.#ruleCount
@@ -387,7 +390,7 @@ function reachedAt(endpoints: readonly RuntimeEndpoint[]): string | undefined {
     .find((address) => !address.includes(':'))
 }
 
-function noWayIn({ targetPort, protocol }: PortConfig): never {
+function throwUnreachablePort({ targetPort, protocol }: PortConfig): never {
   throw new CodedError(
     'failed-precondition',
     `port ${targetPort}/${protocol} cannot be published in host mode because all networks of the task are internal; publish it in ingress mode, or add a network that is not internal`,

@@ -28,7 +28,7 @@ export interface AppArmor {
    * container, `processFd` is the /proc directory of its main process. If an older agent started
    * that process unconfined, exec processes are unconfined too, so that they can signal it.
    */
-  readonly profileOf: (config: AppArmorWish, processFd?: number) => ProcessProfile | undefined
+  readonly profileOf: (config: AppArmorSettings, processFd?: number) => ProcessProfile | undefined
   /**
    * Returns the reason why containers are unconfined although the host has AppArmor, or undefined
    * if there is no problem.
@@ -36,7 +36,7 @@ export interface AppArmor {
   readonly lack: () => string | undefined
 }
 
-type AppArmorWish = Pick<ResolvedConfig, 'appArmorProfile' | 'isPrivileged'>
+type AppArmorSettings = Pick<ResolvedConfig, 'appArmorProfile' | 'isPrivileged'>
 
 /** The AppArmor support of a machine. */
 export interface AppArmorHost {

@@ -22,7 +22,7 @@ export interface DeviceNode {
 const ownNumbers = { null: 3, zero: 5, full: 7, random: 8, urandom: 9 } as const
 
 /** The devices that every container has. */
-export const usualDevices: readonly DeviceNode[] = [
+export const defaultDevices: readonly DeviceNode[] = [
   ...Object.entries(ownNumbers).map(([name, minor]) => node(`/dev/${name}`, 1, minor)),
   node('/dev/tty', 5, 0),
 ]
@@ -35,7 +35,7 @@ function node(path: string, major: number, minor: number): DeviceNode {
  * As in Docker, a container may create any device node, but may use only harmless devices and
  * terminals.
  */
-export const usualRules: readonly DeviceRule[] = [
+export const defaultDeviceRules: readonly DeviceRule[] = [
   { kind: 'char', canMake: true, canUse: false },
   { kind: 'block', canMake: true, canUse: false },
   ...Object.values(ownNumbers).map((minor) => usable(1, minor)),

@@ -13,9 +13,9 @@
 import { CodedError, reasonOf } from '../../../../core/base/error.ts'
 import { ENOSYS, EPERM } from '../../../../net/linux/constants.ts'
 import {
-  type NarrowProcessor,
-  narrowOf,
   type Processor,
+  type Processor32,
+  processor32Of,
   syscallNumbers,
 } from '../launcher/syscalls.ts'
 import type { Capability } from './capabilities.ts'
@@ -110,7 +110,7 @@ export function defaultFilter(options: {
   const key = `${processor} ${[...capabilities].sort().join()}`
   const known = filters.get(key)
   if (known !== undefined) return known
-  const narrow = defaultPolicy({ processor: narrowOf[processor], capabilities })
+  const narrow = defaultPolicy({ processor: processor32Of[processor], capabilities })
   const filter = compile(defaultPolicy(options), { processor, narrow })
   if (filters.size >= filtersMax) filters.clear()
   filters.set(key, filter)
@@ -125,7 +125,7 @@ function defaultPolicy({
   processor,
   capabilities,
 }: {
-  readonly processor: Processor | NarrowProcessor
+  readonly processor: Processor | Processor32
   readonly capabilities: ReadonlySet<Capability>
 }): Policy {
   const refused = new Set(words(closed))
@@ -337,7 +337,7 @@ function compile(
   const instructions = [
     one(load, processorOffset),
     one(comparisons.equal, auditNumbers[processor], 3),
-    one(comparisons.equal, auditNumbers[narrowOf[processor]], 1),
+    one(comparisons.equal, auditNumbers[processor32Of[processor]], 1),
     ...[missing, one(skip, own.length)],
     ...[...own, ...other],
   ]

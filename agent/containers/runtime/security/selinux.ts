@@ -30,7 +30,7 @@ export interface Selinux {
    * running container, `processFd` is the /proc directory of its main process. Exec processes get
    * the same context, so that they can signal each other.
    */
-  readonly contextOf: (config: SelinuxWish, processFd?: number) => string | undefined
+  readonly contextOf: (config: SelinuxSettings, processFd?: number) => string | undefined
   /**
    * Returns the reason why containers are unconfined although the host has SELinux, or undefined if
    * there is no problem.
@@ -38,10 +38,10 @@ export interface Selinux {
   readonly lack: (containers: readonly SelinuxContainer[]) => string | undefined
 }
 
-type SelinuxWish = Pick<ResolvedConfig, 'capabilityAdd' | 'isLabelDisabled' | 'isPrivileged'>
+type SelinuxSettings = Pick<ResolvedConfig, 'capabilityAdd' | 'isLabelDisabled' | 'isPrivileged'>
 
 interface SelinuxContainer {
-  readonly config: SelinuxWish & { readonly name: string }
+  readonly config: SelinuxSettings & { readonly name: string }
   readonly state: { readonly status: string; readonly pid: number }
 }
 
@@ -248,7 +248,7 @@ function passed(clock: Pick<Clock, 'after'>, ms: number): Promise<void> {
  * Reports whether a container runs unconfined. Containers that may mount or load modules are
  * exempt, because they can do so under Docker and older agents.
  */
-function isExempt({ capabilityAdd, isPrivileged, isLabelDisabled }: SelinuxWish): boolean {
+function isExempt({ capabilityAdd, isPrivileged, isLabelDisabled }: SelinuxSettings): boolean {
   const isTrusted = capabilityAdd.some((name) => /^(CAP_)?(ALL|SYS_ADMIN|SYS_MODULE)$/i.test(name))
   return isPrivileged || isTrusted || isLabelDisabled === true
 }

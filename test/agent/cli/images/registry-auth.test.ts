@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t from 'tap'
 import { runProgram } from '../../../../agent/base/child.ts'
-import { findKeptLogin, registryAuth } from '../../../../agent/cli/images/registry-auth.ts'
+import { findStoredCredentials, registryAuth } from '../../../../agent/cli/images/registry-auth.ts'
 import { parseRegistryAuth } from '../../../../core/spec/registry-login.ts'
 import { startApiServer } from '../support/api-server.ts'
 import { memoryIo, run } from '../support/memory-io.ts'
@@ -61,21 +61,21 @@ t.test('credentials are found in the same places as Docker finds them', async (t
     ['other.example', undefined],
   ] as const
   for (const [registry, want] of cases) {
-    t.strictSame(await findKeptLogin(ioWith({ auths }), registry), want, registry)
+    t.strictSame(await findStoredCredentials(ioWith({ auths }), registry), want, registry)
   }
-  t.equal(await findKeptLogin(memoryIo({ out: '', err: '' }, {}), 'a.example'), undefined)
-  t.equal(await findKeptLogin(ioWith('\n'), 'a.example'), undefined, 'an empty file')
+  t.equal(await findStoredCredentials(memoryIo({ out: '', err: '' }, {}), 'a.example'), undefined)
+  t.equal(await findStoredCredentials(ioWith('\n'), 'a.example'), undefined, 'an empty file')
   const env = {
     DOCKER_AUTH_CONFIG: JSON.stringify({ auths: { 'plain.example': { auth: basic('bob:y') } } }),
   }
   const bob = { ...none, user: 'bob', password: 'y' }
   t.strictSame(
-    await findKeptLogin(ioWith({ auths }, env), 'plain.example'),
+    await findStoredCredentials(ioWith({ auths }, env), 'plain.example'),
     bob,
     'DOCKER_AUTH_CONFIG takes precedence',
   )
   t.strictSame(
-    await findKeptLogin(ioWith({ auths }, env), 'old.example'),
+    await findStoredCredentials(ioWith({ auths }, env), 'old.example'),
     ann,
     'other registries still use the config file',
   )
@@ -85,12 +85,12 @@ t.test('a credential helper is called in the same way as Docker calls it', async
   const credHelpers = { 'token.example': 'token', 'file.example': '' }
   const auths = { 'file.example': { auth: basic('ann:x') } }
   const io = ioWith({ auths, credHelpers, credsStore: 'good' })
-  const found = async (registry: string) => await findKeptLogin(io, registry)
+  const found = async (registry: string) => await findStoredCredentials(io, registry)
   t.match(await found('reg.example:5000'), { user: 'ann', password: 'for reg.example:5000' })
   t.match(await found('docker.io'), { password: 'for https://index.docker.io/v1/' })
   t.strictSame(await found('token.example'), { ...none, identityToken: 'T1' })
   t.match(await found('file.example'), { password: 'x' })
-  t.equal(await findKeptLogin(ioWith({ credsStore: 'empty' }), 'reg.example'), undefined)
+  t.equal(await findStoredCredentials(ioWith({ credsStore: 'empty' }), 'reg.example'), undefined)
 })
 
 t.test('the error names the credential helper or file that failed', async (t) => {
@@ -137,7 +137,7 @@ t.test('a UTF-16 config file is read, and a Latin-1 file is rejected with its na
   const text = JSON.stringify({ auths: { 'r.example': { username: 'ann', password: 'é' } } })
   const find = (bytes: Uint8Array) => {
     const options = { env: { HOME: '/home/me' }, files: { [path]: bytes } }
-    return findKeptLogin(memoryIo({ out: '', err: '' }, options), 'r.example')
+    return findStoredCredentials(memoryIo({ out: '', err: '' }, options), 'r.example')
   }
   t.has(await find(Buffer.from(`\ufeff${text}`, 'utf16le')), { password: 'é' })
   await t.rejects(find(Buffer.from(text, 'latin1')), { message: /config\.json:1: .*as UTF-8$/ })

@@ -5,7 +5,12 @@ import fc from 'fast-check'
 import t from 'tap'
 import { displayWidth } from '../../../../agent/cli/output/table.ts'
 import { type Frame, formatServices, layOut } from '../../../../agent/cli/top/layout.ts'
-import { nodeLines, type Order, type Scene, serviceLines } from '../../../../agent/cli/top/rows.ts'
+import {
+  nodeLines,
+  type Order,
+  serviceLines,
+  type TopData,
+} from '../../../../agent/cli/top/rows.ts'
 
 const nowMs = Date.UTC(2026, 10, 12, 3, 12, 40)
 const node = (Name: string, more = {}) => ({
@@ -90,18 +95,18 @@ const night = {
     ],
     Missed: [{ ID: 'edge-2', Reason: 'no answer for 5 s' }],
   },
-} as unknown as Scene
+} as unknown as TopData
 
-const linesOf = (scene: Scene, order: Order = 'trouble', filter = '') =>
+const linesOf = (scene: TopData, order: Order = 'trouble', filter = '') =>
   serviceLines(scene, { order, filter })
 
-function screenOf(scene: Scene, frame: Partial<Frame> = {}) {
+function screenOf(scene: TopData, frame: Partial<Frame> = {}) {
   const tables = { nodes: nodeLines(scene), services: linesOf(scene) }
   return layOut(scene, { ...tables, columns: Infinity, rows: Infinity, isWhole: false, ...frame })
     .lines
 }
 
-const textOf = (scene: Scene, frame: Partial<Frame> = {}): string =>
+const textOf = (scene: TopData, frame: Partial<Frame> = {}): string =>
   `\n${screenOf(scene, frame)
     .map(({ text }) => text)
     .join('\n')}`
@@ -169,7 +174,7 @@ const crowded = {
       service(`${at}${long}`, 0, { Tasks: [{ Error: long }] }),
     ),
   },
-} as unknown as Scene
+} as unknown as TopData
 
 t.test('--no-trunc truncates nothing', async (t) => {
   t.match(textOf(crowded), '…')

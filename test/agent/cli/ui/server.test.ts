@@ -2,7 +2,7 @@
 // the allowed routes and the limits.
 
 import t from 'tap'
-import { askPage, openAnswer, openPage, spendLink } from '../../../support/ui.ts'
+import { askPage, openAnswer, openPage, redeemLink } from '../../../support/ui.ts'
 import { waitFor } from '../../../support/wait.ts'
 import { runningUi, script } from './running-ui.ts'
 
@@ -20,14 +20,14 @@ const guarded = [
 t.test('a link contains a 96-bit secret that can be exchanged for a key only once', async (t) => {
   const { link, pressEnter } = await runningUi(t)
   t.match(link, /^http:\/\/127\.0\.0\.1:\d+\/#[\w-]{16}$/)
-  const answers = await Promise.all([spendLink(link), spendLink(link), spendLink(link)])
+  const answers = await Promise.all([redeemLink(link), redeemLink(link), redeemLink(link)])
   t.same(answers.map(({ status }) => status).sort(), [200, 401, 401])
   t.match(
     answers.find(({ status }) => status === 401)?.text,
     /already been used.*press Enter in the terminal where/,
   )
   t.notOk(answers.some(({ headers }) => 'set-cookie' in headers))
-  t.equal((await spendLink(pressEnter())).status, 200)
+  t.equal((await redeemLink(pressEnter())).status, 200)
 })
 
 t.test('a link expires after ten minutes, but its key stays valid', async (t) => {
@@ -36,7 +36,7 @@ t.test('a link expires after ten minutes, but its key stays valid', async (t) =>
   pass(10 * 60_000 - 1)
   const page = await openPage(link)
   pass(1)
-  t.equal((await spendLink(other)).status, 401)
+  t.equal((await redeemLink(other)).status, 401)
   t.equal((await page.ask({ path: '/ports?service=web' })).status, 200)
 })
 
@@ -49,7 +49,7 @@ t.test('a wrong secret is rejected and does not invalidate the link', async (t) 
   }
   for (const body of ['{', 'null', {}, { secret: [secret] }]) t.equal(await statusOf(body), 400)
   t.equal(await statusOf({ secret, more: 'x'.repeat(5_000) }), 413)
-  t.equal((await spendLink(link)).status, 200)
+  t.equal((await redeemLink(link)).status, 200)
 })
 
 t.test('a request without the key header can neither read nor change the cluster', async (t) => {
@@ -127,11 +127,11 @@ t.test(
     for (let count = 0; count < 8; count++) pages.push(await openPage(pressEnter()))
     const looks = await Promise.all(pages.map((page) => page.look()))
     const ninth = pressEnter()
-    t.match(await spendLink(ninth), { status: 429, text: /already open in 8 browsers/ })
+    t.match(await redeemLink(ninth), { status: 429, text: /already open in 8 browsers/ })
     looks[3]?.hangUp()
     await waitFor(
       { what: 'room', timeoutMs: 60_000 },
-      async () => (await spendLink(ninth)).status === 200,
+      async () => (await redeemLink(ninth)).status === 200,
     )
     const answers = await Promise.all(pages.map((page) => page.ask({ path: '/ports?service=web' })))
     t.same(

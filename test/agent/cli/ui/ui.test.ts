@@ -12,7 +12,7 @@ import { localCommands } from '../../../../agent/local/local-commands.ts'
 import { run as runProgram } from '../../../../scripts/process.ts'
 import { agentCommand } from '../../../support/agent.ts'
 import { hasSsh, prepareSsh } from '../../../support/ssh.ts'
-import { askPage, linksIn, openPage, spendLink, startUi } from '../../../support/ui.ts'
+import { askPage, linksIn, openPage, redeemLink, startUi } from '../../../support/ui.ts'
 import { waitFor } from '../../../support/wait.ts'
 import { serviceBody, startCluster } from '../../api/api.ts'
 import { startApiServer } from '../support/api-server.ts'
@@ -179,8 +179,8 @@ t.test('agent ui works as a separate process', async (t) => {
         const other = await runProgram('setpriv', ['--reuid=65534', ...curl], { timeoutMs })
         t.match(other.stdout, /press Enter/)
       }
-      t.equal((await spendLink(link)).status, 200)
-      t.equal((await spendLink(ui.link)).status, 200, 'the printed link is a separate link')
+      t.equal((await redeemLink(link)).status, 200)
+      t.equal((await redeemLink(ui.link)).status, 200, 'the printed link is a separate link')
     },
   )
 

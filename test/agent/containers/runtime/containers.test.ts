@@ -83,7 +83,7 @@ t.test('acknowledged changes survive a power failure at any point', async (t) =>
             const operations = [
               () => containers.rename(id, `renamed-${number}`),
               () => containers.limit(id, { pids: number }),
-              () => containers.want(id, number % 2 === 0),
+              () => containers.setWanted(id, number % 2 === 0),
               () => containers.changeRequest(id, { number }),
               () => containers.remove(id, soon()),
             ]

@@ -79,14 +79,14 @@ t.test('the files on disk are updated when autolock is enabled or disabled', asy
   t.ok(hidden.isSettled(task))
   hidden.isHiding = true
   t.notOk(hidden.isSettled(task))
-  await containers.followHiding({ config: task, request })
+  await containers.applyAutolock({ config: task, request })
   t.notOk(says(disk))
   // This agent was not running when autolock was disabled.
   const next = start(disk.kill())
   t.notOk(next.hidden.isSettled(task))
   const kept = disk.kill()
   const last = start(kept)
-  await last.containers.followHiding({ config: task, request })
+  await last.containers.applyAutolock({ config: task, request })
   last.hidden.erase()
   t.notOk(isMemory(memoryDirectory))
   t.match(start(kept.kill()).stored, { config: task, request, missing: [] })
@@ -98,7 +98,7 @@ t.test('a restarted agent detects an interrupted removal of sensitive parts', as
   const found: PowerDisk[] = []
   disk.onSync = async () => void found.push(disk.kill())
   hidden.isHiding = true
-  await containers.followHiding({ config: task, request })
+  await containers.applyAutolock({ config: task, request })
   found.push(disk.kill())
   for (const each of found) {
     const next = start(each, true)

@@ -73,7 +73,7 @@ async function openContainers(disk: Disk, log: Log): Promise<Driven> {
           break
         case 2:
           entry.isWanted = number % 2 === 0
-          await files.want(id, entry.isWanted)
+          await files.setWanted(id, entry.isWanted)
           break
         case 3:
           entry.end = { status: 'ended', pid: 0, exitCode: number, isOomKilled: false }
@@ -162,7 +162,8 @@ async function openImages(disk: Disk, log: Log): Promise<Driven> {
   const directory = '/images'
   const damages = new Damages({ disk, log })
   const index = await ImageIndex.open({ disk, directory, damages, reserveBytes: 600 })
-  for (const name of await index.rubbish()) await disk.remove(`${directory}/layers/${name}`)
+  for (const name of await index.unlistedDirectories())
+    await disk.remove(`${directory}/layers/${name}`)
   const partsOf = (row: Parameters<ImageIndex['layersOf']>[0]): readonly unknown[] =>
     index.layersOf(row).map((layer) => disk.listNow(`${directory}/layers/${layer.folder}`))
   return {

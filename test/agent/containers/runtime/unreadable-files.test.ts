@@ -25,7 +25,7 @@ async function stage(): Promise<PowerDisk> {
     const config = { ...containerOf(number), endpoints: [place(`172.18.0.${number + 1}`)] }
     await parts.containers.prepare(config.id)
     await parts.containers.create(config, { HostConfig: { NetworkMode: 'own' } })
-    await parts.containers.want(config.id, true)
+    await parts.containers.setWanted(config.id, true)
     await parts.containers.end(config, {
       status: 'ended',
       pid: 0,
@@ -82,7 +82,7 @@ async function open(disk: Disk) {
   const hidden = new HiddenParts({ memoryDirectory: '/memory', log })
   const containers = new ContainerFiles('/runtime/containers', { files, hidden })
   const found = containers.open()
-  networks.recall(found.containers.map(({ config }) => ({ config, network: 'own' })))
+  networks.rebuildLost(found.containers.map(({ config }) => ({ config, network: 'own' })))
   // Let the background work finish. It waits only for the simulated disk.
   for (let turn = 0; turn < 30; turn++) await new Promise((resolve) => setImmediate(resolve))
   return { damages, images, volumes, networks, containers, found, logged }
@@ -150,7 +150,7 @@ for (const path of paths) {
       t.ok(volumes.list().every((each) => each.isAnonymous || path.includes(each.name)))
       t.match(networks.get(networkId), { name: 'own', subnets: [{ subnet: '172.18.0.0/16' }] })
       t.equal(images.images.size, isImage ? 1 : 2)
-      t.same(await images.rubbish(), [])
+      t.same(await images.unlistedDirectories(), [])
       t.same(images.unusedLayers(), [], 'the layers of an unreadable image are kept too')
       await images.save()
       const all = [...disk.files().values()].map((bytes) => Buffer.from(bytes).toString('latin1'))
@@ -168,7 +168,7 @@ for (const path of paths) {
         'an intact container is available again',
       )
       t.equal(again.volumes.list().length, 2)
-      t.same(await again.images.rubbish(), [])
+      t.same(await again.images.unlistedDirectories(), [])
     }
   })
 }
@@ -202,6 +202,6 @@ t.test('nothing is deleted when a directory cannot be listed', async (t) => {
     const again = await open(disk)
     t.equal(again.volumes.list().length, 2)
     t.equal(again.images.images.size, 2)
-    t.same(await again.images.rubbish(), [])
+    t.same(await again.images.unlistedDirectories(), [])
   }
 })

@@ -30,13 +30,13 @@ t.test('any named volume may belong to an unreadable container', async (t) => {
   const { id } = containerOf(7)
   const open = () =>
     openContainers({ directory: place, files, memoryDirectory: join(directory, 'm'), log })
-  t.notOk(open().isOfDamaged({ ...common, name: 'db' }))
+  t.notOk(open().mayBelongToDamaged({ ...common, name: 'db' }))
   mkdirSync(join(place, id))
   writeFileSync(join(place, id, 'config.json'), '')
   const containers = open()
-  t.ok(containers.isOfDamaged({ ...common, name: 'db' }))
-  t.ok(containers.isOfDamaged({ name: `${id.slice(0, 32)}-0`, isAnonymous: true }))
-  t.notOk(containers.isOfDamaged({ name: 'f'.repeat(64), isAnonymous: true }))
+  t.ok(containers.mayBelongToDamaged({ ...common, name: 'db' }))
+  t.ok(containers.mayBelongToDamaged({ name: `${id.slice(0, 32)}-0`, isAnonymous: true }))
+  t.notOk(containers.mayBelongToDamaged({ name: 'f'.repeat(64), isAnonymous: true }))
 })
 
 t.test('a volume that is requested during its removal exists afterwards', async (t) => {

@@ -5,7 +5,7 @@ import { encodeText } from '../../../../core/base/text.ts'
 import type { Command } from '../../../../core/command/command.ts'
 import { AlertRunner } from '../../../../core/machine/alert-runner.ts'
 import type { ManagerMachine } from '../../../../core/machine/manager.ts'
-import type { TellEffect } from '../../../../core/machine/manager-events.ts'
+import type { NotifyEffect } from '../../../../core/machine/manager-events.ts'
 import { type AlertMessage, alertLabel, type TargetFault } from '../../../../core/object/alert.ts'
 
 export interface Arrival {
@@ -28,7 +28,7 @@ export class Inbox {
     machine.addAlerts((context, clock) => new AlertRunner(context, { clock, utcOffsetMs: () => 0 }))
   }
 
-  take({ target, message }: TellEffect, atMs: number): TargetFault | undefined {
+  take({ target, message }: NotifyEffect, atMs: number): TargetFault | undefined {
     const fault = this.faults.get(target.name)
     this.tries.push({ atMs, target: target.name, message })
     if (fault === undefined) this.arrivals.push({ atMs, target: target.name, message })

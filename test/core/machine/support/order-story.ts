@@ -158,7 +158,7 @@ class Story {
  * Runs the scenario for a seed. Returns the violation and the preceding events, or undefined on
  * success.
  */
-export function tellOrderStory(seed: number): string | undefined {
+export function runOrderScenario(seed: number): string | undefined {
   const random = numberedRandom(seed)
   const chance = (): number => random.uint32() / 2 ** 32
   const pick = <T>(items: readonly [T, ...T[]]): T =>

@@ -144,7 +144,7 @@ export class SeveralManagers {
   }
 
   /** Enables alerts on all managers. A disconnected manager can still reach the alert targets. */
-  tellTo(inbox: Inbox): void {
+  sendAlertsTo(inbox: Inbox): void {
     this.#inbox = inbox
     for (const { machine } of this.#managers.values()) inbox.attach(machine)
   }
@@ -204,7 +204,7 @@ export class SeveralManagers {
   }
 
   /** Drops all messages in flight and notifies both managers that their connection was lost. */
-  loseLine(id: string, other: string): void {
+  loseConnection(id: string, other: string): void {
     this.#queue = []
     for (const [from, member] of [
       [id, other],

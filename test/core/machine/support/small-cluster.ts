@@ -186,7 +186,7 @@ export class SmallCluster {
   }
 
   /** Enables alerts on the current manager and all later managers. */
-  tellTo(inbox: Inbox): void {
+  sendAlertsTo(inbox: Inbox): void {
     this.#inbox = inbox
     inbox.attach(this.#manager)
   }

@@ -113,7 +113,7 @@ export class UptimeRules {
     )
     if (isPrepared && (order === 'stop-first' || this.#room.perNode < Infinity)) return true
     const node = this.#cluster.view.all('node').find(({ id }) => id === task.nodeId)
-    if (node === undefined || isWelcome(node, mode.type === 'global' ? now.spec.task : task.spec))
+    if (node === undefined || canRunOn(node, mode.type === 'global' ? now.spec.task : task.spec))
       return false
     const tries = mates.filter((mate) => mate.createdAtMs > task.createdAtMs)
     const placed = tasks.filter(
@@ -203,11 +203,11 @@ function isFit({ container }: Task['spec']): boolean {
 
 /** Returns the number of tasks that fit on the available nodes. */
 function roomOf(cluster: SmallCluster, spec: Service['spec'], { perNode }: Room): number {
-  const nodes = cluster.view.all('node').filter((node) => isWelcome(node, spec.task))
+  const nodes = cluster.view.all('node').filter((node) => canRunOn(node, spec.task))
   return nodes.length * (spec.mode.type === 'global' ? 1 : perNode) || 0
 }
 
-function isWelcome({ spec, status, ...node }: Node, task: Task['spec']): boolean {
+function canRunOn({ spec, status, ...node }: Node, task: Task['spec']): boolean {
   const constraints = parseConstraints(task.placement?.constraints ?? [])
   const isThere = status.state === 'ready' && spec.availability === 'active'
   return isThere && matchesNode(constraints, { spec, status, ...node })

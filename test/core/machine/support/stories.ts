@@ -63,7 +63,7 @@ const badImages = [
   ...['broken', 'sick', 'well:60000'],
 ] as const
 
-interface Notifier {
+interface Scenario {
   readonly cluster: SmallCluster
   readonly id: ServiceId
   readonly chance: () => number
@@ -74,7 +74,7 @@ interface Notifier {
  * Runs the scenario for a seed. Returns the violation and the preceding events, or undefined on
  * success.
  */
-export function tellStory(seed: number): string | undefined {
+export function runServiceScenario(seed: number): string | undefined {
   const notifier = begin(numberedRandom(seed))
   const { cluster, id, chance, pick } = notifier
   const name = pick('no limit', ...Object.keys(limits))
@@ -107,7 +107,7 @@ export function tellStory(seed: number): string | undefined {
   return unrepaired === undefined ? undefined : spoilt(`with a good version: ${unrepaired}`)
 }
 
-function begin(random: Random): Notifier {
+function begin(random: Random): Scenario {
   const chance = (): number => random.uint32() / 2 ** 32
   const pick = <T>(...items: readonly [T, ...T[]]): T =>
     items[Math.floor(chance() * items.length)] ?? items[0]
@@ -121,7 +121,7 @@ function begin(random: Random): Notifier {
   return { cluster, id, chance, pick }
 }
 
-function drawConfig({ pick }: Pick<Notifier, 'chance' | 'pick'>): UpdateConfig {
+function drawConfig({ pick }: Pick<Scenario, 'chance' | 'pick'>): UpdateConfig {
   return {
     order: pick('start-first', 'stop-first'),
     parallelism: pick(0, 1, 2),
@@ -133,7 +133,7 @@ function drawConfig({ pick }: Pick<Notifier, 'chance' | 'pick'>): UpdateConfig {
 }
 
 function change(
-  { cluster, id }: Notifier,
+  { cluster, id }: Scenario,
   task: TaskChange,
   rest: Partial<ServiceSpec> = {},
 ): void {
@@ -142,7 +142,7 @@ function change(
 }
 
 /** Performs a random action and returns its description. */
-function act(notifier: Notifier): string {
+function act(notifier: Scenario): string {
   const { cluster, id, pick } = notifier
   const todo = pick(
     ...(['image', 'image', 'image', 'scale', 'drain', 'rollback', 'settings'] as const),
@@ -214,7 +214,7 @@ function act(notifier: Notifier): string {
 }
 
 /** Deploys a good version, and checks that every task runs it and that the update completes. */
-function repair(notifier: Notifier): string | undefined {
+function repair(notifier: Scenario): string | undefined {
   const { cluster, id } = notifier
   for (const name of nodes) {
     if (cluster.worker(name).isCut) cluster.repair(name)

@@ -12,7 +12,7 @@ import { below, numberedRandom, type Random } from '../../../../core/base/random
 import { serveHttp2 } from '../../../../net/web/http2/client-connection.ts'
 import { openHttp2Task } from '../../../../net/web/http2/task-connection.ts'
 import { type MessageSink, type RequestHead, unknownLength } from '../../../../net/web/message.ts'
-import { chance, pick, spoilBytes } from '../../../support/fuzz/spoil.ts'
+import { chance, corruptBytes, pick } from '../../../support/fuzz/spoil.ts'
 import {
   data,
   END_STREAM,
@@ -102,7 +102,7 @@ function oddMessage(
   ]
   return frames.flatMap((bytes) => [
     ...(chance(random, 3 * oneIn) ? [oddFrame(random, id)] : []),
-    chance(random, 3 * oneIn) ? spoilBytes(random, bytes) : bytes,
+    chance(random, 3 * oneIn) ? corruptBytes(random, bytes) : bytes,
   ])
 }
 

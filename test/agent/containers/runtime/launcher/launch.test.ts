@@ -19,7 +19,7 @@ import {
   syscallNumbers,
 } from '../../../../../agent/containers/runtime/launcher/syscalls.ts'
 import { capabilitiesOf } from '../../../../../agent/containers/runtime/security/capabilities.ts'
-import { usualDevices } from '../../../../../agent/containers/runtime/security/devices.ts'
+import { defaultDevices } from '../../../../../agent/containers/runtime/security/devices.ts'
 
 const plan: LaunchPlan = {
   root: {
@@ -38,7 +38,7 @@ const plan: LaunchPlan = {
         beneath: 'd',
       },
     ],
-    devices: usualDevices,
+    devices: defaultDevices,
     cgroupVersion: 1,
     workingDirectory: '/',
     shmBytes: 1_024,
@@ -140,7 +140,7 @@ for (const canOpenInside of [true, false]) {
         const program = new ProgramBuilder('x64', canOpenInside)
         const device = { isBlock: false, major: 1, minor: 3, mode: 0o666, uid: 1, gid: 1 }
         const paths = [`/${mark}/dev`, `/dev/../${mark}/dev`, `${mark}/dev`]
-        const devices = [...usualDevices, ...paths.map((path) => ({ ...device, path }))]
+        const devices = [...defaultDevices, ...paths.map((path) => ({ ...device, path }))]
         enterRoot(
           program,
           { ...plan.root, mounts, devices, workingDirectory: directory },
