@@ -3,7 +3,7 @@
 import { isDirty } from '../../core/control/slots.ts'
 import type { Task } from '../../core/object/task.ts'
 import { formatTask } from '../../core/spec/task-json.ts'
-import { shownError } from '../../core/status/task-words.ts'
+import { shownError } from '../../core/status/task-messages.ts'
 import { findTask, parseFilters, tasksOf } from '../../core/store/query.ts'
 import type { View } from '../../core/store/view.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'

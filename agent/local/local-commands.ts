@@ -236,7 +236,7 @@ const statusRow: CliCommand = {
   ],
   run: async (call) => {
     if (call.flags.isSet('test-alert')) {
-      const { sendTestAlert: tellTarget } = await import('../cli/status/tell.ts')
+      const { sendTestAlert: tellTarget } = await import('../cli/status/test-alert.ts')
       return tellTarget(call)
     }
     const { showStatus } = await import('../cli/status/status.ts')

@@ -9,7 +9,7 @@ import { codeOf } from '../../core/base/system-faults.ts'
 import { untilAborted } from '../../net/base/abort.ts'
 import { ignoreErrors } from '../../net/linux/sockets/tcp-socket.ts'
 import { type ProxySettings, proxyFor } from './proxy-rules.ts'
-import type { RequestRoute } from './registry-faults.ts'
+import type { RequestRoute } from './registry-errors.ts'
 import { certificatesDirectory, type HostTrust, secureContextFor } from './registry-hosts.ts'
 import { connectBySocks } from './socks.ts'
 

@@ -21,7 +21,7 @@ import type { Clock } from '../base/clock.ts'
 import { version } from '../base/version.ts'
 import { ConnectionPool, type ConnectionSettings, sendRequest } from './connections.ts'
 import { proxyFor } from './proxy-rules.ts'
-import { isUnknownSigner } from './registry-faults.ts'
+import { isUnknownSigner } from './registry-errors.ts'
 import { certificatesDirectory } from './registry-hosts.ts'
 
 export interface OutboundRequest {

@@ -1,6 +1,6 @@
 // Stores a worker's assignments on a node whose manager may have autolock enabled.
 //
-// With autolock, the disk holds only non-confidential data (core/dispatch/clear-task.ts), because
+// With autolock, the disk holds only non-confidential data (core/dispatch/redact-task.ts), because
 // the worker's key is stored next to it. The complete data is kept on a tmpfs until the machine
 // shuts down. An agent that restarts in the locked state can therefore run all tasks. After a
 // reboot, it can run only the tasks that need no confidential data. The TLS keys of host names are
@@ -12,9 +12,9 @@
 
 import { reasonOf } from '../../core/base/error.ts'
 import { memoized } from '../../core/base/maps.ts'
-import { redactTask, withKnownParts } from '../../core/dispatch/clear-task.ts'
 import { noMeshChange } from '../../core/dispatch/mesh.ts'
 import { emptyOverlay } from '../../core/dispatch/overlay.ts'
+import { redactTask, withKnownParts } from '../../core/dispatch/redact-task.ts'
 import {
   applySites,
   noSites,

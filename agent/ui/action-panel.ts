@@ -4,9 +4,9 @@
 import { formatShellWords } from '../base/shell.ts'
 import { assessAction } from './actions.ts'
 import { copyableCommand } from './copy.ts'
-import { staleReason } from './known.ts'
 import { mark } from './marks.ts'
 import { type Action, wordsOf } from './protocol.ts'
+import { staleReason } from './stream-state.ts'
 import { type Content, h, type Tree } from './tree.ts'
 import type { Panel, View } from './view.ts'
 

@@ -4,10 +4,10 @@
 import type { Overview } from '../../core/status/overview.ts'
 import type { History, ServiceTrends } from '../../core/usage/usage.ts'
 import type { Details } from './details.ts'
-import type { StreamState } from './known.ts'
 import type { PortRates } from './port-rates.ts'
 import type { Action } from './protocol.ts'
 import type { Statuses } from './status.ts'
+import type { StreamState } from './stream-state.ts'
 import type { Clock } from './words.ts'
 
 export interface View {

@@ -26,7 +26,7 @@ import type { Clock } from '../base/clock.ts'
 import { createTurnLimiter } from '../base/turn-limiter.ts'
 import type { Executor, ExecutorEvent, Started } from '../containers/executor.ts'
 import { networksOf, type OverlayKeeper } from '../network/overlay-keeper.ts'
-import { ContainerExitWatcher } from './container-ends.ts'
+import { ContainerExitWatcher } from './container-exit-watcher.ts'
 import { ListenerWatch } from './listener-watch.ts'
 
 /** The parts of the ingress proxy that the worker uses. */

@@ -16,8 +16,8 @@ import type { ServiceSpec } from '../object/service.ts'
 import { isEnded, type Task } from '../object/task.ts'
 import type { Applied } from '../store/change.ts'
 import type { View } from '../store/view.ts'
-import { isRedactedPart, redactTask } from './clear-task.ts'
 import type { Assignments, FileContent, FileId } from './protocol.ts'
+import { isRedactedPart, redactTask } from './redact-task.ts'
 import { redactSites } from './sites.ts'
 
 /** Returns the secrets and configs that a spec references, with display names. */

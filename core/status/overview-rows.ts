@@ -28,7 +28,7 @@ import {
   type UpdateRow,
 } from './overview.ts'
 import { countNew, countUpdated, presentSlots } from './service-conditions.ts'
-import { imageOf, shownError, waitOf } from './task-words.ts'
+import { imageOf, shownError, waitOf } from './task-messages.ts'
 
 export function nodeRow(
   stored: Node,

@@ -25,7 +25,7 @@ import {
   placeOf,
   shortName,
   waitOf,
-} from './task-words.ts'
+} from './task-messages.ts'
 import { asSentence, formatCount } from './wording.ts'
 
 /**

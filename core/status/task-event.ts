@@ -11,7 +11,7 @@ import { slotKey, type Task, type TaskState } from '../object/task.ts'
 import type { Applied } from '../store/change.ts'
 import type { View } from '../store/view.ts'
 import type { StatusContext } from './condition.ts'
-import { failureReason, formatWait, imageOf, shortName, waitOf } from './task-words.ts'
+import { failureReason, formatWait, imageOf, shortName, waitOf } from './task-messages.ts'
 import { formatClock } from './wording.ts'
 
 /**

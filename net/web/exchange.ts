@@ -10,13 +10,13 @@
 
 import { present } from '../../core/base/assert.ts'
 import type { TaskId } from '../../core/base/id.ts'
-import { buildResponse, busy, type LocalResponse } from './answers.ts'
 import type { Verdict } from './basic-auth.ts'
 import { ByteQueue } from './byte-queue.ts'
 import type { TaskResponseSink } from './connection.ts'
 import { isForwardingHeader } from './forwarded.ts'
 import { type HeadBudget, sizeOf } from './head-budget.ts'
 import type { LinkPool, LinkUser } from './link-pool.ts'
+import { buildResponse, busy, type LocalResponse } from './local-responses.ts'
 import {
   type Fields,
   type RequestHead,

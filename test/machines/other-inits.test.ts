@@ -12,6 +12,7 @@ import {
   machineSkipReason,
   otherInits,
 } from '../../scripts/lab/machines.ts'
+import { i386Output, i386Program } from '../support/i386-program.ts'
 import { savedImage } from '../support/images/image-store.ts'
 import { imageArchive, webImage } from '../support/images/images.ts'
 import { type Lab, openLab } from '../support/lab.ts'
@@ -25,7 +26,6 @@ import {
   startNotes,
   waitMs,
 } from '../support/machines/machine-story.ts'
-import { i386Output, i386Program } from '../support/narrow-program.ts'
 import { waitFor } from '../support/wait.ts'
 import { checkSelinux } from './selinux.ts'
 

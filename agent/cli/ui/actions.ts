@@ -5,7 +5,7 @@ import { CodedError } from '../../../core/base/error.ts'
 import { type Action, type RunLine, wordsOf } from '../../ui/protocol.ts'
 import { runCliAt } from '../cli.ts'
 import type { CliIo, CliOutput } from '../cli-io.ts'
-import type { AgentConnection } from './agent-line.ts'
+import type { AgentConnection } from './agent-connection.ts'
 
 /**
  * Matches the name or ID of a service or node. A matching string cannot be mistaken for a flag or

@@ -11,7 +11,7 @@ import { readText } from '../../../net/base/streams.ts'
 import { drained } from '../../base/drained.ts'
 import { type ErrorBody, keyHeader } from '../../ui/protocol.ts'
 import type { Access } from './access.ts'
-import { displayMessageOf } from './agent-line.ts'
+import { displayMessageOf } from './agent-connection.ts'
 
 export interface PageFile {
   readonly type: string

@@ -11,7 +11,7 @@ import type { Clock } from '../../base/clock.ts'
 import { beatEveryMs, type Source, type StreamLine, type StreamQuery } from '../../ui/protocol.ts'
 import { type ApiClient, formatFilters, type Query } from '../api.ts'
 import { readJsonLines } from '../json-lines.ts'
-import { type AgentConnection, displayMessageOf } from './agent-line.ts'
+import { type AgentConnection, displayMessageOf } from './agent-connection.ts'
 import { openLog } from './log-lines.ts'
 
 export interface StreamOptions {

@@ -39,7 +39,7 @@ import { logQuery, parseFrames, parseLines } from './docker-logs.ts'
 import { type EndpointPlan, endpointsAtCreation, HelperNetworks } from './docker-network.ts'
 import { createDockerStandaloneRuntime } from './docker-standalone.ts'
 import { dockerVolumes } from './docker-volumes.ts'
-import { bypassResolvConf, hasResolverBug } from './silent-resolver.ts'
+import { bypassResolvConf, hasResolverBug } from './resolver-bug.ts'
 import { awaitSwarmContainers } from './swarm-containers.ts'
 
 export interface DockerExecutorOptions {

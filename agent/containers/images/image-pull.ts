@@ -15,8 +15,8 @@ import {
   isIndex,
   platformOf,
 } from './platform.ts'
-import type { Descriptor } from './registry/registry-answers.ts'
 import type { Manifest, RegistryClient } from './registry/registry-client.ts'
+import type { Descriptor } from './registry/registry-responses.ts'
 import type { Access } from './registry/registry-tokens.ts'
 import { checkFreeSpace } from './spool.ts'
 

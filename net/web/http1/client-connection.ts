@@ -7,8 +7,8 @@
 // The connection is closed after a malformed request, and after a response that began before the
 // request body ended. In both cases the start of the next request is uncertain.
 
-import { buildResponse, type LocalResponse } from '../answers.ts'
 import type { ByteStream, ByteStreamUser, ClientConnection } from '../connection.ts'
+import { buildResponse, type LocalResponse } from '../local-responses.ts'
 import {
   type Fields,
   fieldOf,

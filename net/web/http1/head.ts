@@ -4,7 +4,7 @@
 // differently. A head is never forwarded verbatim. It is rewritten with a single, unambiguous
 // indication of the body's length.
 
-import type { LocalResponse } from '../answers.ts'
+import type { LocalResponse } from '../local-responses.ts'
 import {
   type Fields,
   fieldsMax,

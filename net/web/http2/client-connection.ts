@@ -1,7 +1,7 @@
 // Serves an HTTP/2 client connection. Each stream with a valid request head starts an exchange.
 
-import { buildResponse, type LocalResponse } from '../answers.ts'
 import type { ByteStream, ClientConnection } from '../connection.ts'
+import { buildResponse, type LocalResponse } from '../local-responses.ts'
 import type { Send } from '../message.ts'
 import { parseRequestHead } from './field-block.ts'
 import { Http2Session } from './session.ts'

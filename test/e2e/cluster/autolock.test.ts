@@ -7,7 +7,7 @@ import { cpSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node
 import { dirname, join } from 'node:path'
 import t from 'tap'
 import { agentCommand } from '../../support/agent.ts'
-import { findWords, readRecoverableData } from '../../support/thief.ts'
+import { findWords, readRecoverableData } from '../../support/stolen-disk.ts'
 import { waitFor } from '../../support/wait.ts'
 import { openBareNode, openOneNode, shell, web1 } from '../support/one-node.ts'
 

@@ -10,7 +10,7 @@ import { readStatus } from '../../../agent/containers/runtime/launcher/launch-st
 import { nsPerSecond } from '../../../core/base/time.ts'
 import { addressOf, checkedSize, cString, libc } from '../../../net/native/ffi.ts'
 import { makeTask } from '../../agent/containers/task.ts'
-import { i386Output, i386Program, socketProgram } from '../../support/narrow-program.ts'
+import { i386Output, i386Program, socketProgram } from '../../support/i386-program.ts'
 import {
   enterNewNetworkNamespace,
   execToEnd,

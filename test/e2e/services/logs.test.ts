@@ -7,9 +7,9 @@ import t from 'tap'
 import { agentCommand } from '../../support/agent.ts'
 import { docker, mustDocker } from '../../support/docker-cli.ts'
 import { waitFor } from '../../support/wait.ts'
+import { withoutAgentOnlyOutput } from '../support/agent-only-output.ts'
 import { openCluster } from '../support/cluster.ts'
 import { shell } from '../support/one-node.ts'
-import { withoutAgentOnlyOutput } from '../support/ours-alone.ts'
 
 const cluster = await openCluster(t, { managers: 3, workers: 2 })
 const hostnames = cluster.lab.hosts.map(({ name }) => name)

@@ -3,8 +3,8 @@
 
 import t, { type Test } from 'tap'
 import { waitFor } from '../../support/wait.ts'
+import { withoutAgentOnlyOutput } from '../support/agent-only-output.ts'
 import { openOneNode, web1, web2 } from '../support/one-node.ts'
-import { withoutAgentOnlyOutput } from '../support/ours-alone.ts'
 import { normalise, printed } from '../support/transcript.ts'
 
 const unreachable = (

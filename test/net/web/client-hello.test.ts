@@ -8,7 +8,7 @@ import { type ConnectionOptions, connect } from 'node:tls'
 import t from 'tap'
 import { numberedRandom } from '../../../core/base/random.ts'
 import { readClientHello } from '../../../net/web/client-hello.ts'
-import { corruptBytes } from '../../support/fuzz/spoil.ts'
+import { corruptBytes } from '../../support/fuzz/corrupt.ts'
 
 const name = 'shop.test'
 

@@ -10,7 +10,7 @@ import { rmSync } from 'node:fs'
 import { createServer, type IncomingMessage, request, type ServerResponse } from 'node:http'
 import { connect, type NetConnectOpts } from 'node:net'
 import { below, numberedRandom } from '../../../core/base/random.ts'
-import { chance, corrupt, corruptBytes, pick } from '../fuzz/spoil.ts'
+import { chance, corrupt, corruptBytes, pick } from '../fuzz/corrupt.ts'
 
 const [listen = '', target = '', seed = '1'] = process.argv.slice(2)
 const random = numberedRandom(Number(seed))

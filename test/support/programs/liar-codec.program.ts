@@ -4,7 +4,7 @@
 
 import { below, numberedRandom } from '../../../core/base/random.ts'
 import { encode as honest } from '../../../net/wire/codec.ts'
-import { corrupt } from '../fuzz/spoil.ts'
+import { corrupt } from '../fuzz/corrupt.ts'
 
 export { decode, decodeLimits, decodeViews } from '../../../net/wire/codec.ts'
 

@@ -15,7 +15,7 @@ import { type JoinToken, parseJoinToken } from '../../../net/secure/join-token.t
 import { dialSecure } from '../../../net/secure/secure-stream.ts'
 import { encodeFrame, type FrameType } from '../../../net/wire/frames.ts'
 import { encodeEnvelope } from '../../../net/wire/messages.ts'
-import { chance, corrupt, corruptBytes, pick } from '../fuzz/spoil.ts'
+import { chance, corrupt, corruptBytes, pick } from '../fuzz/corrupt.ts'
 
 interface Plan {
   readonly seed: number

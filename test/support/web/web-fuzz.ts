@@ -14,7 +14,7 @@ import { below, numberedRandom, type Random } from '../../../core/base/random.ts
 import { serveHttp1 } from '../../../net/web/http1/client-connection.ts'
 import { openHttp1Task } from '../../../net/web/http1/task-connection.ts'
 import { type Fields, fieldOf, withoutFields } from '../../../net/web/message.ts'
-import { chance, corruptBytes, pick } from '../fuzz/spoil.ts'
+import { chance, corruptBytes, pick } from '../fuzz/corrupt.ts'
 import { MemoryStream } from './memory-stream.ts'
 
 /** A request as one of the parsers has read it. */

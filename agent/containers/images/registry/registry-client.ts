@@ -14,6 +14,7 @@ import { createSha256 } from '../../../../net/secure/crypto.ts'
 import type { Clock } from '../../../base/clock.ts'
 import type { RegistryHttpOptions } from '../../../outbound/docker-settings.ts'
 import { digestOf } from '../image-index.ts'
+import { RegistryRequests } from './registry-requests.ts'
 import {
   type Descriptor,
   documentBytesMax,
@@ -23,8 +24,7 @@ import {
   readAll,
   readChunks,
   wrongDigest,
-} from './registry-answers.ts'
-import { RegistryRequests } from './registry-requests.ts'
+} from './registry-responses.ts'
 import type { Access } from './registry-tokens.ts'
 
 export interface Manifest {

@@ -6,7 +6,7 @@ import { defined } from '../../../../core/base/defined.ts'
 import { CodedError } from '../../../../core/base/error.ts'
 import { type Connection, ConnectionPool, sendRequest } from '../../../outbound/connections.ts'
 import type { RegistryHttpOptions } from '../../../outbound/docker-settings.ts'
-import { describeRequestError, type RequestRoute } from '../../../outbound/registry-faults.ts'
+import { describeRequestError, type RequestRoute } from '../../../outbound/registry-errors.ts'
 import { type HostTrust, trustOf } from '../../../outbound/registry-hosts.ts'
 
 export interface RegistryRequest {

@@ -2,7 +2,7 @@
 // mirror that fails is skipped for a minute. Mirrors never receive credentials.
 
 import type { Clock } from '../../../base/clock.ts'
-import type { Repository } from './registry-answers.ts'
+import type { Repository } from './registry-responses.ts'
 
 const suspensionMs = 60_000
 

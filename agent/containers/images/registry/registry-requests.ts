@@ -8,7 +8,6 @@ import { CodedError, hasCode } from '../../../../core/base/error.ts'
 import type { RegistryLogin } from '../../../../core/spec/registry-login.ts'
 import type { Clock } from '../../../base/clock.ts'
 import type { RegistryHttpOptions } from '../../../outbound/docker-settings.ts'
-import { errorOfResponse, type Repository, readAll } from './registry-answers.ts'
 import { parseChallenge } from './registry-challenge.ts'
 import {
   isSameRegistry,
@@ -19,6 +18,7 @@ import {
   tooManyRedirects,
 } from './registry-http.ts'
 import { RegistryMirrors } from './registry-mirrors.ts'
+import { errorOfResponse, type Repository, readAll } from './registry-responses.ts'
 import { type Access, RegistryTokens } from './registry-tokens.ts'
 
 interface Request extends Access, Pick<RegistryRequest, 'headers' | 'isHead'> {}

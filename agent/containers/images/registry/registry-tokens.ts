@@ -7,9 +7,9 @@ import { CodedError } from '../../../../core/base/error.ts'
 import { number, parseJson, record, text } from '../../../../core/base/loose-json.ts'
 import type { RegistryLogin } from '../../../../core/spec/registry-login.ts'
 import type { Clock } from '../../../base/clock.ts'
-import { errorOfResponse, type Repository, readAll } from './registry-answers.ts'
 import { basicHeader, parseChallenge } from './registry-challenge.ts'
 import { isSameRegistry, type RegistryHttp, type RegistryResponse } from './registry-http.ts'
+import { errorOfResponse, type Repository, readAll } from './registry-responses.ts'
 
 export interface Access {
   readonly credentials: RegistryLogin | undefined

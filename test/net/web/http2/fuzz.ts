@@ -12,7 +12,7 @@ import { below, numberedRandom, type Random } from '../../../../core/base/random
 import { serveHttp2 } from '../../../../net/web/http2/client-connection.ts'
 import { openHttp2Task } from '../../../../net/web/http2/task-connection.ts'
 import { type MessageSink, type RequestHead, unknownLength } from '../../../../net/web/message.ts'
-import { chance, corruptBytes, pick } from '../../../support/fuzz/spoil.ts'
+import { chance, corruptBytes, pick } from '../../../support/fuzz/corrupt.ts'
 import {
   data,
   END_STREAM,

@@ -6,7 +6,7 @@ import { existsSync } from 'node:fs'
 import { CodedError } from '../../core/base/error.ts'
 import type { TaskId } from '../../core/base/id.ts'
 import type { ContainerStatus } from '../../core/object/task.ts'
-import { watchProcessExit } from '../../net/linux/process-end.ts'
+import { watchProcessExit } from '../../net/linux/process-exit.ts'
 import { readTextIfAny } from '../../net/linux/text-file.ts'
 import type { Clock } from '../base/clock.ts'
 

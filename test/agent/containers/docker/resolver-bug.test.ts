@@ -4,7 +4,7 @@ import t from 'tap'
 import {
   bypassResolvConf,
   hasResolverBug,
-} from '../../../../agent/containers/docker/silent-resolver.ts'
+} from '../../../../agent/containers/docker/resolver-bug.ts'
 
 t.test("only the releases between Moby's regression and its fix are affected", async (t) => {
   const silent = ['23.0.11', '23.0.18', '25.0.5', '25.0.13', '26.0.0', '26.1.2', '26.0.1-ce']

@@ -3,8 +3,8 @@
 
 import t from 'tap'
 import { asId, type SecretId } from '../../../core/base/id.ts'
-import { isRedacted, redactTask, withKnownParts } from '../../../core/dispatch/clear-task.ts'
 import { fileReferences } from '../../../core/dispatch/files.ts'
+import { isRedacted, redactTask, withKnownParts } from '../../../core/dispatch/redact-task.ts'
 import type { ContainerSpec, TaskSpec } from '../../../core/object/service.ts'
 import type { Task } from '../../../core/object/task.ts'
 import { makeTask } from '../../agent/containers/task.ts'

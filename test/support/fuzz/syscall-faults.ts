@@ -9,7 +9,7 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { below, type Random } from '../../../core/base/random.ts'
 import { waitFor } from '../wait.ts'
-import { pick } from './spoil.ts'
+import { pick } from './corrupt.ts'
 
 const noRoom = ['EMFILE', 'ENFILE', 'ENOMEM'] as const
 const noWay = ['ENETUNREACH', 'EHOSTUNREACH', 'EPERM', 'ENOBUFS'] as const

@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { get } from 'node:https'
 import { type AddressInfo, createServer } from 'node:net'
 import t from 'tap'
-import { describeRequestError } from '../../../agent/outbound/registry-faults.ts'
+import { describeRequestError } from '../../../agent/outbound/registry-errors.ts'
 
 t.test("an unrecognized server name is reported without OpenSSL's text", async (t) => {
   // This is the fatal alert unrecognized_name (RFC 8446, 6).

@@ -1,14 +1,14 @@
 // Tests how stream lines change the state of the web UI: the clock, staleness, events and the log.
 
 import t from 'tap'
+import { logEntries } from '../../../agent/ui/logs-screen.ts'
+import type { EventJson, StreamLine } from '../../../agent/ui/protocol.ts'
 import {
   applyLine,
   initialStreamState,
   type StreamState,
   staleReason,
-} from '../../../agent/ui/known.ts'
-import { logEntries } from '../../../agent/ui/logs-screen.ts'
-import type { EventJson, StreamLine } from '../../../agent/ui/protocol.ts'
+} from '../../../agent/ui/stream-state.ts'
 
 const Cluster = { Name: 'berlin', Scope: 'cluster', AnsweredBy: 'n1', UtcOffsetMs: 0 } as const
 const whole: StreamLine = { type: 'overview', value: { NowMs: 5000, IsWhole: true, Cluster } }

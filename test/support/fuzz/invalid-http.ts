@@ -8,8 +8,8 @@ import { engineRoutes } from '../../../agent/api/embedded/routes.ts'
 import { routes } from '../../../agent/api/routes.ts'
 import { below, type Random } from '../../../core/base/random.ts'
 import { request } from '../unix-http.ts'
+import { chance, corrupt, corruptBytes, corruptLeaf, odd, pick } from './corrupt.ts'
 import { goodBodies } from './good-bodies.ts'
-import { chance, corrupt, corruptBytes, corruptLeaf, odd, pick } from './spoil.ts'
 
 /** The parts of a request that can be invalid. */
 const faults = ['path', 'query', 'body', 'head', 'bytes', 'manner', 'all', 'none'] as const
