@@ -40,6 +40,12 @@ async function archive(
     )
     return
   }
+  if (!(await isInstalled('dpkg'))) {
+    console.log(
+      'build: skipping the archive, because it takes its libraries and their licences from Debian packages',
+    )
+    return
+  }
   await packArchive({ ...of, output: `${of.agentPath}.tar.zst`, emulator })
 }
 

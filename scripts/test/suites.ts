@@ -118,6 +118,7 @@ export const coreTests: readonly string[] = [
   'test/e2e/services/services.test.ts',
   'test/e2e/services/updates.test.ts',
   'test/e2e/storage/wal-power-loss.test.ts',
+  'test/e2e/tutorial.test.ts',
 ]
 
 /** Returns the suite that runs the test file. */
