@@ -35,7 +35,11 @@ export const localFiles: LocalFiles = {
   },
 
   unpack: async (archive, { directory, name, isOwned, isRoot }) => {
-    const recorder = { rest: () => undefined, content: () => undefined, lose: () => undefined }
+    const recorder = {
+      rest: () => undefined,
+      content: () => undefined,
+      markIncomplete: () => undefined,
+    }
     const limits = { bytesMax: Infinity, entriesMax: Infinity, freeBytesMin: 0 }
     const open = (path: string): LayerWriter =>
       new LayerWriter(path, {

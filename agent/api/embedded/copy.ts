@@ -122,7 +122,11 @@ async function writeInto(call: EngineRequestContext, view: ContainerFileView): P
   else if (!stat.isDirectory()) {
     throw new CodedError('bad-request', 'extraction point is not a directory')
   }
-  const recorder = { rest: () => undefined, content: () => undefined, lose: () => undefined }
+  const recorder = {
+    rest: () => undefined,
+    content: () => undefined,
+    markIncomplete: () => undefined,
+  }
   const writer = view.write({
     recorder,
     limits: { ...limits, freeBytesMin },
