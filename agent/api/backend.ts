@@ -60,7 +60,7 @@ export interface ControlApi {
   readonly join: (request: JoinCall) => Promise<readonly string[]>
   /**
    * Implements POST /skep/recover, which makes this node the only manager. Throws
-   * failed-precondition if there is a leader.
+   * `failed-precondition` if there is a leader.
    */
   readonly recover: (request: RecoverCall) => Promise<RecoveryPlan>
   /**
@@ -76,7 +76,7 @@ export interface ControlApi {
   /** Implements POST /swarm/leave. */
   readonly leave: (request: { readonly force: boolean }) => Promise<void>
   /**
-   * Implements POST /swarm/unlock. Throws bad-request with Swarm's message, or conflict if the
+   * Implements POST /swarm/unlock. Throws `bad-request` with Swarm's message, or `conflict` if the
    * manager is not locked.
    */
   readonly unlock: (key: string) => Promise<void>
@@ -108,12 +108,12 @@ export interface ControlApi {
   ) => AsyncIterable<readonly TaskLogEntry[]>
   /**
    * Records that the user has removed these local volumes, so that tasks may create new, empty
-   * ones. Throws disk-full.
+   * ones. Throws `disk-full`.
    */
   readonly giveUpVolumes: (names: readonly string[]) => Promise<void>
   /**
    * Opens a connection to another node's API in order to reach that node's containers. Throws
-   * unavailable.
+   * `unavailable`.
    */
   readonly openApi: (nodeId: NodeId, signal: AbortSignal) => Promise<Duplex>
   /** Generates a new secret for a join token. */
@@ -144,7 +144,7 @@ export interface ControlApi {
   readonly metrics: () => readonly Metric[]
   /**
    * Returns the resource usage of nodes and tasks. A manager covers all nodes, and a worker covers
-   * only itself. Throws not-in-swarm.
+   * only itself. Throws `not-in-swarm`.
    */
   readonly usage: () => Promise<ClusterUsage>
   /**
@@ -171,8 +171,8 @@ export interface ControlApi {
    */
   readonly overlay: () => OverlayState
   /**
-   * Connects a local standalone container to an attachable cluster network. Throws not-found,
-   * permission-denied, resource-exhausted, conflict or engine.
+   * Connects a local standalone container to an attachable cluster network. Throws `not-found`,
+   * `permission-denied`, `resource-exhausted`, `conflict` or `engine`.
    */
   readonly connectContainer: (request: ConnectRequest) => Promise<void>
   /** Disconnects a standalone container from a cluster network. */

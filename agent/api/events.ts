@@ -37,7 +37,7 @@ const timerMsMax = 2 ** 31 - 1
 const unreadBytesMax = 4 * 1024 * 1024
 
 /**
- * GET /events. With `tasks=true`, the stream includes task events. Throws bad-request for invalid
+ * GET /events. With `tasks=true`, the stream includes task events. Throws `bad-request` for invalid
  * times or filters.
  */
 export async function streamEvents(call: ClusterRequestContext): Promise<void> {
@@ -80,7 +80,7 @@ export async function streamEvents(call: ClusterRequestContext): Promise<void> {
 }
 
 /**
- * Converts a Unix time in seconds, which may have a fraction, to milliseconds. Throws bad-request.
+ * Converts a Unix time in seconds, which may have a fraction, to milliseconds. Throws `bad-request`.
  */
 export function readTime(call: ClusterRequestContext, name: string): number | undefined {
   const text = call.query.get(name) ?? ''

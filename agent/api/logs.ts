@@ -70,7 +70,7 @@ function readOptions(call: ClusterRequestContext): LogOptions {
   }
 }
 
-/** Parses `?tail=`, and returns undefined for all lines. Throws bad-request. */
+/** Parses `?tail=`, and returns undefined for all lines. Throws `bad-request`. */
 export function readTail(text: string): number | undefined {
   if (text === '' || text === 'all') return undefined
   if (/^-\d+$/.test(text)) {

@@ -21,7 +21,7 @@ export interface FilteredNetwork {
   readonly isUsed: boolean
 }
 
-/** Throws bad-request with Docker's message for a filter that GET /networks does not support. */
+/** Throws `bad-request` with Docker's message for a filter that GET /networks does not support. */
 export function checkNetworkFilters(filters: QueryFilters): void {
   checkFilters(filters, ['dangling', 'driver', 'id', 'label', 'name', 'scope', 'type'])
   const dangling = [...(filters.get('dangling') ?? [])]

@@ -211,8 +211,8 @@ type Found =
   | { readonly type: 'engine'; readonly network: EngineNetwork }
 
 /**
- * Finds a network by ID, name or ID prefix. Throws not-found, or bad-request if the match is
- * ambiguous. For a modifying request, throws no-leader instead if this manager's view may be out of
+ * Finds a network by ID, name or ID prefix. Throws `not-found`, or `bad-request` if the match is
+ * ambiguous. For a modifying request, throws `no-leader` instead if this manager's view may be out of
  * date.
  */
 async function findNetwork(call: ClusterRequestContext, scope: string): Promise<Found> {

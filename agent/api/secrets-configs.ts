@@ -31,7 +31,7 @@ import { readView } from './read-view.ts'
 interface Kind<Found extends Secret | Config> {
   readonly name: Found['kind']
   readonly list: (view: View, filters: QueryFilters) => readonly Found[]
-  /** Finds the object by name, ID or ID prefix. Throws not-found. */
+  /** Finds the object by name, ID or ID prefix. Throws `not-found`. */
   readonly find: (view: View, reference: string) => Found
   readonly format: (found: Found) => unknown
   readonly create: (body: unknown) => Command
@@ -47,7 +47,7 @@ interface Handlers {
   /** Creates the object and responds with its ID. */
   readonly create: Handler
   /**
-   * Updates the object's labels. Throws out-of-sequence if the object has changed since
+   * Updates the object's labels. Throws `out-of-sequence` if the object has changed since
    * `?version=N`.
    */
   readonly update: Handler

@@ -26,8 +26,8 @@ import { addLogin } from './skep/logins.ts'
 
 export interface ApiServer {
   /**
-   * Resolves when clients can connect. The socket's directory must exist. Throws conflict if
-   * another daemon is listening, invalid-argument for an invalid path, or unavailable for a system
+   * Resolves when clients can connect. The socket's directory must exist. Throws `conflict` if
+   * another daemon is listening, `invalid-argument` for an invalid path, or `unavailable` for a system
    * error.
    */
   readonly listen: () => Promise<void>
@@ -124,7 +124,7 @@ function httpApi(api: ApiContext): HttpApi<{ readonly api: ApiContext }> {
 }
 
 /**
- * Returns the requested API version, or the newest offered version by default. Throws bad-request
+ * Returns the requested API version, or the newest offered version by default. Throws `bad-request`
  * for an unsupported version.
  */
 async function negotiateVersion(api: ApiContext, asked: string | undefined): Promise<string> {

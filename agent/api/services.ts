@@ -149,7 +149,7 @@ export async function createService(call: ClusterRequestContext): Promise<void> 
 }
 
 /**
- * POST /services/{id}/update?version=N. Throws out-of-sequence if the service has changed since
+ * POST /services/{id}/update?version=N. Throws `out-of-sequence` if the service has changed since
  * that version.
  */
 export async function updateService(call: ClusterRequestContext): Promise<void> {

@@ -159,7 +159,7 @@ export async function showUnlockKey(call: ClusterRequestContext): Promise<void> 
   sendJson(call, 200, { UnlockKey: await call.api.backend.unlockKey() })
 }
 
-/** POST /swarm/leave?force=1. Throws not-in-swarm, locked or unavailable with Docker's messages. */
+/** POST /swarm/leave?force=1. Throws `not-in-swarm`, `locked` or `unavailable` with Docker's messages. */
 export async function leaveSwarm(call: ClusterRequestContext): Promise<void> {
   const { backend } = call.api
   const force = isOn(call, 'force')

@@ -24,7 +24,7 @@ export function isExternalInterface(name: string): boolean {
 /**
  * Parses a locally supplied "host:port", "[v6]:port", "host" or interface name, with `port` as the
  * default port. Use `parseNodeAddress` for addresses that come from other nodes. Throws
- * invalid-argument.
+ * `invalid-argument`.
  */
 export function parseHostPort(text: string, port: number = defaultPort): HostPort {
   const match = /^\[([^\]]+)\](?::(\d+))?$/.exec(text) ?? /^([^:]*)(?::(\d+))?$/.exec(text)

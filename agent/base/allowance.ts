@@ -31,7 +31,7 @@ export function createAllowance(
 }
 
 /**
- * Works like `createAllowance`, but throws resource-exhausted. `what` describes the action in the
+ * Works like `createAllowance`, but throws `resource-exhausted`. `what` describes the action in the
  * message, such as "opens sessions".
  */
 export function createLimit(

@@ -54,7 +54,7 @@ export interface DaemonConfig {
 /** The path of a unix socket, or an IP address with a port. */
 export type MetricsAddress = string | HostPort
 
-/** Parses the flags. Throws invalid-argument with the flag, its value and the expected form. */
+/** Parses the flags. Throws `invalid-argument` with the flag, its value and the expected form. */
 export function parseDaemonConfig(args: readonly string[]): DaemonConfig {
   const given = parseFlags(args)
   const socketPath = unixPath(given.socket ?? defaultSocket, 'socket')

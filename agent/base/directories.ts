@@ -17,7 +17,7 @@ export interface NamedDirectory {
 }
 
 /**
- * Creates the directory if it is missing. Throws invalid-argument, naming the flag, if it cannot be
+ * Creates the directory if it is missing. Throws `invalid-argument`, naming the flag, if it cannot be
  * created or written.
  */
 export function makeDirectory(directory: NamedDirectory): void {

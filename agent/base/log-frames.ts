@@ -43,7 +43,7 @@ export class FrameDecoder {
 
   /**
    * Yields the frames that this chunk completes. The frames share the chunk's memory. Throws
-   * damaged-data for an invalid header.
+   * `damaged-data` for an invalid header.
    */
   *push(chunk: Uint8Array): Generator<LogFrame> {
     const bytes = this.#pending.length === 0 ? chunk : concatBytes([this.#pending, chunk])

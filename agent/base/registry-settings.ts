@@ -13,7 +13,7 @@ export interface RegistrySettings {
   readonly mirrors: readonly string[]
 }
 
-/** Parses a host with an optional port, or a subnet. Throws invalid-argument for any other text. */
+/** Parses a host with an optional port, or a subnet. Throws `invalid-argument` for any other text. */
 export function parseInsecureRegistry(text: string): string {
   const plain = text.replace(/^https?:\/\//i, '').toLowerCase()
   const subnet = parseCidr(plain)
@@ -22,7 +22,7 @@ export function parseInsecureRegistry(text: string): string {
   throw invalid('must be HOST, HOST:PORT or a subnet such as 10.0.0.0/8')
 }
 
-/** Parses a mirror URL by dockerd's rules. Throws invalid-argument for an invalid URL. */
+/** Parses a mirror URL by dockerd's rules. Throws `invalid-argument` for an invalid URL. */
 export function parseMirror(text: string): string {
   const url = /^https?:\/\//i.test(text) ? URL.parse(text) : null
   if (url === null) throw invalid('must be a URL: https://HOST or http://HOST')

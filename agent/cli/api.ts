@@ -46,7 +46,7 @@ export class ApiClient {
   #nodeId: string | undefined
   #staleMs: number | undefined
 
-  /** Throws invalid-argument unless the host starts with unix://, tcp:// or ssh://. */
+  /** Throws `invalid-argument` unless the host starts with unix://, tcp:// or ssh://. */
   constructor(host: string, target: HttpTarget = parseHost(host)) {
     this.host = host
     this.#client = new HttpClient(target)

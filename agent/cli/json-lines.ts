@@ -10,7 +10,7 @@ export interface JsonLine<T> {
 }
 
 /**
- * Yields the values of a response body as they arrive. Throws damaged-data if a line is not valid
+ * Yields the values of a response body as they arrive. Throws `damaged-data` if a line is not valid
  * JSON.
  */
 export async function* readJsonLines<T>(

@@ -8,7 +8,7 @@ import { invalid } from './flags/invalid.ts'
 const fileBytesMax = 4 * 1024 * 1024
 
 /**
- * Reads a whole file. Throws invalid-argument if the file is too large, in addition to the errors
+ * Reads a whole file. Throws `invalid-argument` if the file is too large, in addition to the errors
  * of `CliIo.readFile`.
  */
 export async function readSmallFile(io: CliIo, path: string): Promise<Uint8Array> {

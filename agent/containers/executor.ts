@@ -113,13 +113,13 @@ export interface Executor {
  * them.
  */
 export interface NamedVolumes {
-  /** Lists the current volumes. Throws unavailable while the engine is unreachable. */
+  /** Lists the current volumes. Throws `unavailable` while the engine is unreachable. */
   readonly look: (signal: AbortSignal) => Promise<ListedVolumes>
   /** Yields the list of volumes after each change, until the signal aborts. */
   readonly watch: (signal: AbortSignal) => AsyncIterable<ListedVolumes>
   /**
    * Records that the user has removed these volumes on this node, so that tasks may create them
-   * again. Throws disk-full.
+   * again. Throws `disk-full`.
    */
   readonly forget: (names: readonly string[]) => Promise<void>
 }
@@ -139,7 +139,7 @@ export interface StandaloneRuntime {
   readonly hasOwnNetwork: (name: string, signal: AbortSignal) => Promise<boolean>
   /**
    * Connects a container to an overlay, with the addresses that a manager has assigned. Throws
-   * engine.
+   * `engine`.
    */
   readonly connect: (
     container: string,
@@ -151,7 +151,7 @@ export interface StandaloneRuntime {
     from: { readonly engineId: string; readonly isForced: boolean },
     signal: AbortSignal,
   ) => Promise<void>
-  /** Finds a container by ID or name. Throws not-found. */
+  /** Finds a container by ID or name. Throws `not-found`. */
   readonly find: (
     container: string,
     signal: AbortSignal,

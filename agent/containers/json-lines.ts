@@ -7,7 +7,7 @@ import { readLines } from '../../net/base/streams.ts'
 /** The limit on line length. An event has about 500 bytes plus the labels of its container. */
 const lineLengthMax = 4 * 1024 * 1024
 
-/** Yields the JSON object on each line. Throws damaged-data for a line that is too long. */
+/** Yields the JSON object on each line. Throws `damaged-data` for a line that is too long. */
 export async function* parseJsonLines(body: AsyncIterable<Uint8Array>): AsyncIterable<JsonRecord> {
   const error = (): Error =>
     new CodedError(

@@ -29,7 +29,7 @@ export interface LocalImages {
   ) => Promise<AsyncIterable<Uint8Array> | undefined>
   /**
    * Imports an archive as the requested image. Unless the sender is trusted, throws
-   * permission-denied if the image ID differs from the requested digest.
+   * `permission-denied` if the image ID differs from the requested digest.
    */
   readonly take: (
     archive: AsyncIterable<Uint8Array>,

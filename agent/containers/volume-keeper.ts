@@ -53,7 +53,7 @@ export interface VolumeSource {
    * an error.
    */
   readonly make: (volume: NewVolume, signal: AbortSignal) => Promise<FoundVolume>
-  /** Removes the volume, if it exists. Throws conflict while a container uses it. */
+  /** Removes the volume, if it exists. Throws `conflict` while a container uses it. */
   readonly remove: (name: string, signal: AbortSignal) => Promise<void>
 }
 
@@ -189,7 +189,7 @@ export class VolumeKeeper implements NamedVolumes {
 
   /**
    * Ensures that the task's volumes exist and are recorded, before its container is created or
-   * started. If a volume is missing, throws unavailable with its name and creates nothing.
+   * started. If a volume is missing, throws `unavailable` with its name and creates nothing.
    */
   async place(task: Task, signal: AbortSignal): Promise<PlacedVolumes> {
     const { volumes = [] } = task
@@ -199,7 +199,7 @@ export class VolumeKeeper implements NamedVolumes {
 
   /**
    * Checks the volumes after the container was created, because the engine silently creates an
-   * empty volume if one has disappeared. Throws unavailable if that happened since `place`.
+   * empty volume if one has disappeared. Throws `unavailable` if that happened since `place`.
    */
   async confirm(placed: PlacedVolumes): Promise<void> {
     const others = await this.#replaced(placed)

@@ -177,7 +177,7 @@ async function isMember({ stateDirectory }: DaemonConfig): Promise<boolean> {
 }
 
 /**
- * Throws invalid-argument if engine labels or generic resources were given. With Docker, they are
+ * Throws `invalid-argument` if engine labels or generic resources were given. With Docker, they are
  * configured in dockerd.
  */
 function refuseTraits({ traits }: DaemonConfig): void {

@@ -55,7 +55,7 @@ export interface EmbeddedOptions {
 }
 
 /**
- * Opens the runtime and adopts running containers. Throws unavailable if this machine cannot run
+ * Opens the runtime and adopts running containers. Throws `unavailable` if this machine cannot run
  * containers.
  */
 export async function openEmbedded({

@@ -22,7 +22,7 @@ export interface OwnAddresses {
 }
 
 /**
- * Resolves the addresses of a request, with the daemon's flags as defaults. Throws bad-request with
+ * Resolves the addresses of a request, with the daemon's flags as defaults. Throws `bad-request` with
  * Swarm's message.
  */
 export function ownAddresses(request: OwnAddressFlags, configured: Addresses): OwnAddresses {

@@ -62,7 +62,7 @@ export class LocalNode {
   }
 
   /**
-   * Returns the node. Throws not-in-swarm outside a cluster, or not-a-manager if the node could not
+   * Returns the node. Throws `not-in-swarm` outside a cluster, or `not-a-manager` if the node could not
    * be opened.
    */
   member(): ClusterNode {
@@ -207,7 +207,7 @@ export class LocalNode {
   }
 
   /**
-   * Throws unavailable if this machine is already in a cluster, even if its node could not be
+   * Throws `unavailable` if this machine is already in a cluster, even if its node could not be
    * opened.
    */
   #checkFree(): void {

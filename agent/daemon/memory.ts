@@ -90,7 +90,7 @@ export function startTrimming(options: TrimOptions): () => void {
 
 /**
  * Collects garbage, trims malloc's heap and drops the clean pages of the executable. This takes
- * about 30 ms of CPU time and works only on Linux. Throws internal if a system call fails, which
+ * about 30 ms of CPU time and works only on Linux. Throws `internal` if a system call fails, which
  * leaves the process unharmed.
  */
 export function releaseMemory(): Trimmed {
@@ -108,7 +108,7 @@ export function releaseMemory(): Trimmed {
 
 /**
  * Parses /proc/PID/smaps and returns the mappings of `path` that are private, read-only and have no
- * anonymous pages. Throws damaged-data for unexpected input, because dropping the wrong mapping
+ * anonymous pages. Throws `damaged-data` for unexpected input, because dropping the wrong mapping
  * would crash the process.
  */
 export function cleanMappings(smaps: string, path: string): CleanMapping[] {

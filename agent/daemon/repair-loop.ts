@@ -21,7 +21,7 @@ export interface RepairLoopOptions {
   readonly log: Log
   /** Returns the current repairers. A repairer that fails does not block the others. */
   readonly repairers: () => readonly Repairer[]
-  /** Calls `onChange` whenever a setting may have been removed. Throws unavailable. */
+  /** Calls `onChange` whenever a setting may have been removed. Throws `unavailable`. */
   readonly watch: (onChange: () => void) => void
 }
 

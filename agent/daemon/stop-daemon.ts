@@ -34,7 +34,7 @@ export interface StopOptions {
 
 /**
  * Stops the agent and all its containers, as a machine shutdown would. Other nodes take over the
- * tasks, and the node's state is kept for the next start. Throws timeout.
+ * tasks, and the node's state is kept for the next start. Throws `timeout`.
  */
 export async function stopWithContainers(options: StopOptions): Promise<void> {
   const { stateDirectory, socketPath, clock, say } = options
@@ -66,7 +66,7 @@ function startLineOf(pid: number): string {
 }
 
 /**
- * Returns the socket of the agent that uses the state directory. Throws invalid-argument if `named`
+ * Returns the socket of the agent that uses the state directory. Throws `invalid-argument` if `named`
  * belongs to a different agent, so that a command never stops or removes the wrong agent.
  */
 export async function socketOfAgent(
@@ -109,7 +109,7 @@ export function stopMarkOf(socketPath: string): string {
 }
 
 /**
- * Stops the agent that uses the state directory. Returns false if none is running. Throws timeout
+ * Stops the agent that uses the state directory. Returns false if none is running. Throws `timeout`
  * if the agent does not exit.
  */
 export async function stopDaemon(
@@ -158,7 +158,7 @@ function daemonPid(stateDirectory: string): number | undefined {
 
 /**
  * Opens the lock file. Returns undefined if no agent has ever used the directory, and throws
- * forbidden if access is denied.
+ * `forbidden` if access is denied.
  */
 function openLock(stateDirectory: string): number | undefined {
   try {

@@ -83,7 +83,7 @@ function pathOf(directory: string): string {
   return `${directory}/node.state`
 }
 
-/** Returns undefined if the node is not in a cluster. Throws damaged-data. */
+/** Returns undefined if the node is not in a cluster. Throws `damaged-data`. */
 export async function loadIdentity(directory: string): Promise<NodeIdentity | undefined> {
   const file = await loadState(realDisk, pathOf(directory))
   if (file.type === 'absent') return undefined
@@ -100,7 +100,7 @@ export function hasIdentity(directory: string): boolean {
   return existsSync(pathOf(directory))
 }
 
-/** Saves the identity atomically. Throws disk-full. */
+/** Saves the identity atomically. Throws `disk-full`. */
 export async function saveIdentity(directory: string, identity: NodeIdentity): Promise<void> {
   await saveState(realDisk, pathOf(directory), { value: identity })
 }

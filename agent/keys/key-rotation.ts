@@ -31,12 +31,12 @@ export interface KeyCertificates {
 }
 
 /**
- * Certifies and records a node's new keys. Both methods throw unavailable, no-leader or timeout.
+ * Certifies and records a node's new keys. Both methods throw `unavailable`, `no-leader` or `timeout`.
  */
 export interface CertificateService {
   readonly certify: (keys: NodePublicKeys) => Promise<KeyCertificates>
   /**
-   * Resolves when the change is committed. Throws conflict if the node's recorded keys differ from
+   * Resolves when the change is committed. Throws `conflict` if the node's recorded keys differ from
    * `from`.
    */
   readonly record: (change: KeyChange) => Promise<void>

@@ -40,7 +40,7 @@ export class ManagerKeys {
     this.#keys = keys
   }
 
-  /** Generates and saves keys for the first manager of a cluster. Throws disk-full. */
+  /** Generates and saves keys for the first manager of a cluster. Throws `disk-full`. */
   static async createFirst(
     place: KeyLocation,
     clusterKey: KeyPair,
@@ -62,7 +62,7 @@ export class ManagerKeys {
     return new ManagerKeys(place, keys)
   }
 
-  /** Loads the keys from the state directory. Encrypted keys stay locked. Throws damaged-data. */
+  /** Loads the keys from the state directory. Encrypted keys stay locked. Throws `damaged-data`. */
   static async load(place: KeyLocation): Promise<ManagerKeys> {
     const found = await loadManagerKeys(place)
     if (found.type === 'absent') {
@@ -75,7 +75,7 @@ export class ManagerKeys {
     return new ManagerKeys(place, found.type === 'open' ? found.keys : undefined)
   }
 
-  /** All keys, for a backup. Throws locked. */
+  /** All keys, for a backup. Throws `locked`. */
   get keys(): StoredManagerKeys {
     return this.#open()
   }
@@ -120,7 +120,7 @@ export class ManagerKeys {
   /**
    * Saves the manager's next key. An existing next key is kept even if it was stored unencrypted,
    * because the cluster may already have recorded it. A second rotation then replaces it. Throws
-   * disk-full.
+   * `disk-full`.
    */
   saveNext(next: NextKey): Promise<void> {
     return this.#put((keys) => {
@@ -147,7 +147,7 @@ export class ManagerKeys {
     return done
   }
 
-  /** Writes the keys to disk before using them. Throws disk-full. */
+  /** Writes the keys to disk before using them. Throws `disk-full`. */
   async #save(keys: StoredManagerKeys, unlockKey: Uint8Array | undefined): Promise<void> {
     await saveManagerKeys(this.#place, { keys, unlockKey })
     const { hiddenKey: _open, ...rest } = keys
@@ -162,7 +162,7 @@ export class ManagerKeys {
     await removeManagerKeys(this.#place)
   }
 
-  /** Decrypts the keys. Throws bad-request with Swarm's message if the unlock key is wrong. */
+  /** Decrypts the keys. Throws `bad-request` with Swarm's message if the unlock key is wrong. */
   async unlock(key: Uint8Array): Promise<void> {
     const found = await loadManagerKeys(this.#place, key)
     if (found.type !== 'open') {
@@ -174,7 +174,7 @@ export class ManagerKeys {
 
   /**
    * Rewrites the key file to match the cluster's autolock setting, and reports whether anything
-   * changed. Throws disk-full.
+   * changed. Throws `disk-full`.
    */
   followLock(wanted: () => Uint8Array | undefined): Promise<boolean> {
     return this.#inTurn(async () => {
@@ -193,7 +193,7 @@ export class ManagerKeys {
 
   /**
    * Re-encrypts the log and snapshots with the newest data key, and drops data keys that are no
-   * longer needed. It resumes work that a crash interrupted. Throws disk-full.
+   * longer needed. It resumes work that a crash interrupted. Throws `disk-full`.
    */
   sealData(storage: SealedStorage): Promise<void> {
     return this.#inTurn(async () => {

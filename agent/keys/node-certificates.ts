@@ -43,7 +43,7 @@ export class NodeCertificates {
     return this.#identity
   }
 
-  /** Saves a new identity to disk and then starts using it. Throws disk-full. */
+  /** Saves a new identity to disk and then starts using it. Throws `disk-full`. */
   async setIdentity(identity: NodeIdentity): Promise<void> {
     await saveIdentity(this.#options.stateDirectory, identity)
     this.#identity = identity

@@ -36,7 +36,7 @@ export class NodeKeys {
     return new NodeKeys(place, stored)
   }
 
-  /** Loads the keys from the state directory. Throws damaged-data. */
+  /** Loads the keys from the state directory. Throws `damaged-data`. */
   static async load(place: KeyLocation): Promise<NodeKeys> {
     const stored = await loadNodeKeys(place)
     if (stored !== undefined) return new NodeKeys(place, stored)
@@ -74,14 +74,14 @@ export class NodeKeys {
     return keysFor(this.#stored.keys, { next: this.next, certificate })
   }
 
-  /** Saves the worker's next key. Throws disk-full. */
+  /** Saves the worker's next key. Throws `disk-full`. */
   async saveNext(next: NextKey): Promise<void> {
     const stored = { ...this.#stored, next }
     await saveNodeKeys(this.#place, stored)
     this.#stored = stored
   }
 
-  /** Makes the next key the current key and erases the old key. Throws disk-full. */
+  /** Makes the next key the current key and erases the old key. Throws `disk-full`. */
   async useNext(madeAtMs: number): Promise<void> {
     const { next, ...rest } = this.#stored
     if (next === undefined) return

@@ -36,7 +36,7 @@ export interface Trust extends TrustPolicy {
   /**
    * Accepts a signed table if it is newer, and reports whether it was accepted. Set `isOwn` for the
    * table from this node's disk, which an earlier cluster key may have signed. Throws
-   * permission-denied if another cluster signed the table.
+   * `permission-denied` if another cluster signed the table.
    */
   readonly take: (signed: Uint8Array, options?: { readonly isOwn?: boolean }) => boolean
   /** Accepts a table that this manager has just built and signed, if it is newer. */

@@ -7,7 +7,7 @@ import { connectFailure, parseHost } from '../cli/daemon-host.ts'
 
 /**
  * Relays standard input and output to the agent's API until the agent closes the connection or an
- * error occurs. Throws unavailable if the agent is unreachable.
+ * error occurs. Throws `unavailable` if the agent is unreachable.
  */
 export async function dialStdio(host: string): Promise<undefined> {
   const target = parseHost(host)

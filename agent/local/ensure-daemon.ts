@@ -51,7 +51,7 @@ export function daemonCommand(flags: DaemonFlagValues): readonly string[] {
 
 /**
  * Starts a daemon unless one is listening on the socket, and reports whether it started one. If the
- * daemon does not start, throws unavailable with the last lines of its log.
+ * daemon does not start, throws `unavailable` with the last lines of its log.
  */
 export async function ensureDaemon(options: EnsureDaemonOptions): Promise<boolean> {
   const { flags, clock, say } = options
@@ -93,7 +93,7 @@ export async function ensureDaemon(options: EnsureDaemonOptions): Promise<boolea
 }
 
 /**
- * Throws unavailable if a new node could not listen on the address. An existing node is not
+ * Throws `unavailable` if a new node could not listen on the address. An existing node is not
  * checked, because it uses its stored address.
  */
 export async function checkPort(listenOn: string, { stateDirectory }: DaemonConfig): Promise<void> {

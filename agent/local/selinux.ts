@@ -42,7 +42,7 @@ const thisHost: SelinuxHost = {
 
 /**
  * Returns a path from which systemd may start the program, and copies the program there if
- * necessary. Throws conflict if a different program already exists at that path.
+ * necessary. Throws `conflict` if a different program already exists at that path.
  */
 export function startableProgram(program: string, host = thisHost): string {
   const { isEnforcing, labelOf, place } = host

@@ -34,7 +34,7 @@ export interface UninstallOptions {
 }
 
 /**
- * Removes the agent from this machine, and skips parts that do not exist. Throws timeout if the
+ * Removes the agent from this machine, and skips parts that do not exist. Throws `timeout` if the
  * daemon does not exit.
  */
 export async function uninstall(options: UninstallOptions): Promise<void> {
@@ -85,7 +85,7 @@ function removeExcept(path: string, kept: ReadonlySet<string>): void {
 
 /**
  * Removes a directory tree. If a file system is mounted inside the tree, it throws
- * failed-precondition before removing anything, because that data does not belong to the agent. If
+ * `failed-precondition` before removing anything, because that data does not belong to the agent. If
  * the path itself is a mount point, it is only emptied.
  */
 function removeAll(path: string): void {

@@ -79,7 +79,7 @@ export interface Restored {
 
 /**
  * Recreates the saved manager's state directory, from which the node can then start normally.
- * Throws bad-request for a wrong key, damaged-data, not-supported for a newer format, or conflict
+ * Throws `bad-request` for a wrong key, `damaged-data`, `not-supported` for a newer format, or `conflict`
  * if a Raft log exists.
  *
  * If this function throws, it leaves no files behind. If the process is killed, the next agent

@@ -71,7 +71,7 @@ export function makeJoiningNode(clock: Clock): JoiningNode {
 }
 
 /**
- * Joins the cluster, and leaves no files behind on failure. Throws bad-request for a malformed
+ * Joins the cluster, and leaves no files behind on failure. Throws `bad-request` for a malformed
  * token, the manager's error in Swarm's wording, or unavailable or timeout if no manager responds.
  */
 export async function joinCluster(

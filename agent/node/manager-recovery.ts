@@ -69,7 +69,7 @@ export class ManagerRecovery {
   }
 
   /**
-   * Decrypts the keys and starts the manager. Throws bad-request with Swarm's message if the key is
+   * Decrypts the keys and starts the manager. Throws `bad-request` with Swarm's message if the key is
    * wrong.
    */
   async unlock(key: Uint8Array): Promise<void> {
@@ -90,7 +90,7 @@ export class ManagerRecovery {
 
   /**
    * Makes this node the only manager of a new epoch after quorum is lost, keeping its whole log.
-   * Unless forced, throws failed-precondition if there is a leader.
+   * Unless forced, throws `failed-precondition` if there is a leader.
    */
   async recover(machine: ManagerMachine, request: RecoverRequest): Promise<RecoveryPlan> {
     const plan = planRecovery(machine, request)

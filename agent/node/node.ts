@@ -236,7 +236,7 @@ export class ClusterNode {
   }
 
   /**
-   * Decrypts the manager's keys and starts the manager. Throws bad-request with Swarm's message if
+   * Decrypts the manager's keys and starts the manager. Throws `bad-request` with Swarm's message if
    * the key is wrong.
    */
   unlock(key: Uint8Array): Promise<void> {
@@ -244,7 +244,7 @@ export class ClusterNode {
   }
 
   /**
-   * Submits a command and resolves when it is committed. Throws locked, not-a-manager, no-leader or
+   * Submits a command and resolves when it is committed. Throws `locked`, `not-a-manager`, `no-leader` or
    * the command's own error.
    */
   submit(command: Command): Promise<CommandAnswer> {
@@ -252,22 +252,22 @@ export class ClusterNode {
   }
 
   /**
-   * Returns a view with everything committed before this call. Throws locked, not-a-manager or
-   * no-leader.
+   * Returns a view with everything committed before this call. Throws `locked`, `not-a-manager` or
+   * `no-leader`.
    */
   read(): Promise<View> {
     return this.#openedManager().leaderClient.read()
   }
 
   /**
-   * Returns this manager's local view without contacting the leader. Throws locked or
-   * not-a-manager.
+   * Returns this manager's local view without contacting the leader. Throws `locked` or
+   * `not-a-manager`.
    */
   stale(): { readonly view: View; readonly ageMs: number } {
     return this.#openedManager().leaderClient.stale()
   }
 
-  /** Returns the leader's clocks as of the last read. Throws locked or not-a-manager. */
+  /** Returns the leader's clocks as of the last read. Throws `locked` or `not-a-manager`. */
   leaderTime(): LeaderTime {
     return this.#openedManager().leaderClient.leaderTime()
   }
@@ -281,7 +281,7 @@ export class ClusterNode {
     return { ...description.peek(), tasks: host.tasks(), cutOffMs: this.#session.cutOffMs }
   }
 
-  /** Streams the logs of tasks on any node. Throws locked or not-a-manager. */
+  /** Streams the logs of tasks on any node. Throws `locked` or `not-a-manager`. */
   readLogs(
     tasks: readonly TaskId[],
     request: Pick<LogRequest, 'log' | 'signal' | 'onMissed'>,
@@ -290,7 +290,7 @@ export class ClusterNode {
     return this.#services.readLogs(tasks, request, () => machine.view)
   }
 
-  /** Opens a connection to another node's API. Throws locked, not-a-manager or unavailable. */
+  /** Opens a connection to another node's API. Throws `locked`, `not-a-manager` or `unavailable`. */
   openApi(nodeId: NodeId, signal: AbortSignal): Promise<Duplex> {
     this.#openedManager()
     return this.#services.openApi(nodeId, signal)
@@ -306,7 +306,7 @@ export class ClusterNode {
 
   /**
    * Records that the user has removed these local volumes, so that tasks may create new, empty
-   * ones. Throws disk-full.
+   * ones. Throws `disk-full`.
    */
   async giveUpVolumes(names: readonly string[]): Promise<void> {
     await this.#worker.executor.volumes.forget(names)
@@ -329,7 +329,7 @@ export class ClusterNode {
 
   /**
    * Applies the cluster's autolock setting to this manager's files. Resolves when that is done and
-   * any key that was stored unencrypted has been rotated. Throws disk-full.
+   * any key that was stored unencrypted has been rotated. Throws `disk-full`.
    */
   async followLock(): Promise<void> {
     await this.#lifecycle.followLock()
@@ -343,15 +343,15 @@ export class ClusterNode {
 
   /**
    * Makes this node the only manager of a new epoch after quorum is lost, keeping its whole log.
-   * Throws locked or not-a-manager. Unless forced, throws failed-precondition if there is a leader.
+   * Throws `locked` or `not-a-manager`. Unless forced, throws `failed-precondition` if there is a leader.
    */
   async recover(request: RecoverRequest): Promise<RecoveryPlan> {
     return this.#recovery.recover(this.#openedManager().machine, request)
   }
 
   /**
-   * Returns this manager's identity, keys and cluster state for a backup. Throws locked,
-   * not-a-manager or no-leader.
+   * Returns this manager's identity, keys and cluster state for a backup. Throws `locked`,
+   * `not-a-manager` or `no-leader`.
    */
   async backup(): Promise<BackupParts> {
     const { leaderClient, machine } = this.#openedManager()
@@ -456,7 +456,7 @@ export class ClusterNode {
     return this.#lifecycle.keys
   }
 
-  /** Returns the running manager. Throws locked or not-a-manager. */
+  /** Returns the running manager. Throws `locked` or `not-a-manager`. */
   #openedManager(): Manager {
     if (this.isLocked) throw new CodedError('locked', swarmTexts.isLocked)
     if (this.#manager !== undefined) return this.#manager
@@ -699,7 +699,7 @@ export class ClusterNode {
     this.#session.renew()
   }
 
-  /** Starts accepting connections from other nodes. Rejects with unavailable. */
+  /** Starts accepting connections from other nodes. Rejects with `unavailable`. */
   async #listen(): Promise<void> {
     if (this.#listenPort !== undefined) return
     const { port } = await this.#peers.listen(parseHostPort(this.identity.listenAddress))

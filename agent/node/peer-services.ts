@@ -149,7 +149,7 @@ export class PeerServices {
     return this.#logs.read({ ...request, ...logTargets(tasks, view) })
   }
 
-  /** Opens a connection to another node's API. Throws unavailable. */
+  /** Opens a connection to another node's API. Throws `unavailable`. */
   openApi(nodeId: NodeId, signal: AbortSignal): Promise<Duplex> {
     return openRemoteApi(this.streams, nodeId, signal)
   }

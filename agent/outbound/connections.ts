@@ -59,7 +59,7 @@ export class ConnectionPool {
   }
 
   /**
-   * Returns the connection to the URL's origin. Throws invalid-argument for an unusable proxy or certificate, the error
+   * Returns the connection to the URL's origin. Throws `invalid-argument` for an unusable proxy or certificate, the error
    * of `trustOf`, or the signal's reason.
    */
   async get(url: URL, signal: AbortSignal): Promise<Connection> {

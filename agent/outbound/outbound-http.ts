@@ -66,7 +66,7 @@ export class OutboundHttp {
   }
 
   /**
-   * Returns the response, whatever its status. Throws unavailable with a short reason if there is no response, or the
+   * Returns the response, whatever its status. Throws `unavailable` with a short reason if there is no response, or the
    * signal's reason.
    */
   async send(url: URL, request: OutboundRequest): Promise<OutboundResponse> {

@@ -33,7 +33,7 @@ export function proxySettingsOf(env: Readonly<Record<string, string | undefined>
 }
 
 /**
- * Returns the proxy for a URL, or undefined to connect directly. Throws invalid-argument if the
+ * Returns the proxy for a URL, or undefined to connect directly. Throws `invalid-argument` if the
  * proxy setting is invalid.
  */
 export function proxyFor(url: URL, settings: ProxySettings): URL | undefined {

@@ -55,7 +55,7 @@ export async function trustOf(
 
 /**
  * Builds a TLS context from Node's CAs, the machine's CAs and the files configured for this host.
- * Throws invalid-argument if the files are unreadable or do not match.
+ * Throws `invalid-argument` if the files are unreadable or do not match.
  */
 export async function secureContextFor(
   url: URL,

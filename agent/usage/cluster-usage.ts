@@ -79,7 +79,7 @@ export class ClusterUsage {
   }
 
   /**
-   * Returns a snapshot that includes all tasks, after one to five seconds. Throws unavailable if
+   * Returns a snapshot that includes all tasks, after one to five seconds. Throws `unavailable` if
    * the signal aborts.
    */
   async now(signal: AbortSignal): Promise<UsageSnapshot> {
@@ -96,7 +96,7 @@ export class ClusterUsage {
   }
 
   /**
-   * Returns the history of a service. Throws not-found, or bad-request if the reference is
+   * Returns the history of a service. Throws `not-found`, or `bad-request` if the reference is
    * ambiguous.
    */
   async serviceHistory(reference: string, signal: AbortSignal): Promise<History> {
@@ -111,7 +111,7 @@ export class ClusterUsage {
   }
 
   /**
-   * Returns the history of a node. Throws not-found, or bad-request if the reference is ambiguous.
+   * Returns the history of a node. Throws `not-found`, or `bad-request` if the reference is ambiguous.
    */
   async nodeHistory(reference: string, signal: AbortSignal): Promise<History> {
     const view = this.#view()
@@ -148,7 +148,7 @@ export class ClusterUsage {
   }
 
   /**
-   * Resolves a service name, ID or ID prefix to a short ID. Throws not-found, or bad-request if the
+   * Resolves a service name, ID or ID prefix to a short ID. Throws `not-found`, or `bad-request` if the
    * reference is ambiguous.
    */
   serviceId(reference: string): string {

@@ -25,7 +25,7 @@ const reasonCharactersMax = 300
 export const tooOldReason = 'its agent is too old to report resource usage: upgrade it'
 
 /**
- * Responds to a manager's request. Throws bad-request if the request is invalid, and rethrows
+ * Responds to a manager's request. Throws `bad-request` if the request is invalid, and rethrows
  * stream errors.
  */
 export async function serveUsage(recorder: Recorder, stream: MuxStream): Promise<void> {

@@ -18,7 +18,7 @@ const plain = { 'Content-Type': 'text/plain; charset=utf-8' }
 
 /**
  * Returns the request for a message, or for a heartbeat if there is no message. Throws
- * invalid-argument if a template fails.
+ * `invalid-argument` if a template fails.
  */
 export function requestOf(format: string, message: AlertMessage | undefined): AlertRequest {
   if (format === 'alive' || message === undefined) return { method: 'GET', headers: {} }

@@ -57,8 +57,8 @@ interface Obstacle {
 }
 
 /**
- * Allocates the subnets and the VNI of a network. Throws invalid-argument if a requested value is
- * unavailable, and resource-exhausted if the pools have no free subnet.
+ * Allocates the subnets and the VNI of a network. Throws `invalid-argument` if a requested value is
+ * unavailable, and `resource-exhausted` if the pools have no free subnet.
  */
 export function allocateNetwork(view: View, spec: NetworkSpec): Pick<Network, 'ipam' | 'vni'> {
   const obstacles = obstaclesOf(view)

@@ -14,7 +14,7 @@ const dynamicPortMax = 32_767
 
 /**
  * Returns the published ports of a service. A port without a number keeps its previous number from
- * `had`, or gets the lowest free number. Throws invalid-argument with Swarm's message if a port is
+ * `had`, or gets the lowest free number. Throws `invalid-argument` with Swarm's message if a port is
  * in use.
  */
 export function allocatePorts(

@@ -69,7 +69,7 @@ const dayMs = 86_400_000
 const daysSearched = 8 * 366 + 1
 
 /**
- * Parses a cron expression. Throws invalid-argument with the invalid field and its allowed values.
+ * Parses a cron expression. Throws `invalid-argument` with the invalid field and its allowed values.
  */
 export function parseCron(text: string): Cron {
   const [, zone, line = ''] = /^\s*(?:(?:CRON_)?TZ=(\S+)\s+)?(.*?)\s*$/s.exec(text) ?? []

@@ -6,7 +6,7 @@ const powers: Readonly<Record<string, number>> = { k: 1, m: 2, g: 3, t: 4, p: 5 
 
 /**
  * Parses a size such as "64m", "1.5GiB" or "1024" into bytes, using powers of 1024. Throws
- * invalid-argument.
+ * `invalid-argument`.
  */
 export function parseMemoryBytes(text: string): number {
   const invalid = (what: string): CodedError => new CodedError('invalid-argument', what)

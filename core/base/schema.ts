@@ -23,7 +23,7 @@ export interface Path {
 
 /**
  * Parses and formats one type. `parse` throws an error that names the path, usually with the code
- * bad-request.
+ * `bad-request`.
  */
 export interface Codec<T> {
   readonly parse: (value: unknown, path: Path) => T

@@ -9,7 +9,7 @@
 import { CodedError } from './error.ts'
 import { encodeText } from './text.ts'
 
-/** Decodes a text file. Throws invalid-argument, with the first invalid line in `detail.line`. */
+/** Decodes a text file. Throws `invalid-argument`, with the first invalid line in `detail.line`. */
 export function decodeTextFile(bytes: Uint8Array): string {
   const [encoding, text] = decode(bytes)
   const nul = text.indexOf('\0')

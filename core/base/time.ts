@@ -22,7 +22,7 @@ const unitNs: Readonly<Record<string, number>> = {
 
 /**
  * Parses a duration ("1m30s", "1.5h", "-2ms", "0") into nanoseconds, like Go's time.ParseDuration.
- * Throws invalid-argument with Go's message.
+ * Throws `invalid-argument` with Go's message.
  */
 export function parseDuration(text: string): number {
   const invalid = (why: string): CodedError =>

@@ -12,7 +12,7 @@ import { requireLevel } from '../store/level.ts'
 import type { Command, CommandAnswer } from './command.ts'
 
 /**
- * Changes the ACME settings. Throws invalid-argument, or failed-precondition if a manager is too
+ * Changes the ACME settings. Throws `invalid-argument`, or `failed-precondition` if a manager is too
  * old to store certificates.
  */
 export function setAcme(
@@ -71,7 +71,7 @@ export function storeAccountKey(
 }
 
 /**
- * Stores the URL of the ACME account. Throws conflict if the account has been replaced in the
+ * Stores the URL of the ACME account. Throws `conflict` if the account has been replaced in the
  * meantime.
  */
 export function storeAccountUrl(

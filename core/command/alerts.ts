@@ -10,7 +10,7 @@ import type { Draft } from '../store/draft.ts'
 import type { View } from '../store/view.ts'
 import type { Command, CommandAnswer } from './command.ts'
 
-/** Throws failed-precondition if this secret would exceed the limit on alert targets. */
+/** Throws `failed-precondition` if this secret would exceed the limit on alert targets. */
 export function checkTargetCount(view: View, spec: SecretSpec): void {
   if (!isAlertTarget(spec)) return
   const others = view

@@ -40,7 +40,7 @@ const dnsPauseMs = 15 * minuteMs
 
 /**
  * Stores a new ACME order and advances the attempt's turn, so that late results of this step are
- * rejected. Throws conflict.
+ * rejected. Throws `conflict`.
  */
 export function storeOrder(
   draft: Draft,
@@ -73,7 +73,7 @@ function nextTurn({ index }: Draft, certificate: Attempted, wallMs: number): Cer
 }
 
 /**
- * Stores an issued certificate. Throws conflict if the attempt is no longer current or has no
+ * Stores an issued certificate. Throws `conflict` if the attempt is no longer current or has no
  * order.
  */
 export function storeIssued(
@@ -111,7 +111,7 @@ export function storeIssued(
   return put(draft, { ...rest, issued })
 }
 
-/** Records a failed attempt. Throws conflict if the attempt is no longer current. */
+/** Records a failed attempt. Throws `conflict` if the attempt is no longer current. */
 export function storeFailure(
   draft: Draft,
   command: Of<'failed'>,
@@ -186,7 +186,7 @@ export function storeAddresses(
 }
 
 /**
- * Picks a random renewal time in the CA's suggested window (RFC 9773, 4.2). Throws conflict if the
+ * Picks a random renewal time in the CA's suggested window (RFC 9773, 4.2). Throws `conflict` if the
  * certificate has been replaced.
  */
 export function storeRenewalWindow(
@@ -212,7 +212,7 @@ export function storeRenewalWindow(
 }
 
 /**
- * Stores a certificate from the internal CA. Throws conflict unless a certificate with these dates
+ * Stores a certificate from the internal CA. Throws `conflict` unless a certificate with these dates
  * was requested.
  */
 export function storeSigned(draft: Draft, command: Of<'signed'>): CommandAnswer {
@@ -226,7 +226,7 @@ export function storeSigned(draft: Draft, command: Of<'signed'>): CommandAnswer 
 
 /**
  * Records the result of inspecting a certificate secret. If the secret is unusable, the name keeps
- * its current certificate. Throws conflict unless this secret is awaiting inspection.
+ * its current certificate. Throws `conflict` unless this secret is awaiting inspection.
  */
 export function storeSecretFinding(
   draft: Draft,
@@ -274,7 +274,7 @@ function faultOf(
 
 /**
  * Orders a certificate immediately, even if the current certificate is valid, or reads the
- * certificate secret again. Throws not-found, failed-precondition or resource-exhausted.
+ * certificate secret again. Throws `not-found`, `failed-precondition` or `resource-exhausted`.
  */
 export function retryCertificate(
   draft: Draft,
@@ -316,7 +316,7 @@ export function retryCertificate(
 }
 
 /**
- * Returns the certificate if the given attempt is its current attempt. Otherwise throws conflict.
+ * Returns the certificate if the given attempt is its current attempt. Otherwise throws `conflict`.
  */
 function attempted(draft: Draft, { name, turn }: AttemptRef): Attempted {
   const { manager, ...certificate } = certificateOf(draft, name)

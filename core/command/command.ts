@@ -248,7 +248,7 @@ export type Command =
 
 /**
  * Identifies the certificate attempt that a command belongs to. If the attempt has finished or
- * moved to another manager, the command fails with conflict.
+ * moved to another manager, the command fails with `conflict`.
  */
 export interface AttemptRef {
   readonly name: string
@@ -266,8 +266,8 @@ export type CertificateCommand =
    */
   | { readonly type: 'acme.set'; readonly settings: AcmeSettings }
   /**
-   * Implements `host retry`. Throws not-found, failed-precondition (nothing to retry) or
-   * resource-exhausted (over three per hour).
+   * Implements `host retry`. Throws `not-found`, `failed-precondition` (nothing to retry) or
+   * `resource-exhausted` (over three per hour).
    */
   | { readonly type: 'certificate.retry'; readonly name: string }
   /** Stores the internal CA. Only the first such command has an effect. */

@@ -12,7 +12,7 @@ import { requireLevel } from '../store/level.ts'
 import type { View } from '../store/view.ts'
 import type { Command, CommandAnswer } from './command.ts'
 
-/** Validates the value of the setting. Throws invalid-argument if it is unknown. */
+/** Validates the value of the setting. Throws `invalid-argument` if it is unknown. */
 export function readHostLabels(value: unknown): HostLabels | 'none' {
   if (value === 'traefik' || value === 'caddy' || value === 'none') return value
   const text = `host labels must be traefik, caddy or none, not ${JSON.stringify(value)?.slice(0, 80)}`
@@ -20,7 +20,7 @@ export function readHostLabels(value: unknown): HostLabels | 'none' {
 }
 
 /**
- * Changes the setting. Throws failed-precondition if a service publishes port 80 or 443, or if a
+ * Changes the setting. Throws `failed-precondition` if a service publishes port 80 or 443, or if a
  * manager is too old for host names.
  */
 export function setHostLabels(
@@ -42,7 +42,7 @@ export function setHostLabels(
 }
 
 /**
- * Throws failed-precondition if the spec publishes port 80 or 443 while Traefik or Caddy labels are
+ * Throws `failed-precondition` if the spec publishes port 80 or 443 while Traefik or Caddy labels are
  * enabled.
  */
 export function checkWebPorts(view: View, spec: ServiceSpec): void {

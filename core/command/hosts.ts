@@ -19,8 +19,8 @@ import { checkWebPorts } from './host-labels.ts'
 
 /**
  * Checks the host names of a spec before a service adopts it. `id` is undefined for a new service.
- * Throws already-exists if another service has a route, invalid-argument for too many routes or a
- * missing secret, and failed-precondition if a manager is too old.
+ * Throws `already-exists` if another service has a route, `invalid-argument` for too many routes or a
+ * missing secret, and `failed-precondition` if a manager is too old.
  */
 export function checkHosts(draft: Draft, spec: ServiceSpec, id: ServiceId | undefined): void {
   checkWebPorts(draft, spec)

@@ -10,8 +10,8 @@ import type { Draft } from '../store/draft.ts'
 import type { Command, CommandAnswer } from './command.ts'
 
 /**
- * Sets or replaces a registry's credentials. Throws invalid-argument, too-large or
- * resource-exhausted.
+ * Sets or replaces a registry's credentials. Throws `invalid-argument`, `too-large` or
+ * `resource-exhausted`.
  */
 export function setLogin(
   draft: Draft,
@@ -32,7 +32,7 @@ export function setLogin(
   return { id, warnings: [] }
 }
 
-/** Removes a registry's credentials. Throws not-found. */
+/** Removes a registry's credentials. Throws `not-found`. */
 export function removeLogin(
   draft: Draft,
   { registry }: Extract<Command, { type: 'login.remove' }>,

@@ -24,7 +24,7 @@ import type { CommandContext } from './context.ts'
 const namedMax = 3
 
 /**
- * Creates a network. Throws validation and allocation errors, and conflict if the name is taken.
+ * Creates a network. Throws validation and allocation errors, and `conflict` if the name is taken.
  */
 export function createNetwork(
   draft: Draft,
@@ -62,7 +62,7 @@ function nodesWithout(draft: Draft, network: Network): readonly string[] {
   ]
 }
 
-/** Removes a network. Throws failed-precondition if a service, task or container still uses it. */
+/** Removes a network. Throws `failed-precondition` if a service, task or container still uses it. */
 export function removeNetwork(
   draft: Draft,
   command: Extract<Command, { type: 'network.remove' }>,
@@ -97,8 +97,8 @@ function inUse(network: string, user: string): CodedError {
 
 /**
  * Allocates an address for a standalone container. Repeating the request returns the same
- * attachment. Throws not-found, permission-denied (the network is not attachable),
- * resource-exhausted or conflict.
+ * attachment. Throws `not-found`, `permission-denied` (the network is not attachable),
+ * `resource-exhausted` or `conflict`.
  */
 export function createAttachment(
   draft: Draft,

@@ -89,7 +89,7 @@ export function updateNode(
 }
 
 /**
- * Replaces a node's keys. The command is idempotent. Throws conflict if `from` does not match the
+ * Replaces a node's keys. The command is idempotent. Throws `conflict` if `from` does not match the
  * node's current keys.
  */
 export function rekeyNode(

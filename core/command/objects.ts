@@ -85,7 +85,7 @@ export function updateConfig(
   return { id: config.id, warnings: [] }
 }
 
-/** Removes a secret. Throws in-use, with the names of the services, if any service refers to it. */
+/** Removes a secret. Throws `in-use`, with the names of the services, if any service refers to it. */
 export function removeSecret(
   draft: Draft,
   command: Extract<Command, { type: 'secret.remove' }>,
@@ -93,7 +93,7 @@ export function removeSecret(
   return remove(draft, 'secret', command.id)
 }
 
-/** Removes a config. Throws in-use, with the names of the services, if any service refers to it. */
+/** Removes a config. Throws `in-use`, with the names of the services, if any service refers to it. */
 export function removeConfig(
   draft: Draft,
   command: Extract<Command, { type: 'config.remove' }>,

@@ -199,7 +199,7 @@ export function removeService(
 }
 
 /**
- * Requests one rebalancing pass. Throws invalid-argument for global services, jobs and services
+ * Requests one rebalancing pass. Throws `invalid-argument` for global services, jobs and services
  * with volumes.
  */
 export function rebalanceService(

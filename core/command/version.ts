@@ -4,7 +4,7 @@
 import { CodedError } from '../base/error.ts'
 
 /**
- * Throws out-of-sequence, with Swarm's message, if the object has changed since that version. For a
+ * Throws `out-of-sequence`, with Swarm's message, if the object has changed since that version. For a
  * service, only spec changes count, so the progress of a rolling update causes no conflict.
  */
 export function checkVersion(

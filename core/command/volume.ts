@@ -138,7 +138,7 @@ function volumeNames({ volumes = [] }: Task): readonly string[] {
 
 /**
  * Removes the managers' record of where a volume is stored. The node clears its own record when the
- * volume is removed through its agent's socket. Throws not-found or conflict.
+ * volume is removed through its agent's socket. Throws `not-found` or `conflict`.
  */
 export function removeVolume(
   draft: Draft,

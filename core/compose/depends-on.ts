@@ -76,7 +76,7 @@ export interface StartOrder {
 }
 
 /**
- * Computes the start order of the services. Throws invalid-argument if a condition can never be
+ * Computes the start order of the services. Throws `invalid-argument` if a condition can never be
  * met.
  */
 export function startOrder({ services }: Pick<ComposeFile, 'services'>): StartOrder {

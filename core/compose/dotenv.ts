@@ -17,7 +17,7 @@ import { type Environment, substitute } from './interpolate.ts'
 /**
  * Returns the variables of an env file. A value may refer to variables defined earlier in the file,
  * but the environment takes precedence. `earlier` is `env` combined with the preceding files, whose
- * variables this file may replace. Throws invalid-argument with the line number.
+ * variables this file may replace. Throws `invalid-argument` with the line number.
  */
 export function parseDotenv(
   text: string,

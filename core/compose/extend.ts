@@ -44,7 +44,7 @@ interface Place {
 /**
  * Resolves `extends` in all services of a file. The generator yields each service that it needs
  * from another file. The caller passes back a file that contains the service, or undefined if the
- * service does not exist. Throws invalid-argument with the path of the failing `extends` key.
+ * service does not exist. Throws `invalid-argument` with the path of the failing `extends` key.
  */
 export function* extendServices(
   own: ExtendingFile,

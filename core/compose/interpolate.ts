@@ -96,7 +96,7 @@ const reference = new RegExp(`\\$(?:(\\$)|${name}|\\{${name}\\}|)`, 'gi')
 
 /**
  * Replaces the variables in one string, and calls `onUnset` for each unset variable that has no
- * default. Throws invalid-argument.
+ * default. Throws `invalid-argument`.
  */
 export function substitute(
   text: string,

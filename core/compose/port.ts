@@ -21,7 +21,7 @@ export interface ShortPorts {
 const protocols = ['tcp', 'udp', 'sctp']
 
 /**
- * Parses the short port syntax. A range produces several ports. Throws invalid-argument with
+ * Parses the short port syntax. A range produces several ports. Throws `invalid-argument` with
  * Docker's message.
  */
 export function parseShortPorts(text: string): ShortPorts {

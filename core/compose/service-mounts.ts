@@ -14,7 +14,7 @@ interface MountContext {
 const mountTypes = ['volume', 'bind', 'tmpfs', 'image', 'cluster', 'npipe']
 
 /**
- * Returns the mounts of a service as API JSON. Throws invalid-argument with the path of an invalid
+ * Returns the mounts of a service as API JSON. Throws `invalid-argument` with the path of an invalid
  * entry.
  */
 export function mounts(

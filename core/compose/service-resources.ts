@@ -16,7 +16,7 @@ import { type Json, prune } from './stack-json.ts'
 const cpuPeriodUsual = 100_000
 
 /**
- * Returns TaskTemplate.Resources. Throws invalid-argument if two keys give different values for the
+ * Returns TaskTemplate.Resources. Throws `invalid-argument` if two keys give different values for the
  * same setting.
  */
 export function resources(service: ComposeService, place: DocumentPath): Json {

@@ -162,7 +162,7 @@ export interface NamedId {
 }
 
 /**
- * Returns the spec of one service in the file. Throws invalid-argument with the path of an invalid
+ * Returns the spec of one service in the file. Throws `invalid-argument` with the path of an invalid
  * value.
  */
 export function stackService(key: string, around: ServiceContext): Json {

@@ -30,7 +30,7 @@ export interface Dependency {
   readonly isOptional: boolean
 }
 
-/** Parses the label. Throws invalid-argument if it is invalid. */
+/** Parses the label. Throws `invalid-argument` if it is invalid. */
 export function dependenciesOf(labels: Labels): readonly Dependency[] {
   const text = labels[dependsOnLabel] ?? ''
   if (text === '') return []

@@ -23,7 +23,7 @@ export interface HostAccess {
   readonly isPrivileged: boolean
 }
 
-/** Parses the host access labels. Throws invalid-argument if a value is invalid. */
+/** Parses the host access labels. Throws `invalid-argument` if a value is invalid. */
 export function hostAccessOf(labels: Labels): HostAccess {
   const text = labels[devicesLabel] ?? ''
   const privileged = labels[privilegedLabel] ?? ''

@@ -33,7 +33,7 @@ const defaults: Options = {
 
 /**
  * Maps each option label to a parser whose result applies to all routes of the service. The parsers
- * throw invalid-argument.
+ * throw `invalid-argument`.
  */
 export const hostOptionReaders: Readonly<Record<string, (text: string) => Partial<Options>>> = {
   [hostHttpsLabel]: (text) => ({ https: readHttps(text) }),
@@ -93,7 +93,7 @@ function readRoutes(labels: Labels): readonly HostRoute[] {
   return readHostTargets(labels[hostLabel] ?? '').map((target) => ({ ...target, ...options }))
 }
 
-/** Parses the value of `skep.host`. Throws invalid-argument with the invalid item. */
+/** Parses the value of `skep.host`. Throws `invalid-argument` with the invalid item. */
 export function readHostTargets(text: string): readonly Target[] {
   const items = text.split(',').map((item) => item.trim())
   if (items.length > limits.hostRoutesMax) {

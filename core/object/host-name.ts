@@ -14,7 +14,7 @@ const nameCharactersMax = 253
 const wildcard = '*.'
 
 /**
- * Normalizes a host name, wildcard or IP address as in `HostRoute.name`. Throws invalid-argument
+ * Normalizes a host name, wildcard or IP address as in `HostRoute.name`. Throws `invalid-argument`
  * with the reason if it is invalid.
  */
 export function readHostName(text: string): string {
@@ -75,7 +75,7 @@ function tooLong(count: number): CodedError {
 }
 
 /**
- * Normalizes a path as in `HostRoute.path` (RFC 3986, 6.2.2). Throws invalid-argument with the
+ * Normalizes a path as in `HostRoute.path` (RFC 3986, 6.2.2). Throws `invalid-argument` with the
  * reason if it is invalid.
  */
 export function readHostPath(text: string): string {

@@ -15,7 +15,7 @@ import type { Labels } from './meta.ts'
 export const scheduleLabel = 'skep.schedule'
 
 /**
- * Returns the schedule in the labels, if any. Throws invalid-argument if the cron expression is
+ * Returns the schedule in the labels, if any. Throws `invalid-argument` if the cron expression is
  * invalid.
  */
 export function scheduleOf(labels: Labels): Cron | undefined {

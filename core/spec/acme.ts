@@ -6,7 +6,7 @@ import { limits } from '../base/limits.ts'
 import { sanitizeText } from '../base/text.ts'
 import type { AcmeSettings } from '../object/cluster.ts'
 
-/** Throws invalid-argument if the settings are invalid. */
+/** Throws `invalid-argument` if the settings are invalid. */
 export function validateAcme({ directoryUrl, binding }: AcmeSettings): void {
   if (directoryUrl !== undefined) checkUrl(directoryUrl, '--acme')
   if (binding === undefined) return
@@ -22,7 +22,7 @@ export function validateAcme({ directoryUrl, binding }: AcmeSettings): void {
 }
 
 /**
- * Throws invalid-argument unless the URL is a valid HTTPS URL. ACME requires HTTPS (RFC 8555, 6.1).
+ * Throws `invalid-argument` unless the URL is a valid HTTPS URL. ACME requires HTTPS (RFC 8555, 6.1).
  */
 export function checkUrl(url: string, what: string): void {
   const max = limits.acmeUrlCharactersMax
@@ -39,7 +39,7 @@ export function checkUrl(url: string, what: string): void {
 
 /**
  * Checks only the PEM markers and lengths, because core does not parse X.509. Throws
- * invalid-argument.
+ * `invalid-argument`.
  */
 export function checkPem({ chain, key }: { readonly chain?: string; readonly key?: string }): void {
   const max = limits.pemCharactersMax

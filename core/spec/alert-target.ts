@@ -54,7 +54,7 @@ export function alertLabelFault(value: string): string | undefined {
   }
 }
 
-/** Renders the request body for a message. Throws invalid-argument. */
+/** Renders the request body for a message. Throws `invalid-argument`. */
 export function fillTemplate(text: string, message: AlertMessage): string {
   const template = compileTemplate(text, { name: 'alert', functions: Object.keys(functions) })
   const body = runTemplate(template, makeStruct('alert', fieldsOf(message)), { functions })

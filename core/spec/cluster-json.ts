@@ -146,7 +146,7 @@ const sentJson = object<Sent>({
 
 /**
  * Merges the body of POST /swarm/update into the current spec. Labels and autolock are always
- * replaced, and other fields only if they are not zero. Throws bad-request. Throws not-supported
+ * replaced, and other fields only if they are not zero. Throws `bad-request`. Throws `not-supported`
  * for a custom CA, because nodes are identified by their keys and no CA is involved.
  */
 export function parseClusterSpec(body: unknown, inForce: ClusterSpec): ClusterSpec {
@@ -253,7 +253,7 @@ const initJson = object<Omit<SwarmInit, 'spec'> & { readonly spec: Sent }>({
 })
 
 /**
- * Parses the body of POST /swarm/init and merges its spec into the defaults. Throws bad-request and
+ * Parses the body of POST /swarm/init and merges its spec into the defaults. Throws `bad-request` and
  * validation errors. The request is validated here, before anything has been created that would
  * need cleaning up.
  */
@@ -289,7 +289,7 @@ const joinJson = object<SwarmJoin>({
   availability: always('Availability', availabilityJson, 'active'),
 })
 
-/** Parses the body of POST /swarm/join. Throws bad-request. */
+/** Parses the body of POST /swarm/join. Throws `bad-request`. */
 export function parseSwarmJoin(body: unknown): SwarmJoin {
   return parseAs(joinJson, body)
 }
@@ -307,7 +307,7 @@ const recoverJson = object<Recover>({
   advertiseAddress: unlessZero('AdvertiseAddr', string),
 })
 
-/** Parses the body of POST /skep/recover. Throws bad-request. */
+/** Parses the body of POST /skep/recover. Throws `bad-request`. */
 export function parseRecover(body: unknown): Recover {
   return parseAs(recoverJson, body)
 }
@@ -316,7 +316,7 @@ const unlockJson = object<{ readonly unlockKey: string }>({
   unlockKey: always('UnlockKey', string, ''),
 })
 
-/** Returns the unlock key from the body of POST /swarm/unlock. Throws bad-request. */
+/** Returns the unlock key from the body of POST /swarm/unlock. Throws `bad-request`. */
 export function parseSwarmUnlock(body: unknown): string {
   return parseAs(unlockJson, body).unlockKey
 }

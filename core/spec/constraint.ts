@@ -19,7 +19,7 @@ export interface Constraint {
 const operators = ['==', '!='] as const
 
 /**
- * Parses constraints of the form "KEY==VALUE" or "KEY!=VALUE". Throws invalid-argument with Swarm's
+ * Parses constraints of the form "KEY==VALUE" or "KEY!=VALUE". Throws `invalid-argument` with Swarm's
  * message. As in Swarm, an unknown key is accepted here and matches no node (see `whyUnsatisfiable`).
  */
 export function parseConstraints(list: readonly string[]): readonly Constraint[] {

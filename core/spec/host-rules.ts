@@ -13,7 +13,7 @@ import { parseConstraints, whyUnsatisfiable } from './constraint.ts'
 
 /**
  * Returns a validator for each host label. A validator returns an error message or undefined, or
- * throws invalid-argument.
+ * throws `invalid-argument`.
  */
 export function hostRules(
   spec: ServiceSpec,

@@ -80,7 +80,7 @@ export function isClusterNetwork(body: unknown): boolean {
 
 /**
  * Parses the body of POST /networks/create for a cluster network (driver overlay or scope swarm).
- * The caller passes other networks to the engine. Throws bad-request or not-supported.
+ * The caller passes other networks to the engine. Throws `bad-request` or `not-supported`.
  */
 export function parseNetworkSpec(body: unknown): NetworkSpec {
   const request = parseAs(createJson, body)

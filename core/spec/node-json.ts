@@ -47,7 +47,7 @@ export const nodeSpecJson: Codec<NodeSpec> = object<NodeSpec>({
   },
 })
 
-/** Parses the body of POST /nodes/{id}/update. Throws bad-request. */
+/** Parses the body of POST /nodes/{id}/update. Throws `bad-request`. */
 export function parseNodeSpec(body: unknown): NodeSpec {
   return parseAs(nodeSpecJson, body, { name: 'Spec' })
 }

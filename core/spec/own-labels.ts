@@ -27,7 +27,7 @@ import { hostRules } from './host-rules.ts'
 import { invalid, type Problem } from './problem.ts'
 
 /**
- * Returns an error message for an invalid value, or undefined. It may throw invalid-argument
+ * Returns an error message for an invalid value, or undefined. It may throw `invalid-argument`
  * instead.
  */
 type Refuse = (value: string) => string | undefined

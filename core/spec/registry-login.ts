@@ -62,7 +62,7 @@ export function loginFields(json: unknown): LoginFields {
 }
 
 /**
- * Parses X-Registry-Auth. Returns undefined for empty credentials, and throws bad-request if the
+ * Parses X-Registry-Auth. Returns undefined for empty credentials, and throws `bad-request` if the
  * header is malformed.
  */
 export function parseRegistryAuth(header: string | undefined): RegistryLogin | undefined {

@@ -231,7 +231,7 @@ function formatJob(job: JobStatus): unknown {
 const zeroTimeMs = -62_135_596_800_000
 
 /**
- * Parses the `?rollback=` parameter and returns true for "previous". Throws bad-request for an
+ * Parses the `?rollback=` parameter and returns true for "previous". Throws `bad-request` for an
  * unknown value.
  */
 export function parseRollback(text: string | undefined): boolean {

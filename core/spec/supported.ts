@@ -61,7 +61,7 @@ const rows: readonly Row[] = [
 ]
 
 /**
- * Throws not-supported for the first unsupported option, and lists all of them in
+ * Throws `not-supported` for the first unsupported option, and lists all of them in
  * `detail.problems`.
  */
 export function checkSupported(spec: ServiceSpec): void {

@@ -66,7 +66,7 @@ export function* findProblems(spec: ServiceSpec): Problems {
 }
 
 /**
- * Validates the new spec of an existing service. Like Swarm, it throws unimplemented (501) if the
+ * Validates the new spec of an existing service. Like Swarm, it throws `unimplemented` (501) if the
  * update changes the mode or the name.
  */
 export function validateServiceChange(before: ServiceSpec, after: ServiceSpec): void {

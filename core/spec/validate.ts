@@ -118,7 +118,7 @@ interface SwarmInit {
 }
 
 /**
- * Throws bad-request if a new cluster's address pools, subnet size or data path port are invalid.
+ * Throws `bad-request` if a new cluster's address pools, subnet size or data path port are invalid.
  */
 export function validateSwarmInit(init: SwarmInit): void {
   throwFirst(checkInit(init))

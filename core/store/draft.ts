@@ -27,7 +27,7 @@ export interface Draft extends View {
   readonly zoneOffset: ZoneOffset
   /**
    * Creates or replaces an object, and returns it with its version and timestamps. Throws
-   * failed-precondition if any manager does not support the object's kind.
+   * `failed-precondition` if any manager does not support the object's kind.
    */
   readonly put: <T extends ClusterObject>(object: Unstamped<T>) => T
   readonly remove: (kind: ObjectKind, id: string) => void

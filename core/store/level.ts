@@ -25,7 +25,7 @@ export function levelInUse(view: Pick<View, 'cluster'>): number {
 
 /**
  * Raises the cluster to this level as part of the draft. Writing an object does this automatically,
- * so call it only for a new field that must not be lost. Throws failed-precondition with the
+ * so call it only for a new field that must not be lost. Throws `failed-precondition` with the
  * managers that must be upgraded first.
  */
 export function requireLevel(draft: Draft, level: number): void {
@@ -74,7 +74,7 @@ export function levelFault(view: Pick<View, 'cluster'>, agent: LeveledAgent): st
   return `${name} is too old to be a manager (it supports state level ${stateLevel}, but the cluster uses ${level}): upgrade it first, or use it as a worker`
 }
 
-/** Throws failed-precondition if the agent is too old to be a manager. */
+/** Throws `failed-precondition` if the agent is too old to be a manager. */
 export function checkLevel(view: Pick<View, 'cluster'>, agent: LeveledAgent): void {
   const fault = levelFault(view, agent)
   if (fault !== undefined) throw new CodedError('failed-precondition', fault)

@@ -17,7 +17,7 @@ export type QueryFilters = ReadonlyMap<string, ReadonlySet<string>>
 
 /**
  * Parses the `filters` parameter in either of the API's forms, {"a":["x"]} and {"a":{"x":true}}.
- * Throws bad-request with the message `invalid filter`.
+ * Throws `bad-request` with the message `invalid filter`.
  */
 export function parseFilters(text: string | undefined): QueryFilters {
   const filters = new Map<string, ReadonlySet<string>>()
@@ -56,13 +56,13 @@ function invalidFilter(name?: string): CodedError {
   )
 }
 
-/** Throws bad-request, with Docker's message, if a filter is not in the accepted list. */
+/** Throws `bad-request`, with Docker's message, if a filter is not in the accepted list. */
 export function checkFilters(filters: QueryFilters, accepted: readonly string[]): void {
   for (const name of filters.keys()) if (!accepted.includes(name)) throw invalidFilter(name)
 }
 
 /**
- * Returns the value of a boolean filter, or undefined if it is absent. Throws bad-request with
+ * Returns the value of a boolean filter, or undefined if it is absent. Throws `bad-request` with
  * Docker's message.
  */
 export function readSwitch(filters: QueryFilters, name: string): boolean | undefined {
@@ -134,7 +134,7 @@ export function servicesOf(view: View, filters: QueryFilters): readonly Service[
 }
 
 /**
- * Applies the filters of GET /tasks. Throws not-found or bad-request if a service or node reference
+ * Applies the filters of GET /tasks. Throws `not-found` or `bad-request` if a service or node reference
  * is unknown or ambiguous. Docker's CLI uses `_up-to-date` to select tasks with the newest spec.
  */
 export function tasksOf(
@@ -206,7 +206,7 @@ function filesOf<Item extends Secret | Config>(
   )
 }
 
-/** Throws bad-request unless each value of the filter is one of `words`, ignoring case. */
+/** Throws `bad-request` unless each value of the filter is one of `words`, ignoring case. */
 function checkWords(filters: QueryFilters, name: string, words: readonly string[]): void {
   for (const value of filters.get(name) ?? []) {
     if (value !== '' && !words.includes(value.toLowerCase())) {
@@ -225,7 +225,7 @@ function inOrder<Item extends { readonly id: string }>(items: Iterable<Item>): r
 }
 
 /**
- * Finds a service by ID, name or ID prefix. Throws not-found, or bad-request if the reference is
+ * Finds a service by ID, name or ID prefix. Throws `not-found`, or `bad-request` if the reference is
  * ambiguous.
  */
 export function findService(view: View, reference: string): Service {
@@ -235,7 +235,7 @@ export function findService(view: View, reference: string): Service {
 }
 
 /**
- * Finds a node by ID, hostname or ID prefix. Throws not-found, or bad-request if the reference is
+ * Finds a node by ID, hostname or ID prefix. Throws `not-found`, or `bad-request` if the reference is
  * ambiguous.
  */
 export function findNode(view: View, reference: string): Node {

@@ -65,7 +65,7 @@ type Expand = (text: string) => string
 
 /**
  * Returns the task's container spec with its templates expanded, and with its generic resources
- * added as environment variables. Throws invalid-argument with Swarm's message.
+ * added as environment variables. Throws `invalid-argument` with Swarm's message.
  */
 export function expandContainer(task: TemplateTask, node: TemplateHost): ContainerSpec {
   const { container } = task.spec
@@ -85,7 +85,7 @@ export function expandContainer(task: TemplateTask, node: TemplateHost): Contain
 }
 
 /**
- * Returns the task's mounts in order, with their templates expanded. Throws invalid-argument with
+ * Returns the task's mounts in order, with their templates expanded. Throws `invalid-argument` with
  * Swarm's message.
  */
 export function expandMounts(task: TemplateTask, node: TemplateHost): readonly Mount[] {
@@ -221,7 +221,7 @@ export function checkTemplating({
 }
 
 /**
- * Expands the template of a secret or config for a task. Throws invalid-argument with Go's message.
+ * Expands the template of a secret or config for a task. Throws `invalid-argument` with Go's message.
  */
 export function expandPayload(
   data: Uint8Array,

@@ -67,7 +67,7 @@ export interface Template {
   readonly defined: ReadonlyMap<string, readonly TemplateNode[]>
 }
 
-/** Parses a template. Throws invalid-argument: `template: NAME:1: unclosed action`. */
+/** Parses a template. Throws `invalid-argument`: `template: NAME:1: unclosed action`. */
 export function parseTemplate(
   text: string,
   options: { readonly name?: string; readonly functions: readonly string[] },

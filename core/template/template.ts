@@ -36,7 +36,7 @@ export function compileTemplate(
   })
 }
 
-/** Renders a template with the given data. Throws invalid-argument with Go's error message. */
+/** Renders a template with the given data. Throws `invalid-argument` with Go's error message. */
 export function runTemplate(template: Template, data: unknown, options: RunOptions = {}): string {
   const run: Run = {
     template,

@@ -37,7 +37,7 @@ export const admissionLimits: AdmissionLimits = {
 
 export interface PendingHandshake {
   /**
-   * Waits until the rate limit allows this handshake. Rejects with unavailable if the connection
+   * Waits until the rate limit allows this handshake. Rejects with `unavailable` if the connection
    * closes first.
    */
   readonly turn: () => Promise<void>

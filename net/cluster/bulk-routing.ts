@@ -36,7 +36,7 @@ export interface BulkRoutingOptions {
 }
 
 export interface BulkRouting {
-  /** Queues a message for either connection. Like `SendQueue.put`, it throws too-large. */
+  /** Queues a message for either connection. Like `SendQueue.put`, it throws `too-large`. */
   readonly put: (bytes: Uint8Array, options?: SendOptions) => void
   /** Returns the counters of the bulk connection's queue. */
   readonly counts: () => SendQueueCounts

@@ -212,7 +212,7 @@ function streamDispatcher(options: ConnectionOptions, peer: FindPeer): MuxHandle
 }
 
 /**
- * Returns the member if its role may call the handler. Throws unimplemented or permission-denied.
+ * Returns the member if its role may call the handler. Throws `unimplemented` or `permission-denied`.
  */
 function permitted(
   handler: { readonly from: readonly PeerRole[] } | undefined,

@@ -94,7 +94,7 @@ export async function dialFirst<T>(
   }
 }
 
-/** Checks whether the address accepts TCP connections. Rejects with unavailable or timeout. */
+/** Checks whether the address accepts TCP connections. Rejects with `unavailable` or `timeout`. */
 export async function probeAddress(
   address: Address,
   options: DialOptions & { readonly timeoutMs: number },

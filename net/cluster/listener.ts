@@ -21,7 +21,7 @@ export interface ListenerOptions {
   readonly identity: () => Identity
   readonly trust: TrustPolicy
   /**
-   * Returns the role that a token's secret grants. Throws no-leader if the secret cannot be checked
+   * Returns the role that a token's secret grants. Throws `no-leader` if the secret cannot be checked
    * now. Any other error means that it is invalid.
    */
   readonly admitGuest: (secret: string, host: string) => CertificateRole | Promise<CertificateRole>

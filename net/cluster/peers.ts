@@ -85,7 +85,7 @@ export interface RequestOptions {
 }
 
 export interface Peers {
-  /** Starts accepting connections. Rejects with unavailable if the address cannot be bound. */
+  /** Starts accepting connections. Rejects with `unavailable` if the address cannot be bound. */
   readonly listen: (address: Address) => Promise<Address>
   /**
    * Replaces the known addresses of a node. A node without addresses is reachable only after it has

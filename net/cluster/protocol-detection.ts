@@ -20,7 +20,7 @@ const firstBytesMsMax = 10_000
 
 /**
  * Reads the first bytes of a connection, and reports whether the other protocol has taken it. If
- * not, the bytes are put back. Throws unavailable if the connection closes or times out first.
+ * not, the bytes are put back. Throws `unavailable` if the connection closes or times out first.
  */
 export async function isTakenByOther(
   socket: Socket,

@@ -29,8 +29,8 @@ const userTimeoutMs = 12_000
 const unsentBytesMax = 64 * 1024
 
 /**
- * Returns a connected and configured socket. Rejects with unavailable (naming the address and the
- * reason), with timeout, or with invalid-argument if the port is invalid.
+ * Returns a connected and configured socket. Rejects with `unavailable` (naming the address and the
+ * reason), with timeout, or with `invalid-argument` if the port is invalid.
  */
 export function dial(
   address: Address,

@@ -116,7 +116,7 @@ export function parseMessage(bytes: Uint8Array, itemsMax = Number.POSITIVE_INFIN
   return { ...header, questions, answers, authorities, additionals }
 }
 
-/** Parses the first 12 bytes. Throws bad-request when there are fewer. */
+/** Parses the first 12 bytes. Throws `bad-request` when there are fewer. */
 export function parseHeader(bytes: Uint8Array): Header {
   const { view } = readerOf(bytes)
   const flags = view.getUint16(2)

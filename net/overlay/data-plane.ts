@@ -56,7 +56,7 @@ const heapMegabytes = { maxYoungGenerationSizeMb: 2, maxOldGenerationSizeMb: 64 
 
 /**
  * Starts the thread and begins listening. If the port is in use or the system lacks a required
- * feature, releases all resources and rejects with unavailable.
+ * feature, releases all resources and rejects with `unavailable`.
  */
 export async function openDataPlane(options: DataPlaneOptions): Promise<DataPlane> {
   const wakeFd = openEventFd()

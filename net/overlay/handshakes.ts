@@ -179,7 +179,7 @@ export class Handshakes {
     this.#options.send(node.id, welcome, route)
   }
 
-  /** Builds the response to a hello. Throws bad-request if the hello is not from `node`. */
+  /** Builds the response to a hello. Throws `bad-request` if the hello is not from `node`. */
   #makeWelcome(
     node: TaggedNode,
     bytes: Uint8Array,

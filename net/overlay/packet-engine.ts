@@ -82,7 +82,7 @@ export class PacketEngine {
   #isClosed = false
   #nowMs = steadyMs()
 
-  /** Binds the UDP socket. Throws unavailable if the port is in use. */
+  /** Binds the UDP socket. Throws `unavailable` if the port is in use. */
   constructor(options: PacketEngineOptions) {
     this.#options = options
     const { settings } = options

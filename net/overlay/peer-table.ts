@@ -61,7 +61,7 @@ export class PeerTable {
   }
 
   /**
-   * Returns the peer with this ID, and creates it if necessary. Throws resource-exhausted if the
+   * Returns the peer with this ID, and creates it if necessary. Throws `resource-exhausted` if the
    * table is full.
    */
   take(id: string): OverlayPeer {

@@ -63,8 +63,8 @@ export function encodeCertificate(certificate: Certificate, clusterKey: Uint8Arr
 }
 
 /**
- * Decodes a certificate that one of the cluster keys has signed. Throws bad-request if it is malformed, and
- * permission-denied if another cluster has signed it.
+ * Decodes a certificate that one of the cluster keys has signed. Throws `bad-request` if it is malformed, and
+ * `permission-denied` if another cluster has signed it.
  */
 export function decodeCertificate(
   bytes: Uint8Array,
@@ -110,7 +110,7 @@ export interface Succession {
   readonly signature: Uint8Array
 }
 
-/** Reads one link of a chain of cluster keys. Throws bad-request if it is malformed. */
+/** Reads one link of a chain of cluster keys. Throws `bad-request` if it is malformed. */
 export const readSuccession = struct<Succession>('succession', {
   nextKey: bytes(keyBytes),
   signature: signatureSchema,

@@ -158,7 +158,7 @@ export interface HandshakeResponder {
   readonly second: (first: Uint8Array) => Uint8Array
   /**
    * Checks the third message. A rejected initiator still gets session keys, so that the reason can
-   * be sent to it. Throws bad-request only if the message is malformed.
+   * be sent to it. Throws `bad-request` only if the message is malformed.
    */
   readonly finish: (third: Uint8Array) => Promise<Outcome | HandshakeRefusal>
 }

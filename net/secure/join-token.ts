@@ -42,7 +42,7 @@ export function formatJoinToken(token: JoinToken): string {
   return `SWMTKN-1-${digest}-${token.secret}${addresses === '' ? '' : `-${addresses}`}`
 }
 
-/** Parses a token. Throws bad-request with Swarm's message if the text is invalid. */
+/** Parses a token. Throws `bad-request` with Swarm's message if the text is invalid. */
 export function parseJoinToken(text: string): JoinToken {
   const parts = /^SWMTKN-1-([0-9a-z]{50})-([0-9a-z]{25})(?:-(.+))?$/.exec(text.trim())
   const [, digestText = '', secret = '', addressText] = parts ?? []
@@ -64,7 +64,7 @@ export function clusterDigest(clusterKey: Uint8Array): Uint8Array {
 }
 
 /**
- * Throws bad-request with Swarm's message if the token was not issued by the cluster that has this
+ * Throws `bad-request` with Swarm's message if the token was not issued by the cluster that has this
  * key.
  */
 export function checkFingerprint(token: JoinToken, clusterKey: Uint8Array): void {

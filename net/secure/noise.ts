@@ -73,7 +73,7 @@ export interface Noise {
   /** Returns the next outgoing message with this payload. Calling it out of turn is a bug. */
   readonly write: (payload: Uint8Array) => Uint8Array
   /**
-   * Returns the payload of the peer's next message. Throws bad-request if the message is invalid.
+   * Returns the payload of the peer's next message. Throws `bad-request` if the message is invalid.
    */
   readonly read: (message: Uint8Array) => Uint8Array
   /** Returns the peer's static key, or undefined if it has not been received yet. */

@@ -57,7 +57,7 @@ export interface UnitParser {
   readonly push: (bytes: Uint8Array) => void
   /**
    * Returns the next complete unit, which may be a view of the pushed bytes. If the announced
-   * length exceeds `bytesMax`, throws bad-request without allocating a buffer, and throws again on
+   * length exceeds `bytesMax`, throws `bad-request` without allocating a buffer, and throws again on
    * later calls.
    */
   readonly next: (bytesMax: number) => Uint8Array | undefined
@@ -171,7 +171,7 @@ export function aesKey(key: Uint8Array): Uint8Array {
 
 /**
  * Returns a function that decrypts consecutive records in place, overwriting the ciphertext. It
- * throws bad-request if a record was modified, replayed, reordered or encrypted with another key.
+ * throws `bad-request` if a record was modified, replayed, reordered or encrypted with another key.
  * All later calls then fail too.
  */
 export function createRecordOpener(

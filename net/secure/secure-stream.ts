@@ -63,7 +63,7 @@ export interface AcceptOptions extends HandshakeOptions {
 
 /**
  * Performs the initiator's handshake on a connected socket. On failure, destroys the socket and
- * rejects with the peer's error, timeout, bad-request or unavailable.
+ * rejects with the peer's error, timeout, `bad-request` or `unavailable`.
  */
 export async function dialSecure(
   socket: Duplex,

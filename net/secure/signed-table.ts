@@ -151,7 +151,7 @@ export function signatureOf(signed: Uint8Array): Uint8Array {
 }
 
 /**
- * Returns the newer table and its signed encoding. Throws permission-denied if the signature does not match, which
+ * Returns the newer table and its signed encoding. Throws `permission-denied` if the signature does not match, which
  * happens if the change was made for a different table or epoch.
  */
 export function applyTableChange(
@@ -172,7 +172,7 @@ export function applyTableChange(
   return { table, signed: encode([body, signature, by.chain]) }
 }
 
-/** Validates a decoded table change. Throws bad-request if it is malformed. */
+/** Validates a decoded table change. Throws `bad-request` if it is malformed. */
 export const readTableChange = struct<TableChange>('table change', {
   from: count(),
   epoch: optional(count()),
@@ -183,8 +183,8 @@ export const readTableChange = struct<TableChange>('table change', {
 })
 
 /**
- * Decodes a table signed by the newest cluster key or, with `isOld`, by any known key. Throws bad-request if it is
- * malformed, and permission-denied if another cluster has signed it.
+ * Decodes a table signed by the newest cluster key or, with `isOld`, by any known key. Throws `bad-request` if it is
+ * malformed, and `permission-denied` if another cluster has signed it.
  */
 export function decodeTable(
   bytes: Uint8Array,
@@ -203,7 +203,7 @@ interface Parts {
 }
 
 /**
- * Verifies the table's signature and returns the newest cluster key. Throws permission-denied if
+ * Verifies the table's signature and returns the newest cluster key. Throws `permission-denied` if
  * the signature is invalid.
  */
 function checkSignature(

@@ -47,7 +47,7 @@ const keyTypes = ['rsa', 'rsa-pss', 'ec', 'ed25519']
 const hostName = /^[\w*.-]{1,253}$/
 
 /**
- * Parses a PEM chain that starts with the site's certificate. Throws invalid-argument with a
+ * Parses a PEM chain that starts with the site's certificate. Throws `invalid-argument` with a
  * message that has no subject ("has no certificate"), so the caller must prepend one.
  */
 export function readChain(text: string): Chain {
@@ -62,7 +62,7 @@ export function fitsKey(site: { readonly chain: string; readonly key: string }):
 
 /**
  * Parses certificates and one private key in any order. The certificate that matches the key
- * becomes the site's certificate. Throws invalid-argument with a message that has no subject, so
+ * becomes the site's certificate. Throws `invalid-argument` with a message that has no subject, so
  * the caller must prepend one.
  */
 export function readKeyedChain(text: string): KeyedChain {

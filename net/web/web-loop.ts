@@ -31,7 +31,7 @@ export class WebLoop {
   #soon: Act[] = []
   #again = new Map<number, LoopHandler>()
 
-  /** Throws unavailable. */
+  /** Throws `unavailable`. */
   constructor(onFault: (error: unknown) => void) {
     this.#onFault = onFault
   }

@@ -65,7 +65,7 @@ export class WebServer {
   #hasGarbage = true
   #busyAtMs = -Infinity
 
-  /** Throws unavailable. */
+  /** Throws `unavailable`. */
   constructor(options: WebServerOptions) {
     const { limits, wakeFd, hasAes, descriptors } = options.settings
     const [tools, report, log] = [this.#tools, this.#report, this.#log]

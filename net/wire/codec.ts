@@ -37,7 +37,7 @@ const viewer = new Unpackr({ ...plainValues, copyBuffers: false })
 /**
  * Encodes plain data (null, booleans, numbers, strings, Uint8Array, arrays and records) as standard
  * MessagePack. Equal values with the same key order give equal bytes, and keys whose value is
- * undefined are omitted. Throws invalid-argument for values that a peer would reject: a `__proto__`
+ * undefined are omitted. Throws `invalid-argument` for values that a peer would reject: a `__proto__`
  * key, a string with an unpaired surrogate, or more than 32 levels of nesting. Passing anything
  * other than plain data is a bug.
  */
@@ -59,7 +59,7 @@ export function encodeView(value: unknown): Uint8Array {
 
 /**
  * Decodes exactly one value. Byte strings are copied, so that a small value never keeps a large
- * buffer alive. Throws bad-request with the offset if the input is not plain data within the
+ * buffer alive. Throws `bad-request` with the offset if the input is not plain data within the
  * limits.
  */
 export function decode(bytes: Uint8Array, limits: DecodeLimits = decodeLimits): unknown {

@@ -55,7 +55,7 @@ export class DeltaHistory {
     return best.bytes
   }
 
-  /** Reconstructs a message from a delta. Throws bad-request if the delta is invalid. */
+  /** Reconstructs a message from a delta. Throws `bad-request` if the delta is invalid. */
   restore(delta: Uint8Array): Uint8Array {
     const slot = delta[0] ?? slotsMax
     const earlier = this.#slots[slot]

@@ -98,7 +98,7 @@ function writeFrame(frame: MuxFrame, to: Uint8Array, at: number): number {
 
 /**
  * Decodes the frames of one record, and skips frame types that only a newer agent knows. Throws
- * bad-request if a frame is truncated.
+ * `bad-request` if a frame is truncated.
  */
 export function decodeFrames(record: Uint8Array): readonly MuxFrame[] {
   const frames: MuxFrame[] = []

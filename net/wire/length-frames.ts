@@ -46,7 +46,7 @@ export class FrameWriter {
 export interface FrameParser {
   /**
    * Returns the payloads that these bytes complete. They may be views of `bytes`, so use or copy
-   * them before reusing that buffer. Throws too-large if a length exceeds the limit. All later
+   * them before reusing that buffer. Throws `too-large` if a length exceeds the limit. All later
    * calls then throw too, and the caller must close the stream.
    */
   readonly push: (bytes: Uint8Array) => Uint8Array[]

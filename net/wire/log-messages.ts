@@ -71,7 +71,7 @@ const timesByTask = refine(readFields, (times) =>
   Object.fromEntries(Object.entries(times).map(([id, time]) => [id, finiteNumber(time, id)])),
 )
 
-/** Reads the fields that `logs.read` and `logs.relay` have in common. Throws bad-request. */
+/** Reads the fields that `logs.read` and `logs.relay` have in common. Throws `bad-request`. */
 export const readLogRequestMessage = struct<LogRequestMessage>('logs', {
   tasks: list(readTaskId, tasksMax),
   log: struct<LogSelection>('log', {
@@ -125,7 +125,7 @@ function isShort(details: LogLine['details']): boolean {
   return texts.reduce((sum, text) => sum + text.length * 3 + 5, 0) <= detailsBytesMax
 }
 
-/** Yields the lines of each frame until the stream ends. Throws bad-request or the stream's error. */
+/** Yields the lines of each frame until the stream ends. Throws `bad-request` or the stream's error. */
 export async function* decodeLogLines(
   stream: AsyncIterable<Uint8Array>,
 ): AsyncIterable<readonly LogLine[]> {

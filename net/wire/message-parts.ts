@@ -30,7 +30,7 @@ export class MessageParts {
   }
 
   /**
-   * Adds a frame, and returns the message once its last part has arrived. Throws bad-request before
+   * Adds a frame, and returns the message once its last part has arrived. Throws `bad-request` before
    * buffering a frame that violates a limit.
    */
   add({ id, isPart, payload }: MuxFrame): Uint8Array | undefined {

@@ -64,7 +64,7 @@ export function decodeHello(payload: Uint8Array): Hello {
 }
 
 /**
- * Negotiates the protocol version and the features. Throws unavailable, naming both ranges, if
+ * Negotiates the protocol version and the features. Throws `unavailable`, naming both ranges, if
  * there is no common version.
  */
 export function agree(ours: Hello, peer: Hello): Agreement {

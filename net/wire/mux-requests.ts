@@ -99,7 +99,7 @@ export class MuxRequests {
     })
   }
 
-  /** Resolves a request with its complete reply. Throws bad-request if the reply is malformed. */
+  /** Resolves a request with its complete reply. Throws `bad-request` if the reply is malformed. */
   replied(id: number, bytes: Uint8Array): void {
     // The reply is decoded while the request is still open, so that a decoding error closes the
     // connection and rejects the request.
@@ -124,7 +124,7 @@ export class MuxRequests {
   }
 
   /**
-   * Handles an incoming request. Throws bad-request if it is malformed or the peer far exceeds the
+   * Handles an incoming request. Throws `bad-request` if it is malformed or the peer far exceeds the
    * request limit.
    */
   serve(id: number, bytes: Uint8Array): void {

@@ -199,7 +199,7 @@ export class MuxStream {
   }
 
   /**
-   * Buffers received data. Throws bad-request if the peer exceeds its credit or has already ended
+   * Buffers received data. Throws `bad-request` if the peer exceeds its credit or has already ended
    * the stream.
    */
   receive(payload: Uint8Array): void {

@@ -67,7 +67,7 @@ export class MuxStreams {
   }
 
   /**
-   * Opens a stream. Throws resource-exhausted if too many are open, or too-large if the header is
+   * Opens a stream. Throws `resource-exhausted` if too many are open, or `too-large` if the header is
    * too big.
    */
   open(kind: string, header: unknown): MuxStream {

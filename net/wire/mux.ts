@@ -282,7 +282,7 @@ export class Mux {
 
   /**
    * Opens a stream without waiting for the peer. If the peer rejects it, later reads and writes
-   * fail. Throws unavailable or resource-exhausted under the same conditions as `request`.
+   * fail. Throws `unavailable` or `resource-exhausted` under the same conditions as `request`.
    */
   openStream(kind: string, header: unknown): MuxStream {
     const refusal = this.#refusal()

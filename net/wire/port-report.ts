@@ -71,7 +71,7 @@ const report = struct<PortReport>('report', {
   backends: list(backend, limits.replicasMax),
 })
 
-/** Parses a node's reports. Throws bad-request with the name of the invalid field. */
+/** Parses a node's reports. Throws `bad-request` with the name of the invalid field. */
 export function readPortReports(text: string): readonly PortReport[] {
   return list(report, limits.portsMax)(parseJson(text), 'reports')
 }

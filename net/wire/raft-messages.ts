@@ -129,7 +129,7 @@ const table: {
 
 const types = Object.keys(table) as readonly Type[]
 
-/** Validates a message from a peer. Throws bad-request with the name of the invalid field. */
+/** Validates a message from a peer. Throws `bad-request` with the name of the invalid field. */
 export function readRaftMessage(value: unknown): Message {
   const fields = readFields(value, 'raft message')
   const type = readWord(fields, 'type', types)
@@ -189,7 +189,7 @@ function readIncarnations(value: unknown): Incarnations {
   return Object.fromEntries(entries.map(([id, item]) => [id as NodeId, readIncarnation(item)]))
 }
 
-/** Reads an epoch. Throws bad-request. */
+/** Reads an epoch. Throws `bad-request`. */
 export function readEpoch(value: unknown): Epoch {
   const fields = readFields(value, 'epoch')
   const parent = readOptional(fields, 'parent', () => text(fields, 'parent'))

@@ -58,7 +58,7 @@ export interface SendQueueCounts {
 
 export interface SendQueue {
   /**
-   * Encodes and queues a message. Throws invalid-argument if it cannot be encoded, or too-large if
+   * Encodes and queues a message. Throws `invalid-argument` if it cannot be encoded, or `too-large` if
    * it exceeds the queue's size.
    */
   readonly push: (kind: string, body: unknown, options?: SendOptions) => void

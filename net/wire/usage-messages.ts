@@ -68,7 +68,7 @@ const amounts = (value: unknown, name: string): Amounts => {
   return amountsBy((measure) => optionalAmount(fields[measure], measure))
 }
 
-/** Reads the header of a stream. Throws bad-request. */
+/** Reads the header of a stream. Throws `bad-request`. */
 export const readUsageRequest = union<UsageRequest>('header', {
   usage: { isMetered: flag },
   totals: {},
@@ -105,7 +105,7 @@ export function createUsageWriter(): (report: UsageReport) => unknown {
   }
 }
 
-/** Returns the matching decoder. It throws bad-request, and must not be used after an error. */
+/** Returns the matching decoder. It throws `bad-request`, and must not be used after an error. */
 export function createUsageReader(): (message: unknown) => UsageReport {
   let capacity: Capacity | undefined
   let ids: readonly TaskId[] | undefined
@@ -148,7 +148,7 @@ const slotTotals = struct<SlotTotals>('slot', {
   totals: amounts,
 })
 
-/** Reads the totals, which are sent without further encoding. Throws bad-request. */
+/** Reads the totals, which are sent without further encoding. Throws `bad-request`. */
 export const readTotals = struct<TotalsReport>('totals', {
   capacity: capacitySchema,
   node: amounts,
@@ -174,7 +174,7 @@ const excerptSchema = struct<Excerpt>('history', {
   }),
 })
 
-/** Returns undefined if the node has no history. Throws bad-request. */
+/** Returns undefined if the node has no history. Throws `bad-request`. */
 export function readExcerpt(message: unknown): Excerpt | undefined {
   return readFields(message, 'history')['codes'] === undefined ? undefined : excerptSchema(message)
 }
@@ -185,7 +185,7 @@ export function writeTrends(trends: readonly Trend[]): unknown {
 
 const trend = struct<Trend>('trend', { service: text(nameMax), codes: packedCodes(trendPoints) })
 
-/** Reads the result of `writeTrends`. Throws bad-request. */
+/** Reads the result of `writeTrends`. Throws `bad-request`. */
 export const readTrends = field('trends', 'trends', list(trend, limits.historyServicesMax))
 
 function writeCodes(codes: Uint16Array): Uint8Array {

@@ -65,7 +65,7 @@ function headerOf(first: number): Header {
   return longer[first] ?? header('refused')
 }
 
-/** Throws bad-request with the offset unless the bytes are exactly one value within the limits. */
+/** Throws `bad-request` with the offset unless the bytes are exactly one value within the limits. */
 export function validate(bytes: Uint8Array, limits: DecodeLimits): void {
   const end = bytes.length
   if (end > limits.bytesMax) {

@@ -42,7 +42,7 @@ export interface CreateContext {
   readonly placeOn: (name: string, settings: JsonRecord) => ContainerEndpoint | undefined
 }
 
-/** Parses the request body. Throws not-supported or bad-request. */
+/** Parses the request body. Throws `not-supported` or `bad-request`. */
 export function parseCreateRequest(body: JsonRecord, context: CreateContext): ContainerConfig {
   const host = record(body['HostConfig'])
   const { network, endpoints } = networkOf(host, body, context.placeOn)
@@ -166,8 +166,8 @@ function words(value: unknown): readonly string[] {
 }
 
 /**
- * Parses the resource limits of a HostConfig. Throws not-supported for an unsupported option, or
- * bad-request.
+ * Parses the resource limits of a HostConfig. Throws `not-supported` for an unsupported option, or
+ * `bad-request`.
  */
 export function readLimits(host: JsonRecord): ContainerLimits {
   checkSupported(host)

@@ -4,7 +4,7 @@ import { CodedError } from '../../../core/base/error.ts'
 import type { Container } from '../../containers/runtime/containers.ts'
 import type { EngineRequestContext } from './request-context.ts'
 
-/** Finds a container by ID, ID prefix or name. Throws not-found with Docker's message. */
+/** Finds a container by ID, ID prefix or name. Throws `not-found` with Docker's message. */
 export function requireContainer(call: EngineRequestContext, reference: string): Container {
   const found = call.parts.runtime.containers.find(reference)
   if (found !== undefined) return found

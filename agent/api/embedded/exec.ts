@@ -173,7 +173,7 @@ export async function resizeExec(call: EngineRequestContext): Promise<void> {
 /** The kernel stores a terminal's row and column counts in 16 bits each. */
 const cellsMax = 65_535
 
-/** Parses `?h=ROWS&w=COLUMNS`. Throws bad-request. */
+/** Parses `?h=ROWS&w=COLUMNS`. Throws `bad-request`. */
 export function readSize({ query }: EngineRequestContext): {
   readonly rows: number
   readonly columns: number

@@ -18,7 +18,7 @@ export interface Exec {
 
 export interface Executions {
   readonly make: (exec: Omit<Exec, 'id'>) => Exec
-  /** Returns the exec instance with this ID. Throws not-found. */
+  /** Returns the exec instance with this ID. Throws `not-found`. */
   readonly find: (id: string) => Exec
 }
 

@@ -33,7 +33,7 @@ const changes: Readonly<Record<string, Change>> = {
 }
 
 /**
- * Returns the image configuration that the instructions produce. Throws bad-request for an
+ * Returns the image configuration that the instructions produce. Throws `bad-request` for an
  * unsupported instruction.
  */
 export function applyChanges(lines: readonly string[]): Config {

@@ -30,7 +30,7 @@ const bridgeNameLengthMax = 15
  */
 const prefixMax = 30
 
-/** Parses the request body. Throws bad-request, forbidden or not-supported. */
+/** Parses the request body. Throws `bad-request`, `forbidden` or `not-supported`. */
 export function readNetwork(
   body: JsonRecord,
   given: {

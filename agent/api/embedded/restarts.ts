@@ -36,7 +36,7 @@ const names = ['', 'no', 'always', 'unless-stopped', 'on-failure']
 const delayMs = { first: 100, max: 60_000 }
 const steadyMs = 10_000
 
-/** Parses the restart policy of a HostConfig. Throws bad-request with Docker's message. */
+/** Parses the restart policy of a HostConfig. Throws `bad-request` with Docker's message. */
 export function readRestartPolicy(host: JsonRecord): RestartPolicy {
   const policy = record(host['RestartPolicy'])
   const [name, countMax] = [text(policy['Name']), number(policy['MaximumRetryCount'])]

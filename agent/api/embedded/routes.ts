@@ -146,7 +146,7 @@ export const engineRoutes: readonly Route<Shared>[] = [
 export const findEngineRoute: Router<Shared> = createRouter(engineRoutes)
 
 /**
- * Always throws not-found, because there are no plugins. `docker inspect` tries this route for
+ * Always throws `not-found`, because there are no plugins. `docker inspect` tries this route for
  * names that match nothing else.
  */
 async function inspectPlugin(call: EngineRequestContext): Promise<void> {

@@ -18,7 +18,7 @@ import { formatHostPort } from '../../base/addresses.ts'
 export interface HttpListener {
   /**
    * Resolves when clients can connect. A unix socket is initially accessible only to root. Throws
-   * unavailable with the system's error.
+   * `unavailable` with the system's error.
    */
   readonly listen: (at: string | HostPort) => Promise<void>
   /**

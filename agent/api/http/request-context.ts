@@ -73,7 +73,7 @@ export function sendWarnings(call: RequestContext, warnings: readonly string[]):
 }
 
 /**
- * Reads a JSON body, and returns {} if there is no body. Throws too-large, or bad-request for a
+ * Reads a JSON body, and returns {} if there is no body. Throws `too-large`, or `bad-request` for a
  * wrong content type, invalid JSON or a timeout.
  */
 export async function readJson(call: Pick<RequestContext, 'request'>): Promise<unknown> {
@@ -118,7 +118,7 @@ function checkContentType(type: string, isAbsent: boolean): void {
 }
 
 /**
- * Reads the whole body. Throws too-large, or bad-request if the body arrives too slowly or is
+ * Reads the whole body. Throws `too-large`, or `bad-request` if the body arrives too slowly or is
  * truncated.
  */
 export function readBody(
@@ -160,7 +160,7 @@ export function isOn(call: Pick<RequestContext, 'query'>, name: string): boolean
 
 /**
  * Parses a boolean query parameter strictly, like Go's ParseBool. The default is false. Throws
- * bad-request.
+ * `bad-request`.
  */
 export function readFlag(call: Pick<RequestContext, 'query'>, name: string): boolean {
   const value = call.query.get(name) ?? ''
@@ -170,7 +170,7 @@ export function readFlag(call: Pick<RequestContext, 'query'>, name: string): boo
 }
 
 /**
- * Parses `?version=`, the object version on which the client based its update. Throws bad-request.
+ * Parses `?version=`, the object version on which the client based its update. Throws `bad-request`.
  */
 export function readObjectVersion(call: RequestContext, kind: string): number {
   const value = call.query.get('version') ?? ''

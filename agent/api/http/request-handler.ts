@@ -15,7 +15,7 @@ export interface HttpApi<Shared extends object> {
   readonly findRoute: Router<Shared>
   /** The dependencies that handlers receive along with the request. */
   readonly shared: Shared
-  /** Chooses the API version of the response. Throws bad-request for an unsupported version. */
+  /** Chooses the API version of the response. Throws `bad-request` for an unsupported version. */
   readonly negotiate: (asked: string | undefined) => Promise<string>
   /** Handles a request that matches no route. */
   readonly answerUnrouted: (request: IncomingMessage, response: ServerResponse) => Promise<void>

@@ -8,7 +8,7 @@ import { isListening } from '../../base/sockets.ts'
 /** The size of sun_path (see unix(7)) minus the terminating NUL byte. */
 const pathBytesMax = 107
 
-/** Throws invalid-argument if the path is too long for a unix socket. */
+/** Throws `invalid-argument` if the path is too long for a unix socket. */
 export function checkPath(path: string): void {
   if (Buffer.byteLength(path) <= pathBytesMax) return
   throw new CodedError(
@@ -18,7 +18,7 @@ export function checkPath(path: string): void {
 }
 
 /**
- * Removes a socket on which no process listens. Throws conflict if the socket is in use or the file
+ * Removes a socket on which no process listens. Throws `conflict` if the socket is in use or the file
  * is not a socket.
  */
 export async function removeStale(path: string, flag = 'socket'): Promise<void> {

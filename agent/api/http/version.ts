@@ -21,7 +21,7 @@ export function offeredVersion(engineVersion: string | undefined): string {
   return isOlder(apiVersionNewest, engineVersion) ? apiVersionNewest : engineVersion
 }
 
-/** Throws bad-request with Docker's message if the requested version is not supported. */
+/** Throws `bad-request` with Docker's message if the requested version is not supported. */
 export function checkVersion(asked: string, offered: string): void {
   if (isOlder(asked, apiVersionMin)) {
     throw new CodedError(
@@ -60,7 +60,7 @@ const parameterVersions = [
   { route: /^\/images\/.+\/push$/, name: 'platform', version: '1.46' },
 ] as const
 
-/** Throws not-supported if the request uses a parameter that the engine would silently ignore. */
+/** Throws `not-supported` if the request uses a parameter that the engine would silently ignore. */
 export function requireParameters(url: string, engineVersion: string): void {
   const { version: asked, rest } = splitVersion(url)
   const query = new URLSearchParams(rest.slice(pathOf(rest).length))

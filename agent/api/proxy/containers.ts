@@ -71,7 +71,7 @@ export async function listContainers(call: ClusterRequestContext): Promise<void>
 }
 
 /**
- * Parses the `is-task` filter. Like Docker, throws bad-request unless the value is true or false.
+ * Parses the `is-task` filter. Like Docker, throws `bad-request` unless the value is true or false.
  */
 function readIsTask(values: readonly string[]): boolean {
   const [value = ''] = values

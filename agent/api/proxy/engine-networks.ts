@@ -25,7 +25,7 @@ const pruneTimeoutMs = 60_000
 /**
  * Lists the engine's networks that match the filters, or nothing if there is no engine. Networks of
  * the engine's own Swarm mode are omitted, so that a stack of the same name deployed with Skep does
- * not use them. Throws unavailable.
+ * not use them. Throws `unavailable`.
  */
 export async function engineNetworks(
   call: ClusterRequestContext,

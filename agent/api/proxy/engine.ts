@@ -120,7 +120,7 @@ export class EngineProxy {
     return this.#asking
   }
 
-  /** Returns the facts, or throws unavailable with the reason why they could not be fetched. */
+  /** Returns the facts, or throws `unavailable` with the reason why they could not be fetched. */
   async requireFacts(): Promise<EngineFacts> {
     const facts = await this.facts()
     if (facts !== undefined) return facts
@@ -138,7 +138,7 @@ export class EngineProxy {
     if (apiVersion !== undefined && this.#known?.apiVersion !== apiVersion) this.#known = undefined
   }
 
-  /** Begins a request. Throws unavailable if this node has no engine. */
+  /** Begins a request. Throws `unavailable` if this node has no engine. */
   open(options: EngineProxyRequest): ClientRequest {
     const target = this.#target
     if (target === undefined) {
@@ -167,7 +167,7 @@ export class EngineProxy {
 
   /**
    * Sends a request in the engine's API version that is nearest to the caller's, and returns the response, whatever its
-   * status. Throws unavailable, timeout or too-large.
+   * status. Throws `unavailable`, `timeout` or `too-large`.
    */
   async json(caller: EngineCaller, options: EngineJsonRequest): Promise<EngineAnswer> {
     const { method = 'GET', filters = '', timeoutMs = engineTimeoutMs } = options
@@ -244,7 +244,7 @@ export function engineErrorOf(
   return new CodedError(refusalCodes[status] ?? 'engine', text(record(json)['message']) || fallback)
 }
 
-/** Sends a request and buffers its response. Throws too-large or the error of the connection. */
+/** Sends a request and buffers its response. Throws `too-large` or the error of the connection. */
 export function readAnswer(
   call: ClientRequest,
   body?: Buffer,

@@ -38,7 +38,7 @@ const lingerMs = 500
 /**
  * Forwards a request to the engine and relays the response. Resolves when the response has been
  * sent or the client has disconnected. Pass `bytes` if the request body has already been read.
- * Throws unavailable if the engine is unreachable.
+ * Throws `unavailable` if the engine is unreachable.
  */
 export async function passThrough(
   engine: EngineProxy,
@@ -118,7 +118,7 @@ export interface RelayedResponse {
  * Forwards a request with a body that has already been read and possibly changed. The response must
  * be short, because it is buffered and passed to `before` before the client receives it.
  *
- * Throws unavailable if the engine is unreachable, and rethrows errors of `before`. In both cases,
+ * Throws `unavailable` if the engine is unreachable, and rethrows errors of `before`. In both cases,
  * nothing has been sent to the client.
  */
 export async function passBody(
@@ -257,7 +257,7 @@ function headerText(value: string | string[] | undefined): string | undefined {
 /**
  * Forwards an upgrade request (`Upgrade: tcp`, `h2c` or `websocket`) to the engine, and joins the
  * two sockets if the engine accepts. `head` contains the bytes already received after the request.
- * Throws unavailable only before anything has been written to the client.
+ * Throws `unavailable` only before anything has been written to the client.
  */
 export async function passUpgrade(
   engine: EngineProxy,

@@ -21,7 +21,7 @@ export interface RemoteContainers {
    */
   readonly engineFor: (path: string) => Promise<EngineProxy>
   /**
-   * Returns a proxy for another node's agent. Throws unavailable if the node is known to be down.
+   * Returns a proxy for another node's agent. Throws `unavailable` if the node is known to be down.
    */
   readonly agentOf: (nodeId: NodeId) => EngineProxy
   /** Records which engine created an exec instance. */
@@ -113,7 +113,7 @@ function checkNode(backend: ControlApi, nodeId: NodeId): void {
 /**
  * Finds a task by its container's name, ID or unique ID prefix. Managers assign the names, but
  * nodes report the IDs, so two nodes could report the same ID. In that case the function throws
- * conflict.
+ * `conflict`.
  */
 export function taskOfContainer(view: View, reference: string): Task | undefined {
   const similar: Task[] = []

@@ -43,7 +43,7 @@ export interface VolumePrune {
   readonly isMeant: (labels: Labels) => boolean
 }
 
-/** Parses the prune filters. Throws bad-request with Docker's message for an unsupported filter. */
+/** Parses the prune filters. Throws `bad-request` with Docker's message for an unsupported filter. */
 export function readVolumePrune(filters: QueryFilters, version: string): VolumePrune {
   checkFilters(filters, ['all', 'label', 'label!'])
   const [all = 'false', ...more] = filters.get('all') ?? []

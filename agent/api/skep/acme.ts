@@ -24,7 +24,7 @@ export async function inspectAcme(call: ClusterRequestContext): Promise<void> {
 }
 
 /**
- * Handles POST /skep/acme. Throws bad-request, invalid-argument, or failed-precondition if a
+ * Handles POST /skep/acme. Throws `bad-request`, `invalid-argument`, or `failed-precondition` if a
  * manager's version is too old.
  */
 export async function updateAcme(call: ClusterRequestContext): Promise<void> {

@@ -16,7 +16,7 @@ import { readView } from '../read-view.ts'
 import { createViewSource } from './overview-source.ts'
 
 /**
- * Throws not-found, failed-precondition if the secret is not an alert target, or unavailable if
+ * Throws `not-found`, `failed-precondition` if the secret is not an alert target, or `unavailable` if
  * delivery fails.
  */
 export async function sendTestAlert(call: ClusterRequestContext): Promise<void> {

@@ -47,7 +47,7 @@ interface Member {
   readonly id: NodeId | undefined
   readonly name: string
   readonly isOwn: boolean
-  /** Returns the node's engine. Throws unavailable if the node is known to be down. */
+  /** Returns the node's engine. Throws `unavailable` if the node is known to be down. */
   readonly engine: () => EngineProxy
 }
 
@@ -66,8 +66,8 @@ interface Missed {
 }
 
 /**
- * Returns the nodes that the request covers. Throws not-found for an unknown node, and
- * not-a-manager on a worker.
+ * Returns the nodes that the request covers. Throws `not-found` for an unknown node, and
+ * `not-a-manager` on a worker.
  */
 async function membersOf(call: ClusterRequestContext): Promise<Members> {
   const { backend, engine, remote } = call.api

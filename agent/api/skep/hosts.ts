@@ -54,8 +54,8 @@ export async function inspectHost(call: ClusterRequestContext): Promise<void> {
 }
 
 /**
- * Handles POST /skep/hosts/{name}/retry. Throws not-found, failed-precondition or
- * resource-exhausted.
+ * Handles POST /skep/hosts/{name}/retry. Throws `not-found`, `failed-precondition` or
+ * `resource-exhausted`.
  */
 export async function retryHost(call: ClusterRequestContext): Promise<void> {
   const { backend } = call.api
@@ -70,7 +70,7 @@ function findHost(view: View, text: string): Host {
   throw new CodedError('not-found', `no service uses the host name ${sanitizeText(text, 300)}`)
 }
 
-/** Handles GET /skep/host-ca. Throws not-found until the cluster has an internal CA. */
+/** Handles GET /skep/host-ca. Throws `not-found` until the cluster has an internal CA. */
 export async function showHostRoot(call: ClusterRequestContext): Promise<void> {
   const root = (await readView(call)).cluster()?.hostRoot
   if (root === undefined) {

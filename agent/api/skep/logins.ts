@@ -48,7 +48,7 @@ function formatLogin({ registry, user, createdAtMs, updatedAtMs }: Login): unkno
 }
 
 /**
- * Stores credentials if the registry accepts them. Otherwise it throws unauthenticated and keeps
+ * Stores credentials if the registry accepts them. Otherwise it throws `unauthenticated` and keeps
  * the previous credentials.
  */
 export async function createLogin(call: ClusterRequestContext): Promise<void> {

@@ -14,7 +14,7 @@ import { readView } from '../read-view.ts'
 /** A slow client is disconnected when this much output is buffered for it. */
 const unreadBytesMax = 1024 * 1024
 
-/** Requires a full node ID. Throws bad-request, not-found, not-a-manager or unavailable. */
+/** Requires a full node ID. Throws `bad-request`, `not-found`, `not-a-manager` or `unavailable`. */
 export async function nodeLog(call: ClusterRequestContext): Promise<void> {
   const { backend, remote } = call.api
   const id = param(call)

@@ -29,7 +29,7 @@ const readersMax = 64
 const feeds = new WeakMap<ControlApi, Map<boolean, OverviewFeed>>()
 
 /**
- * Streams the overview until the client disconnects. Throws resource-exhausted if there are too
+ * Streams the overview until the client disconnects. Throws `resource-exhausted` if there are too
  * many clients.
  */
 export async function followOverview(

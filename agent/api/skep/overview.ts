@@ -8,8 +8,8 @@ import { followOverview } from './overview-feed.ts'
 import { createViewSource } from './overview-source.ts'
 
 /**
- * `follow=true` streams changes, and `services=false` omits services and tasks. Throws bad-request
- * or resource-exhausted.
+ * `follow=true` streams changes, and `services=false` omits services and tasks. Throws `bad-request`
+ * or `resource-exhausted`.
  */
 export async function showOverview(call: ClusterRequestContext): Promise<void> {
   const hasServices = !call.query.has('services') || readFlag(call, 'services')

@@ -12,7 +12,7 @@ const secondsMax = 60
 let isRunning = false
 
 /**
- * Throws bad-request for an invalid duration, and conflict if a profile is in progress, because the
+ * Throws `bad-request` for an invalid duration, and `conflict` if a profile is in progress, because the
  * process has only one profiler.
  */
 export async function profileAgent(call: ClusterRequestContext): Promise<void> {

@@ -9,7 +9,7 @@ import type { ClusterUsage } from '../../usage/cluster-usage.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
 import { readFlag, sendJson } from '../http/request-context.ts'
 
-/** Throws bad-request, not-found or not-in-swarm. */
+/** Throws `bad-request`, `not-found` or `not-in-swarm`. */
 export async function showUsage(call: ClusterRequestContext): Promise<void> {
   const { api, query, response, signal } = call
   const [isFollowed, hasAllTasks] = [readFlag(call, 'follow'), readFlag(call, 'tasks')]

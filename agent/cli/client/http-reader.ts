@@ -47,7 +47,7 @@ const sizePattern = /^([0-9a-f]{1,12})[ \t]*(?:;|$)/i
 const lengthPattern = /^\d{1,15}$/
 
 /**
- * Parses one response. Every method throws damaged-data if the bytes are not a valid HTTP response.
+ * Parses one response. Every method throws `damaged-data` if the bytes are not a valid HTTP response.
  */
 export class HttpReader {
   readonly #isHeadOnly: boolean

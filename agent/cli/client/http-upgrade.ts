@@ -26,7 +26,7 @@ const headBytesMax = 64 * 1024
 const headEnd = '\r\n\r\n'
 
 /**
- * Sends an upgrade request with an optional JSON body. Throws unavailable if the server is not
+ * Sends an upgrade request with an optional JSON body. Throws `unavailable` if the server is not
  * listening or the connection breaks.
  */
 export async function openUpgradedConnection(

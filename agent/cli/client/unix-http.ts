@@ -306,7 +306,7 @@ function hostOf(target: HttpTarget): string {
 }
 
 /**
- * Formats the request line and headers. Throws invalid-argument if the path or a header contains a
+ * Formats the request line and headers. Throws `invalid-argument` if the path or a header contains a
  * character that would break its line.
  */
 function formatHead(request: HttpRequest, host: string): string {

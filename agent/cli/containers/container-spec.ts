@@ -42,7 +42,7 @@ export interface ContainerJson {
   readonly [field: string]: unknown
 }
 
-/** Builds the request's body. Throws invalid-argument when flags contradict each other. */
+/** Builds the request's body. Throws `invalid-argument` when flags contradict each other. */
 export function buildContainer(sources: ContainerSources): ContainerJson {
   const { flags, image, command, env, labels } = sources
   const ports = portsOf(flags)

@@ -6,7 +6,7 @@ import type { CodedError } from '../../../core/base/error.ts'
 import { invalid } from './invalid.ts'
 
 /**
- * Splits a line into fields. Throws invalid-argument with Go's message, which is "EOF" for an empty
+ * Splits a line into fields. Throws `invalid-argument` with Go's message, which is "EOF" for an empty
  * line.
  */
 export function parseCsv(text: string): readonly string[] {

@@ -13,7 +13,7 @@ const controls = '@abcdefghijklmnopqrstuvwxyz[\\]^_'
 
 /**
  * Parses a sequence such as "ctrl-p,ctrl-q" or "a,b". An empty string selects the default. Throws
- * invalid-argument.
+ * `invalid-argument`.
  */
 export function parseDetachKeys(text: string): readonly number[] {
   return (text === '' ? usual : text).split(',').map((key) => {

@@ -122,7 +122,7 @@ export interface ParsedLine {
 
 /**
  * Parses the flags of a command line. With `isInterspersed`, flags may follow arguments. Otherwise
- * the first argument ends the flags. Throws invalid-argument with the messages of Go's pflag
+ * the first argument ends the flags. Throws `invalid-argument` with the messages of Go's pflag
  * library.
  */
 export function parseFlags(

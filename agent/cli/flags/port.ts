@@ -9,7 +9,7 @@ import { invalid } from './invalid.ts'
 import { cut } from './key-value.ts'
 import { parseUint } from './number.ts'
 
-/** Parses one --publish value. A range produces several ports. Throws invalid-argument. */
+/** Parses one --publish value. A range produces several ports. Throws `invalid-argument`. */
 export function parsePorts(text: string): readonly PortJson[] {
   return /\w+=\w+(,\w+=\w+)*/.test(text) ? [longForm(text)] : shortForm(text)
 }

@@ -9,7 +9,7 @@ const form =
 
 /**
  * Converts a time to the API's format, which is Unix seconds with an optional fraction. Throws
- * invalid-argument.
+ * `invalid-argument`.
  */
 export function parseTimestamp(text: string, nowMs: number): string {
   const ago = text === '0' ? undefined : durationOf(text)

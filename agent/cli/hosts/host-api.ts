@@ -44,7 +44,7 @@ export function getHosts(api: ApiClient, filters: FilterValues): Promise<HostLis
 }
 
 /**
- * Awaits a response, and throws not-supported with an explanation if the agent is too old for the
+ * Awaits a response, and throws `not-supported` with an explanation if the agent is too old for the
  * route. An older agent forwards unknown routes to its engine, which responds with 404 (Docker) or
  * 501 (the built-in runtime).
  */

@@ -33,7 +33,7 @@ const tokenUser = '<token>'
 
 /**
  * Returns the X-Registry-Auth header for an image's registry, with empty credentials if none are
- * stored. Throws invalid-argument with the name of the file or credential helper that failed.
+ * stored. Throws `invalid-argument` with the name of the file or credential helper that failed.
  */
 export async function registryAuth(io: CliIo, image: string): Promise<string> {
   const registry = parseImage(image)?.domain ?? 'docker.io'

@@ -24,7 +24,7 @@ export function compileTemplate(
   return compile(text, { ...options, functions })
 }
 
-/** Renders a template with the given data. Throws invalid-argument with Go's error message. */
+/** Renders a template with the given data. Throws `invalid-argument` with Go's error message. */
 export function runTemplate(template: Template, data: unknown, options: RunOptions = {}): string {
   const functions = { ...dockerFunctions, ...options.functions }
   return run(template, data, { ...options, functions })

@@ -45,7 +45,7 @@ export interface SpecSources {
   readonly directory: string
 }
 
-/** Builds the spec of a new service. Throws invalid-argument when flags contradict each other. */
+/** Builds the spec of a new service. Throws `invalid-argument` when flags contradict each other. */
 export function buildServiceSpec(sources: SpecSources): ServiceSpecJson {
   const { flags } = sources
   const env = mergeEnv([...sources.envFile, ...envOf(flags, 'env', sources.env)])

@@ -49,7 +49,7 @@ export interface UpdateSources {
 
 /**
  * Returns a copy of `spec` with the flags applied. The caller handles networks, secrets, configs
- * and credential specs, because those need ID lookups. Throws invalid-argument.
+ * and credential specs, because those need ID lookups. Throws `invalid-argument`.
  */
 export function updateServiceSpec(spec: ServiceSpecJson, sources: UpdateSources): ServiceSpecJson {
   const { flags } = sources

@@ -44,7 +44,7 @@ export interface YamlText {
 const valuesMax = 2_000_000
 
 /**
- * Parses a text that contains a single YAML document. Throws invalid-argument with `detail.line`.
+ * Parses a text that contains a single YAML document. Throws `invalid-argument` with `detail.line`.
  */
 export function parseYaml(text: string): YamlText {
   const lines = new LineCounter()

@@ -72,7 +72,7 @@ export async function showStatus(
 }
 
 /**
- * Fetches the overview without services. Throws not-found for an older agent, and timeout for a
+ * Fetches the overview without services. Throws `not-found` for an older agent, and `timeout` for a
  * hung agent.
  */
 async function readConditions(api: ApiClient): Promise<Overview> {

@@ -40,7 +40,7 @@ export async function sendAcme({ api, io }: CommandContext, body: AcmeRequest): 
 }
 
 /**
- * Throws not-supported if the agent is too old for the ACME flags. The agent does not need to be
+ * Throws `not-supported` if the agent is too old for the ACME flags. The agent does not need to be
  * part of a cluster.
  */
 export async function checkAcmeKnown({ api }: CommandContext): Promise<void> {

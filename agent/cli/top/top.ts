@@ -84,7 +84,7 @@ function findService({ Services, Cluster }: Overview, reference: string): string
   throw exitError(`no such service${where}: ${reference}`, 1)
 }
 
-/** Returns the lines of an endless response. Throws unavailable if the response ends. */
+/** Returns the lines of an endless response. Throws `unavailable` if the response ends. */
 async function follow<T>(
   api: ApiClient,
   { path, signal }: { readonly path: string; readonly signal: AbortSignal },

@@ -14,8 +14,8 @@ export interface Access {
    */
   readonly makeLink: (userId?: number) => string
   /**
-   * Exchanges the secret of a link for a key. Throws unauthenticated for an invalid link. Throws
-   * resource-exhausted if too many browsers are connected, in which case the link remains valid.
+   * Exchanges the secret of a link for a key. Throws `unauthenticated` for an invalid link. Throws
+   * `resource-exhausted` if too many browsers are connected, in which case the link remains valid.
    */
   readonly redeemLink: (
     secret: string,
@@ -23,7 +23,7 @@ export interface Access {
   ) => Promise<string>
   /**
    * Registers the start of a request, and returns a function to call when the request finishes.
-   * Throws unauthenticated for an unknown key.
+   * Throws `unauthenticated` for an unknown key.
    */
   readonly enter: (key: string) => () => void
 }

@@ -14,7 +14,7 @@ import type { AgentConnection } from './agent-connection.ts'
 export const namePattern = /^[A-Za-z0-9][\w.-]{0,252}$/
 
 /**
- * Returns the command's arguments if they exactly match an allowed action. Throws bad-request
+ * Returns the command's arguments if they exactly match an allowed action. Throws `bad-request`
  * otherwise.
  */
 export function checkWords(words: unknown): readonly string[] {

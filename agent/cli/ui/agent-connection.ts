@@ -27,7 +27,7 @@ export interface AgentConnection {
 }
 
 /**
- * Prepares connections to the agent at `host`. Throws invalid-argument for an invalid --host value.
+ * Prepares connections to the agent at `host`. Throws `invalid-argument` for an invalid --host value.
  */
 export function openAgentConnection(host: string): AgentConnection {
   const target = parseHost(host)

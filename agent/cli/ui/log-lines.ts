@@ -31,7 +31,7 @@ const entryPattern = /^(\d{4}-\S+) \S*com\.docker\.swarm\.task\.id=(\w+)\S* /
 
 /**
  * Starts following the log of a service, and resolves when the agent has responded. Throws
- * not-found if the service does not exist.
+ * `not-found` if the service does not exist.
  */
 export async function openLog(
   api: ApiClient,

@@ -124,7 +124,7 @@ function ask<T>(
 }
 
 /**
- * Returns the value of a query parameter. Throws bad-request if it is not a valid name or ID of a
+ * Returns the value of a query parameter. Throws `bad-request` if it is not a valid name or ID of a
  * service or node.
  */
 function nameIn({ query }: PageCall, field: string): string | undefined {

@@ -32,7 +32,7 @@ export interface PageCall {
   readonly socket: Socket
   /** Aborted when the browser disconnects or the server closes. */
   readonly signal: AbortSignal
-  /** Reads the request body as a JSON object. Throws bad-request or too-large. */
+  /** Reads the request body as a JSON object. Throws `bad-request` or `too-large`. */
   readonly readJson: () => Promise<Readonly<Record<string, unknown>>>
   readonly sendJson: (value: unknown) => void
   /**

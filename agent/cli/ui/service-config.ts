@@ -30,7 +30,7 @@ export type Get = <T>(path: string, query?: Query) => Promise<T>
 /** A failed task counts as the cause of a rollback only if it failed this close to the rollback's start. */
 const causeWindowMs = 60_000
 
-/** Returns the configuration of a service. Throws not-found if the service does not exist. */
+/** Returns the configuration of a service. Throws `not-found` if the service does not exist. */
 export async function readServiceConfig(get: Get, name: string): Promise<ServiceConfig> {
   const service = await get<ServiceJson>(`/services/${name}`)
   const attachments = service.Spec?.TaskTemplate?.Networks ?? service.Spec?.Networks ?? []

@@ -517,7 +517,7 @@ class DockerExecutor {
 }
 
 /**
- * Throws failed-precondition if any host port is published, because the port would be unreachable
+ * Throws `failed-precondition` if any host port is published, because the port would be unreachable
  * on internal networks.
  */
 function checkNoHostPorts([port]: ContainerConfig['ports']): void {

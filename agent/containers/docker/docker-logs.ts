@@ -92,7 +92,7 @@ export async function* parseLines(
 
 /**
  * Returns the offset of the second piece of an unfinished line, or 0 if that piece has not arrived
- * yet. Throws damaged-data if the line exceeds the limit without being split.
+ * yet. Throws `damaged-data` if the line exceeds the limit without being split.
  */
 function nextPiece(line: Uint8Array): number {
   if (line.length < pieceBytes + timeBytesMax) return 0

@@ -34,7 +34,7 @@ function needsOf(task: Task): ReadonlySet<string> {
 
 /**
  * Waits until no Swarm container uses a resource that the task needs. After one minute, throws
- * failed-precondition with the name of the container.
+ * `failed-precondition` with the name of the container.
  */
 export async function awaitSwarmContainers(
   task: Task,

@@ -46,7 +46,7 @@ const linksMax = 8
 
 /**
  * Returns the images in an archive. From a multi-platform image it selects `architecture` (such as
- * "arm64"), which defaults to this machine's. Throws invalid-argument if the archive contains no
+ * "arm64"), which defaults to this machine's. Throws `invalid-argument` if the archive contains no
  * image or an incomplete image.
  */
 export async function readArchive(

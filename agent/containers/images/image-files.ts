@@ -116,7 +116,7 @@ export function namesIn(directories: readonly string[]): readonly string[] {
   return [...names].filter((name) => entryIn(directories, name) !== undefined)
 }
 
-/** Reads a text file from the image, or returns '' if the file does not exist. Throws too-large. */
+/** Reads a text file from the image, or returns '' if the file does not exist. Throws `too-large`. */
 export function readTextInImage(layers: readonly string[], path: string): string {
   const place = findInImage(layers, path)?.places[0]
   if (place === undefined) return ''

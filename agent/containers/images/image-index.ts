@@ -224,7 +224,7 @@ export class ImageIndex {
     }
   }
 
-  /** Returns the exact bytes of an image's configuration. Throws damaged-data. */
+  /** Returns the exact bytes of an image's configuration. Throws `damaged-data`. */
   async source(id: string): Promise<Uint8Array> {
     const bytes = await readWhole(this.#disk, this.#documentPath(id))
     if (bytes !== undefined && digestOf(bytes) === id) return bytes

@@ -101,7 +101,7 @@ export async function describeRemoteImage(
 
 /**
  * Logs in to a registry. Returns an identity token that can be stored instead of the password, or
- * '' if there is none. Throws unauthenticated with Docker's message if the registry rejects the
+ * '' if there is none. Throws `unauthenticated` with Docker's message if the registry rejects the
  * credentials.
  */
 export async function logInToRegistry(

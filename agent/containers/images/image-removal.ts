@@ -25,7 +25,7 @@ const fullShare = { from: 0.85, to: 0.8 }
 
 /**
  * Removes a name, and removes the image if that was its last name. A reference by ID removes all
- * names. Throws conflict with Docker's message if the image is in use or has several tags. With
+ * names. Throws `conflict` with Docker's message if the image is in use or has several tags. With
  * `isForced`, the names are removed anyway, and an image that is in use remains without a name.
  */
 export async function removeImage(

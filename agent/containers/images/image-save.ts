@@ -65,7 +65,7 @@ function layerName({ diffId }: SavedLayer): string {
 }
 
 /**
- * Rebuilds a layer's original uncompressed archive from the layer's directory. Throws damaged-data
+ * Rebuilds a layer's original uncompressed archive from the layer's directory. Throws `damaged-data`
  * if a file has been truncated.
  */
 export async function* layerArchive(directory: string): AsyncGenerator<Uint8Array> {

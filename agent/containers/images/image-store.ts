@@ -145,7 +145,7 @@ export class ImageStore {
   /**
    * Pulls an image from its registry, unless it is named by digest and already present. `auth` is
    * the X-Registry-Auth header of the API client. An interrupted download is kept so that the next
-   * pull can resume it. Throws not-found, unavailable, damaged-data or disk-full.
+   * pull can resume it. Throws `not-found`, `unavailable`, `damaged-data` or `disk-full`.
    */
   async pull(
     reference: string,
@@ -191,7 +191,7 @@ export class ImageStore {
 
   /**
    * Logs in to a registry with `auth`, which has the same format as in `pull`. Returns an identity
-   * token that can be stored instead of the password, or ''. Throws unauthenticated with Docker's
+   * token that can be stored instead of the password, or ''. Throws `unauthenticated` with Docker's
    * message, or unavailable.
    */
   async logIn(
@@ -202,8 +202,8 @@ export class ImageStore {
   }
 
   /**
-   * Loads a `docker save` or OCI archive, which may be compressed. Throws invalid-argument,
-   * damaged-data, too-large or disk-full. Images that were loaded before the failure are kept.
+   * Loads a `docker save` or OCI archive, which may be compressed. Throws `invalid-argument`,
+   * `damaged-data`, `too-large` or `disk-full`. Images that were loaded before the failure are kept.
    */
   async load(
     source: AsyncIterable<Uint8Array>,
@@ -256,7 +256,7 @@ export class ImageStore {
     })
   }
 
-  /** Adds a name to a stored image. Throws not-found or bad-request. */
+  /** Adds a name to a stored image. Throws `not-found` or `bad-request`. */
   async tag(reference: string, name: string): Promise<void> {
     const row = this.#presentRow(reference)
     const wanted = nameOf(name)
@@ -268,7 +268,7 @@ export class ImageStore {
   }
 
   /**
-   * Removes a name, and removes the image if that was its last name. Throws not-found or conflict.
+   * Removes a name, and removes the image if that was its last name. Throws `not-found` or `conflict`.
    */
   async remove(
     reference: string,
@@ -299,7 +299,7 @@ export class ImageStore {
 
   /**
    * Returns an archive in the format of `docker save`. `without` lists the digests of layers that
-   * the receiver already has. Throws not-found before any data is produced.
+   * the receiver already has. Throws `not-found` before any data is produced.
    */
   save(
     references: readonly string[],
@@ -317,7 +317,7 @@ export class ImageStore {
 
   /**
    * Marks an image as used by a container, which protects it from removal. The mark survives a
-   * restart and may be set repeatedly. Throws not-found.
+   * restart and may be set repeatedly. Throws `not-found`.
    */
   hold(imageId: string, holder: string): void {
     this.#index.hold(imageId, holder)
@@ -325,7 +325,7 @@ export class ImageStore {
 
   /**
    * Protects the given images from automatic removal until the next call, even across restarts.
-   * Throws disk-full.
+   * Throws `disk-full`.
    */
   async keep(imageIds: ReadonlySet<string>): Promise<void> {
     const rows = [...this.#index.images.values()]

@@ -77,7 +77,7 @@ export class LayerDirectory {
 
   /**
    * Changes to the given path. For each missing component it calls `make`, which must create the
-   * directory or throw. Throws invalid-argument if a component is not a directory or links form a
+   * directory or throw. Throws `invalid-argument` if a component is not a directory or links form a
    * loop.
    */
   go(parts: readonly string[], make: (name: string) => void): void {
@@ -180,7 +180,7 @@ export function statBelow(root: string, path: string): Stats | undefined {
 
 /**
  * Reads a text file, resolving links within `root`. Returns '' if there is no such file. Throws
- * too-large.
+ * `too-large`.
  */
 export function readTextBelow(root: string, path: string): string {
   const found = findBelow(root, path)
@@ -192,7 +192,7 @@ export function readTextBelow(root: string, path: string): string {
   }
 }
 
-/** Reads a regular file as text. Returns '' if the path is not a regular file. Throws too-large. */
+/** Reads a regular file as text. Returns '' if the path is not a regular file. Throws `too-large`. */
 export function readTextAt(place: string): string {
   return readText(openFile(place), place)
 }
@@ -273,7 +273,7 @@ function missing(name: string): never {
 
 /**
  * Removes a path recursively, if it exists. Unlike `rm` in node:fs, it never follows a link that
- * replaces a directory during the removal. Throws invalid-argument if directories are nested too
+ * replaces a directory during the removal. Throws `invalid-argument` if directories are nested too
  * deeply.
  */
 export function removeTree(place: string | Buffer, depth = 0): void {

@@ -92,7 +92,7 @@ export class LayerRecorder {
   }
 }
 
-/** Yields the rows of a record in archive order. Throws damaged-data. */
+/** Yields the rows of a record in archive order. Throws `damaged-data`. */
 export function* readLayerRecord(path: string): Generator<RecordRow> {
   const file = readFileSync(path)
   for (let at = 0; at < file.length; ) {

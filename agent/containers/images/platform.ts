@@ -20,7 +20,7 @@ export function isIndex(document: JsonRecord): boolean {
   return Array.isArray(document['manifests'])
 }
 
-/** Parses a platform such as "linux/arm/v7", "linux/amd64" or "arm64". Throws bad-request. */
+/** Parses a platform such as "linux/arm/v7", "linux/amd64" or "arm64". Throws `bad-request`. */
 export function parsePlatform(name: string): ImagePlatform {
   const words = name.split('/')
   const [os = '', architecture = '', variant = ''] = words.length === 1 ? ['linux', name] : words
@@ -31,7 +31,7 @@ export function parsePlatform(name: string): ImagePlatform {
   throw new CodedError('bad-request', text)
 }
 
-/** Throws not-found with Docker's message if the image is for a different platform. */
+/** Throws `not-found` with Docker's message if the image is for a different platform. */
 export function checkPlatform(
   reference: string,
   image: ImagePlatform,
@@ -53,7 +53,7 @@ export function isOwnPlatform(image: ImagePlatform): boolean {
 
 /**
  * Returns the manifest for the requested platform, or the best manifest for an architecture (by
- * default, this machine's). Throws not-found with a list of the available platforms.
+ * default, this machine's). Throws `not-found` with a list of the available platforms.
  */
 export function choosePlatform(
   index: JsonRecord,

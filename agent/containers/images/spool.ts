@@ -23,8 +23,8 @@ export const diskFullRemedy =
   'free some disk space, or delete all images that no container uses with "agent image prune --all"'
 
 /**
- * Writes a stream to a new file, and decompresses it if `isPlain` is set. Throws disk-full,
- * damaged-data for a truncated compressed stream, or the source's error.
+ * Writes a stream to a new file, and decompresses it if `isPlain` is set. Throws `disk-full`,
+ * `damaged-data` for a truncated compressed stream, or the source's error.
  */
 export async function spool(
   source: AsyncIterable<Uint8Array>,
@@ -72,7 +72,7 @@ async function* prepended(
   }
 }
 
-/** Passes a stream through, and throws disk-full when the disk runs low on space. */
+/** Passes a stream through, and throws `disk-full` when the disk runs low on space. */
 export async function* withSpaceCheck(
   source: AsyncIterable<Uint8Array>,
   directory: string,
@@ -88,7 +88,7 @@ export async function* withSpaceCheck(
 }
 
 /**
- * Returns how much space would remain for images after writing `comingBytes`. Throws disk-full if
+ * Returns how much space would remain for images after writing `comingBytes`. Throws `disk-full` if
  * those bytes do not fit.
  */
 export async function checkFreeSpace(directory: string, comingBytes: number): Promise<number> {
@@ -111,8 +111,8 @@ export function diskFullError(
 
 /**
  * Writes an archive to an unlinked file, so that nothing remains if the user interrupts the
- * program. Members that are not needed become holes and use no space. Throws not-supported,
- * damaged-data or the source's error.
+ * program. Members that are not needed become holes and use no space. Throws `not-supported`,
+ * `damaged-data` or the source's error.
  */
 export async function spoolUnnamed(
   source: AsyncIterable<Uint8Array>,

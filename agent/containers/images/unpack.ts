@@ -49,8 +49,8 @@ export type UnpackAnswer =
 
 export interface Unpacker {
   /**
-   * Runs a job and resolves when its result is on disk. Throws invalid-argument, damaged-data,
-   * too-large, disk-full or not-supported. After a failure, the caller must remove the partial
+   * Runs a job and resolves when its result is on disk. Throws `invalid-argument`, `damaged-data`,
+   * `too-large`, `disk-full` or `not-supported`. After a failure, the caller must remove the partial
    * output.
    */
   readonly run: (job: UnpackJob, signal: AbortSignal) => Promise<UnpackResult>

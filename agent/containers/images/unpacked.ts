@@ -13,7 +13,7 @@ export const headBytes = 6
 
 /**
  * Yields the decompressed bytes. The format is detected from the first bytes, because file names
- * and media types are often wrong. Throws not-supported or damaged-data.
+ * and media types are often wrong. Throws `not-supported` or `damaged-data`.
  */
 export async function* unpacked(archive: FileRange): AsyncGenerator<Uint8Array> {
   const stream = readRange(archive)

@@ -70,7 +70,7 @@ export interface Cgroups {
   readonly discarded: (limits: ContainerLimits) => readonly string[]
   /**
    * Creates a container's cgroups and returns the files to which a process writes "0" to join them.
-   * Throws failed-precondition if the kernel rejects a limit, and leaves nothing behind in that
+   * Throws `failed-precondition` if the kernel rejects a limit, and leaves nothing behind in that
    * case.
    */
   readonly make: (plan: CgroupPlan) => readonly string[]
@@ -112,7 +112,7 @@ const usualDirectory = '/sys/fs/cgroup'
 
 /**
  * Opens this machine's cgroups. If none are mounted, as is common with sysvinit, it mounts them.
- * Throws unavailable if that fails.
+ * Throws `unavailable` if that fails.
  */
 export function openCgroups(): Cgroups {
   const find = (): Cgroups | undefined => cgroupsIn(readFileSync('/proc/self/mounts', 'utf8'))

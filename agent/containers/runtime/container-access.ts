@@ -28,7 +28,7 @@ export interface AccessOptions {
   readonly cgroups: Cgroups
   readonly clock: Clock
   readonly directoryOf: (id: string) => string
-  /** Throws not-found if the container's image is missing. */
+  /** Throws `not-found` if the container's image is missing. */
   readonly sourcesOf: (config: ResolvedConfig) => PlanSources
 }
 
@@ -54,7 +54,7 @@ export class ContainerAccess {
   }
 
   /**
-   * Lists all processes in the container, including exec processes. Throws conflict if the
+   * Lists all processes in the container, including exec processes. Throws `conflict` if the
    * container is not running.
    */
   processes(held: HeldContainer): readonly ProcessInfo[] {
@@ -64,7 +64,7 @@ export class ContainerAccess {
   }
 
   /**
-   * Opens the container's terminal. Throws failed-precondition if the container has no terminal or
+   * Opens the container's terminal. Throws `failed-precondition` if the container has no terminal or
    * is not running.
    */
   terminal({ config, state }: HeldContainer): ContainerTerminal {
@@ -85,7 +85,7 @@ export class ContainerAccess {
   }
 
   /**
-   * Pauses or resumes the container. Throws conflict if it is already in that state or is not
+   * Pauses or resumes the container. Throws `conflict` if it is already in that state or is not
    * running.
    */
   freeze(held: HeldContainer, isFrozen: boolean): void {
@@ -103,7 +103,7 @@ export class ContainerAccess {
   }
 
   /**
-   * Runs an additional program in the container. Throws conflict if it is not running, and fails if
+   * Runs an additional program in the container. Throws `conflict` if it is not running, and fails if
    * the user cannot be resolved.
    */
   async exec(held: HeldContainer, request: ExecRequest): Promise<Execution> {

@@ -177,7 +177,7 @@ export class ContainerFiles {
   }
 
   /**
-   * Writes the configuration, after which the container survives a power failure. Throws disk-full.
+   * Writes the configuration, after which the container survives a power failure. Throws `disk-full`.
    */
   async create(config: ResolvedConfig, request: JsonRecord): Promise<void> {
     const { id } = config
@@ -197,7 +197,7 @@ export class ContainerFiles {
 
   /**
    * Writes a changed configuration. Like the methods below, it resolves when the change is on disk,
-   * and throws disk-full.
+   * and throws `disk-full`.
    */
   async change(whole: Pick<StoredContainer, 'config' | 'request'>): Promise<void> {
     const { config } = whole

@@ -61,7 +61,7 @@ export interface SupervisorOptions {
   readonly cgroups: Cgroups
   readonly clock: Clock
   readonly log: Log
-  /** Throws not-found if the container's image is missing. */
+  /** Throws `not-found` if the container's image is missing. */
   readonly sourcesOf: (config: ResolvedConfig) => PlanSources
   /** Returns the containers that are currently running. */
   readonly running: () => readonly ResolvedConfig[]
@@ -96,7 +96,7 @@ export class ContainerSupervisor {
 
   /**
    * Starts the container and resolves when its program is running. On failure, marks the container
-   * as exited and throws engine with the reason.
+   * as exited and throws `engine` with the reason.
    */
   async start(held: HeldContainer, input: number | undefined): Promise<void> {
     const { clock, files } = this.#options
@@ -287,7 +287,7 @@ export class ContainerSupervisor {
 
   /**
    * Sends a signal to the container's main process. SIGKILL and the stop signal also resume a
-   * paused container. Throws conflict if the container is not running.
+   * paused container. Throws `conflict` if the container is not running.
    */
   kill(held: HeldContainer, signal: number): void {
     const { cgroups } = this.#options

@@ -222,7 +222,7 @@ export class Containers {
 
   /**
    * Returns the create request in the JSON of Docker's API, or an empty object if it is unknown.
-   * Throws not-found.
+   * Throws `not-found`.
    */
   requestOf(id: string): JsonRecord {
     return this.#require(id).request
@@ -230,7 +230,7 @@ export class Containers {
 
   /**
    * Reports whether the user wants the container to run, or returns undefined if it was never
-   * started or stopped. Throws not-found.
+   * started or stopped. Throws `not-found`.
    */
   isWanted(id: string): boolean | undefined {
     return this.#require(id).isWanted
@@ -275,8 +275,8 @@ export class Containers {
   }
 
   /**
-   * Creates a container without starting it, and resolves when it is on disk. Throws conflict if
-   * the name is taken, or disk-full. A failure leaves nothing behind.
+   * Creates a container without starting it, and resolves when it is on disk. Throws `conflict` if
+   * the name is taken, or `disk-full`. A failure leaves nothing behind.
    */
   async create(config: ResolvedConfig, request: JsonRecord = {}): Promise<Container> {
     const { images, volumes } = this.#options
@@ -331,7 +331,7 @@ export class Containers {
   }
 
   /**
-   * Starts the container unless it is running, and resolves when its program runs. Throws engine on
+   * Starts the container unless it is running, and resolves when its program runs. Throws `engine` on
    * failure, with Docker's message where one exists. If the program cannot be executed, the exit
    * code is 126 or 127. `input` is a descriptor for the standard input of a container without a
    * terminal.
@@ -361,7 +361,7 @@ export class Containers {
   }
 
   /**
-   * Resolves when the container has exited, or immediately if it is not running. Throws not-found.
+   * Resolves when the container has exited, or immediately if it is not running. Throws `not-found`.
    */
   async wait(id: string, signal: AbortSignal): Promise<ContainerState> {
     return await waitForExit(this.#require(id), signal)
@@ -369,7 +369,7 @@ export class Containers {
 
   /**
    * Sends a signal to the container's main process. SIGKILL and the stop signal also resume a
-   * paused container. Throws conflict if the container is not running.
+   * paused container. Throws `conflict` if the container is not running.
    */
   kill(id: string, signal: number): void {
     this.#supervisor.kill(this.#require(id), signal)
@@ -397,7 +397,7 @@ export class Containers {
 
   /**
    * Kills the container if it is running and removes it permanently. A missing container is not an
-   * error. If `isForced` is false, throws conflict for a running container.
+   * error. If `isForced` is false, throws `conflict` for a running container.
    */
   async remove(id: string, signal: AbortSignal, options: RemoveOptions = {}): Promise<void> {
     const held = this.#held.get(id)
@@ -455,7 +455,7 @@ export class Containers {
   }
 
   /**
-   * Connects a running or stopped container to another network. Throws not-found or a kernel error.
+   * Connects a running or stopped container to another network. Throws `not-found` or a kernel error.
    */
   async connect(id: string, endpoint: ContainerEndpoint): Promise<void> {
     const held = this.#require(id)
@@ -502,7 +502,7 @@ export class Containers {
     this.#emit('changed', held)
   }
 
-  /** Renames the container. Throws conflict if the name is taken. */
+  /** Renames the container. Throws `conflict` if the name is taken. */
   async rename(id: string, name: string): Promise<void> {
     const held = this.#require(id)
     this.#checkName(name)
@@ -532,7 +532,7 @@ export class Containers {
   }
 
   /**
-   * Changes the resource limits of a running or stopped container. Throws failed-precondition if a
+   * Changes the resource limits of a running or stopped container. Throws `failed-precondition` if a
    * limit cannot be set.
    */
   async limit(id: string, limits: ContainerLimits): Promise<void> {
@@ -550,7 +550,7 @@ export class Containers {
   }
 
   /**
-   * Lists all processes in the container, including exec processes. Throws conflict if the
+   * Lists all processes in the container, including exec processes. Throws `conflict` if the
    * container is not running.
    */
   processes(id: string): readonly ProcessInfo[] {
@@ -559,7 +559,7 @@ export class Containers {
 
   /**
    * Opens the master side of a running container's terminal, for input and resizing. The terminal's
-   * output is read from the container's log. Throws failed-precondition if there is no terminal.
+   * output is read from the container's log. Throws `failed-precondition` if there is no terminal.
    */
   terminal(id: string): ContainerTerminal {
     return this.#access.terminal(this.#require(id))
@@ -577,7 +577,7 @@ export class Containers {
   }
 
   /**
-   * Pauses or resumes the container. Throws conflict if it is already in that state or is not
+   * Pauses or resumes the container. Throws `conflict` if it is already in that state or is not
    * running.
    */
   freeze(id: string, isFrozen: boolean): void {
@@ -589,7 +589,7 @@ export class Containers {
   }
 
   /**
-   * Runs an additional program in the container. Throws conflict if it is not running, and fails if
+   * Runs an additional program in the container. Throws `conflict` if it is not running, and fails if
    * the user cannot be resolved.
    */
   async exec(id: string, request: ExecRequest): Promise<Execution> {

@@ -205,7 +205,7 @@ class EmbeddedExecutor {
     return runtime.containers.ofTask(id).find(({ config }) => config.labels[nodeLabel] === nodeId)
   }
 
-  /** Returns the ID of the task's container. Throws not-found. */
+  /** Returns the ID of the task's container. Throws `not-found`. */
   #mustFind(id: TaskId): string {
     const found = this.#find(id)
     if (found !== undefined) return found.config.id

@@ -170,7 +170,7 @@ function endOf(fd: number | undefined, at: number): End | undefined {
 
 /**
  * Wraps descriptors in sockets. An error on one socket closes only that socket. If wrapping fails,
- * closes all descriptors and throws unavailable.
+ * closes all descriptors and throws `unavailable`.
  */
 function socketsOf(ends: readonly (End | undefined)[]): readonly (Socket | undefined)[] {
   const made = new Map<number, Socket>()

@@ -73,7 +73,7 @@ export function nextChange(held: HeldContainer, signal?: AbortSignal): Promise<v
   })
 }
 
-/** Throws conflict if the container is being started or removed. */
+/** Throws `conflict` if the container is being started or removed. */
 export function checkIdle({ isStarting, removing, config }: HeldContainer): void {
   if (isStarting) throw new CodedError('conflict', `container ${config.id} is being started`)
   if (removing === undefined) return
@@ -84,7 +84,7 @@ export function isRunning({ state }: HeldContainer): boolean {
   return state.status === 'running'
 }
 
-/** Throws conflict if the container is not running. */
+/** Throws `conflict` if the container is not running. */
 export function checkRunning(held: HeldContainer): void {
   if (isRunning(held)) return
   throw new CodedError('conflict', `Container ${held.config.id} is not running`)

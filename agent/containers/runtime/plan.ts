@@ -65,7 +65,7 @@ const defaultEnvPath = 'PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/
 
 /**
  * Returns the plan for a container's main process, or for an exec process if `request` is given.
- * Throws invalid-argument.
+ * Throws `invalid-argument`.
  */
 export function processOf(
   config: ResolvedConfig,
@@ -197,7 +197,7 @@ function throttlePaths(): readonly string[] {
 
 /**
  * Builds the launch plan and writes the container's hosts, hostname and resolv.conf files. Throws
- * invalid-argument.
+ * `invalid-argument`.
  */
 export function planOf(config: ResolvedConfig, context: PlanContext): LaunchPlan {
   const { directory, cgroups, procsFiles, layersDirectory, layers } = context
@@ -481,7 +481,7 @@ const logFilesMax = 100
 const sizeUnits: Readonly<Record<string, number>> = { '': 1, k: 1024, m: 1024 ** 2, g: 1024 ** 3 }
 
 /**
- * Returns the log settings, or undefined if logging is disabled. Throws invalid-argument for an
+ * Returns the log settings, or undefined if logging is disabled. Throws `invalid-argument` for an
  * unsupported driver or an invalid option.
  */
 export function logOf({

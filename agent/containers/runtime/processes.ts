@@ -24,7 +24,7 @@ const commandBytesMax = 4_096
 
 /**
  * Opens the /proc directory of a container's process. The descriptor keeps referring to that
- * process even if its ID is reused later. Throws conflict if the process has already exited.
+ * process even if its ID is reused later. Throws `conflict` if the process has already exited.
  */
 export function openProcess(pid: number, containerId: string): number {
   const gone = (): CodedError =>

@@ -46,7 +46,7 @@ const defaults = {
 }
 const shmBytesDefault = 64 * 1024 * 1024
 
-/** Returns the resolved config. Throws not-supported, naming the unsupported feature. */
+/** Returns the resolved config. Throws `not-supported`, naming the unsupported feature. */
 export function resolveConfig(config: ContainerConfig, context: ResolveContext): ResolvedConfig {
   checkSupported(config)
   const {
@@ -240,7 +240,7 @@ function seccompOf(seccomp: { mode?: string; profile?: string } | undefined): st
   return seccomp?.mode === 'custom' ? (seccomp.profile ?? '') : 'default'
 }
 
-/** Throws not-supported for settings that only Docker's engine implements. */
+/** Throws `not-supported` for settings that only Docker's engine implements. */
 function checkSupported({ privileges = {}, isolation }: ContainerConfig): void {
   const { credentialSpec = {}, seLinux } = privileges
   if (Object.keys(credentialSpec).length > 0) throw notSupported('credential specs')

@@ -29,7 +29,7 @@ import { openVolumes, type VolumeStore } from './volumes.ts'
 /** The runtime's interface to the image store. */
 export interface RuntimeImages extends ImageSource {
   /**
-   * Returns a task's image, fetching it if necessary. Throws not-found ("No such image: X") or the
+   * Returns a task's image, fetching it if necessary. Throws `not-found` ("No such image: X") or the
    * signal's abort reason.
    */
   readonly ensure: (
@@ -48,7 +48,7 @@ export interface Runtime {
   readonly lacks: () => readonly string[]
   readonly health: HealthChecks
   /**
-   * Creates the volumes that a container mounts. Throws not-supported for drivers other than local.
+   * Creates the volumes that a container mounts. Throws `not-supported` for drivers other than local.
    */
   readonly makeVolumes: (config: ResolvedConfig, mounts: readonly Mount[]) => Promise<void>
   readonly onHealth: (listener: HealthListener) => () => void
@@ -72,7 +72,7 @@ export interface RuntimeOptions {
 }
 
 /**
- * Opens the runtime and adopts the running containers. Throws unavailable if this machine cannot
+ * Opens the runtime and adopts the running containers. Throws `unavailable` if this machine cannot
  * run containers.
  */
 export function openRuntime(options: RuntimeOptions): Runtime {

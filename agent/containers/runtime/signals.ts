@@ -8,7 +8,7 @@ const realTimeMin = 34
 const realTimeMax = 64
 
 /**
- * Returns the signal's number, or undefined for ''. Throws invalid-argument with Docker's message
+ * Returns the signal's number, or undefined for ''. Throws `invalid-argument` with Docker's message
  * for an unknown signal.
  */
 export function parseSignal(text: string): number | undefined {

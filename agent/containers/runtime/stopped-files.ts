@@ -32,7 +32,7 @@ export interface ContainerFileView {
 const reportBytes = 16
 
 /**
- * Opens the files of a running container, including its mounts. Throws conflict if its process has
+ * Opens the files of a running container, including its mounts. Throws `conflict` if its process has
  * exited.
  */
 export function viewRunning(pid: number, containerId: string): ContainerFileView {
@@ -67,7 +67,7 @@ function viewOf(path: string, end: () => void): ContainerFileView {
 }
 
 /**
- * Mounts and opens the files of a stopped container. Throws engine if the mount fails. The files of
+ * Mounts and opens the files of a stopped container. Throws `engine` if the mount fails. The files of
  * a disposable container are read-only.
  */
 export async function viewFiles(

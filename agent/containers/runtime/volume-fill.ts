@@ -43,7 +43,7 @@ const turns = new Map<string, Promise<void>>()
 
 /**
  * Fills a volume from the image if it is empty, and resolves when the files are on disk. Throws
- * too-large or a node:fs error, and leaves the volume empty in that case.
+ * `too-large` or a node:fs error, and leaves the volume empty in that case.
  */
 export async function fillVolume(directory: string, place: PlaceInImage): Promise<void> {
   const before = turns.get(directory) ?? Promise.resolve()

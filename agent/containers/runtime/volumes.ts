@@ -25,8 +25,8 @@ export interface Volume {
 
 export interface VolumeStore {
   /**
-   * Creates the volume unless it exists, and resolves when it is on disk. Throws invalid-argument
-   * for an invalid name, or disk-full.
+   * Creates the volume unless it exists, and resolves when it is on disk. Throws `invalid-argument`
+   * for an invalid name, or `disk-full`.
    */
   readonly ensure: (volume: Volume) => Promise<Volume>
   readonly find: (name: string) => Volume | undefined

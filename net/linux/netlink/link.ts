@@ -303,7 +303,7 @@ export function encodeLinkName(name: string): readonly Attribute[] {
   return [text(IFLA_IFNAME, checkedLinkName(name))]
 }
 
-/** Reads the body of RTM_NEWLINK. Throws damaged-data. */
+/** Reads the body of RTM_NEWLINK. Throws `damaged-data`. */
 export function decodeLink(body: Buffer): Link {
   const { header, attributes } = splitBody(body, linkHeaderBytes)
   const flags = header.readUInt32LE(8)

@@ -127,7 +127,7 @@ function neighborHeader(fields: {
   return header
 }
 
-/** Reads the body of RTM_NEWNEIGH; undefined for another family. Throws damaged-data. */
+/** Reads the body of RTM_NEWNEIGH; undefined for another family. Throws `damaged-data`. */
 export function decodeNeighbor(body: Buffer): Neighbor | undefined {
   const { header, attributes } = splitBody(body, neighborHeaderBytes)
   const ip = decodeIp(attributes.get(NDA_DST))

@@ -383,7 +383,7 @@ export function filledSet(
 
 /**
  * Encodes a batch, including its begin and end messages. `owners` maps each inner message to its operation, for error
- * messages. The result is cached because one batch may go to many namespaces. Throws invalid-argument for a bad value.
+ * messages. The result is cached because one batch may go to many namespaces. Throws `invalid-argument` for a bad value.
  */
 export const encodeNftBatch = memoized((operations: readonly NftOperation[]) => {
   const messages = operations.map((operation, index) => encodeOperation(operation, index + 1))
@@ -561,7 +561,7 @@ function encodeElement(set: NftSet, element: NftElement): readonly Attribute[] {
   return [key, nested(2, encodeData(encodeNftValues(kinds, data)))]
 }
 
-/** Reads the body of a rule's message. Throws damaged-data. */
+/** Reads the body of a rule's message. Throws `damaged-data`. */
 export function decodeListedRule(body: Buffer): ListedRule {
   const { attributes } = splitBody(body, nfgenBytes)
   const named = expressionsOf(attributes)
@@ -591,7 +591,7 @@ function parseComment(bytes: Buffer | undefined): string | undefined {
   return parseText(bytes.subarray(2, 2 + (bytes[1] ?? 0)))
 }
 
-/** Reads the body of a message with elements of the set. Throws damaged-data. */
+/** Reads the body of a message with elements of the set. Throws `damaged-data`. */
 export function decodeElements(body: Buffer, set: NftSet): readonly NftElement[] {
   return elementsOf(body).map((element) => {
     const key = dataOf(element.get(1))

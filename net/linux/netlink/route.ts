@@ -190,7 +190,7 @@ export function encodeAddress(address: {
   }
 }
 
-/** Reads the body of RTM_NEWADDR; undefined for another family. Throws damaged-data. */
+/** Reads the body of RTM_NEWADDR; undefined for another family. Throws `damaged-data`. */
 export function decodeAddress(body: Buffer): LinkAddress | undefined {
   const { header, attributes } = splitBody(body, addressHeaderBytes)
   // On a point-to-point link, IFA_ADDRESS is the peer's address.
@@ -205,7 +205,7 @@ export function decodeAddress(body: Buffer): LinkAddress | undefined {
   }
 }
 
-/** A route for RTM_NEWROUTE and RTM_DELROUTE. Throws invalid-argument for a bad address. */
+/** A route for RTM_NEWROUTE and RTM_DELROUTE. Throws `invalid-argument` for a bad address. */
 export function encodeRoute(route: RouteChange): Encoded {
   const { family, bytes, prefix } = encodeCidr(route.destination)
   const type = route.type ?? 'unicast'
@@ -324,7 +324,7 @@ export function encodeRule(rule: Rule): Encoded {
   return { header, attributes }
 }
 
-/** Reads the body of RTM_NEWRULE; undefined for another family or action. Throws damaged-data. */
+/** Reads the body of RTM_NEWRULE; undefined for another family or action. Throws `damaged-data`. */
 export function decodeRule(body: Buffer): Rule | undefined {
   const { header, attributes } = splitBody(body, routeHeaderBytes)
   const version = versionOf(header.readUInt8(0))

@@ -104,7 +104,7 @@ export function roundTripMsOf(fd: number): number {
   return readInfo(fd).readUInt32LE(infoAt.rtt) / 1_000
 }
 
-/** Throws internal with the errno. */
+/** Throws `internal` with the errno. */
 export function tcpInfoOf(fd: number): TcpInfo {
   const info = readInfo(fd)
   return {

@@ -66,15 +66,15 @@ export class RegistryClient {
 
   /**
    * Logs in to a registry. Returns an identity token that can be stored instead of the password, or
-   * ''. Throws unauthenticated, or the same errors as `manifest`.
+   * ''. Throws `unauthenticated`, or the same errors as `manifest`.
    */
   async logIn(domain: string, access: Access): Promise<string> {
     return await this.#requests.logIn(domain, access)
   }
 
   /**
-   * Fetches a manifest by tag or digest. Throws not-found with Docker's message, unauthenticated,
-   * resource-exhausted for a rate limit, unavailable or damaged-data.
+   * Fetches a manifest by tag or digest. Throws `not-found` with Docker's message, unauthenticated,
+   * `resource-exhausted` for a rate limit, unavailable or `damaged-data`.
    */
   async manifest(from: Repository, name: string, access: Access): Promise<Manifest> {
     const headers = { Accept: manifestTypes.join(', ') }
@@ -99,7 +99,7 @@ export class RegistryClient {
 
   /**
    * Resolves a tag to its digest with a HEAD request. Returns undefined if the registry does not
-   * report the digest that way. Throws unavailable.
+   * report the digest that way. Throws `unavailable`.
    */
   async digestOf(from: Repository, tag: string, access: Access): Promise<string | undefined> {
     const request = { ...access, headers: { Accept: manifestTypes.join(', ') }, isHead: true }
@@ -192,7 +192,7 @@ export class RegistryClient {
 
   /**
    * Requests a blob from the given offset. If the registry does not support ranges, empties the
-   * file and throws unavailable.
+   * file and throws `unavailable`.
    */
   async #openBlob(
     from: Repository,

@@ -54,8 +54,8 @@ export class RegistryHttp {
   }
 
   /**
-   * Sends a request and follows redirects. Throws unavailable if there is no response, forbidden if a redirect leads
-   * to a host that is not allowed, and invalid-argument for an unusable proxy or certificate.
+   * Sends a request and follows redirects. Throws `unavailable` if there is no response, `forbidden` if a redirect leads
+   * to a host that is not allowed, and `invalid-argument` for an unusable proxy or certificate.
    */
   async get(first: URL, request: RegistryRequest): Promise<RegistryResponse> {
     let { form } = request
@@ -79,7 +79,7 @@ export class RegistryHttp {
 
   /**
    * Returns the base URL of a registry's API. It uses HTTPS unless the registry is listed as insecure and does not
-   * support TLS. Throws bad-request for an invalid host.
+   * support TLS. Throws `bad-request` for an invalid host.
    */
   async rootOf(host: string, signal: AbortSignal): Promise<URL> {
     const known = this.#roots.get(host)
@@ -162,7 +162,7 @@ export function tooManyRedirects({ host }: URL): CodedError {
   return new CodedError('unavailable', `${host} redirected more than ${redirectsMax} times`)
 }
 
-/** Applies the list of insecure registries to a host. Throws unavailable if its name cannot be resolved. */
+/** Applies the list of insecure registries to a host. Throws `unavailable` if its name cannot be resolved. */
 async function registryTrustOf(
   way: RequestRoute,
   { insecure, mirrors }: RegistryHttpOptions,
@@ -187,7 +187,7 @@ export function isSameRegistry(url: URL, first: URL): boolean {
 }
 
 /**
- * Throws forbidden if an unencrypted host is not listed as insecure, or if a host would receive
+ * Throws `forbidden` if an unencrypted host is not listed as insecure, or if a host would receive
  * another host's credentials.
  */
 function checkTarget(
@@ -210,7 +210,7 @@ function checkTarget(
   }
 }
 
-/** Returns the target of a redirect. Throws unavailable if it is not an HTTP or HTTPS URL. */
+/** Returns the target of a redirect. Throws `unavailable` if it is not an HTTP or HTTPS URL. */
 function targetOf({ headers, statusCode }: IncomingMessage, from: URL): URL {
   const { location = '' } = headers
   const place = location === '' ? null : URL.parse(location, from)

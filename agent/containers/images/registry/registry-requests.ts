@@ -36,8 +36,8 @@ export class RegistryRequests {
 
   /**
    * Requests a path relative to the repository, or to the API root if the repository path is empty.
-   * For a status other than 200 or 206, throws the error from `refusal`. Also throws unavailable or
-   * forbidden.
+   * For a status other than 200 or 206, throws the error from `refusal`. Also throws `unavailable` or
+   * `forbidden`.
    */
   async get(from: Repository, path: string, request: Request): Promise<RegistryResponse> {
     const misses: string[] = []

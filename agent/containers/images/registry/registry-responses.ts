@@ -25,7 +25,7 @@ export function nameOf({ domain, path }: Repository): string {
   return domain === 'docker.io' ? path.replace(/^library\//, '') : `${domain}/${path}`
 }
 
-/** Yields the chunks of a response body. Throws unavailable if the transfer is interrupted. */
+/** Yields the chunks of a response body. Throws `unavailable` if the transfer is interrupted. */
 export async function* readChunks(
   answer: IncomingMessage,
   domain: string,
@@ -40,7 +40,7 @@ export async function* readChunks(
 
 /**
  * Reads a small body into memory. Returns an empty buffer if the response was destroyed. Throws
- * too-large.
+ * `too-large`.
  */
 export async function readAll(
   answer: IncomingMessage,

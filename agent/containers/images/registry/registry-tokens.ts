@@ -57,7 +57,7 @@ export class RegistryTokens {
 
   /**
    * Obtains an authorization for a challenge and caches it for `find`. Returns false if none can be
-   * obtained. Throws unavailable, forbidden, or the error from the token service.
+   * obtained. Throws `unavailable`, `forbidden`, or the error from the token service.
    */
   async fetch(
     from: Repository,
@@ -132,7 +132,7 @@ export class RegistryTokens {
   }
 
   /**
-   * Builds a Bearer authorization that is used for 90% of the token's lifetime. Throws unavailable
+   * Builds a Bearer authorization that is used for 90% of the token's lifetime. Throws `unavailable`
    * if the token is not valid in a header.
    */
   #bearer(token: string, seconds: number): Authorization {

@@ -86,7 +86,7 @@ const types: Readonly<Record<string, TarType>> = {
 }
 
 /**
- * Parses one archive. Every method throws invalid-argument if the input is not a valid tar archive.
+ * Parses one archive. Every method throws `invalid-argument` if the input is not a valid tar archive.
  */
 export class TarReader {
   readonly #handler: TarHandler

@@ -213,7 +213,7 @@ export class ProgramBuilder {
     return this.bytes(bytes)
   }
 
-  /** Stores bytes in the data segment and returns their address. Throws too-large. */
+  /** Stores bytes in the data segment and returns their address. Throws `too-large`. */
   bytes(bytes: Uint8Array): number {
     const at = (this.#dataLength + 7) & ~7
     const end = at + bytes.length
@@ -228,7 +228,7 @@ export class ProgramBuilder {
   }
 
   /**
-   * Stores a NUL-terminated string and returns its address. Throws invalid-argument if the string
+   * Stores a NUL-terminated string and returns its address. Throws `invalid-argument` if the string
    * contains a NUL.
    */
   text(text: string): number {

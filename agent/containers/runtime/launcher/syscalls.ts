@@ -132,7 +132,7 @@ export function syscallNumbers(processor: Processor | Processor32): Numbers {
   return numbers
 }
 
-/** Returns this machine's architecture. Throws unavailable if it is not supported. */
+/** Returns this machine's architecture. Throws `unavailable` if it is not supported. */
 export function ownProcessor(): Processor {
   const { arch } = process
   if (arch === 'x64' || arch === 'arm64') return arch

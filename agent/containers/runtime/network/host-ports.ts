@@ -30,7 +30,7 @@ export interface HeldPort {
 }
 
 /**
- * Reserves the published ports. If one is in use, releases the others and throws conflict with
+ * Reserves the published ports. If one is in use, releases the others and throws `conflict` with
  * Docker's message.
  */
 export function holdPorts(wanted: readonly PublishedHostPort[]): readonly HeldPort[] {

@@ -51,7 +51,7 @@ export class NetworkList {
   }
 
   /**
-   * Stores a network and resolves when it is on disk. Throws disk-full and keeps the old entry if
+   * Stores a network and resolves when it is on disk. Throws `disk-full` and keeps the old entry if
    * the write fails.
    */
   async put(network: RuntimeNetwork): Promise<void> {

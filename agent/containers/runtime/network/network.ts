@@ -142,7 +142,7 @@ export function removeBridgeNetwork(network: RuntimeNetwork): void {
   }
 }
 
-/** Returns a default network on an unused subnet. Throws failed-precondition. */
+/** Returns a default network on an unused subnet. Throws `failed-precondition`. */
 export function chooseDefaultNetwork(others: readonly RuntimeNetwork[] = []): RuntimeNetwork {
   return defaultNetworkOn(chooseSubnet(others))
 }
@@ -153,7 +153,7 @@ export function defaultNetworkOn(subnet: RuntimeNetwork['subnets'][number]): Run
 
 /**
  * Returns a subnet that overlaps neither the host's routes nor the given networks. Throws
- * failed-precondition.
+ * `failed-precondition`.
  */
 export function chooseSubnet(others: readonly RuntimeNetwork[]): RuntimeNetwork['subnets'][number] {
   const netlink = new Netlink()

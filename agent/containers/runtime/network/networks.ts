@@ -156,7 +156,7 @@ export class Networks {
     this.#options.forwarding.close()
   }
 
-  /** Removes a network, if it exists. Throws conflict if any of the given containers uses it. */
+  /** Removes a network, if it exists. Throws `conflict` if any of the given containers uses it. */
   async remove(id: NetworkId, containers: readonly ResolvedConfig[]): Promise<void> {
     const network = this.find(id)
     if (network === undefined) return
@@ -199,7 +199,7 @@ export class Networks {
   }
 
   /**
-   * Creates a container's network namespace and publishes its ports. Throws conflict for a port in
+   * Creates a container's network namespace and publishes its ports. Throws `conflict` for a port in
    * use, or a kernel error. A failure leaves nothing behind.
    */
   open(config: ResolvedConfig): OpenedNetwork {
@@ -239,7 +239,7 @@ export class Networks {
     return { network, addresses, mac }
   }
 
-  /** Returns a network by ID. Throws not-found. */
+  /** Returns a network by ID. Throws `not-found`. */
   #present(id: NetworkId): RuntimeNetwork {
     const network = this.find(id)
     if (network === undefined) {
@@ -252,7 +252,7 @@ export class Networks {
 
   /**
    * Prepares another network for a container, and connects the container immediately if it is
-   * running. Throws not-found or a kernel error.
+   * running. Throws `not-found` or a kernel error.
    */
   connect(config: ResolvedConfig, endpoint: ContainerEndpoint, pid: number): void {
     const place = this.#endpointOf(endpoint)

@@ -24,7 +24,7 @@ const dockersProfile = 'docker-default'
 export interface AppArmor {
   /**
    * Returns the profile for a container's process, or undefined if there is none. Throws
-   * failed-precondition if a named profile is requested on a host without AppArmor. For a running
+   * `failed-precondition` if a named profile is requested on a host without AppArmor. For a running
    * container, `processFd` is the /proc directory of its main process. If an older agent started
    * that process unconfined, exec processes are unconfined too, so that they can signal it.
    */

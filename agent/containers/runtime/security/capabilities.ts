@@ -32,7 +32,7 @@ export interface CapabilityRequest {
 
 /**
  * Applies the added and dropped capabilities to the default set. ALL stands for every capability.
- * Throws invalid-argument for an unknown name.
+ * Throws `invalid-argument` for an unknown name.
  */
 export function capabilitiesOf({
   add = [],

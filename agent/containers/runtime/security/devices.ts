@@ -48,7 +48,7 @@ function usable(major: number, minor: number): DeviceRule {
 }
 
 /**
- * Returns the nodes and cgroup rules for the requested devices. Throws invalid-argument if a path
+ * Returns the nodes and cgroup rules for the requested devices. Throws `invalid-argument` if a path
  * is not a device.
  */
 export function givenDevices(given: readonly ContainerDevice[]): {

@@ -188,7 +188,7 @@ const profileBytesMax = 1024 * 1024
 
 type Fields = Readonly<Record<string, unknown>>
 
-/** Compiles a custom profile. Throws invalid-argument if the profile is invalid. */
+/** Compiles a custom profile. Throws `invalid-argument` if the profile is invalid. */
 export function profileFilter(
   json: string,
   options: { readonly processor: Processor; readonly capabilities: ReadonlySet<Capability> },

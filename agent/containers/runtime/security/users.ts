@@ -20,7 +20,7 @@ const idMax = 2 ** 31 - 1
 
 /**
  * Resolves a user given as "", "name", "uid", "name:group" or "uid:gid", with the additional groups
- * in `more`. Throws invalid-argument with Docker's message for an unknown name.
+ * in `more`. Throws `invalid-argument` with Docker's message for an unknown name.
  */
 export function findUser(
   text: string,
