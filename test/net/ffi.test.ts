@@ -19,7 +19,7 @@ t.test('a failed call leaves its errno and becomes an error with its name', asyn
   } catch (error) {
     t.ok(hasCode(error, 'internal'))
     t.match(error, {
-      message: 'madvise of 4096 bytes at 0x1: the kernel does not take these values',
+      message: 'madvise of 4096 bytes at 0x1: invalid argument',
       detail: { errno: EINVAL, name: 'EINVAL' },
     })
   }

@@ -104,7 +104,7 @@ t.test('resident memory shrinks, and the process keeps working', async (t) => {
   const script = `
     import { createHash } from 'node:crypto'
     import { createServer, get } from 'node:http'
-    import { giveBackMemory } from './agent/daemon/memory.ts'
+    import { releaseMemory } from './agent/daemon/memory.ts'
     const work = () => new Promise((resolve) => {
       const server = createServer((_, answer) => answer.end(createHash('sha256').digest('hex')))
       server.listen(0, '127.0.0.1', () => get({ host: '127.0.0.1', port: server.address().port, agent: false }, (got) => {
@@ -114,9 +114,9 @@ t.test('resident memory shrinks, and the process keeps working', async (t) => {
     await work()
     let garbage = Array.from({ length: 2e5 }, (_, index) => ({ index }))
     garbage = undefined
-    const first = giveBackMemory()
+    const first = releaseMemory()
     await work()
-    const second = giveBackMemory()
+    const second = releaseMemory()
     await work()
     console.log(JSON.stringify([first, second]))`
   const flags = ['--disable-warning=ExperimentalWarning', '--input-type=module']

@@ -22,7 +22,7 @@ const isLoaded = (part: string): boolean => [...loaded].some((url) => url.includ
 t.test(
   'no certificate code is loaded without a host name, and no HTTPS client for a private name',
   async (t) => {
-    const { startHostCertificates: keepHostCertificates } = await import(
+    const { startHostCertificates } = await import(
       '../../../agent/manager/host-certificates.ts'
     )
     const cluster = open()
@@ -32,7 +32,7 @@ t.test(
       watcher = each
       return () => undefined
     }
-    const part = keepHostCertificates({
+    const part = startHostCertificates({
       nodeId: asId<NodeId>('n1'),
       clock: systemClock,
       host: { view: cluster.view, watch },

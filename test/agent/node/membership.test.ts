@@ -128,7 +128,7 @@ async function openStage(
     onApplied: () => undefined,
     onStopped: (reason) => membership.managerStopped(reason),
     onSealed: async () => undefined,
-    isRejectedAsManager: () => membership.isDoubted,
+    isRejectedAsManager: () => membership.isRejectedAsManager,
   })
   const rotation = new KeyRotation({
     nodeKeys,

@@ -169,7 +169,7 @@ t.test('create rejects invalid names, invalid sizes and unsupported drivers', as
         type: 'config.create',
         spec: { name: 'b', labels: {}, data: bytes('y'), templating: driver },
       },
-      /^--template-driver vault: there is no such template driver; use golang/,
+      /^--template-driver vault: unknown template driver; use golang/,
     ],
   ]
   for (const [name, command, want] of cases) t.match(desk.refusal(command), want, name)

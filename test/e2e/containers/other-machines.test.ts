@@ -65,8 +65,8 @@ t.test('a container cannot see the thermal throttling data of the processors', a
     // The container's own /sys comes from the kernel and lacks the fake files, so they are
     // bind-mounted into it.
     program: `
-      import { leaveNetwork, openTestRuntime, runToEnd, script } from './test/support/runtime.ts'
-      leaveNetwork()
+      import { enterNewNetworkNamespace, openTestRuntime, runToEnd, script } from './test/support/runtime.ts'
+      enterNewNetworkNamespace()
       const host = openTestRuntime()
       const mounts = [{ type: 'bind', source: '${directory}', target: '${directory}' }]
       try {
