@@ -220,7 +220,7 @@ t.test(
     const ended = await other.cli('join', bare(token), `${address}:2377`)
     t.equal(ended.code, 1)
     const range = 'agent \\S+ speaks protocol versions'
-    const why = `no common protocol version: here ${range} 2 to 3, there ${range} 1 to 1; upgrade the older`
+    const why = `no common protocol version: the local ${range} 2 to 3, and the remote ${range} 1 to 1; upgrade the older`
     t.match(ended.stderr, new RegExp(why))
     t.notOk(existsSync(join(other.stateDirectory, 'node.state')), 'the failed join left no state')
     const through = `${cluster.lab.host(1).address}:2377`

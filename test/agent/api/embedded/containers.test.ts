@@ -17,7 +17,7 @@ t.test('stdin stays open until the start has finished', async (t) => {
     parts: {
       runtime: { containers: { find: () => container, start } },
       attachments: { take: () => 1_000, close: () => order.push('closed') },
-      restarts: { setWanted: () => Promise.reject(new Error('the disk is full')) },
+      restarts: { want: () => Promise.reject(new Error('the disk is full')) },
     },
   } as unknown as EngineRequestContext
   await t.rejects(startContainer(call), { message: 'the disk is full' })

@@ -98,7 +98,7 @@ t.test('on-failure stops restarting after a success or after the maximum count',
 t.test('a container that the user has stopped is not restarted', async (t) => {
   const { restarts, started, fire, end } = fixture({ Name: 'always' })
   end(0)
-  await restarts.setWanted('c1', false)
+  await restarts.want('c1', false)
   await fire()
   end(0)
   t.notOk(restarts.isWaiting('c1'))

@@ -135,9 +135,9 @@ const refused: readonly (readonly [string, string | Uint8Array, string])[] = [
   [
     'Latin-1 encoding',
     Buffer.from(`${web}    hostname: p\xe4\n`, 'latin1'),
-    'a.yml:4: the byte 0xE4 is no UTF-8 ("ä" in Windows-1252 and Latin-1): save the file as UTF-8',
+    'a.yml:4: the byte 0xE4 is not valid UTF-8 ("ä" in Windows-1252 and Latin-1): save the file as UTF-8',
   ],
-  ['binary data', 'a\0b', 'a.yml:1: a NUL byte: this is no text file in UTF-8'],
+  ['binary data', 'a\0b', 'a.yml:1: found a NUL byte: this is not a UTF-8 text file'],
   [
     'a duplicate key',
     `${web}    user: a\n    image: b\n`,
