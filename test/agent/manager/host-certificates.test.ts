@@ -22,9 +22,7 @@ const isLoaded = (part: string): boolean => [...loaded].some((url) => url.includ
 t.test(
   'no certificate code is loaded without a host name, and no HTTPS client for a private name',
   async (t) => {
-    const { startHostCertificates } = await import(
-      '../../../agent/manager/host-certificates.ts'
-    )
+    const { startHostCertificates } = await import('../../../agent/manager/host-certificates.ts')
     const cluster = open()
     let watcher = (_: readonly Applied[]): void => undefined
     const announce = (): void => watcher([{ after: cluster.view.cluster() } as Applied])

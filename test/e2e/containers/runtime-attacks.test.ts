@@ -350,7 +350,11 @@ t.test('files that are copied into a container stay inside it while it swaps lin
   const id = await begin(script(flip))
   const view = await field.runtime.containers.files(id, { hasMounts: true })
   const limits = { bytesMax: 1e9, entriesMax: 1e9, freeBytesMin: 0 }
-  const recorder = { rest: () => undefined, content: () => undefined, markIncomplete: () => undefined }
+  const recorder = {
+    rest: () => undefined,
+    content: () => undefined,
+    markIncomplete: () => undefined,
+  }
   const head = { mode: 0o600, uid: 0, gid: 0, mtime: 1, target: '', attributes: new Map() }
   const endAtMs = performance.now() + 1_000
   while (performance.now() < endAtMs) {

@@ -88,7 +88,7 @@ t.test("without a task or service, logs shows the agent's own log", async (t) =>
   t.strictSame(await at('logs', '--details'), {
     exitCode: 125,
     out: '',
-    err: '--details is for the logs of a service or task: name one\n',
+    err: '--details applies only to the logs of a service or task: specify a service or task\n',
   })
 })
 
