@@ -70,7 +70,7 @@ export function openContainers(
       release: none,
       find: () => ({ id: '', layers: [] }),
     },
-    networks: { recall: none, settle: none, adopt: none, close: none },
+    networks: { rebuildLost: none, settle: none, adopt: none, close: none },
     cgroups: { list: () => [], remove: () => true, limit: none, oomKills: () => 0 },
     clock: { nowMs: () => 5, after },
   } as unknown as ContainersOptions
