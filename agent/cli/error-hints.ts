@@ -18,6 +18,8 @@ const joinCommands = ['join', 'swarm join']
 const leaveCommands = ['leave', 'swarm leave']
 const availabilities = ['active', 'pause', 'drain']
 
+const noPreviousSpec = /service (\S+) does not have a previous spec/
+
 const hints: readonly Hint[] = [
   {
     commands: ['node update', 'init', 'swarm init', ...joinCommands],
@@ -58,6 +60,12 @@ const hints: readonly Hint[] = [
     text: (network, service) =>
       `Remove the service first, or detach it with "agent service update --network-rm ${network} ${service}".`,
   },
+  {
+    commands: ['service rollback', 'service update'],
+    pattern: noPreviousSpec,
+    text: (service) =>
+      `There is nothing to roll back to: either ${service} has never been updated, or its last update was already rolled back automatically, which discards the failed version. Run "agent service inspect --pretty ${service}" to see the current version.`,
+  },
 ]
 
 /** The commands whose errors may contain IDs. */
@@ -72,7 +80,8 @@ export async function explainError(
   message: string,
 ): Promise<string> {
   const command = path.slice(path.indexOf(' ') + 1)
-  const named = commandsWithIds.test(command) ? await withNames(api, message) : message
+  const hasIds = commandsWithIds.test(command) || noPreviousSpec.test(message)
+  const named = hasIds ? await withNames(api, message) : message
   const own = hints.filter(({ commands }) => commands.includes(command))
   return named
     .replace(dockerRecovery, 'run "agent recover" on a remaining manager')

@@ -115,3 +115,12 @@ t.test('errors identify nodes, networks, services and tasks by name', async (t) 
     t.equal(await failing(t, line, message), `${prefix}${want}`)
   }
 })
+
+t.test('a rollback without a previous spec names the service and explains why', async (t) => {
+  for (const line of ['service rollback web', 'service update --rollback web']) {
+    t.equal(
+      await failing(t, line, `service ${service} does not have a previous spec`),
+      `${prefix}service web does not have a previous spec\nThere is nothing to roll back to: either web has never been updated, or its last update was already rolled back automatically, which discards the failed version. Run "agent service inspect --pretty web" to see the current version.\n`,
+    )
+  }
+})

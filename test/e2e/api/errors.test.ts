@@ -28,7 +28,7 @@ const demoteFirst = daemon(
   'rpc error: code = FailedPrecondition desc = node n1 is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal\nRun "agent node demote n1" first.',
 )
 const noRollback = daemon(
-  'rpc error: code = FailedPrecondition desc = service <id> does not have a previous spec',
+  'rpc error: code = FailedPrecondition desc = service e1 does not have a previous spec\nThere is nothing to roll back to: either e1 has never been updated, or its last update was already rolled back automatically, which discards the failed version. Run "agent service inspect --pretty e1" to see the current version.',
 )
 
 /** The cases from transcripts 02, 03 and 09 of a real Swarm that need only one node. */
