@@ -147,11 +147,19 @@ async function askAll<T>(
       } catch (error) {
         if (!(error instanceof CodedError) || error.code === 'bad-request') throw error
         const { id = '', name } = member
-        missed.push({ NodeID: id, Hostname: name, Reason: reasonOf(error) })
+        missed.push({ NodeID: id, Hostname: name, Reason: withNodeNames(reasonOf(error), members) })
       }
     }),
   )
   return { answers, missed }
+}
+
+/** Replaces node IDs with names. Connection errors contain IDs, because that layer has no names. */
+function withNodeNames(reason: string, members: readonly Member[]): string {
+  return members.reduce(
+    (named, { id, name }) => (id === undefined ? named : named.replaceAll(id, () => name)),
+    reason,
+  )
 }
 
 // List

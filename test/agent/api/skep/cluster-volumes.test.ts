@@ -58,6 +58,25 @@ t.test('the error for an unreachable node includes its name and the reason', asy
   })
 })
 
+t.test('the reason why a node was not queried identifies the node by name', async (t) => {
+  const { api, id } = await startVolumes(t)
+  const { backend } = api
+  const other = asId<NodeId>('othernode'.padEnd(25, '0'))
+  const keys = { worker: new Uint8Array(32) }
+  const joining = { id: other, keys, address: '127.0.0.2', availability: 'active' } as const
+  await backend.submit({ type: 'node.join', role: 'worker', ...joining })
+  const own = backend.stale().view.get('node', id)?.description
+  if (own === undefined) throw new Error('the first node has no description')
+  const description = { ...own, hostname: 'n2' }
+  await backend.submit({ type: 'node.describe', id: other, address: '127.0.0.2', description })
+  await backend.submit({ type: 'node.state', id: other, state: 'ready', message: '' })
+  const error = new CodedError('unavailable', `the address of node ${other} is not known`)
+  Object.assign(backend, { openApi: () => Promise.reject(error) })
+  const { Missed } = await api.json('GET', '/skep/volumes')
+  const Reason = 'Cannot reach the agent of node n2: the address of node n2 is not known'
+  t.strictSame(Missed, [{ NodeID: other, Hostname: 'n2', Reason }])
+})
+
 t.test('prune keeps the volumes of existing services', async (t) => {
   const { api, engine } = await startVolumes(t)
   for (const Name of ['db-data', 'left']) await engine.ask('POST', '/volumes/create', { Name })
