@@ -119,7 +119,7 @@ export const number: Codec<number> = {
 
 /** Returns a codec for an integer within the inclusive bounds. */
 export function int(bounds: { readonly min: number; readonly max: number }): Codec<number> {
-  const want = `an integer from ${bounds.min} to ${bounds.max}`
+  const want = `an integer from ${formatBound(bounds.min)} to ${formatBound(bounds.max)}`
   return {
     parse(value, path) {
       if (typeof value !== 'number') throw wrongType(path, want, value)
@@ -130,6 +130,15 @@ export function int(bounds: { readonly min: number; readonly max: number }): Cod
     },
     format: (value) => value,
   }
+}
+
+/**
+ * Formats a bound with all of its digits. A double cannot represent 2^63 - 1 or 2^64 - 1, so the
+ * next power of two stands for each of these limits.
+ */
+function formatBound(bound: number): string {
+  if (bound === 2 ** 63 || bound === 2 ** 64) return String(BigInt(bound) - 1n)
+  return String(Number.isInteger(bound) ? BigInt(bound) : bound)
 }
 
 export const uint32: Codec<number> = int({ min: 0, max: 2 ** 32 - 1 })

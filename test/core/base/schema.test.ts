@@ -110,7 +110,7 @@ t.test('an error names the path and the type of the invalid value', async (t) =>
     [
       int64 as Codec<unknown>,
       1.5,
-      `T: must be an integer from ${-(2 ** 63)} to ${2 ** 63}, but is 1.5`,
+      'T: must be an integer from -9223372036854775808 to 9223372036854775807, but is 1.5',
     ],
     [bytes as Codec<unknown>, 'eA', 'T: must be base64 with padding'],
     [labels as Codec<unknown>, { a: {} }, 'T["a"]: must be a string, but is an object'],

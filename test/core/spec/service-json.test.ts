@@ -145,7 +145,7 @@ t.test('a value of the wrong type is rejected with its path', async (t) => {
     },
     {
       sent: { TaskTemplate: { ContainerSpec: {} }, Mode: { Replicated: { Replicas: -1 } } },
-      want: 'Spec.Mode.Replicated.Replicas: must be an integer from 0 to 18446744073709552000, but is -1',
+      want: 'Spec.Mode.Replicated.Replicas: must be an integer from 0 to 18446744073709551615, but is -1',
     },
     {
       sent: { TaskTemplate: { ContainerSpec: {} }, EndpointSpec: { Ports: [{ Protocol: 'x' }] } },
