@@ -15,7 +15,7 @@ import { parseUint } from '../flags/number.ts'
 import { parseCredentialSpec, parseFileReference, parseNetwork } from '../flags/reference.ts'
 import { showHosts, warnOfHosts } from '../hosts/service-hosts.ts'
 import { registryAuth } from '../images/registry-auth.ts'
-import { writeLine } from '../messages.ts'
+import { writeLine, writeWarning } from '../messages.ts'
 import { retryOnConflict } from '../retry-on-conflict.ts'
 import { resolveImage } from './image-digest.ts'
 import { type ServiceChange, waitOnService, waitOnServices } from './progress.ts'
@@ -75,6 +75,7 @@ export async function createService(context: CommandContext): Promise<undefined>
     headers: auth === '' ? {} : { 'X-Registry-Auth': auth },
   })
   for (const warning of [...warnings, ...(answer.Warnings ?? [])]) writeLine(io.stderr, warning)
+  warnOfIgnoredLogOptions(context)
   writeLine(io.stdout, answer.ID)
   await follow(context, { name: answer.ID ?? '' }, { ID: answer.ID ?? '', Spec: spec })
   return undefined
@@ -95,6 +96,15 @@ async function follow(
   const labels = { ...service.Spec?.Labels, ...service.PreviousSpec?.Labels }
   if (Object.keys(labels).length === 0) return
   await (hasWaited ? showHosts(context, [service.ID], options) : warnOfHosts(context, [service.ID]))
+}
+
+/** Warns that --log-opt has no effect without --log-driver. Docker ignores the flag silently. */
+function warnOfIgnoredLogOptions({ flags, io }: CommandContext): void {
+  if (!flags.isSet('log-opt') || flags.text('log-driver') !== '') return
+  writeWarning(
+    io,
+    '--log-opt was ignored because --log-driver was not given. To set log options, use both flags, for example "--log-driver json-file --log-opt max-size=10m".',
+  )
 }
 
 function fileReferences({ flags }: CommandContext, kind: 'secret' | 'config', suffix = '') {
@@ -121,6 +131,7 @@ export async function updateService(context: CommandContext): Promise<undefined>
   const service = await (isRollback
     ? changeService(context, name)
     : retryOnConflict(() => changeService(context, name)))
+  warnOfIgnoredLogOptions(context)
   writeLine(io.stdout, name)
   await follow(context, { name, before: service, isRollback }, service)
   return undefined

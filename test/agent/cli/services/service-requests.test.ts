@@ -205,3 +205,17 @@ t.test(
     }
   },
 )
+
+t.test('--log-opt without --log-driver succeeds with a warning', async (t) => {
+  const server = await startApiServer(routes)
+  t.teardown(server.close)
+  for (const command of ['create', 'update']) {
+    const start = ['-H', server.host, 'service', command, '-d', '--no-resolve-image']
+    const ignored = await run([...start, '--log-opt', 'max-size=1m', 'web'])
+    t.equal(ignored.exitCode, 0, command)
+    t.match(ignored.err, /^WARNING: --log-opt was ignored because --log-driver was not given\./)
+    for (const flags of [[], ['--log-driver', 'json-file', '--log-opt', 'max-size=1m']]) {
+      t.notMatch((await run([...start, ...flags, 'web'])).err, '--log-opt', command)
+    }
+  }
+})
