@@ -88,7 +88,7 @@ function explainPlace(
   if (!isAllowed) {
     const constraints = task.spec.placement?.constraints ?? []
     const by = constraints.filter((each) => !matchesNode(parseConstraints([each]), node))
-    const allow = `To keep the data, change the constraints to allow ${name}.`
+    const allow = `To keep the data, change the constraints to allow ${name}, or first copy the data from ${name} to a backup that you can restore on another node.`
     return `waits for ${name}, ${which} but is excluded by ${by.join(', ')}. ${explain(allow, `If you no longer need the data on ${name}`)}`
   }
   const { state } = node.status

@@ -218,7 +218,7 @@ t.test(
         task: task([named('data')], {
           constraints: ['node.platform.os==linux', 'node.hostname==b'],
         }),
-        want: 'waits for c, which stores its volume data but is excluded by node.hostname==b. To keep the data, change the constraints to allow c. If you no longer need the data on c, you can start the task WITHOUT THE EXISTING DATA by running "agent volume rm -f data".',
+        want: 'waits for c, which stores its volume data but is excluded by node.hostname==b. To keep the data, change the constraints to allow c, or first copy the data from c to a backup that you can restore on another node. If you no longer need the data on c, you can start the task WITHOUT THE EXISTING DATA by running "agent volume rm -f data".',
       },
       {
         name: "the volume's node has too little memory",
