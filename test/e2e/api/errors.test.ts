@@ -28,6 +28,9 @@ const demoteFirst = daemon(
   'rpc error: code = FailedPrecondition desc = node n1 is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal\nRun "agent node demote n1" first.',
 )
 const noRollback = daemon(
+  'rpc error: code = FailedPrecondition desc = service <id> does not have a previous spec',
+)
+const noRollbackExplained = daemon(
   'rpc error: code = FailedPrecondition desc = service e1 does not have a previous spec\nThere is nothing to roll back to: either e1 has never been updated, or its last update was already rolled back automatically, which discards the failed version. Run "agent service inspect --pretty e1" to see the current version.',
 )
 
@@ -111,7 +114,11 @@ Scale one or multiple replicated services`),
     args: ['service', 'update', '--publish-add', '9090:8080', 'e1'],
     want: invalid("port '9090' is already in use by service 'e3' (<id>) as an ingress port"),
   },
-  { args: ['service', 'rollback', '--detach', 'e1'], want: noRollback },
+  {
+    args: ['service', 'rollback', '--detach', 'e1'],
+    want: noRollback,
+    wantOurs: noRollbackExplained,
+  },
   {
     args: create('--name', 'e6', '--limit-memory', '1m', web1),
     want: invalid('invalid memory value 1048576: Must be at least 4MiB'),
