@@ -24,6 +24,10 @@ function parseLine<T>(text: string): JsonLine<T> {
     // As in api.ts, the JSON is not validated because the daemon is trusted to follow its own API.
     return { text, value: JSON.parse(text) as T }
   } catch (cause) {
-    throw new CodedError('damaged-data', `not a line of JSON: ${text.slice(0, 80)}`, { cause })
+    throw new CodedError(
+      'damaged-data',
+      `the response contains a line that is not JSON: ${text.slice(0, 80)}`,
+      { cause },
+    )
   }
 }

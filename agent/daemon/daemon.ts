@@ -185,7 +185,10 @@ function refuseTraits({ traits }: DaemonConfig): void {
   if (flag !== 'engine-label' && traits.generic.length === 0) return
   const own = flag === 'engine-label' ? 'label' : flag
   const remedy = `this node runs Docker, so pass --${own} to dockerd instead`
-  throw new CodedError('invalid-argument', `--${flag} is for nodes without Docker; ${remedy}`)
+  throw new CodedError(
+    'invalid-argument',
+    `--${flag} applies only to nodes without Docker; ${remedy}`,
+  )
 }
 
 /** Builds the options for this machine's node, with either Docker or the built-in runtime. */

@@ -78,7 +78,7 @@ const portColumns: readonly Column<PortReport>[] = [
     name: 'skep_ingress_bytes_total',
     type: 'counter',
     labels: { direction: 'in' },
-    help: 'Bytes between clients and tasks. Traffic between two nodes is counted on both.',
+    help: 'Bytes transferred between clients and tasks. Traffic between two nodes is counted on both.',
     value: ({ totals }) => totals.bytesIn,
   },
   {
@@ -125,7 +125,7 @@ const taskColumns: readonly Column<BackendReport>[] = [
     name: 'skep_ingress_task_bytes_total',
     type: 'counter',
     labels: { direction: 'in' },
-    help: 'Bytes between clients and the task.',
+    help: 'Bytes transferred between clients and the task.',
     value: ({ bytesIn }) => bytesIn,
   },
   {

@@ -51,7 +51,7 @@ export async function stopWithContainers(options: StopOptions): Promise<void> {
     rmSync(stopMarkOf(socketPath), { force: true })
   }
   say('Stopped the agent and its containers.')
-  say(`To start it again: ${startLine}`)
+  say(`To start the agent again, run: ${startLine}`)
 }
 
 /**

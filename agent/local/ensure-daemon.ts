@@ -65,7 +65,7 @@ export async function ensureDaemon(options: EnsureDaemonOptions): Promise<boolea
   let pid = 0
   if (typeof service === 'string') {
     pid = startInBackground(command, logPath)
-    say(`Started the agent in the background (${service}); its log is ${logPath}.`)
+    say(`Started the agent in the background (${service}). It logs to ${logPath}.`)
     say(
       `The agent will not start again after a reboot. To start it at boot, make your init system run "${formatShellWords(command)}".`,
     )
@@ -78,7 +78,7 @@ export async function ensureDaemon(options: EnsureDaemonOptions): Promise<boolea
       )
     }
     service.install({ command: [startable, ...words], logPath, markPath: stopMarkOf(socketPath) })
-    say(`Started the agent as ${service.name}; it starts again at every boot.`)
+    say(`Started the agent as ${service.name}; it starts automatically at boot.`)
   }
   const startedMs = clock.steadyMs()
   while (!(await isListening(socketPath))) {
@@ -110,7 +110,7 @@ export async function undoEnsureDaemon(options: EnsureDaemonOptions): Promise<vo
   // A service that this command did not install belongs to another agent and must stay.
   if (typeof serviceFor(options) !== 'string') removeBootService()
   await stopDaemon(flags['state-dir'] ?? defaultStateDirectory, clock)
-  say('Stopped the agent again.')
+  say('Stopped the agent that this command started.')
 }
 
 /**

@@ -47,7 +47,7 @@ export const localFiles: LocalFiles = {
         limits,
         mayReplace: (at, there, by) => {
           if (there.isDirectory() === (by === 'directory')) return
-          const text = `cannot overwrite ${directory}/${at}: one of the two is a directory`
+          const text = `cannot overwrite ${directory}/${at}: the source or the destination is a directory`
           throw new CodedError('invalid-argument', text)
         },
       })

@@ -192,7 +192,7 @@ export class RaftTransport {
       }
       if (to === memberId()) return { from, message }
       this.#misdirected++
-      throw new CodedError('not-found', `member ${to} is not (or no longer) here`)
+      throw new CodedError('not-found', `member ${to} is not a known Raft member`)
     } catch (error) {
       if (hasCode(error, 'bad-request')) this.#garbage++
       throw error

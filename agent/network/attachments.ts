@@ -83,7 +83,7 @@ export interface Attachments {
 
 const timeoutMs = 10_000
 /** Changes are rate-limited for each node, because each one adds a log entry. */
-const changesOfNode = { what: 'changes containers on networks', most: 500, perMinute: 1_200 }
+const changesOfNode = { what: 'connects or disconnects containers', most: 500, perMinute: 1_200 }
 const textMax = 256
 const listMax = 64
 

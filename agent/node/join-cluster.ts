@@ -241,6 +241,6 @@ function managersOf(
   if (addresses.length > 0) return addresses
   throw new CodedError(
     'bad-request',
-    'this join token names no address of a manager: give one, as in "agent join TOKEN HOST:2377"',
+    'this join token does not contain a manager address; specify one, as in "agent join TOKEN HOST:2377"',
   )
 }

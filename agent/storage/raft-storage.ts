@@ -436,5 +436,5 @@ async function* formatValues(
 
 function unknownLevel(what: string, level: unknown, known: number): CodedError {
   const text = `${what} holds state of level ${level}, but this agent supports levels up to ${known}`
-  return new CodedError('not-supported', `${text}; start the newer agent again`)
+  return new CodedError('not-supported', `${text}; run the newer agent version again`)
 }

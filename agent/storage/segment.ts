@@ -196,7 +196,7 @@ export function parseHead(image: SegmentImage, path: string): SegmentHead {
     throw new CodedError(
       'not-supported',
       `${path}: the log has format ${format}, but this agent supports formats up to ${headFormat}; ` +
-        'start the newer version of the agent again',
+        'run the newer agent version that wrote this file',
     )
   }
   if (format !== headFormat || typeof recordsBefore !== 'number' || typeof keyId !== 'string') {

@@ -311,7 +311,7 @@ function parseHead(head: Uint8Array, path: string): string {
   const found = new DataView(head.buffer, head.byteOffset).getUint32(magic.length, true)
   if (found > format) {
     const text = `${path}: the snapshot has format ${found}, but this agent supports formats up to ${format}; `
-    throw new CodedError('not-supported', `${text}start the newer version of the agent again`)
+    throw new CodedError('not-supported', `${text}run the newer agent version that wrote this file`)
   }
   if (found !== format) throw damaged({ path, offset: magic.length }, `format ${found} is unknown`)
   return Buffer.from(head.subarray(magic.length + 4)).toString('latin1')

@@ -304,7 +304,7 @@ class Store implements SnapshotStore {
   #find(snapshotId: string): StoredSnapshot {
     const found = this.#stored.find((each) => each.snapshot.id === snapshotId)
     if (found !== undefined) return found
-    throw new CodedError('not-found', `snapshot ${snapshotId} is not (or no longer) on this disk`)
+    throw new CodedError('not-found', `snapshot ${snapshotId} does not exist on this node`)
   }
 }
 

@@ -100,7 +100,7 @@ async function checkVersion(disk: Disk, directory: string, damages: Damages): Pr
     throw new CodedError(
       'not-supported',
       `state directory ${directory} has version ${version}, but this agent supports versions up to ` +
-        `${stateLevel}; start the newer agent again, or restore a backup that this version created, which loses all later changes`,
+        `${stateLevel}; run the newer agent version again, or restore a backup that this version created, which loses all later changes`,
       { detail: { path: directory, version } },
     )
   } catch (error) {

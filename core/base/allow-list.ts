@@ -86,7 +86,7 @@ type AnyRule = LeafRule | { readonly [field: string]: AnyRule }
 
 function partOf(value: unknown, rule: AnyRule | undefined, missing: Set<string>): unknown {
   if (rule === undefined) {
-    missing.add('what only a newer agent knows')
+    missing.add('settings that require a newer agent')
     return undefined
   }
   if (isLeaf(rule)) return leafOf(value, rule, missing)

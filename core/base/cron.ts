@@ -60,7 +60,7 @@ const nicknames: Readonly<Record<string, string>> = {
 
 /** The hint that is shown for an invalid time zone. */
 export const zoneExamples =
-  'write a name such as TZ=Europe/Berlin, or an offset from UTC such as TZ=+02:00'
+  'use a name such as TZ=Europe/Berlin, or an offset from UTC such as TZ=+02:00'
 
 const dayMs = 86_400_000
 /**
@@ -76,7 +76,7 @@ export function parseCron(text: string): Cron {
   const plain = nicknames[line.toLowerCase()] ?? line
   const parts = plain.split(/\s+/)
   if (parts.length !== fields.length) {
-    throw invalidCron(text, `five fields are needed (minute hour day month weekday), or @daily`)
+    throw invalidCron(text, `expected five fields (minute hour day month weekday), or @daily`)
   }
   const sets = fields.map((field, index) => parseField(text, field, parts[index] ?? ''))
   const [minutes, hours, days, inMonths, onWeekdays] = sets as [

@@ -30,7 +30,7 @@ export function checkHosts(draft: Draft, spec: ServiceSpec, id: ServiceId | unde
   if (routes.length === 0) return
   const taken = findTakenRoute(draft, spec, id)
   if (taken !== undefined) {
-    const text = `host ${formatRoute(taken.route)} belongs to service ${taken.service.spec.name}`
+    const text = `host ${formatRoute(taken.route)} is already used by service ${taken.service.spec.name}`
     throw new CodedError('already-exists', text)
   }
   checkHostLimits(draft, routes, id)

@@ -109,7 +109,7 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
 export function runCommand(draft: Draft, command: Command, context: CommandContext): CommandAnswer {
   // A manager that runs a newer version may forward a command that this version does not have.
   if (!Object.hasOwn(runners, command.type)) {
-    const text = `the leading manager does not know the command ${command.type}: upgrade its agent`
+    const text = `the leader does not support the command ${command.type}; upgrade its agent`
     throw new CodedError('unimplemented', text)
   }
   const run = runners[command.type] as Runner<CommandType>

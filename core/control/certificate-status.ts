@@ -16,7 +16,7 @@ import { dueAtMs, resignAtMs } from './certificates.ts'
 export interface CertificateStatus {
   /**
    * The CERTIFICATE column of `host ls`, such as "until 2027-03-20", "internal CA, until
-   * 2027-12-20", "off" or "none yet: new.example has no address in DNS".
+   * 2027-12-20", "off" or "not available yet: new.example has no address in DNS".
    */
   readonly summary: string
   /**
@@ -101,7 +101,11 @@ function wordsOfOrdered(view: View, certificate: Certificate, nowMs: number): Wo
   const isPending = attempt !== undefined || dueAtMs(view, certificate, nowMs) <= nowMs
   if (issued === undefined) {
     if (trouble === undefined) return pending(`being ordered from ${authorityName(view)}`)
-    return { summary: `none yet: ${gist(trouble.sentence)}`, trouble: trouble.sentence, isPending }
+    return {
+      summary: `not available yet: ${gist(trouble.sentence)}`,
+      trouble: trouble.sentence,
+      isPending,
+    }
   }
   const day = formatDay(issued.endMs)
   // If the clock is known to be wrong, it cannot show that the certificate has expired.
@@ -135,7 +139,8 @@ function wordsOfSupplied(
   const reason =
     verdict.type === 'bad' ? verdict.reason : `has a certificate that expired on ${day}`
   const fault = `secret ${secretName} ${reason}`
-  const summary = have === undefined ? `none yet: ${fault}` : `${have}, not renewed: ${fault}`
+  const summary =
+    have === undefined ? `not available yet: ${fault}` : `${have}, not renewed: ${fault}`
   return {
     summary,
     trouble: `${fault}: create it from a valid certificate chain and its key, in PEM format`,
@@ -144,7 +149,7 @@ function wordsOfSupplied(
 }
 
 function pending(what: string): Words {
-  return { summary: `none yet: ${what}`, isPending: true }
+  return { summary: `not available yet: ${what}`, isPending: true }
 }
 
 /** Returns the first clause of a problem description, without the suggested fix. */

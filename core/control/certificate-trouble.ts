@@ -100,7 +100,7 @@ function diagnose(view: View, certificate: Certificate, failure: Failure): Diagn
     case 'order-lost':
       return {
         kind: 'refused',
-        sentence: `${authority} has dropped the order for ${name}`,
+        sentence: `${authority} discarded the certificate order for ${name}`,
         delayMs: atOnceFirst,
       }
     case 'problem':

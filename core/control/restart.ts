@@ -101,7 +101,7 @@ function delayText(
   { failures, delayMs }: { readonly failures: number; readonly delayMs: number },
 ): string {
   const cause = error === undefined ? '' : `${error}; `
-  return `${cause}failed ${failures} times in a row: restarts after ${formatDuration(delayMs * nsPerMs)}`
+  return `${cause}failed ${failures} times in a row; restarting after ${formatDuration(delayMs * nsPerMs)}`
 }
 
 /**

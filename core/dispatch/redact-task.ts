@@ -91,7 +91,7 @@ const spec: Rules<TaskSpec> = {
     aliases: clear,
     driverOptions: clearKeys(/^$/, 'options of networks'),
   },
-  logDriver: { name: clear, options: clearKeys(logSizes, 'options of the log driver') },
+  logDriver: { name: clear, options: clearKeys(logSizes, 'log driver options') },
   forceUpdate: clear,
   runtime: clear,
 }
@@ -143,7 +143,7 @@ const missingPart = asId<SecretId>('sealed')
 export function redactTask(task: Task): Task {
   if (isRedacted(task)) return task
   const { value, missing } = allowed(withoutClusterLogin(task), rules)
-  const names = [...missing, ...(namesLabels(task) ? ['labels of the service'] : [])]
+  const names = [...missing, ...(namesLabels(task) ? ['service labels'] : [])]
   if (names.length === 0) return value
   const { container } = value.spec
   const parts = names.map((secretName) => ({ secretId: missingPart, secretName }))

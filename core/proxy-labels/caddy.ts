@@ -174,7 +174,7 @@ function guarded<Kind extends Handling>(
 ): Kind {
   if (handling.type === 'unserved') return handling
   if (equal(handling.basicAuth ?? basicAuth, basicAuth)) return { ...handling, basicAuth }
-  throw refusal('it has basicauth twice for one path')
+  throw refusal('it uses basicauth more than once for one path')
 }
 
 /**

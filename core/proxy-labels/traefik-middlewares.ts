@@ -115,9 +115,10 @@ function lookUp(
 }
 
 function clash(before: Effects, next: Effects): Effects {
-  if (before.stripped && next.stripped) return { fault: refusal('it strips prefixes twice') }
+  if (before.stripped && next.stripped)
+    return { fault: refusal('it strips prefixes more than once') }
   if (before.basicAuth && next.basicAuth && !equal(before.basicAuth, next.basicAuth)) {
-    return { fault: refusal('it has basicauth twice') }
+    return { fault: refusal('it uses basicauth more than once') }
   }
   return {}
 }

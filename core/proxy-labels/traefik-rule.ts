@@ -26,7 +26,7 @@ export function parseRule(text: string): Rule {
   const take = (token: string): boolean => tokens.at(-1) === token && tokens.pop() !== undefined
   const unexpected = (): CodedError => {
     const token = tokens.at(-1)
-    const where = token === undefined ? 'it ends too early' : `at ${shown(token)}`
+    const where = token === undefined ? 'the rule is incomplete' : `at ${shown(token)}`
     return refusal(`its rule cannot be parsed: ${where}`)
   }
   const next = (pattern: RegExp): string => {

@@ -75,7 +75,7 @@ export function changeMembership(
         reason: 'quorum-unreachable',
         text:
           `${change.type} ${change.id} would leave ${voterCount(next)} voters, of which ` +
-          `${quorumOf(next)} must be reachable: bring members back or remove the unreachable first`,
+          `${quorumOf(next)} must be reachable; restore or remove the unreachable members first`,
       }
     }
   }

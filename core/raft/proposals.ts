@@ -10,8 +10,11 @@ import type { Accepted, MembershipChange, Proposal, RaftRefusal, RefusalCause } 
 /** Returns the reason why this member cannot append entries now, or undefined if it can. */
 function checkAppend(state: RaftState): RefusalCause | undefined {
   if (state.leader === undefined) {
-    const whom = state.leaderId ?? 'again, when there is one'
-    return { reason: 'not-leader', text: `${state.id} is not the leader: ask ${whom}` }
+    const whom = state.leaderId ?? 'the next leader'
+    return {
+      reason: 'not-leader',
+      text: `${state.id} is not the leader; send the request to ${whom}`,
+    }
   }
   if (state.leader.transfer !== undefined) {
     const { to } = state.leader.transfer

@@ -15,7 +15,7 @@ import { membershipOf, type RaftState, refuse } from './state.ts'
 export function requestRead(state: RaftState, context: number): void {
   const { leader } = state
   if (leader === undefined) {
-    const text = `${state.id} is not the leader: ask ${state.leaderId ?? 'again, when there is one'}`
+    const text = `${state.id} is not the leader; send the request to ${state.leaderId ?? 'the next leader'}`
     refuse(state, { what: 'read', reason: 'not-leader', text, context })
     return
   }

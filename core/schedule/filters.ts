@@ -31,7 +31,7 @@ export const filters: readonly Filter[] = [
   {
     name: 'volume',
     passes: ({ node }, task, view) => mayHaveVolumes(view, node, task),
-    explain: (count) => `volumes are not on ${nodes(count)}`,
+    explain: (count) => `required volumes missing on ${nodes(count)}`,
     advise: ([first], task, view) =>
       first === undefined ? '' : nameVolumePlaces(view, first.node, task),
   },

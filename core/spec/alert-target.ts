@@ -110,7 +110,7 @@ export function* checkAlertTarget(spec: SecretSpec): Generator<Problem, void, un
   const [, host = '', port = '80', path = ''] = form ?? []
   // A host that ends in a number is parsed as an IP address (WHATWG URL, 3.5).
   const isBadIp = /^\[|(^|\.)\d+$/.test(host) && parseIp(host.replace(/^\[|\]$/g, '')) === undefined
-  const head = `secret ${spec.name} has the label ${alertLabel}, so it must hold`
+  const head = `secret ${spec.name} has the label ${alertLabel}, so it must contain`
   if (form === null || isBadIp || Number(port) > limits.portMax) {
     const text = `${head} one URL and nothing else: http[s]://[USER:PASSWORD@]HOST[:PORT]/PATH, in ASCII without spaces, of ${max} characters at most`
     yield invalid('Spec.Data', text)

@@ -383,7 +383,10 @@ function open(): LoadedFfi {
 function loadFfi(): LoadedFfi {
   const ffi = process.getBuiltinModule('node:ffi')
   if (ffi === undefined) {
-    throw new CodedError('unavailable', `this Node (${process.version}) has no node:ffi; use 26.10`)
+    throw new CodedError(
+      'unavailable',
+      `this Node (${process.version}) does not provide node:ffi; use Node 26.10`,
+    )
   }
   // A null path means this program itself: libc, and whatever else Node exports (OpenSSL, libuv).
   const { functions } = ffi.dlopen(null, signatures)

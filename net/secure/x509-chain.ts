@@ -76,7 +76,9 @@ export function readKeyedChain(text: string): KeyedChain {
 function certificatesIn(text: string): readonly Uint8Array[] {
   const blocks = parsePem(text).filter(({ label }) => label === 'CERTIFICATE')
   if (blocks.length === 0) {
-    throw invalid('has no certificate: PEM is expected, with "-----BEGIN CERTIFICATE-----"')
+    throw invalid(
+      'has no certificate: expected PEM data that contains "-----BEGIN CERTIFICATE-----"',
+    )
   }
   if (blocks.length > certificatesMax) {
     throw invalid(
@@ -93,7 +95,9 @@ function keyIn(text: string): string {
   const blocks = parsePem(text).filter(({ label }) => label.endsWith('PRIVATE KEY'))
   const [block] = blocks
   if (block === undefined) {
-    throw invalid('has no private key: put chain and key into one file (cat chain.pem key.pem)')
+    throw invalid(
+      'has no private key: put the certificate chain and the key in one file (cat chain.pem key.pem)',
+    )
   }
   if (blocks.length > 1)
     throw invalid(`has ${blocks.length} private keys: keep only the site's key`)
@@ -168,7 +172,7 @@ function timeOf({ tag, content }: DerElement): number | undefined {
 }
 
 function damaged(at: number): CodedError {
-  return invalid(`has a certificate that is damaged (number ${at + 1})`)
+  return invalid(`has a damaged certificate at position ${at + 1} of the chain`)
 }
 
 function invalid(why: string): CodedError {

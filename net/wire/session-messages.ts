@@ -270,7 +270,7 @@ function checkSize(description: NodeDescription): NodeDescription {
   const { network: _, ...counted } = description
   const sizeBytes = estimateSize(counted)
   if (sizeBytes <= descriptionBytesMax) return description
-  const message = `the description of the node has ${sizeBytes} bytes, at most ${descriptionBytesMax} are allowed: give its engine fewer or shorter labels`
+  const message = `the description of the node has ${sizeBytes} bytes, but the limit is ${descriptionBytesMax}; use fewer or shorter engine labels`
   throw new CodedError('bad-request', message)
 }
 

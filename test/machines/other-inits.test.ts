@@ -142,7 +142,7 @@ async function checkArm64(t: Test, machine: Machine, said: string): Promise<void
 }
 
 async function checkScript(t: Test, lab: Lab, machine: Machine, said: string): Promise<void> {
-  t.match(said, 'Started the agent as a service of sysvinit; it starts again at every boot.')
+  t.match(said, 'Started the agent as a service of sysvinit; it starts automatically at boot.')
   const before = await awaitKeeper(machine)
   const pid = await machine.must('cat /run/skep.pid')
   await machine.must(`kill -KILL ${pid}`)
@@ -157,7 +157,7 @@ async function checkScript(t: Test, lab: Lab, machine: Machine, said: string): P
     before,
     'containers survive a crash and a restart of the agent',
   )
-  t.match(await machine.must('agent stop'), 'To start it again: service skep start')
+  t.match(await machine.must('agent stop'), 'To start the agent again, run: service skep start')
   t.equal((await machine.run('pgrep -f "^sleep 1000000"')).code, 1)
   await machine.must('service skep start')
   await awaitKeeper(machine)

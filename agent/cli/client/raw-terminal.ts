@@ -19,7 +19,7 @@ const OPOST = 1
  */
 export function disableOutputProcessing(fd: number): void {
   const settings = Buffer.alloc(termiosSize)
-  checked('settings of the terminal', libc().ioctl(fd, TCGETS, settings))
+  checked('read the terminal settings', libc().ioctl(fd, TCGETS, settings))
   settings.writeUInt32LE(settings.readUInt32LE(outputFlagsAt) & ~OPOST, outputFlagsAt)
-  checked('raw output of the terminal', libc().ioctl(fd, TCSETS, settings))
+  checked('set the terminal to raw output', libc().ioctl(fd, TCSETS, settings))
 }

@@ -23,7 +23,8 @@ export function formatUrlLine(host: HostJson, route: RouteJson): string {
   const place = formatHostPath(host, route)
   if (Source === 'off') return `http://${place}: no HTTPS`
   const status = withDisplayName(host, `certificate ${Status}`)
-  return `https://${place}: ${status.replace(/^certificate none yet/, 'no certificate yet')}`
+  // Older agents report "none yet".
+  return `https://${place}: ${status.replace(/^certificate (?:not available|none) yet/, 'no certificate yet')}`
 }
 
 /** Returns the messages about all problems with certificates and routes, without duplicates. */

@@ -69,7 +69,7 @@ async function readConfig(io: CliIo, path: string): Promise<string> {
     if (reasonOf(error).endsWith(describeErrorCode('ENOENT') ?? '')) return '{}'
     if (!(error instanceof CodedError) || error.detail['line'] === undefined) throw error
     // The original message is replaced because it could quote a character of a password.
-    const text = `${path}:${error.detail['line']}: neither UTF-8 nor UTF-16: save the file as UTF-8`
+    const text = `${path}:${error.detail['line']}: the file is neither UTF-8 nor UTF-16; save it as UTF-8`
     throw new CodedError('invalid-argument', text)
   }
 }
@@ -79,7 +79,9 @@ function fieldsIn(json: string, place: string): LoginFields {
     return loginFields(readJson(json))
   } catch (cause) {
     // The parser's message is replaced because it could quote a password.
-    throw new CodedError('invalid-argument', `${place} is not JSON: log in again`, { cause })
+    throw new CodedError('invalid-argument', `${place} is not JSON; log in to the registry again`, {
+      cause,
+    })
   }
 }
 
@@ -98,7 +100,7 @@ function rowsOf(value: unknown): Readonly<Record<string, unknown>> {
 function loginIn(entry: unknown, place: string): RegistryLogin | undefined {
   const login = readLogin(entry)
   if (login !== undefined || !loginFields(entry)['auth']) return login
-  const text = `${place}: "auth" is not base64 of USER:PASSWORD: log in again`
+  const text = `${place}: "auth" is not USER:PASSWORD encoded in base64; log in to the registry again`
   throw new CodedError('invalid-argument', text)
 }
 

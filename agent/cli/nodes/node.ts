@@ -64,7 +64,7 @@ export async function updateNode(context: CommandContext): Promise<undefined> {
   const name = context.args[0] ?? ''
   const isWaiting = flags.isOn('wait')
   if (isWaiting && flags.text('availability').toLowerCase() !== 'drain') {
-    throw exitError('--wait needs --availability drain', 1)
+    throw exitError('--wait requires --availability drain', 1)
   }
   await changeNode(context, name, (node) => changedSpec(context, node.Spec ?? {}))
   if (isWaiting) {

@@ -131,7 +131,7 @@ async function poll(service: ServiceJson, state: WatchState, watched: Watch): Pr
   if (monitorNs !== 0) state.monitorMs = monitorNs / nsPerMs
   if (isAwaitingFirstRun(service)) {
     const next = service.JobStatus?.NextExecution
-    write({ id: '', message: `job has a schedule and runs next at ${next}` })
+    write({ id: '', message: `job is scheduled; its next run is at ${next}` })
     return true
   }
   state.view ??= progressView(service, write)

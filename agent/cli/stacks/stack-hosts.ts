@@ -48,7 +48,7 @@ export async function findHostProblems(
     for (const route of routesIn(labelsOf(file, key))) {
       const owner = owners.get(route)
       if (owner === undefined) owners.set(route, scopedName(stack, key))
-      else refuse(`host ${route} belongs to service ${owner}`)
+      else refuse(`host ${route} is already used by service ${owner}`)
     }
     const missing = await findMissingSecret(context, { stack, file, key })
     if (missing !== undefined)

@@ -45,7 +45,7 @@ export async function restoreSwarm({ api, args, flags, io }: CommandContext): Pr
   const keyFile = flags.text('key-file')
   const key =
     keyFile === ''
-      ? await askForKey(io, 'Enter the key of the backup: ')
+      ? await askForKey(io, 'Enter the encryption key of the backup: ')
       : await readKeyFile(io, keyFile)
   const advertise = flags.text('advertise-addr')
   const nodeId = await api.post<string>('/skep/restore', {

@@ -50,8 +50,8 @@ function formatRoutes({ Routes }: HostLabelsJson): string {
     formatRoute({ name: Name, path: Path === '/' ? '' : Path }),
     Port === undefined ? ServiceName : `${ServiceName}:${Port}`,
     HTTPS ? 'yes' : 'no',
-    Password ? 'users with a password' : 'everybody',
+    Password ? 'password required' : 'public',
   ])
   const lines = rows.map((row) => `${row.join('\t')}\n`).sort()
-  return alignColumns(`HOST\tSERVICE\tHTTPS\tOPEN TO\n${lines.join('')}`, listShape)
+  return alignColumns(`HOST\tSERVICE\tHTTPS\tACCESS\n${lines.join('')}`, listShape)
 }

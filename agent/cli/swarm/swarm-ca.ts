@@ -47,7 +47,10 @@ async function writeNodesToRejoin({ api, io }: CommandContext): Promise<void> {
     'The cluster key and both join tokens have been replaced. The managers have the new key.',
   )
   if (workers.length === 0) return
-  writeLine(io.stdout, 'These nodes must leave and join again (agent leave --force, agent join):')
+  writeLine(
+    io.stdout,
+    'The following nodes must rejoin. On each, run "agent leave --force" and then "agent join":',
+  )
   for (const node of workers) {
     writeLine(io.stdout, `  ${node.ID ?? ''}  ${node.Description?.Hostname ?? ''}`)
   }

@@ -183,9 +183,9 @@ export async function updateSwarm(context: CommandContext): Promise<undefined> {
  * stop working.
  */
 const exposedText = `
-Until now the cluster's key and its join tokens could be read on the disks of
-managers. To make copies of them worthless, run these when all nodes are up, and
-use the new tokens for new nodes:
+Until now, the cluster key and the join tokens were readable on the managers'
+disks. To invalidate any copies, run the following commands while all nodes are
+up, and use the new tokens to add nodes:
 
     agent ca --rotate
     agent token worker --rotate

@@ -73,7 +73,7 @@ export function resolveInImage(layers: readonly string[], path: string): string 
       continue
     }
     if (++links > linksMax)
-      throw new CodedError('invalid-argument', `${path}: symbolic links in a loop`)
+      throw new CodedError('invalid-argument', `${path}: too many levels of symbolic links`)
     const target = readlinkSync(found.places[0] ?? '')
     if (target.startsWith('/')) trail.splice(0)
     ahead.unshift(...partsOf(target))

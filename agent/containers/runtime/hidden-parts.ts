@@ -69,7 +69,7 @@ const rules: Rules<ResolvedConfig> = {
   isLabelDisabled: clear,
   log: {
     driver: clear,
-    options: clearKeys(/^(max-size|max-file|compress)$/, 'options of the log'),
+    options: clearKeys(/^(max-size|max-file|compress)$/, 'log options'),
   },
 }
 

@@ -44,9 +44,9 @@ t.test('an error without advice gets the general remedy', async (t) => {
 
 t.test('an error that needs a specific remedy is reported with only that remedy', async (t) => {
   const newer = await troubleOf(() => {
-    throw new CodedError('not-supported', 'the log has format 9; start the newer agent again')
+    throw new CodedError('not-supported', 'the log has format 9; run the newer agent version again')
   })
-  t.match(newer, /start the newer agent again\): this manager does not vote, but [a-z ]+$/)
+  t.match(newer, /run the newer agent version again\): this manager does not vote, but [a-z ]+$/)
   const keys = [{ id: 'other', key: new Uint8Array(32) }] as const
   const wrongKey = await troubleOf(() => findDataKey(keys, { id: 'k', path: '/state/raft/wal/1' }))
   t.match(wrongKey, /from the same backup, .*\): this manager does not vote, but [a-z ]+$/)

@@ -155,7 +155,7 @@ t.test(
     writeFileSync(`${directory}/version`, `${stateLevel + 1}\n`)
     await t.rejects(openStateDirectory(realDisk, directory), {
       code: 'not-supported',
-      message: `state directory ${directory} has version ${stateLevel + 1}, but this agent supports versions up to ${stateLevel}; start the newer agent again, or restore a backup that this version created, which loses all later changes`,
+      message: `state directory ${directory} has version ${stateLevel + 1}, but this agent supports versions up to ${stateLevel}; run the newer agent version again, or restore a backup that this version created, which loses all later changes`,
     })
   },
 )

@@ -42,15 +42,15 @@ t.test(
   'an invalid cron expression is rejected with the field and its allowed values',
   async (t) => {
     const rows: readonly (readonly [line: string, message: RegExp])[] = [
-      ['', /five fields are needed/],
-      ['0 3 * *', /five fields are needed/],
+      ['', /expected five fields/],
+      ['0 3 * *', /expected five fields/],
       ['60 * * * *', /invalid minute "60": use 0 to 59, a-b, a,b or \*\/n/],
       ['* 5-3 * * *', /hour "5-3"/],
       ['* * 0 * *', /day of the month "0": use 1 to 31/],
       ['* * * foo *', /month "foo": use 1 to 12, or jan to dec/],
       ['* * * * 1,', /day of the week "1,"/],
       ['*/0 * * * *', /minute/],
-      ['TZ=+15:00 0 3 * * *', /time zone "\+15:00": write a name such as TZ=Europe\/Berlin, or an/],
+      ['TZ=+15:00 0 3 * * *', /time zone "\+15:00": use a name such as TZ=Europe\/Berlin, or an/],
       ['TZ=Europe/ 0 3 * * *', /time zone "Europe\/"/],
     ]
     for (const [line, message] of rows) t.throws(() => parseCron(line), { message }, line)

@@ -34,7 +34,10 @@ t.test('create, update and rollback reject a route that another service owns', a
   update(cluster, old, named('old.example', { name: 'old' }))
   const web = create(cluster, named('shop.example'))
   create(cluster, named('shop.example/api', { name: 'api' }))
-  const taken = { code: 'already-exists', message: 'host shop.example/ belongs to service web' }
+  const taken = {
+    code: 'already-exists',
+    message: 'host shop.example/ is already used by service web',
+  }
   t.throws(() => create(cluster, named('x.example,SHOP.example:81', { name: 'x' })), taken)
   t.throws(() => update(cluster, old, named('shop.example', { name: 'old' })), taken)
   t.throws(() => rollBack(cluster, old), taken)
@@ -50,7 +53,7 @@ t.test('if two services request a name concurrently, the first in the log gets i
   const answers = cluster.submitAtOnce(
     ['a', 'b'].map((name) => ({ type: 'service.create', spec: named('shop.example', { name }) })),
   )
-  t.match(answers[1], { message: 'host shop.example/ belongs to service a' })
+  t.match(answers[1], { message: 'host shop.example/ is already used by service a' })
   t.same(owners(cluster), ['shop.example/ a'])
 })
 

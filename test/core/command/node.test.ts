@@ -288,7 +288,7 @@ t.test('an unknown command from a newer version is rejected without a crash', as
   for (const type of ['node.paint', 'toString']) {
     t.throws(() => desk.run({ type } as unknown as Command), {
       code: 'unimplemented',
-      message: `the leading manager does not know the command ${type}: upgrade its agent`,
+      message: `the leader does not support the command ${type}; upgrade its agent`,
     })
   }
 })

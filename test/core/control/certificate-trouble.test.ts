@@ -215,7 +215,7 @@ const rows: readonly {
   {
     name: 'a lost order is retried immediately the first time',
     fault: { type: 'order-lost' },
-    sentence: 'letsencrypt.org has dropped the order for new.example',
+    sentence: 'letsencrypt.org discarded the certificate order for new.example',
     minutes: [0, ...tenfold],
   },
   {

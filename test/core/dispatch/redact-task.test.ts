@@ -31,10 +31,10 @@ for (const [missing, task] of [
   ['registry login', login],
   ['options of volumes', taskWith({ mounts: [{ ...volume, volume: { driver } }] })],
   [
-    'options of the log driver',
+    'log driver options',
     taskWith({}, { logDriver: { name: 'splunk', options: { 'splunk-token': word } } }),
   ],
-  ['what only a newer agent knows', taskWith({ spell: word } as Partial<ContainerSpec>)],
+  ['settings that require a newer agent', taskWith({ spell: word } as Partial<ContainerSpec>)],
 ] as const) {
   t.test(`redaction removes this part and the task waits for it: ${missing}`, async (t) => {
     const clear = redactTask(task)

@@ -189,7 +189,7 @@ for (const [finding, reason] of unusable) {
       t.same(
         [summary, trouble, isPending],
         [
-          `none yet: secret tls ${reason}`,
+          `not available yet: secret tls ${reason}`,
           `secret tls ${reason}: create it from a valid certificate chain and its key, in PEM format`,
           false,
         ],

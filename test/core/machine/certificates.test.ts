@@ -74,7 +74,7 @@ t.test(
     const world = new CertificateWorld()
     world.serve(shop)
     t.match(world.status(shop), {
-      summary: 'none yet: being ordered from letsencrypt.org',
+      summary: 'not available yet: being ordered from letsencrypt.org',
       isPending: true,
     })
     const seen = new Set<string | undefined>()
@@ -228,7 +228,7 @@ t.test(
     world.serve(shop)
     world.run(2_000)
     t.match(world.status(shop), {
-      summary: /^none yet: shop\.example has no address in DNS$/,
+      summary: /^not available yet: shop\.example has no address in DNS$/,
       trouble: `shop.example has no address in DNS: add a record that points to a node (${nodeAddress})`,
       failure: { kind: 'no-dns', tries: 1, detail: 'DNS problem: NXDOMAIN' },
       isPending: false,

@@ -64,7 +64,7 @@ t.test('a host name conflict rejects a skep.host label but not a Traefik label',
   cluster.advance(1_000)
   const id = create(cluster, labelled('twin', shop))
   t.match(foreignTroubles(cluster.view, { id }), [/belongs to router r of service shop/])
-  t.throws(() => create(cluster, named('shop.lan')), { message: /belongs to service shop/ })
+  t.throws(() => create(cluster, named('shop.lan')), { message: /is already used by service shop/ })
   update(cluster, first, labelled('shop', `${shop}\nskep.host=shop.lan:82`))
   cluster.advance(5_000)
   t.same(backendsOn(cluster, 'n2', 'shop.lan'), ['n1:82'])

@@ -204,7 +204,7 @@ t.test('a schedule follows its time zone as long as the leader knows that zone',
     job('done:1000', times(1), { labels: { 'skep.schedule': `TZ=${zone} 0 7 * * *` } })
   t.throws(() => create(cluster, daily('Asia/Katmandoo')), {
     message:
-      'label skep.schedule: unknown time zone "Asia/Katmandoo": write a name such as TZ=Europe/Berlin, or an offset from UTC such as TZ=+02:00',
+      'label skep.schedule: unknown time zone "Asia/Katmandoo": use a name such as TZ=Europe/Berlin, or an offset from UTC such as TZ=+02:00',
   })
   t.equal(cluster.view.cluster()?.stateLevel, undefined)
   const id = create(cluster, daily('Asia/Kathmandu'))

@@ -109,7 +109,7 @@ t.test('a crash loop is restarted with increasing delays, which the task reports
   t.equal(cluster.worker('n1').startCount, 2, 'the first restart is immediate')
   t.match(
     lines(cluster, id)[0],
-    /^web.1 crash:100 ready\/ready task: non-zero exit \(1\); failed 2 times in a row: restarts after 5s/,
+    /^web.1 crash:100 ready\/ready task: non-zero exit \(1\); failed 2 times in a row; restarting after 5s/,
   )
   cluster.advance(4_000)
   t.equal(cluster.worker('n1').startCount, 3, 'the second restart waits for the delay')
@@ -130,7 +130,7 @@ t.test('a task that cannot be prepared is retried with increasing delays', async
   t.ok(Math.max(...tries) < 8, `${Math.max(...tries)} tries in a minute`)
   t.match(
     lines(cluster, id)[0],
-    /pending No such image: broken; failed \d times in a row: restarts after/,
+    /pending No such image: broken; failed \d times in a row; restarting after/,
   )
 })
 

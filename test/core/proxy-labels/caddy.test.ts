@@ -126,7 +126,13 @@ t.test('basicauth protects the same paths as in Caddy', async (t) => {
     ['of a file', [site('caddy.import=in')], [], /it has import/],
     ['for a named matcher', [site(`caddy.basicauth=@out\n${auth}`)], [], /matcher @out/],
     ['from the environment', [site('caddy.basicauth.ali={env.PASS}')], [], /hash of user "ali"/],
-    ['two', [site(auth), only('caddy.basicauth.bo=HASH')], [], /^s0.*twice/, /^s1.*twice/],
+    [
+      'two',
+      [site(auth), only('caddy.basicauth.bo=HASH')],
+      [],
+      /^s0.*more than once/,
+      /^s1.*more than once/,
+    ],
     [
       "another service's guard",
       [site(), only('caddy.forward_auth=x')],

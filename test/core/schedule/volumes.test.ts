@@ -224,13 +224,13 @@ t.test(
         name: "the volume's node has too little memory",
         volumes: [volume('data', { c: ['pg.1'] })],
         task: task([named('data')], { memoryBytes: 9 * 2 ** 30 }),
-        want: 'no suitable node (volumes are not on 2 nodes; insufficient resources on 1 node): c has volume data; it reserves 9 GiB of memory, but c has only 8 GiB available. Reduce --reserve-memory or add a node',
+        want: 'no suitable node (required volumes missing on 2 nodes; insufficient resources on 1 node): c has volume data; it reserves 9 GiB of memory, but c has only 8 GiB available. Reduce --reserve-memory or add a node',
       },
       {
         name: "the task's volumes are on two different nodes",
         volumes: [volume('data', { b: ['pg.1'] }), volume('log', { c: ['pg.1'] })],
         task: task([named('data'), named('log')]),
-        want: 'no suitable node (volumes are not on 3 nodes): b has volume data, c has volume log. Copy the data so that all of these volumes are on one node. If you no longer need one of them, you can start WITHOUT ITS EXISTING DATA by removing it with "agent volume rm -f"',
+        want: 'no suitable node (required volumes missing on 3 nodes): b has volume data, c has volume log. Copy the data so that all of these volumes are on one node. If you no longer need one of them, you can start WITHOUT ITS EXISTING DATA by removing it with "agent volume rm -f"',
       },
       {
         name: 'a volume that the user created determines the node',

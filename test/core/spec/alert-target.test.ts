@@ -24,7 +24,7 @@ t.test('the URLs of common notification services are accepted', async (t) => {
 })
 
 t.test("invalid targets are rejected without revealing the secret's content", async (t) => {
-  const noUrl = /secret phone has the label skep.alert, so it must hold one URL/
+  const noUrl = /secret phone has the label skep.alert, so it must contain one URL/
   const table: readonly (readonly [string, string | Uint8Array | undefined, RegExp])[] = [
     ['webhook', 'h.example/s3cr3t', noUrl],
     ['webhook', 'ftp://h.example/s3cr3t', noUrl],

@@ -223,7 +223,10 @@ t.test('init starts the agent if none is running, and only if its flags are vali
   t.notOk(existsSync(state), 'nothing was written')
   const unknown = `SWMTKN-1-${'1'.repeat(50)}-${'1'.repeat(25)}`
   const refused = await type(...joining, unknown)
-  t.match(refused.stderr, /Stopped the agent again\.\n.*names no address of a manager/)
+  t.match(
+    refused.stderr,
+    /Stopped the agent that this command started\.\n.*does not contain a manager address/,
+  )
   const elsewhere = await type(...init, '--listen-addr', '192.0.2.1:2377')
   t.match(elsewhere.stderr, '192.0.2.1:2377: this machine has no such address')
   t.match((await type('info', '--host', `unix://${socket}`)).stderr, 'Cannot connect')

@@ -79,7 +79,7 @@ async function live(t: Test, root: string): Promise<void> {
   const said = await must(host, `${agent} init 2>&1`)
   t.match(
     said,
-    /Started the agent as a service of (sysvinit|OpenRC); it starts again at every boot/,
+    /Started the agent as a service of (sysvinit|OpenRC); it starts automatically at boot/,
   )
   await must(host, `${agent} image load -i ${images}`)
   const mount = '--mount type=volume,source=notes,target=/notes'
@@ -93,11 +93,11 @@ async function live(t: Test, root: string): Promise<void> {
   const second =
     '--no-service --state-dir /run/second --socket /run/second.sock --listen-addr 0.0.0.0:2400'
   const refused = await must(host, `! ${agent} init ${second} --default-addr-pool 10.0.0.0/30 2>&1`)
-  t.match(refused, 'Stopped the agent again.')
+  t.match(refused, 'Stopped the agent that this command started.')
   await must(host, 'service skep restart')
   await waitFor({ what: 'an agent', timeoutMs: waitMs }, () => must(host, `${agent} info`))
   t.equal(await keeperPid(), before, 'restarting the agent does not restart containers')
-  t.match(await must(host, `${agent} stop`), 'To start it again: service skep start')
+  t.match(await must(host, `${agent} stop`), 'To start the agent again, run: service skep start')
   t.equal(await must(host, 'cat /var/lib/skep/runtime/volumes/notes/_data/log'), 'told')
   await must(host, 'service skep start')
   await keeperPid()

@@ -79,7 +79,7 @@ t.test(
       await refused(t, bare(worker), '10.99.0.99:2377'),
       /10\.99\.0\.99:2377.*(no route to host|did not respond within)/,
     )
-    t.match(await refused(t, bare(worker)), /names no address of a manager/)
+    t.match(await refused(t, bare(worker)), /does not contain a manager address/)
   },
 )
 

@@ -329,7 +329,7 @@ await t.test(
     // The message depends on which manager is currently the leader.
     t.match(
       body,
-      /upgrade the agent of n1 \(0\.0\.0-source\)|leading manager does not know .* upgrade/,
+      /upgrade the agent of n1 \(0\.0\.0-source\)|(?:leading manager does not know|leader does not support) .* upgrade/,
     )
     const schedule = ['--label', 'skep.schedule=TZ=Europe/Berlin 0 3 * * *', '--mode', 'global-job']
     t.match(await cluster.cli(1, 'service', 'create', '--detach', ...schedule, shell), {

@@ -68,7 +68,7 @@ await t.test(
       'shop',
     )
     const listed = await manager.mustCli('swarm', 'update', '--host-labels', 'traefik')
-    t.match(listed, /shop\.lan\/index +shop_web:8080 +yes +users with a password/)
+    t.match(listed, /shop\.lan\/index +shop_web:8080 +yes +password required/)
     let page = ''
     await waitFor(
       { what: 'the unprotected page', timeoutMs: 120_000, describe: () => page },

@@ -53,8 +53,11 @@ await t.test('a host name that is in use is rejected before any object is create
   const missing = { 'skep.host': 'z.lan', 'skep.host.https': 'secret:none' }
   const refused = await deploy('other', { w: 'w.lan', x: 'A.lan:81', y: 'w.lan/', z: missing })
   t.equal(refused.code, 1)
-  t.match(refused.stderr, 'services.x.deploy.labels: host a.lan/ belongs to service shop_a')
-  t.match(refused.stderr, 'services.y.deploy.labels: host w.lan/ belongs to service other_w')
+  t.match(refused.stderr, 'services.x.deploy.labels: host a.lan/ is already used by service shop_a')
+  t.match(
+    refused.stderr,
+    'services.y.deploy.labels: host w.lan/ is already used by service other_w',
+  )
   t.match(refused.stderr, 'services.z.deploy.labels: secret not found: none')
   t.notMatch(await agent.mustCli('network', 'ls'), 'other_default')
   t.same(await hosts(), ['shop_a a.lan,both.lan', 'shop_b b.lan'])
@@ -72,7 +75,10 @@ await t.test('two services can swap their host names in one deployment', async (
 await t.test(
   'a service that was removed from the file keeps its host name unless it is pruned',
   async (t) => {
-    t.match(await deploy('shop', { c: 'a.lan' }), { code: 1, stderr: /belongs to service shop_a/ })
+    t.match(await deploy('shop', { c: 'a.lan' }), {
+      code: 1,
+      stderr: /is already used by service shop_a/,
+    })
     t.match(await deploy('shop', { c: 'a.lan' }, { flags: ['--prune'] }), { code: 0 })
     t.same(await hosts(), ['shop_c a.lan'])
   },

@@ -27,7 +27,10 @@ await worker.kill()
 
 t.test("an invalid target is rejected, also from Docker's CLI and from a stack file", async (t) => {
   const bad = await docker({ host, input: 'ntfy.sh/s3cr3t' }, ...create('bad', 'ntfy'))
-  t.match(bad, { code: 1, stderr: /secret bad has the label skep.alert, so it must hold one URL/ })
+  t.match(bad, {
+    code: 1,
+    stderr: /secret bad has the label skep.alert, so it must contain one URL/,
+  })
   const template = await manager.cliWith(`${url}/s3cr3t`, ...create('bad', '{{.Text}}'))
   t.match(template, { code: 1, stderr: /can't evaluate field Text.*a template has .ID/ })
   const stack = await deploy('s3cr3t')

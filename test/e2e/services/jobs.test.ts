@@ -105,7 +105,7 @@ t.test('a scheduled job waits for its time', async (t) => {
   const schedule = ['--label', 'skep.schedule=* * * * *', '--mode', 'replicated-job']
   const created = await node.agent.cli(...create, 's1', ...schedule, shell, 'true')
   t.match(created.stderr, /Service s1 has a schedule and first runs at \d{4}-.*:00Z/)
-  t.match(created.stdout, /job has a schedule and runs next at \d{4}-.*:00Z\n$/)
+  t.match(created.stdout, /job is scheduled; its next run is at \d{4}-.*:00Z\n$/)
   t.match(await node.agent.mustCli('service', 'inspect', '--pretty', 's1'), /Next run:\t\d{4}-/)
   await awaitReplicas('s1', 'replicated job 0/1 (1/1 completed)')
   const [task] = await node.tasks('s1')

@@ -42,15 +42,15 @@ t.test('a task that keeps failing has a growing restart delay and reports it', a
   await node.awaitPs('crash', /Failed .*"task: non-zero exit \(3\)"/)
   const line = await node.awaitPs(
     'crash',
-    /Ready .*"task: non-zero exit \(3\); failed \d+ times in a row: restarts after \S+"/,
+    /Ready .*"task: non-zero exit \(3\); failed \d+ times in a row; restarting after \S+"/,
   )
-  const said = /failed (\d+) times in a row: restarts after ([\d.]+)(ms|s)"/.exec(line)
+  const said = /failed (\d+) times in a row; restarting after ([\d.]+)(ms|s)"/.exec(line)
   t.ok(Number(said?.[1]) >= 2, line.trim())
   const delayMs = Number(said?.[2]) * (said?.[3] === 's' ? 1_000 : 1)
   t.ok(delayMs >= 200, `the delay of ${delayMs} ms is at least the configured 200 ms`)
-  const next = new RegExp(`failed ${Number(said?.[1]) + 1} times in a row: restarts after`)
+  const next = new RegExp(`failed ${Number(said?.[1]) + 1} times in a row; restarting after`)
   const longer = await node.awaitPs('crash', next, 30_000)
-  const [, value, unit] = /restarts after ([\d.]+)(ms|s)"/.exec(longer) ?? []
+  const [, value, unit] = /restarting after ([\d.]+)(ms|s)"/.exec(longer) ?? []
   t.ok(Number(value) * (unit === 's' ? 1_000 : 1) > delayMs, longer.trim())
   t.ok((await node.tasks('crash')).length <= 6, 'at most five old tasks are kept')
   await node.remove('crash')

@@ -158,7 +158,7 @@ t.test('an unusable chain or key is rejected with a specific message', (t) => {
   const weak = foreign('rsa:1024')
   const locked = '-aes128 -passout pass:secret'
   const cases = [
-    ['', /has no certificate: PEM is expected/],
+    ['', /has no certificate: expected PEM data/],
     [ec.key, /has no certificate/],
     [ec.chain, /has no private key/],
     [ec.chain + ec.key + rsa.key, /has 2 private keys/],
@@ -168,7 +168,7 @@ t.test('an unusable chain or key is rejected with a specific message', (t) => {
     [weak.chain + weak.key, /1024 bits: at least 2048/],
     [ec.chain + openssl('genpkey -algorithm x25519'), /of type x25519/],
     [ec.chain + ec.key.replace(/\n.{64}/, ''), /private key that is damaged/],
-    [ec.chain + rsa.chain.slice(0, 300) + ec.key, /damaged \(number 2\)/],
+    [ec.chain + rsa.chain.slice(0, 300) + ec.key, /damaged certificate at position 2 of the chain/],
     [ec.chain.repeat(11) + ec.key, /11 certificates, but a chain may have at most 10/],
   ] as const
   for (const [text, message] of cases) {

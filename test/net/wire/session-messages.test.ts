@@ -115,7 +115,7 @@ const wrong: readonly (readonly [string, (open: Record<string, unknown>) => unkn
   [
     'labels by the megabyte',
     (sent) => withDescription(sent, { engine: { ...open.description.engine, labels: manyLabels } }),
-    /the description of the node has \d+ bytes, at most 262144 are allowed: give its engine fewer/,
+    /the description of the node has \d+ bytes, but the limit is 262144; use fewer or shorter engine/,
   ],
   ['text', () => 'hello', /session.open/],
 ]

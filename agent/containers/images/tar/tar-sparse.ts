@@ -52,7 +52,7 @@ export function readOldMap(
   }
   if (!takeParts(header, 386, 4)) return checkedMap({ size, parts })
   const take = (block: Buffer): SparseMap | undefined => {
-    if (parts.length > partsMax) throw badMap('it has too many pieces')
+    if (parts.length > partsMax) throw badMap('it has too many segments')
     return takeParts(block, 0, 21) ? undefined : checkedMap({ size, parts })
   }
   return { isContent: false, take }
@@ -108,11 +108,11 @@ function partsOf(words: readonly string[]): readonly SparsePart[] {
 function checkedMap(map: SparseMap): SparseMap {
   let end = 0
   for (const { offset, size } of map.parts) {
-    if (!(offset >= end && size >= 0)) throw badMap('its pieces are not in order')
+    if (!(offset >= end && size >= 0)) throw badMap('its segments are not in order')
     end = offset + size
   }
   if (Number.isSafeInteger(map.size) && end <= map.size) return map
-  throw badMap(`its pieces end at offset ${end}, but the file size is ${map.size}`)
+  throw badMap(`its segments end at offset ${end}, but the file size is ${map.size}`)
 }
 
 /** Returns the total size of the stored pieces. */

@@ -167,7 +167,7 @@ export function chooseSubnet(others: readonly RuntimeNetwork[]): RuntimeNetwork[
       (each) => !taken.some((other) => overlap(`${each}.0.0/16`, other)),
     )
     if (prefix !== undefined) return { subnet: `${prefix}.0.0/16`, gateway: `${prefix}.0.1` }
-    const text = `no subnet is free for containers: all of ${ownSubnets.join(', ')} are in use`
+    const text = `no subnet is available for containers: all of ${ownSubnets.join(', ')} are in use`
     throw new CodedError('failed-precondition', text)
   } finally {
     netlink.close()
@@ -217,7 +217,7 @@ export function nextAddress(
   }
   throw new CodedError(
     'resource-exhausted',
-    `no address is free in ${network.local?.range ?? subnet.subnet}`,
+    `no IP address is available in ${network.local?.range ?? subnet.subnet}`,
   )
 }
 

@@ -40,7 +40,7 @@ t.test('host ls prints a row for each path, and suggested fixes on stderr', asyn
     out,
     `HOST               SERVICE     CERTIFICATE
 [fd00::1]          plain:80    off
-new.example        blog:80     none yet: new.example has no address in DNS
+new.example        blog:80     not available yet: new.example has no address in DNS
 shop.example       shop:3000   until ${issuedEnd}
 shop.example/api   api:8080    until ${issuedEnd}
 `,
@@ -185,7 +185,7 @@ t.test(
     await cluster.create('books', 'bücher.example:80')
     await cluster.failDns('xn--bcher-kva.example')
     const { out, err } = await agent('host ls')
-    t.match(out, /^bücher\.example +books:80 +none yet: bücher\.example has no address/m)
+    t.match(out, /^bücher\.example +books:80 +not available yet: bücher\.example has no address/m)
     t.match(err, /^WARNING: bücher\.example has no address/)
     const both = 'bücher.example xn--bcher-kva.example'
     t.equal(

@@ -104,7 +104,10 @@ t.test('the error names the credential helper or file that failed', async (t) =>
       { credsStore: 'missing' },
       /docker-credential-missing, which is configured in \/home.*json, is not inst/,
     ],
-    [{ auths: { 'a.example': { auth: 'x' } } }, /config\.json, a\.example: "auth" is not base64/],
+    [
+      { auths: { 'a.example': { auth: 'x' } } },
+      /config\.json, a\.example: "auth" is not USER:PASSWORD encoded in base64/,
+    ],
     ['{"auths":', /config\.json is not JSON/],
   ] as const
   for (const [config, message] of cases) {

@@ -52,5 +52,5 @@ t.test('--wait is rejected without --availability drain', async (t) => {
   const server = await open([[]])
   t.teardown(server.close)
   const ended = await run(['-H', server.host, 'node', 'update', '--wait', 'n1'])
-  t.match(ended, { exitCode: 1, err: '--wait needs --availability drain\n' })
+  t.match(ended, { exitCode: 1, err: '--wait requires --availability drain\n' })
 })

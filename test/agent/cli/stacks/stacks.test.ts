@@ -119,7 +119,7 @@ configs:
     t.equal(exitCode, 1)
     t.strictSame(err.split('\n'), [
       'WARNING: a.yml:4: TAG is not set; using an empty string',
-      'a.yml:2: services.api.isolation: isolation is for Windows containers; leave it out',
+      'a.yml:2: services.api.isolation: isolation is only for Windows containers; remove the option',
       'a.yml:4: invalid image reference for service web: invalid reference format: shop/web: (TAG is not set)',
       'a.yml:8: services.web.deploy.resources.limits: invalid memory value 1024: Must be at least 4MiB',
       'a.yml:9: services.web.deploy.placement.constraints[1] "oops": constraint expected one operator from ==, !=',

@@ -49,5 +49,7 @@ t.test('a missing path resolves to the location where it can be created', async 
   ] as const) {
     t.equal(resolveInImage(layers, path), want, path)
   }
-  t.throws(() => resolveInImage(layers, '/ring/x'), { message: /links in a loop/ })
+  t.throws(() => resolveInImage(layers, '/ring/x'), {
+    message: /too many levels of symbolic links/,
+  })
 })
