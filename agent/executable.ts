@@ -1,11 +1,13 @@
-// The entry point of the executable that scripts/build/build.ts creates. It loads the embedded programs:
+// The entry point of the executable that scripts/build/build.ts creates. It loads the embedded
+// programs:
 //
 //   main      <- main.ts          chooses one of the other two, and stays in memory with it
 //   commands  <- run-command.ts   every command except `agent daemon`; 1 MB
 //   daemon    <- run-daemon.ts    2 MB, compressed to a quarter
 //
-// The first two have a code cache that was warmed by running common commands at build time. The cache that Node
-// creates for the main file of a single executable lacks the functions that V8 compiles on their first call.
+// The first two programs have a code cache that was warmed by running common commands at build
+// time. Node can create its own cache for the main file of a single executable. That cache is not
+// enough, because it lacks the functions that V8 compiles only when they are first called.
 
 import { getRawAsset } from 'node:sea'
 import { Script } from 'node:vm'

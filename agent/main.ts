@@ -14,7 +14,8 @@ async function main(args: readonly string[]): Promise<number> {
 main(process.argv.slice(2)).then(
   (code) => {
     process.exitCode = code
-    // Exiting as soon as all output is written saves the 1 to 2 ms in which Node tears down its heap.
+    // Exiting as soon as all output is written saves the 1 to 2 ms that Node would spend tearing
+    // down its heap.
     process.once('beforeExit', () => process.exit())
   },
   (error: unknown) => {

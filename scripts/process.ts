@@ -1,5 +1,5 @@
-// Runs a program in its own process group with a time limit, and captures its output. However the
-// program exits, the rest of its process group is killed.
+// Runs a program in its own process group with a time limit, and captures its output. When the
+// program exits for any reason, the rest of its process group is killed.
 
 import { spawn } from 'node:child_process'
 

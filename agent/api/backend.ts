@@ -35,8 +35,8 @@ export interface ControlApi {
    */
   readonly read: () => Promise<View>
   /**
-   * Returns this manager's local view, which may be out of date, and how long the manager has been
-   * without a leader. Throws `not-in-swarm`, `not-a-manager` or `locked`.
+   * Returns this manager's local view, which may be out of date. Also returns how long the manager
+   * has been without a leader. Throws `not-in-swarm`, `not-a-manager` or `locked`.
    */
   readonly stale: () => { readonly view: View; readonly ageMs: number }
   /**
@@ -64,13 +64,13 @@ export interface ControlApi {
    */
   readonly recover: (request: RecoverCall) => Promise<RecoveryPlan>
   /**
-   * Implements POST /skep/backup. The backup is encrypted with `unlockKey`. If that is empty, the
-   * cluster's unlock key or a new key is used.
+   * Implements POST /skep/backup. The backup is encrypted with `unlockKey`. If `unlockKey` is
+   * empty, the cluster's unlock key or a new key is used.
    */
   readonly backup: (unlockKey: string) => Promise<BackupAnswer>
   /**
-   * Implements POST /skep/restore. This node takes the identity of the saved manager and becomes
-   * the only manager of a new epoch.
+   * Implements POST /skep/restore. This node takes the identity of the manager that is saved in the
+   * backup, and becomes the only manager. The cluster starts a new epoch.
    */
   readonly restore: (request: RestoreCall) => Promise<NodeId>
   /** Implements POST /swarm/leave. */
@@ -143,8 +143,8 @@ export interface ControlApi {
   /** Returns this node's metrics, even outside a cluster. */
   readonly metrics: () => readonly Metric[]
   /**
-   * Returns the resource usage of nodes and tasks. A manager covers all nodes, and a worker covers
-   * only itself. Throws `not-in-swarm`.
+   * Returns the resource usage of nodes and tasks. On a manager, the result covers all nodes. On a
+   * worker, it covers only that worker. Throws `not-in-swarm`.
    */
   readonly usage: () => Promise<ClusterUsage>
   /**
@@ -155,13 +155,19 @@ export interface ControlApi {
     serviceName: string,
     nodes: readonly NodeId[],
   ) => Promise<readonly NodePorts[]>
-  /** Returns a warning for /info about each networking feature that this machine's kernel lacks. */
+  /**
+   * Returns one warning for each networking feature that this machine's kernel lacks. /info shows
+   * these warnings.
+   */
   readonly kernelLacks: () => readonly string[]
-  /** Returns a warning for /info, including the remedy, about each unreadable file on this node. */
+  /**
+   * Returns one warning, with a remedy, for each unreadable file on this node. /info shows these
+   * warnings.
+   */
   readonly damages: () => readonly string[]
   /**
-   * Returns the host names that this node cannot serve over HTTPS because it lacks their private
-   * keys. /info lists them.
+   * Returns the host names that this node cannot serve over HTTPS because the node lacks their
+   * private keys. /info lists these host names.
    */
   readonly namesWithoutKey: () => readonly string[]
   readonly nowMs: () => number
@@ -181,8 +187,8 @@ export interface ControlApi {
 
 export interface OwnNode {
   /**
-   * The node object as built from local information. Fields that managers set have their default
-   * values.
+   * The node object, built only from local information. Fields that are normally set by managers
+   * have their default values.
    */
   readonly node: Node
   readonly tasks: readonly Task[]

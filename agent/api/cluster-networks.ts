@@ -23,7 +23,7 @@ export interface ClusterNetwork {
   readonly json: Readonly<Record<string, unknown>>
 }
 
-/** The error codes that mean that this node cannot read the cluster's store. */
+/** An error with one of these codes means that this node cannot read the cluster's store. */
 export const noViewCodes = ['not-in-swarm', 'not-a-manager', 'locked'] as const
 
 /**
@@ -108,8 +108,8 @@ function shownNetwork(network: Network, isUsed: boolean): ClusterNetwork {
 }
 
 /**
- * Converts a worker's partial record of a network. The network counts as used because the worker is
- * attached to it.
+ * Converts a worker's partial record of a network to a ClusterNetwork. The network is reported as
+ * in use, because the worker is attached to it.
  */
 function fromOverlay({ network }: NetworkState): ClusterNetwork {
   const { id, name, vni, subnets, isInternal, isAttachable } = network

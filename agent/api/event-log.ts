@@ -38,8 +38,8 @@ export interface EventLog {
 }
 
 /**
- * Selects optional events. Docker has no task or alert events, so clients must request them. They
- * are retained separately, with the same limit.
+ * Selects optional kinds of event. Docker has no task or alert events, so a client receives them
+ * only on request. These events are retained separately from the other events, with the same limit.
  */
 export interface EventKinds {
   readonly hasTasks: boolean
@@ -139,14 +139,15 @@ export function eventOf(applied: Applied, nowMs: number): ClusterEvent | undefin
   const { before, after } = applied
   const object = after ?? before
   if (object === undefined || object.kind === 'task' || object.kind === 'cluster') return undefined
-  // Volume records produce no cluster event, because the volume's node reports its creation and
-  // removal.
+  // Volume records produce no cluster event, because the node that holds a volume already reports
+  // the volume's creation and removal.
   if (object.kind === 'attachment' || object.kind === 'volume' || object.kind === 'login') {
     return undefined
   }
   if (object.kind === 'certificate') return undefined
   const action = before === undefined ? 'create' : after === undefined ? 'remove' : 'update'
-  // Users cannot update a network, so an update is only internal bookkeeping by the managers.
+  // An update of a network produces no event. Users cannot update a network, so every update is
+  // internal bookkeeping by the managers.
   if (object.kind === 'network' && action === 'update') return undefined
   const atMs = { create: object.createdAtMs, update: object.updatedAtMs, remove: nowMs }[action]
   const changes = action === 'update' ? changesOf(before, after) : {}
@@ -242,7 +243,7 @@ export function isWanted(event: ClusterEvent, filters: QueryFilters): boolean {
 
 /**
  * Formats an event as JSON without a line ending. The text is built by hand because a time in
- * nanoseconds exceeds the precision of a number.
+ * nanoseconds exceeds the precision of a JavaScript number.
  */
 export function formatEvent(event: ClusterEvent): string {
   const { type, action, id, attributes, atMs } = event

@@ -19,8 +19,8 @@ import { readFlag } from './http/request-context.ts'
 const lineBytesMax = 1024 * 1024
 
 /**
- * Past cluster events are held back so that they can be merged in order, until the engine has sent
- * nothing for this long.
+ * Past cluster events are held back so that they can be merged with the engine's past events in
+ * time order. They are released when the engine has sent nothing for this long.
  */
 const replayQuietMs = 100
 
@@ -214,8 +214,8 @@ async function copyOnce(
   request.on('error', () => resolve('absent'))
   request.on('response', (answer) => {
     if (answer.statusCode !== 200) {
-      // The times and filters have already been validated, so treat an error from the engine as an
-      // empty stream.
+      // An error from the engine is treated as an empty stream. The error cannot be the client's
+      // fault, because the times and filters have already been validated.
       answer.resume()
       resolve('ended')
       return

@@ -94,7 +94,8 @@ interface LogRequest {
 }
 
 /**
- * The cancellation signal of a log stream, and its callback for nodes whose logs could not be read.
+ * Holds the cancellation signal of a log stream, and a callback that reports nodes whose logs could
+ * not be read.
  */
 interface Reader {
   readonly signal: AbortSignal
@@ -147,8 +148,8 @@ async function copyLogs(
 }
 
 /**
- * Combines all writes of this event loop iteration, because sending lines one by one is mostly
- * overhead.
+ * Combines all writes of this event loop iteration into one, because a separate write for each line
+ * is much slower.
  */
 function bundle(response: ServerResponse): void {
   if (response.writableCorked > 0) return
@@ -164,9 +165,9 @@ function formatOf(
 }
 
 /**
- * Writes a warning to stderr that names the nodes whose logs are missing. The warning is attributed
- * to a task of the first such node, because clients require a source for every line and abort on
- * any other kind of frame.
+ * Writes a warning to stderr that names the nodes whose logs are missing. Clients require every
+ * line to name a source task, and abort on any other kind of frame. The warning is therefore
+ * attributed to a task on the first of these nodes.
  */
 async function warnOf(
   call: ClusterRequestContext,
@@ -199,7 +200,8 @@ async function follow(call: ClusterRequestContext, asked: LogRequest): Promise<v
   const warned = new Set<string>()
   const reader: Reader = {
     signal: AbortSignal.any([call.signal, stop.signal]),
-    // A followed stream may never end, so report a missing node immediately.
+    // With `follow`, the stream may never end, so a node whose logs are missing is reported
+    // immediately instead of at the end.
     onMissed: (missed) => {
       if (warned.has(missed.nodeId)) return
       warned.add(missed.nodeId)
@@ -283,7 +285,7 @@ function fixedTime(time: string): string {
  */
 function formatDetails(entry: TaskLogEntry, serviceId: string): string {
   if (entry.details === undefined) {
-    // This fast path runs for every line. IDs need no escaping.
+    // This fast path matters because the function runs for every log line. IDs need no escaping.
     return `com.docker.swarm.node.id=${entry.nodeId},com.docker.swarm.service.id=${serviceId},com.docker.swarm.task.id=${entry.taskId}`
   }
   const details: Readonly<Record<string, string>> = {

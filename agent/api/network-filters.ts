@@ -91,7 +91,7 @@ export function matchesPrune(
 
 const unitMs: Readonly<Record<string, number>> = { h: 3_600_000, m: 60_000, s: 1_000, ms: 1 }
 
-/** Parses a timestamp, a Unix time in seconds, or a duration before now such as "24h". */
+/** Parses a timestamp, a Unix time in seconds, or a duration ("24h" means 24 hours ago). */
 function readUntil(text: string, nowMs: number): number {
   const parts = [...text.matchAll(/(\d+(?:\.\d+)?)(ms|h|m|s)/g)]
   if (parts.length > 0 && parts.map(([part]) => part).join('') === text) {

@@ -36,14 +36,14 @@ export async function listNetworks(call: ClusterRequestContext): Promise<void> {
 }
 
 /**
- * GET /networks/{id}. With verbose=1, the response includes the services that this node knows on
- * the network.
+ * GET /networks/{id}. With verbose=1, the response also lists the network's services, as far as
+ * this node knows them.
  */
 export async function inspectNetwork(call: ClusterRequestContext): Promise<void> {
   const isVerbose = readFlag(call, 'verbose')
   const scope = call.query.get('scope') ?? ''
   const name = param(call)
-  // Clients send this request to resolve the ID of a network that a service is to use.
+  // Clients send this request to look up a network's ID before they use the network in a service.
   if (scope === 'swarm' && isNodeNetwork(name)) {
     sendJson(call, 200, { Name: name, Id: name, Scope: 'local', Driver: name })
     return
@@ -212,8 +212,8 @@ type Found =
 
 /**
  * Finds a network by ID, name or ID prefix. Throws `not-found`, or `bad-request` if the match is
- * ambiguous. For a modifying request, throws `no-leader` instead if this manager's view may be out of
- * date.
+ * ambiguous. If the request makes a change and this manager's view may be out of date, throws
+ * `no-leader` instead.
  */
 async function findNetwork(call: ClusterRequestContext, scope: string): Promise<Found> {
   const term = param(call)
@@ -277,7 +277,7 @@ async function containersOf(call: ClusterRequestContext, helper: EngineNetwork):
   return record(record(answer.json)['Containers'])
 }
 
-/** Returns the addresses of the nodes that this node knows to be on the network. */
+/** Returns the addresses of the nodes on the network, as far as this node knows them. */
 function peersOf(call: ClusterRequestContext, local: NetworkState): readonly unknown[] {
   const { backend } = call.api
   const ids = new Set([...local.endpoints.values()].map(({ nodeId }) => nodeId))

@@ -22,8 +22,8 @@ import { readView } from './read-view.ts'
 import { nodeTls } from './tls.ts'
 
 /**
- * A demotion polls this many times, 15 seconds in total, for a new manager to catch up with the
- * Raft log.
+ * How many times a demotion is tried while a new manager catches up with the Raft log. The attempts
+ * take 15 seconds in total.
  */
 const countedTries = 150
 const countedPollMs = 100
@@ -53,7 +53,8 @@ function format(call: ClusterRequestContext, view: View, node: Node): unknown {
     ...defined({ manager }),
     ...(cluster === undefined ? {} : { tls: nodeTls(backend, cluster, node) }),
   })
-  // UnavailablePorts is the standard name. DeafPorts stays because released clients read it.
+  // UnavailablePorts is the standard name. DeafPorts is kept because clients from earlier releases
+  // read that field.
   const fields = record(document)
   return { ...fields, ...defined({ UnavailablePorts: fields['DeafPorts'] }) }
 }
@@ -73,8 +74,8 @@ export async function updateNode(call: ClusterRequestContext): Promise<void> {
 
 /**
  * Submits a node update, and retries a demotion while another manager is still catching up. A newly
- * promoted manager counts towards quorum only once it has the Raft log, and until then no other
- * manager can be demoted.
+ * promoted manager counts towards quorum only after it has received the Raft log. Until then, no
+ * other manager can be demoted.
  */
 async function submitNodeUpdate(
   call: ClusterRequestContext,

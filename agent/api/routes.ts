@@ -1,6 +1,6 @@
 // The table of API routes that the agent serves itself. Other requests are forwarded to the
-// container engine, except for paths that belong to the cluster, because the engine's own swarm
-// must never respond in place of this cluster.
+// container engine. Paths that belong to the cluster are never forwarded, because the engine's own
+// swarm must never respond in place of this cluster.
 
 import type { ApiContext } from './cluster-context.ts'
 import { streamEvents } from './events.ts'
@@ -55,7 +55,10 @@ import { inspectTask, listTasks } from './tasks.ts'
 
 type Shared = { readonly api: ApiContext }
 
-/** These modules are loaded on demand, so that a cluster without host names never loads them. */
+/**
+ * These modules are loaded on demand, so that an agent never loads them if its cluster has no host
+ * names.
+ */
 const hosts = () => import('./skep/hosts.ts')
 const acme = () => import('./skep/acme.ts')
 const hostLabels = () => import('./skep/host-labels.ts')
@@ -89,7 +92,7 @@ export const routes: readonly Route<Shared>[] = [
     path: '/skep/usage',
     handle: async (call) => (await usage()).showUsage(call),
   },
-  // This is the former name of the route above, which released clients still use.
+  // This is the former path of the route above. Clients from earlier releases still use this path.
   {
     method: 'GET',
     path: '/skep/figures',
@@ -115,7 +118,7 @@ export const routes: readonly Route<Shared>[] = [
     path: '/skep/alerts/{secret}/test',
     handle: async (call) => (await alerts()).sendTestAlert(call),
   },
-  // This is the former name of the route above, which released clients still use.
+  // This is the former path of the route above. Clients from earlier releases still use this path.
   {
     method: 'POST',
     path: '/skep/alerts/{secret}/tell',

@@ -92,8 +92,8 @@ function handlersOf<Found extends Secret | Config>(kind: Kind<Found>): Handlers 
     create: async (call) => {
       const { backend } = call.api
       const body = await readJson(call)
-      // This call throws on a node that is not a manager. That error takes precedence over
-      // validation errors.
+      // This call throws on a node that is not a manager. The call comes first, so that the client
+      // gets that error instead of a validation error.
       backend.stale()
       const { id } = await backend.submit(kind.create(body))
       sendJson(call, 201, { ID: id })

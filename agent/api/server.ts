@@ -72,8 +72,9 @@ export function createApiServer(options: ApiServerOptions): ApiServer {
     settings: {
       maxHeaderSize: headBytesMax,
       headersTimeout: headTimeoutMs,
-      // Uploads to the engine (build, load, cp) may take hours. request-context.ts limits the
-      // bodies that the agent reads itself.
+      // Node's request timeout is disabled, because uploads to the engine (build, load, cp) may
+      // take hours. request-context.ts has its own timeout for the bodies that the agent reads
+      // itself.
       requestTimeout: 0,
       keepAliveTimeout: idleTimeoutMs,
       shouldUpgradeCallback: ({ method = 'GET', url = '/' }) =>
@@ -136,8 +137,8 @@ async function negotiateVersion(api: ApiContext, asked: string | undefined): Pro
 }
 
 /**
- * Sets Docker's standard response headers and two Skep headers. The Skep headers save the agent's
- * CLI a ping and a call to /info, which takes the engine about 10 ms.
+ * Sets Docker's standard response headers and two Skep headers. With the Skep headers, the agent's
+ * CLI needs neither a ping nor a call to /info. The engine takes about 10 ms to respond to /info.
  */
 function setHeaders(api: ApiContext, response: ServerResponse): void {
   const facts = api.engine.known()

@@ -77,8 +77,8 @@ const jsonOf = new WeakMap<Service, string>()
 
 /** Returns the result of `formatService` as JSON text, using the cache if possible. */
 function formatText(service: Service, counts: ServiceCounts | undefined): string {
-  // In Docker's field order, a job's status follows the counts, so the counts cannot be appended to
-  // a job's cached JSON.
+  // Task counts are normally appended to the end of the cached JSON. That does not work for a job,
+  // because Docker puts the job's status after the counts.
   if (counts !== undefined && service.job !== undefined) {
     return JSON.stringify(formatService(service, counts))
   }
@@ -128,8 +128,8 @@ function withDefaults(service: Service): Service {
 export async function createService(call: ClusterRequestContext): Promise<void> {
   const { backend } = call.api
   const body = await readJson(call)
-  // This call throws on a node that is not a manager. That error takes precedence over validation
-  // errors.
+  // This call throws on a node that is not a manager. The call comes first, so that the client gets
+  // that error instead of a validation error.
   const known = backend.stale()
   const asked = parseServiceSpec(body)
   // An up-to-date view is needed only to resolve networks, which may have been created a moment
@@ -178,8 +178,9 @@ export async function updateService(call: ClusterRequestContext): Promise<void> 
 }
 
 /**
- * Submits a service spec. A spec with host names may cause the first request to the ACME server, so
- * it goes through `submitWithTerms`.
+ * Submits a service spec. A spec with host names may cause the cluster's first request to the ACME
+ * server. Such a spec goes through `submitWithTerms`, which warns the user about the server's terms
+ * of service.
  */
 async function submitSpec(
   { api: { backend } }: ClusterRequestContext,
@@ -255,8 +256,8 @@ async function networkId(
     return asId<NetworkId>(findNetworkId(view, reference))
   } catch (error) {
     if (!hasCode(error, 'not-found')) throw error
-    // If the engine is unreachable, local networks cannot be checked, and the not-found error
-    // stands.
+    // If the engine is unreachable, local networks cannot be checked, so the original not-found
+    // error is reported.
     const local = await engineNetworks(call, '').catch(() => [])
     if (!local.some(({ name, helps }) => name === reference && helps === undefined)) throw error
     throw new CodedError(

@@ -40,7 +40,8 @@ export async function initSwarm(call: ClusterRequestContext): Promise<void> {
 
 /**
  * The default address pool if the engine is also in a Docker swarm. A swarm allocates subnets from
- * 10.0.0.0 upward, and the engine would reject overlapping networks.
+ * 10.0.0.0 upward. This pool starts far above those subnets, because the engine rejects overlapping
+ * networks.
  */
 const poolBesideSwarm = ['10.128.0.0/9']
 
@@ -49,7 +50,10 @@ async function isEngineInSwarm(call: ClusterRequestContext): Promise<boolean> {
   return swarm['LocalNodeState'] === 'active'
 }
 
-/** POST /skep/recover makes this node the only manager. With `DryRun`, it only returns the plan. */
+/**
+ * POST /skep/recover makes this node the only manager. With `DryRun`, the route only reports what
+ * the recovery would do.
+ */
 export async function recoverSwarm(call: ClusterRequestContext): Promise<void> {
   const request = parseRecover(await readJson(call))
   const plan = await call.api.backend.recover(request)
@@ -65,8 +69,8 @@ export async function recoverSwarm(call: ClusterRequestContext): Promise<void> {
 }
 
 /**
- * POST /skep/backup responds with the backup file. If a new key was generated, a header contains
- * it.
+ * POST /skep/backup responds with the backup file. If a new encryption key was generated, a
+ * response header contains the key.
  */
 export async function backupSwarm(call: ClusterRequestContext): Promise<void> {
   const { request, response, api } = call
@@ -115,8 +119,8 @@ export async function inspectSwarm(call: ClusterRequestContext): Promise<void> {
 
 /**
  * POST /swarm/update?version=N updates the settings and optionally rotates tokens and keys.
- * `compromised=1` declares that the old cluster key has leaked, so it does not sign the new key,
- * and both join tokens are rotated too.
+ * `compromised=1` declares that the old cluster key has leaked. In that case, the new key is not
+ * signed with the old key, and both join tokens are rotated too.
  */
 export async function updateSwarm(call: ClusterRequestContext): Promise<void> {
   const { backend } = call.api

@@ -151,8 +151,8 @@ export async function info(call: ClusterRequestContext): Promise<void> {
 }
 
 /**
- * Returns a warning if HTTPS keys are missing. That happens on a locked manager, and after a
- * restart on a node that may not store the keys on disk.
+ * Returns a warning if HTTPS keys are missing. The keys are missing on a locked manager. They are
+ * also missing after a restart of a node that is not allowed to store them on disk.
  */
 function missingKeyWarnings(backend: ControlApi): readonly string[] {
   const [first, ...more] = backend.namesWithoutKey().toSorted()

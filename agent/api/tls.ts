@@ -1,5 +1,6 @@
 // Builds TLSInfo, which Docker clients see as the root of trust of the cluster and of each node.
-// Clients compare the two to find out whether a node has completed a CA rotation.
+// Clients compare a node's TLSInfo with the cluster's to find out whether the node has completed a
+// CA rotation.
 
 import { encodeBase64 } from '../../core/base/base64.ts'
 import { equal } from '../../core/base/equal.ts'
@@ -31,7 +32,7 @@ export function clusterTls(backend: Pick<ControlApi, 'trustRoot'>, cluster: Clus
 
 /**
  * Returns a node's TLSInfo. If the node still trusts an earlier cluster key, the root certificate
- * is empty, because it can no longer be signed.
+ * is empty, because the certificate can no longer be signed with that key.
  */
 export function nodeTls(
   backend: Pick<ControlApi, 'trustRoot' | 'issuerKey'>,

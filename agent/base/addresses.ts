@@ -49,8 +49,8 @@ export function formatHostPort({ host, port }: HostPort): string {
  * name is returned unchanged.
  */
 function resolveInterface(name: string): string {
-  // Skip the lookup for IP addresses. Listing interfaces costs as much as a whole request, and more
-  // with each container.
+  // Skip the lookup for IP addresses. Listing the interfaces takes as long as a whole API request,
+  // and gets slower with each container.
   if (/^[\d.]+$|:/.test(name)) return name
   const addresses = networkInterfaces()[name]
   if (addresses === undefined) return name

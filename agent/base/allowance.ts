@@ -7,7 +7,9 @@ import type { NodeId } from '../../core/base/id.ts'
 import type { Clock } from './clock.ts'
 
 export interface Rate {
-  /** The burst size, which is available after an idle period. */
+  /**
+   * The capacity of the bucket, which is the largest burst that is allowed after an idle period.
+   */
   readonly most: number
   readonly perMinute: number
 }

@@ -2,8 +2,8 @@
 // versions.
 
 /**
- * The oldest version that the agent serves and requires of an engine. Older releases of Traefik
- * always use this version.
+ * The oldest API version that the agent serves. An engine must also support at least this version.
+ * Older releases of Traefik always use this version.
  */
 export const apiVersionMin = '1.24'
 

@@ -1,5 +1,5 @@
-// Runs child processes. A process can act as a connection through its stdin and stdout, as ssh
-// does, or it can be given some input and run to completion.
+// Runs child processes in two ways. A process such as ssh can act as a connection through its stdin
+// and stdout. Alternatively, a process can be given some input and run to completion.
 
 import { spawn } from 'node:child_process'
 import { Duplex } from 'node:stream'
@@ -79,7 +79,7 @@ export function runProgram(
   const giveUp = (failure: string): void => {
     end(failure)
     child.kill('SIGKILL')
-    // The program's own children could keep the pipe open.
+    // Close the pipe explicitly, because the program's own children could keep it open.
     child.stdout.destroy()
   }
   AbortSignal.timeout(timeoutMs).addEventListener('abort', () =>
@@ -90,7 +90,8 @@ export function runProgram(
     size += bytes.length
     if (size > outputBytesMax) giveUp(`wrote more than ${outputBytesMax} bytes`)
   })
-  // A program need not read its input. Its exit code shows whether it failed.
+  // Ignore write errors, because a program may exit without reading its input. The exit code shows
+  // whether the program failed.
   child.stdin.on('error', () => undefined)
   child.on('error', (error: NodeJS.ErrnoException) => {
     end(error.code === 'ENOENT' ? 'is not installed' : `cannot be started: ${error.message}`)

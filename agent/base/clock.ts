@@ -20,8 +20,9 @@ export interface Clock {
   readonly after: (ms: number, callback: () => void) => () => void
   /**
    * Defers a callback until all events of this event loop iteration have been handled, so that work
-   * from many sockets can be batched. Callbacks run in order, before the loop blocks again. If an
-   * `after` timer queues the first callback, the queue runs directly after that timer.
+   * from many sockets can be batched. Callbacks run in order, before the loop blocks again. If the
+   * first callback is deferred from within an `after` timer, the deferred callbacks run directly
+   * after that timer.
    */
   readonly soon: (callback: () => void) => void
   /**
@@ -34,8 +35,8 @@ export interface Clock {
 }
 
 /**
- * setTimeout fires immediately for longer delays, so delays are capped. The caller then wakes early
- * and sets a new timer.
+ * The maximum delay of a timer. setTimeout fires immediately for a longer delay, so delays are
+ * capped at this value. A caller with a longer delay wakes early and sets a new timer.
  */
 const timerMsMax = 2 ** 31 - 1
 
@@ -84,8 +85,9 @@ const aheadMs = { date: Number.NaN, boot: -Infinity }
 const sameDateMs = 5
 
 /**
- * Reading the uptime requires a file read. A suspend also makes the wall clock jump, so the uptime
- * is read only after such a jump.
+ * Avoids reading the uptime on every call, because that requires a file read. The boot clock and
+ * the monotonic clock diverge only during a suspend, which also makes the wall clock jump. The
+ * uptime is therefore read again only after such a jump.
  */
 function bootMs(): number {
   const steadyMs = performance.now()
@@ -121,7 +123,9 @@ export const systemClock: Clock = {
   after: (ms, callback) => {
     const timer = setTimeout(runTimer, Math.min(Math.max(0, ms), timerMsMax), callback)
     timer.unref()
-    // Without ref(), Node keeps its empty list of timers for that duration and wakes up for it.
+    // Call ref() before clearing the timer. Node keeps one list of timers for each duration.
+    // Without ref(), Node would keep the empty list and wake up needlessly when the duration has
+    // passed.
     return () => clearTimeout(timer.ref())
   },
   soon: deferSoon,

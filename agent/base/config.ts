@@ -31,10 +31,13 @@ export interface DaemonConfig {
   readonly listenAddress: string
   readonly advertiseAddress: string
   /**
-   * The addresses that were set by flags. Any other address is a default derived from this machine.
+   * Lists which addresses were set by flags. An address that is not listed has a default value
+   * derived from this machine.
    */
   readonly given: readonly ('listen' | 'advertise')[]
-  /** The packet mark bit for published ports, or undefined for the default bit. */
+  /**
+   * The bit of the packet mark that is used for published ports, or undefined for the default bit.
+   */
   readonly markBit?: number
   /**
    * The container runtime. By default, Docker is used if its socket is listening, and the built-in
@@ -120,7 +123,8 @@ function readEach<T>(
 }
 
 function invalid(flag: DaemonFlag, value: string, why: string): CodedError {
-  // Remove credentials from URLs, because a service's output is stored in the system log.
+  // Remove credentials from URLs. When the daemon runs as a system service, this error is stored in
+  // the system log.
   const shown = value.includes('://') ? withoutCredentials(value) : value
   return new CodedError('invalid-argument', `invalid argument "${shown}" for --${flag}: ${why}`)
 }

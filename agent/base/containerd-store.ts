@@ -1,4 +1,4 @@
-// Helps code that loads images to work with Docker's containerd image store.
+// Helpers for loading images into an engine that uses Docker's containerd image store.
 
 /**
  * Reports whether the engine uses the containerd image store, according to DriverStatus in GET
@@ -10,8 +10,8 @@ export function isContainerdStore(driverStatus: readonly (readonly unknown[])[])
 
 /**
  * Finds an unpack error in the output of an image load, and returns the line and its "IMAGE:
- * reason" part. The containerd store reports such an image as loaded, and mentions the error only
- * in its text output (see LoadImage in moby).
+ * reason" part. The containerd store reports an image as loaded even if unpacking failed, and
+ * mentions the error only in the text output (see LoadImage in moby).
  */
 export function findUnpackFailure(
   said: string,

@@ -1,10 +1,10 @@
-// Disables core dumps for the daemon, because its memory contains keys. PR_SET_DUMPABLE, which
-// covers all threads, is needed because a resource limit does not stop the kernel from piping
-// memory to a program named in core_pattern (see core(5)).
+// Disables core dumps for the daemon, because its memory contains keys. A resource limit is not
+// enough, because the kernel ignores the limit when it pipes a dump to a program named in
+// core_pattern (see core(5)). This file therefore uses PR_SET_DUMPABLE, which covers all threads.
 //
-// Child processes become dumpable again at exec, but they inherit the limit, which the systemd unit
-// sets to 0. The limit is therefore lifted here. As with Docker, containers then dump core
-// according to the host's core_pattern.
+// Child processes become dumpable again at exec. However, they inherit the core size limit, which
+// the systemd unit sets to 0. This file lifts that limit, so that containers dump core according to
+// the host's core_pattern, as they do with Docker.
 
 import { PR_SET_DUMPABLE } from '../../net/linux/constants.ts'
 import { checked, libc } from '../../net/native/ffi.ts'
@@ -21,6 +21,7 @@ export function forbidCoreDumps(): void {
   checked('reading the core dump limit', prlimit(0, RLIMIT_CORE, null, limits))
   if (limits.readBigUInt64LE(8) === unlimited) return
   limits.fill(0xff)
-  // Ignore errors. Without the privilege to raise the limit, it stays unchanged.
+  // Ignore errors. If the process lacks the privilege to raise the limit, the limit stays
+  // unchanged.
   prlimit(0, RLIMIT_CORE, limits, null)
 }

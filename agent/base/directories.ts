@@ -1,8 +1,8 @@
-// Creates directories that are named by flags, including their parents, and fails early if they are
-// unusable.
+// Creates directories that are named by flags, including their parents, and fails early if the
+// directories are unusable.
 //
-// mkdir's `recursive` option is not used, because Node retries forever if the kernel returns ENOENT
-// although the parent exists, as it does in /proc.
+// mkdir's `recursive` option is not used. With that option, Node retries forever if the kernel
+// returns ENOENT although the parent exists. The kernel behaves that way in /proc.
 
 import { accessSync, constants, mkdirSync, statSync } from 'node:fs'
 import { dirname } from 'node:path'
@@ -17,8 +17,8 @@ export interface NamedDirectory {
 }
 
 /**
- * Creates the directory if it is missing. Throws `invalid-argument`, naming the flag, if it cannot be
- * created or written.
+ * Creates the directory if it is missing. If the directory cannot be created or written, throws
+ * `invalid-argument` with the name of the flag.
  */
 export function makeDirectory(directory: NamedDirectory): void {
   const missing: string[] = []

@@ -1,8 +1,9 @@
-// Gives standard names to log events whose released names are hard to understand. Programs may
-// parse the released names, so the logger (log.ts) keeps them and appends the standard name as the
-// last field of the line. Give a new event a clear name instead of adding it to this table.
+// Gives clearer, standard names to log events whose names in earlier releases are hard to
+// understand. Programs may parse the old names, so the logger (log.ts) keeps the old name and
+// appends the standard name as the last field of the line. Give a new event a clear name instead of
+// adding it to this table.
 
-/** Maps the released name of an event to its standard name. */
+/** Maps the name that an event had in earlier releases to its standard name. */
 export const standardEventNames: ReadonlyMap<string, string> = new Map([
   ['acme.no-advice', 'acme.renewal-info-failed'],
   ['acme.nodes-silent', 'acme.challenge-not-served'],

@@ -17,7 +17,7 @@ export interface LogFrame {
 }
 
 const headerBytes = 8
-/** A longer frame indicates that the stream is not in this format. */
+/** The maximum size of a frame. A longer frame indicates that the stream is not in this format. */
 const frameBytesMax = 16 * 1024 * 1024
 const streamNumbers = { stdout: 1, stderr: 2, system: 3 } as const
 /** The stream names by number. Number 0 is stdin, which clients display as stdout. */

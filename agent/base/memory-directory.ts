@@ -42,6 +42,7 @@ export function eraseMemory(directory: string): void {
   try {
     rmdirSync(dirname(directory))
   } catch {
-    // The parent directory may still contain another agent's tmpfs.
+    // Ignore the error. The parent directory cannot be removed while it contains another agent's
+    // tmpfs.
   }
 }

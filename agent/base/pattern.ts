@@ -13,8 +13,8 @@ let isPrepared = false
 export function clientPattern(source: string): RegExp | undefined {
   if (source.length > lengthMax) return undefined
   if (!isPrepared) {
-    // The flag must stay enabled, because V8 checks it at every match. It does not affect other
-    // regular expressions.
+    // The V8 flag must stay enabled after the pattern is compiled, because V8 checks the flag at
+    // every match. The flag does not affect other regular expressions.
     const { setFlagsFromString } = process.getBuiltinModule('node:v8')
     setFlagsFromString('--enable-experimental-regexp-engine')
     isPrepared = true

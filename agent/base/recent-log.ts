@@ -12,8 +12,8 @@ export interface RecentLog {
 }
 
 /**
- * This holds about a thousand lines, which is an hour during an incident or weeks of normal
- * operation.
+ * This limit allows about a thousand lines. They cover about an hour during an incident, or weeks
+ * of normal operation.
  */
 const textLengthMax = 128 * 1024
 

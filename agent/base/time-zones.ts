@@ -4,8 +4,8 @@
 import type { ZoneOffset } from '../../core/base/time-zone.ts'
 
 /**
- * Caches a formatter for each lower-case zone name, because creating one is slow. There are only
- * about 600 zones.
+ * Caches a formatter for each lower-case zone name, because creating a formatter is slow. The cache
+ * needs no limit, because there are only about 600 zones.
  */
 const formats = new Map<string, Intl.DateTimeFormat>()
 

@@ -1,6 +1,6 @@
 // Limits how many callers proceed in one event loop iteration. The remaining callers proceed in
-// order in later iterations. A burst takes no longer overall, and urgent work such as Raft
-// heartbeats can run in between.
+// order in later iterations. The total time for a burst of callers does not increase, and urgent
+// work such as Raft heartbeats can run between the iterations.
 
 import type { Clock } from './clock.ts'
 

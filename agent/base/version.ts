@@ -28,8 +28,8 @@ export function libraryVersions(): Readonly<Record<'NodeVersion' | 'OpenSSL' | '
 export const stateLevel: number = 3
 
 /**
- * Returns the feature name that an agent advertises in its handshake for a state level. Level 1
- * needs none.
+ * Returns the feature name that represents a state level in an agent's handshake. Level 1 needs no
+ * feature name.
  */
 export function levelFeature(level: number): string {
   return `state-${level}`

@@ -1,11 +1,11 @@
-// The client of the Docker Engine API that all commands use. It sends and receives JSON. An error
-// response becomes a CodedError with Docker's text, in which Docker's commands are replaced by the
-// matching `agent` commands.
+// All commands use this client to call the Docker Engine API. The client sends and receives JSON.
+// An error response becomes a CodedError with Docker's text, in which Docker's commands are
+// replaced by the matching `agent` commands.
 //
-// The API version is negotiated once. The client calls /_ping, as Docker does, unless the command's
-// first request is a GET. That request is sent without a version in its path, which saves a round
-// trip, and the daemon responds with its newest version. If that version is newer than the
-// client's, the request is repeated with the client's version.
+// The API version is negotiated once. Normally the client calls /_ping, as Docker does. If the
+// command's first request is a GET, the client saves that round trip by sending the request without
+// a version in its path. The daemon then responds with its newest version. If that version is newer
+// than the client's, the request is repeated with the client's version.
 
 import { defined } from '../../core/base/defined.ts'
 import { CodedError, type ErrorCode, hasCode } from '../../core/base/error.ts'
@@ -145,8 +145,8 @@ export class ApiClient {
       answer.leave()
       return undefined
     }
-    // A response that the agent forwards from its engine carries the engine's API version, not the
-    // agent's.
+    // Remember the version only if the agent produced the response itself. A response that the
+    // agent forwards from its engine carries the engine's API version, not the agent's.
     if (agent !== undefined) {
       this.#version = version
       this.#nodeId = node
@@ -171,8 +171,8 @@ export class ApiClient {
 
   /**
    * The time since the leader last responded, if a response came from a manager without a leader.
-   * This is the largest Skep-Stale header of all responses, or undefined if all responses were up
-   * to date.
+   * The value is the largest Skep-Stale header of all responses, or undefined if all responses were
+   * up to date.
    */
   get staleMs(): number | undefined {
     return this.#staleMs
@@ -186,8 +186,8 @@ export class ApiClient {
     try {
       return await this.#client.send(request)
     } catch (error) {
-      // Only connection errors are translated, because reading the request body can fail with the
-      // same errno (ENOENT).
+      // Only connection errors are reported as an unreachable agent. The errno alone is not enough
+      // to tell, because reading the request body can also fail with ENOENT.
       if (!hasCode(error, 'unavailable')) throw error
       throw connectFailure(this.host, error.cause) ?? error
     }
@@ -262,7 +262,8 @@ async function responseError(status: number, text: string): Promise<CodedError> 
 
 /**
  * Replaces Docker's commands in an error message with the matching `agent` commands. The daemon
- * must keep Docker's text, such as `Use "docker swarm init"`, because Docker clients match on it.
+ * cannot do this itself, because Docker clients look for Docker's exact text, such as `Use "docker
+ * swarm init"`.
  */
 function withOwnCommands(message: string): string {
   return message.replace(/"docker swarm (init|join|leave|unlock)"/g, '"agent $1"')

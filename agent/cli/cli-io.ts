@@ -1,6 +1,6 @@
 // The interface through which commands reach streams, files, the environment and the clock.
-// process-io.ts implements it for the real process, and tests implement it with buffers. No other
-// file in this directory uses the process directly for these.
+// process-io.ts implements the interface for the real process, and tests implement it with buffers.
+// No other file in this directory accesses these resources directly.
 
 import type { Writable } from 'node:stream'
 
@@ -95,9 +95,10 @@ export interface ArchivedLayer {
  */
 export interface ImageArchives {
   /**
-   * Reads the images from a file ('-' means standard input) or a stream. When reading a stream, it
-   * may skip the layers in `needless`. From a multi-platform image, it selects the variant for
-   * `machine`, a name as printed by `uname -m`. Call `close` afterwards.
+   * Reads the images from a file ('-' means standard input) or a stream. When the source is a
+   * stream, the layers in `needless` may be skipped. From a multi-platform image, the function
+   * selects the variant for `machine`, which is an architecture name as printed by `uname -m`. Call
+   * `close` afterwards.
    */
   readonly open: (
     source: string | AsyncIterable<Uint8Array>,
@@ -140,9 +141,9 @@ export interface CliIo {
    */
   readonly readFile: (path: string, sizeBytesMax?: number) => Promise<Uint8Array>
   /**
-   * Creates a file that only its owner can read, unless `mode` allows more. It checks that the file
-   * can be created before it calls `make`, which may be slow. Throws if the file exists, and never
-   * leaves a partial file.
+   * Creates a file that only its owner can read, unless `mode` allows more. The `make` callback may
+   * be slow, so the function first checks that the file can be created. Throws if the file exists,
+   * and never leaves a partial file.
    */
   readonly writeFile: (
     path: string,

@@ -43,8 +43,8 @@ export interface CliCommand {
   /** If true, running the command without flags prints its help. */
   readonly isHelpWithoutFlags?: boolean
   /**
-   * If true, the command starts the daemon when necessary, and checks flags against the API version
-   * only after that.
+   * If true, the command starts the daemon when necessary. Flags are then checked against the API
+   * version only after the daemon has started.
    */
   readonly isAgentStarter?: boolean
   /** Throws if the arguments break a rule other than their count. */

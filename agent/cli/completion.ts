@@ -129,8 +129,8 @@ interface CursorPosition {
   /** The part of the last word that the user has typed so far. */
   readonly start: string
   /**
-   * The `--name=` part that precedes `start` in the same word. It is empty for bash, which passes
-   * that part as separate words.
+   * The `--name=` part that precedes `start` in the same word. The prefix is empty in bash, because
+   * bash passes `--name` and `=` as separate words.
    */
   readonly prefix: string
   /** The commands that may follow. The list is empty once the line names a complete command. */
@@ -236,7 +236,8 @@ async function argumentsOf(
     const [kind = '', rest] = word.split('=')
     if (kind === 'file') return files
     if (kind === '' || kind === '-') continue
-    // Existing names are not offered to `create`, because it needs a new name.
+    // Existing object names are not offered for a `create` command, because that command needs a
+    // new name.
     if (lists[kind] === undefined) {
       if (/^[a-z-]+$/.test(kind)) found.push({ value: kind })
     } else if (command.name !== 'create') {

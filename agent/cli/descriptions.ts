@@ -16,7 +16,10 @@ const unlock =
 const ca =
   'Prints the root certificate with which nodes identify the cluster. --rotate replaces the cluster key. For the root certificate of HTTPS host names, use "agent host ca" instead.'
 
-/** Maps the name of a command to its paragraph. A command whose one line is enough has no entry. */
+/**
+ * Maps the name of a command to its paragraph. A command has no entry if its one-line description
+ * is enough.
+ */
 export const descriptions: Readonly<Record<string, string>> = {
   backup:
     'Saves the cluster state, including services, secrets and configs. Run this command on a manager. The backup contains neither volume data nor images, so back up your volumes separately. It is encrypted with the key in --key-file, or else with the unlock key if autolock is enabled, or else with a new key that is printed once. Use "agent restore" to restore it.',

@@ -71,7 +71,10 @@ const hints: readonly Hint[] = [
 /** The commands whose errors may contain IDs. */
 const commandsWithIds = /^(?:node \w+|network \w+|recover)$/
 
-/** Docker's advice to a manager that tries to leave. Skep has a dedicated command for the purpose. */
+/**
+ * Part of Docker's advice to a user who tries to make a manager leave the cluster. Skep has a
+ * dedicated recovery command to suggest instead.
+ */
 const dockerRecovery = 'reinitialize it with `--force-new-cluster`'
 
 /** Returns the error message of a command with names instead of IDs, and a hint below each known error. */

@@ -14,7 +14,7 @@ export const programDescription =
 const manualNote =
   "The manual is in docs/ in Skep's source tree. If you installed the Debian package, also see 'man agent'."
 
-/** The top-level commands for each task, in the order in which the help lists them. */
+/** The top-level commands, grouped by purpose, in the order in which the help lists them. */
 const tasks: Readonly<Record<string, readonly string[]>> = {
   'Set up a cluster': ['init', 'join', 'token', 'node', 'swarm', 'leave'],
   'Deploy applications': [
@@ -100,7 +100,10 @@ export function formatRootHelp(
   return `${parts.join('\n\n')}\n`
 }
 
-/** Groups the visible top-level commands by task. Commands without a task form the last group. */
+/**
+ * Groups the visible top-level commands by purpose. Commands that are not listed in `tasks` form
+ * the last group.
+ */
 export function commandsByTask(
   all: readonly AnyCommand[],
 ): readonly { readonly title: string; readonly commands: readonly AnyCommand[] }[] {

@@ -8,7 +8,9 @@ import type { NetworkJson, NodeJson, ServiceJson, TaskJson } from './api-json.ts
 /** The time limit of a lookup, which keeps an unhealthy cluster from delaying a message for long. */
 const lookupMsMax = 5_000
 
-/** Matches an ID, together with the kind of object if the preceding word names it. */
+/**
+ * Matches an ID, together with the preceding word if that word is "network", "service" or "task".
+ */
 const idPattern = /(?:\b(network|service|task) )?\b([0-9a-z]{25})\b/g
 
 /** Replaces the IDs in a message with names. An ID without a kind is looked up as a node. */

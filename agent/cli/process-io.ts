@@ -45,8 +45,8 @@ const terminatingSignals = ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT', 'SIGUSR2']
 const exitCodeOfPipe = 141
 
 /**
- * Output up to this size is written directly to the descriptor. It is half of a pipe's capacity, so
- * the write does not block.
+ * Output up to this size is written directly to the descriptor. The size is half of a pipe's
+ * capacity, so the write does not block.
  */
 const directBytesMax = 32 * 1024
 
@@ -89,8 +89,8 @@ function outputOf(fd: number, open: () => NodeJS.WriteStream): CliOutput {
 }
 
 /**
- * Returns the number of bytes written, or 0 on an error. The caller then uses the stream, which
- * handles the same error by waiting or exiting.
+ * Returns the number of bytes written, or 0 on an error. After an error, the caller writes to the
+ * Node stream instead. The stream gets the same error, and handles it by waiting or exiting.
  */
 function tryWrite(fd: number, text: string | Uint8Array): number {
   try {
@@ -152,8 +152,8 @@ async function writeFile(
       throw new CodedError('invalid-argument', `create ${path}: ${fileError(cause)}`, { cause })
     }
   }
-  // The test file is removed before `make` runs, so that an interrupted command does not leave an
-  // empty file.
+  // An empty file is created first, to check that the path is writable. That file is removed before
+  // `make` runs, so that an interrupted command does not leave it behind.
   await create(new Uint8Array())
   await files.rm(path)
   await create(await make())
@@ -215,7 +215,8 @@ function fileError(cause: unknown): string {
 
 function processInput(): CliInput {
   return {
-    // This is a getter because accessing process.stdin opens it, and most commands do not need it.
+    // This is a getter because the first access to process.stdin opens the stream, and most
+    // commands do not need standard input.
     get isTty() {
       return process.stdin.isTTY === true
     },
@@ -239,8 +240,8 @@ function processInput(): CliInput {
 }
 
 /**
- * How long a prompt waits when standard input is not a terminal. Piped input arrives either
- * immediately or never.
+ * How long a prompt waits when standard input is not a terminal. A longer wait would not help,
+ * because piped input arrives either immediately or never.
  */
 const answerMsMax = 10_000
 

@@ -1,7 +1,8 @@
 // Retries updates that fail the API's version check. A command reads an object, changes it and
 // sends it back. If the object has changed in the meantime, the daemon rejects the update, and the
-// command starts again. A node's version also changes with its state, so a promotion right after a
-// demotion would often fail without a retry.
+// command starts again. Such conflicts are common for nodes, because a node's version also changes
+// when its state changes. For example, a promotion right after a demotion would often fail without
+// a retry.
 
 import { messageOf } from './command.ts'
 

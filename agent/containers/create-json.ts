@@ -1,5 +1,6 @@
-// Formats a container config as the JSON of Docker's POST /containers/create. The request is sent to Docker's engine, and
-// without Docker it is what `docker inspect` shows for a task. agent/api/embedded/container-create.ts parses it.
+// Formats a container config as the JSON of Docker's POST /containers/create. With Docker, this
+// JSON is sent to the engine. Without Docker, `docker inspect` shows this JSON for a task.
+// agent/api/embedded/container-create.ts parses the same format.
 
 import { defined } from '../../core/base/defined.ts'
 import type { JsonRecord } from '../../core/base/loose-json.ts'
@@ -14,9 +15,10 @@ import type {
 } from './container-config.ts'
 
 /**
- * States how the request carries each field, so that a new field of `ContainerConfig` does not compile until it has a row.
- * create-json.test.ts checks the rows: a `round-trip` field must survive formatting and parsing, a `one-way` field must
- * change the request, and an `omitted` field must not.
+ * States how the request carries each field of `ContainerConfig`. A new field causes a compile
+ * error until it has a row here. create-json.test.ts checks the rows. A `round-trip` field must
+ * survive formatting and parsing. A `one-way` field must change the request, and an `omitted` field
+ * must not change it.
  */
 export const requestFields: Readonly<
   Record<keyof ContainerConfig, 'round-trip' | 'one-way' | 'omitted'>
@@ -92,7 +94,8 @@ export function formatCreateRequest(config: ContainerConfig): JsonRecord {
 function hostConfigOf(config: ContainerConfig): JsonRecord {
   const { devices, dns, logDriver, mounts = [], network } = config
   return defined({
-    // The worker restarts tasks. If the engine did so too, two copies would run.
+    // The engine must not restart the container, because the worker restarts tasks. If both did so,
+    // two copies of the task would run.
     RestartPolicy: { Name: 'no' },
     NetworkMode: network === 'own' ? 'bridge' : network,
     PortBindings: portBindings(config.ports),
@@ -103,7 +106,8 @@ function hostConfigOf(config: ContainerConfig): JsonRecord {
     Isolation: config.isolation === 'default' ? undefined : config.isolation,
     Init: config.init,
     Sysctls: config.sysctls,
-    // Only the requested devices are listed, because the engine rejects duplicates.
+    // Even for a privileged container, only the requested devices are listed, because the engine
+    // rejects duplicate devices.
     Privileged: config.isPrivileged || undefined,
     Devices: filled(
       devices.map(({ source, target, permissions }) => ({

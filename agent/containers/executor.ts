@@ -96,8 +96,8 @@ export interface Executor {
   /** The named volumes on this node's disks. */
   readonly volumes: NamedVolumes
   /**
-   * Removes the commands and environment variables of tasks from the disk, or writes them back.
-   * This method is absent for Docker, which has its own store.
+   * Removes the commands and environment variables of tasks from the disk, or writes them back. The
+   * Docker executor lacks this method, because Docker stores that data itself.
    */
   readonly hide?: (isHiding: boolean) => Promise<void>
   /**
@@ -192,7 +192,7 @@ export interface StandaloneContainer {
   readonly resolvers: readonly string[]
   /**
    * The container's endpoints. `addresses` is set even while the container is stopped, but `mac` is
-   * '' until it first runs.
+   * '' until the container first runs.
    */
   readonly endpoints: readonly TaskEndpoint[]
 }
@@ -249,7 +249,7 @@ export type ExecutorEvent =
   | { readonly type: 'lost'; readonly reason: string }
   /**
    * The engine is reachable, and the receiver must list the containers again. This event is also
-   * sent once at the start.
+   * sent once when watching begins.
    */
   | { readonly type: 'connected' }
 

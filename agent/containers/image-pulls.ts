@@ -45,7 +45,7 @@ export function createImagePulls(options: {
 }): ImagePulls {
   const { source, neighbors } = options
   const registries = new RegistryPulls(options)
-  /** The searches on other nodes that are in progress, by image. */
+  /** The searches for an image on other nodes that are in progress, keyed by image. */
   const searches = new Map<string, Promise<boolean>>()
 
   /**
@@ -138,9 +138,9 @@ function sentCredentials(header: string | undefined): RegistryLogin | undefined 
 }
 
 /**
- * Resolves an image name without a registry. The name then refers to the image that it referred to
- * when the service was created. Returns undefined if the local image of that name, if any, should
- * be used.
+ * Resolves an image name without a registry. The name is resolved to the image that had this name
+ * when the service was created. Returns undefined if the caller should use the local image of that
+ * name, if there is one.
  */
 async function withoutRegistry(
   image: ImageReference,

@@ -6,8 +6,7 @@
  */
 export const nodeLabel = 'skep.node'
 /**
- * Contains the ID of the container's task. The label has Swarm's name, so that Swarm tools can read
- * it.
+ * Contains the ID of the container's task. Swarm uses the same label, so Swarm tools can read it.
  */
 export const taskLabel = 'com.docker.swarm.task.id'
 /** Contains the ID of the overlay that a helper network represents. */

@@ -1,4 +1,4 @@
-// Defines the interfaces for copying images between nodes, which make an image on one node
+// Defines the interfaces for copying images between nodes. Copying makes an image on one node
 // available to the whole cluster. image-pulls.ts decides when to query other nodes, and
 // agent/peers/node-images.ts transfers the images.
 
@@ -42,8 +42,8 @@ export interface LocalImages {
 }
 
 /**
- * Returns the names for an image that was requested as `image`: its tag, and its digest reference
- * unless the digest is the image ID.
+ * Returns the names to give an image that was requested as `image`. These are the tag and the
+ * digest reference. The digest reference is omitted if the digest is the image ID.
  */
 export function namesFor(image: ImageReference, id: string): readonly string[] {
   const { digest, ...named } = image

@@ -1,6 +1,7 @@
-// Coordinates pulls from registries. Tasks that need the same image share one pull. If a registry
-// is unreachable, it is not queried for a minute about images that are already present. Without
-// this, each task on an offline node would wait several seconds for a failing lookup.
+// Coordinates pulls from registries. Tasks that need the same image share one pull. After a
+// registry was found unreachable, images that are already present are used for one minute without
+// querying that registry. Otherwise each task on an offline node would wait several seconds for a
+// failing lookup.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -90,7 +91,8 @@ export class RegistryPulls {
     if (!this.#isUnreachable(image.domain)) {
       log('info', 'image.local-used', { ...image, reason: failure })
     }
-    // A pull that is still queued has not contacted the registry yet.
+    // Do not blame the registry if the pull is still queued, because such a pull has not contacted
+    // the registry yet.
     if (pull.isBegun) this.#markUnreachable(image.domain)
     return { failure }
   }
@@ -106,7 +108,7 @@ export class RegistryPulls {
       pull.isBegun = true
       return await this.#pullOnce(wanted, pull)
     }
-    // The work is deferred so that `pull` is initialized before it starts.
+    // The work is deferred so that `pull` is initialized before the work starts.
     const result = Promise.resolve()
       .then(() => this.#slots.run(work, signal))
       .finally(() => this.#pulls.delete(key))

@@ -14,7 +14,8 @@ import type { ContainerConfig, ContainerLimits, PlacedFile } from './container-c
 import { nodeLabel, taskLabel } from './labels.ts'
 
 /**
- * The host IDs that root in a container maps to. The container's other IDs are offsets from them.
+ * The user and group IDs on the host to which root in a container is mapped. The container's other
+ * IDs are mapped relative to these IDs.
  */
 export interface ContainerRoot {
   readonly uid: number
@@ -42,8 +43,8 @@ export interface TaskFiles {
   /** Removes the files of a task whose container has exited, if there are any. */
   readonly remove: (id: TaskId) => Promise<void>
   /**
-   * Removes the files left by an earlier agent, except those of the given tasks and of tasks placed
-   * since startup.
+   * Removes the files that an earlier agent left behind. Keeps the files of the given tasks, and
+   * the files that were written since startup.
    */
   readonly sweep: (kept: ReadonlySet<TaskId>) => Promise<void>
 }
@@ -107,8 +108,8 @@ function labelsOf(task: Task, nodeId: NodeId): Labels {
 }
 
 /**
- * Converts a task's resources to container limits. The memory reservation becomes a soft limit,
- * above which the kernel reclaims memory first.
+ * Converts a task's resources to container limits. The memory reservation becomes a soft limit.
+ * When memory is scarce, the kernel first reclaims it from containers that exceed their soft limit.
  */
 export function limitsOf(resources: TaskSpec['resources'] = {}): ContainerLimits {
   const { limits = {}, reservations = {}, swapBytes, memorySwappiness = -1 } = resources

@@ -1,5 +1,6 @@
-// Compares the directory of a named volume with the stored record of it. An unmounted disk leaves
-// an empty directory or no directory, which is detected by inode numbers and creation times.
+// Compares the directory of a named volume with the volume's stored record. If a disk is not
+// mounted, the directory is empty or missing. Inode numbers and creation times are used to detect
+// that case.
 
 import { lstat, opendir, stat } from 'node:fs/promises'
 import { dirname } from 'node:path'
@@ -34,7 +35,9 @@ export type DirectoryState =
     }
   /** `isRemoved` means that the whole volume is missing, not only its data directory. */
   | { readonly type: 'absent'; readonly rootId: string; readonly isRemoved: boolean }
-  /** The agent cannot see the engine's directories, so it must rely on the engine's list. */
+  /**
+   * The agent cannot see the engine's directories, so it must rely on the engine's list of volumes.
+   */
   | { readonly type: 'hidden' }
 
 export function isPresent(
@@ -100,8 +103,9 @@ export async function creationTimeOf(directory: string): Promise<number | undefi
 }
 
 /**
- * Identifies a directory by inode number and creation time. A mounted disk has its own root inode,
- * but a recreated directory may reuse the old number.
+ * Identifies a directory by inode number and creation time. The inode number changes when a disk is
+ * mounted on the directory. The creation time is needed too, because a recreated directory may
+ * reuse the old inode number.
  */
 async function identify(directory: string): Promise<string> {
   const { ino, birthtimeMs } = await stat(directory)

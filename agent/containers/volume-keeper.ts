@@ -7,16 +7,17 @@
 //   not listed, and the parent directory is gone too        missing, because a disk is not mounted
 //   not listed, but the parent directory exists             removed externally or new; needs permission to be created
 //
-// A small file records the volumes that tasks have used, before any container can write to them.
-// The node can therefore distinguish a reboot without the disk from a first start, even without
-// managers. A task's permission from the managers to create a volume is valid only once. Only a
-// user's request on the agent's socket removes a name from the file. Unclaimed volumes, which no
-// task has used, are recorded too because a task may need their data later, but their owner may
-// remove them freely.
+// A small file lists the volumes that tasks have used. Each volume is added before any container
+// can write to it. Even without managers, the node can therefore tell a volume whose disk is
+// missing after a reboot from a volume that is used for the first time. The managers can permit a
+// task to create a volume, and that permission is valid only once. A volume is removed from the
+// file only at a user's request on the agent's socket. Unclaimed volumes, which no task has used,
+// are recorded too, because a task may need their data later. Their owner may still remove them
+// freely.
 //
 // A volume is identified by its name and the creation time of its directory. The creation time that
-// engines report is really the time of the last change, in seconds, so it could be equal on two
-// nodes.
+// engines report is not used. It is really the time of the last change, in whole seconds, so it
+// could be equal on two nodes.
 
 import { dirname } from 'node:path'
 import { defined } from '../../core/base/defined.ts'
@@ -46,7 +47,9 @@ import {
 export interface VolumeSource {
   /** Lists the named volumes. */
   readonly list: (signal: AbortSignal) => Promise<readonly FoundVolume[]>
-  /** Yields once at the start and whenever volumes may have changed, until the signal aborts. */
+  /**
+   * Yields once immediately, and then whenever volumes may have changed, until the signal aborts.
+   */
   readonly changes: (signal: AbortSignal) => AsyncIterable<void>
   /**
    * Creates the volume, or adopts an existing directory with that name. An existing volume is not
@@ -107,13 +110,16 @@ interface Survey {
 
 const retryMs = 2_000
 /**
- * The delay before the directories are checked again, in case a disk was mounted or a new volume
- * has received files. It doubles each time.
+ * The initial delay before the directories are checked again, in case a disk was mounted or a new
+ * volume has received files. The delay doubles after each check.
  */
 const lookMsMin = 1_000
 const missingLookMsMax = 10_000
 const emptyLookMsMax = 10 * 60_000
-/** How many task IDs are recorded for each volume. Older tasks can no longer be on this node. */
+/**
+ * How many task IDs are recorded for each volume. Older IDs are not needed, because those tasks can
+ * no longer be on this node.
+ */
 const tasksMax = 32
 
 export class VolumeKeeper implements NamedVolumes {
@@ -160,8 +166,8 @@ export class VolumeKeeper implements NamedVolumes {
     try {
       for await (const isToList of queue) {
         const work = (): Promise<Survey> => (isToList ? this.#survey(signal) : this.#classify())
-        // Nothing is reported while the engine is unreachable. `changes` triggers another check
-        // when it returns.
+        // Nothing is reported while the engine is unreachable. When the engine is reachable again,
+        // `changes` triggers another check.
         const survey = await this.#mutex.run(work, signal).catch(() => undefined)
         const found = survey && this.#format(survey)
         if (found === undefined || equal(found, this.#lastReported)) continue
@@ -198,8 +204,9 @@ export class VolumeKeeper implements NamedVolumes {
   }
 
   /**
-   * Checks the volumes after the container was created, because the engine silently creates an
-   * empty volume if one has disappeared. Throws `unavailable` if that happened since `place`.
+   * Checks the volumes again after the container was created. This is necessary because the engine
+   * silently creates an empty volume in place of a volume that has disappeared. Throws
+   * `unavailable` if that happened since `place` was called.
    */
   async confirm(placed: PlacedVolumes): Promise<void> {
     const others = await this.#replaced(placed)
@@ -266,8 +273,8 @@ export class VolumeKeeper implements NamedVolumes {
     for (const { name, isNew } of volumes) {
       if (survey.there.has(name) || this.#removedByUser.has(name)) continue
       if (!isNew || isDiskAway || missing.includes(name)) throw missingError(name)
-      // The managers do not grant this permission again, so the task's replacement will wait for
-      // the volume.
+      // A task that has already used its permission to create the volume must fail. The managers do
+      // not grant the permission again, so the replacement task will wait for the volume.
       const isUsed = this.#known.get(name)?.tasks.includes(id) === true
       if (isUsed) throw missingError(name, 'failed-precondition')
     }
@@ -440,8 +447,8 @@ function mountOf({ spec }: Task, name: string): Pick<NewVolume, 'volume'> {
 }
 
 /**
- * Returns the error for a missing volume. With code unavailable, the task is retried after the node
- * has reported its volumes again.
+ * Returns the error for a missing volume. With the code `unavailable`, the task is retried after
+ * the node has reported its volumes again.
  */
 function missingError(
   name: string,

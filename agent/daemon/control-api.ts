@@ -181,7 +181,8 @@ export class LocalControlApi implements ControlApi {
 
   async backup(unlockKey: string): Promise<BackupAnswer> {
     const node = this.#local.member()
-    // Validate the key first, because the cluster records a backup as soon as it begins.
+    // Validate the key first. The cluster records a backup as soon as the backup begins, so an
+    // invalid key would otherwise leave a record of a backup that was never made.
     const given = unlockKey === '' ? undefined : parseUnlockKey(unlockKey)
     const parts = await node.backup()
     const inUse = node.stale().view.cluster()?.unlockKey

@@ -34,8 +34,8 @@ import { chooseRuntime } from './runtime-choice.ts'
 
 export interface Daemon {
   /**
-   * Stops the daemon and leaves containers running. If the machine is shutting down, it stops
-   * containers gracefully and notifies the managers.
+   * Stops the daemon and normally leaves containers running. If the machine is shutting down, it
+   * stops the containers gracefully and notifies the managers.
    */
   readonly close: (why?: { readonly isMachineStopping: boolean }) => Promise<void>
 }
@@ -63,8 +63,8 @@ const dockerDirectories = ['/var/lib/docker', '/var/lib/containerd']
 export async function startDaemon(options: DaemonOptions): Promise<Daemon> {
   const { config, log } = options
   const directory = await openStateDirectory(realDisk, config.stateDirectory, log)
-  // Bind the metrics address first, so that the agent fails before it has started anything if the
-  // address is unavailable.
+  // Bind the metrics address first. If the address is unavailable, the agent then fails before it
+  // has started anything.
   const metrics =
     config.metricsAddress === undefined
       ? undefined
@@ -177,8 +177,8 @@ async function isMember({ stateDirectory }: DaemonConfig): Promise<boolean> {
 }
 
 /**
- * Throws `invalid-argument` if engine labels or generic resources were given. With Docker, they are
- * configured in dockerd.
+ * Throws `invalid-argument` if engine labels or generic resources were given. On a node with
+ * Docker, they must be configured in dockerd instead.
  */
 function refuseTraits({ traits }: DaemonConfig): void {
   const flag = Object.keys(traits.labels).length > 0 ? 'engine-label' : 'node-generic-resource'

@@ -1,5 +1,5 @@
-// Opens the built-in container runtime and its image store. They are opened before the node,
-// because containers run whether or not this machine is in a cluster.
+// Opens the built-in container runtime and its image store. They are opened before the cluster node
+// is opened, because containers run whether or not this machine is in a cluster.
 
 import { join } from 'node:path'
 import type { NodeId } from '../../core/base/id.ts'

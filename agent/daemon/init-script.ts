@@ -11,7 +11,8 @@ export type ScriptInit = 'sysvinit' | 'OpenRC'
 export const scriptName = 'skep'
 const scriptPath = `/etc/init.d/${scriptName}`
 const pidPath = `/run/${scriptName}.pid`
-const newPath = `/etc/${scriptName}.new` // Any file in init.d would be treated as a script.
+// The temporary file is outside init.d, where any file would be treated as a script.
+const newPath = `/etc/${scriptName}.new`
 const enabler = '/usr/sbin/update-rc.d'
 /** The stop timeout is longer than the time that daemon.ts allows for stopping containers. */
 const stopSecondsMax = 100
@@ -31,7 +32,8 @@ export interface InitScriptPlan extends ServicePlan {
 }
 
 const headers: Readonly<Record<ScriptInit, string>> = {
-  // These dependencies make containers stop while networks, mounts and Docker are still available.
+  // With these dependencies, containers are stopped while networks, mounts and Docker are still
+  // available.
   sysvinit: `#!/bin/sh
 ### BEGIN INIT INFO
 # Provides:          ${scriptName}
@@ -173,7 +175,8 @@ export function removeScript(): boolean {
 }
 
 /**
- * Runs the script. OpenRC tracks the state of services, so it must be called through rc-service.
+ * Runs the script. Under OpenRC, the script must be called through rc-service, because OpenRC
+ * tracks the state of services.
  */
 function callScript(init: ScriptInit, verb: 'start' | 'stop'): void {
   if (init === 'OpenRC') run('rc-service', scriptName, verb)

@@ -1,6 +1,6 @@
 // Loads the kernel modules for containers and networking at startup. Otherwise the kernel would
-// load each module on first use, during a system call of the main thread, which delays heartbeats
-// by seconds on a small board.
+// load each module on first use, during a system call of the main thread. On a single-board
+// computer, that would delay heartbeats by seconds.
 
 import { existsSync } from 'node:fs'
 import { runProgram } from '../base/child.ts'

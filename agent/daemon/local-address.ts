@@ -41,8 +41,8 @@ export function ownAddresses(request: OwnAddressFlags, configured: Addresses): O
 }
 
 /**
- * Returns the daemon's advertise address. If its port is the daemon's listen port, the requested
- * listen port replaces it.
+ * Returns the daemon's advertise address. If that address has the same port as the daemon's listen
+ * address, the port is replaced with the requested listen port.
  */
 function defaultAdvertise(configured: Addresses, listen: HostPort): string {
   const { host, port } = parseHostPort(configured.advertise)

@@ -38,8 +38,8 @@ export class LocalNode {
   #node: ClusterNode | undefined
   #failure: string | undefined
   /**
-   * The identity is reused for each attempt to join, so that the managers do not register several
-   * nodes.
+   * The identity is reused for each attempt to join, so that the managers do not register this
+   * machine several times.
    */
   #joiningNode: JoiningNode | undefined
   #isChanging = false
@@ -72,8 +72,8 @@ export class LocalNode {
   }
 
   /**
-   * Calls the listener with each committed batch of changes, even after a leave and a new join.
-   * Returns a function that unsubscribes.
+   * Calls the listener with each committed batch of changes, even after this machine has left a
+   * cluster and joined again. Returns a function that unsubscribes.
    */
   watch(listener: (applied: readonly Applied[]) => void): () => void {
     this.#watchers.add(listener)

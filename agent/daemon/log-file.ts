@@ -3,8 +3,8 @@
 //   agent.log        the newest lines; copied to agent.log.1 when it is full
 //   agent.log.1      the previous lines; overwritten at each rotation
 //
-// The file is truncated rather than renamed, because its descriptor was inherited from the process
-// that started the agent.
+// The file is truncated instead of renamed. The agent inherited the file's descriptor from the
+// process that started it, and that descriptor would keep writing to a renamed file.
 
 import { copyFileSync, fstatSync, ftruncateSync, rmSync, type Stats, statSync } from 'node:fs'
 import { join } from 'node:path'
@@ -46,8 +46,8 @@ export function boundLogFile(options: LogFileOptions): (bytes: number) => void {
 }
 
 /**
- * Reports whether `path` refers to the file. Errors such as denied access return false, and the
- * daemon's startup reports them.
+ * Reports whether `path` refers to the file. Returns false after an error such as denied access,
+ * because the daemon reports such errors during its startup.
  */
 function isAt(file: Stats, path: string): boolean {
   try {

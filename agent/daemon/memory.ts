@@ -33,19 +33,23 @@ export interface TrimOptions {
   readonly clock: Pick<Clock, 'after'>
   /** Returns the CPU time used by this process so far. The default is `ownCpuMs`. */
   readonly cpuUsedMs?: () => number
-  /** Releases memory. The default is `giveBackMemory`. */
+  /** Releases memory. The default is `releaseMemory`. */
   readonly giveBack?: () => Trimmed
-  /** Called each time that memory has been released. */
+  /** A callback that runs after each release of memory. */
   readonly onTrimmed?: (trimmed: Trimmed) => void
 }
 
 /** The interval between checks for idleness. */
 export const idleCheckMs = 10_000
-/** The agent counts as idle below 4% of a core. An idle leader of five nodes uses 1% to 2%. */
+/**
+ * The agent counts as idle if it uses less than 4% of a CPU core. An idle leader of five nodes uses
+ * 1% to 2%.
+ */
 const quietCpuMs = idleCheckMs / 25
 /**
- * Memory is released again after this much CPU time, because releasing costs about 30 ms itself. An
- * idle leader reaches this amount after a few minutes.
+ * Memory is released again once the agent has used this much CPU time. Releasing costs about 30 ms
+ * of CPU time, so it should not happen more often. An idle leader reaches this amount after a few
+ * minutes.
  */
 const workCpuMs = 3_000
 

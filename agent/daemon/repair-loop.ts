@@ -25,7 +25,10 @@ export interface RepairLoopOptions {
   readonly watch: (onChange: () => void) => void
 }
 
-/** The delay before a check. Changes such as a firewall flush arrive in bursts. */
+/**
+ * The delay before a check. Changes such as a firewall flush arrive in bursts, and the delay lets
+ * one check cover the whole burst.
+ */
 const settleMs = 200
 const lookMsMax = 60_000
 /**
@@ -34,8 +37,9 @@ const lookMsMax = 60_000
  */
 const pauseMsMin = 1_000
 /**
- * The pause is at least this multiple of the last check's duration, up to `restMsMax`. The agent's
- * own changes also trigger checks, and a check gets slower with each container and network.
+ * The pause is at least this multiple of the last check's duration, up to `restMsMax`. This limits
+ * the CPU time spent on checks, which the agent's own changes also trigger, and which get slower
+ * with each container and network.
  */
 const pauseFactor = 50
 const restMsMax = 10_000

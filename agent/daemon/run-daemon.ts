@@ -21,8 +21,8 @@ import { hasStopMark } from './stop-daemon.ts'
 import { startWatchdog } from './watchdog.ts'
 
 /**
- * The PID file exists for scripts and for the uninstall command of older agents. This agent finds
- * the daemon through its file lock.
+ * The PID file exists for scripts and for the uninstall command of older agents. This version finds
+ * the daemon through the daemon's file lock instead.
  */
 const pidFileName = 'agent.pid'
 

@@ -1,7 +1,7 @@
-// Chooses the container runtime. Unless a flag says otherwise, Docker is used if its socket is
-// listening, and the built-in runtime if not. A cluster member keeps its previous runtime, because
-// its containers are there. This also keeps a node from switching runtimes when Docker starts later
-// than the agent.
+// Chooses the container runtime. Unless a flag selects a runtime, Docker is used if its socket is
+// listening, and the built-in runtime is used otherwise. A cluster member keeps its previous
+// runtime, because that runtime holds its containers. This rule also prevents a node from switching
+// runtimes when Docker starts later than the agent.
 
 import { join } from 'node:path'
 import type { Log } from '../../core/base/log-record.ts'

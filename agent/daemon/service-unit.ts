@@ -24,8 +24,8 @@ const newPath = `${unitPath}.new`
  */
 const packagedPath = `/usr/lib/systemd/system/${unitName}`
 /**
- * The timeout for querying systemd's state. A slow machine can need over 5 s during shutdown, and
- * the watchdog allows 30 s.
+ * The timeout for querying systemd's state. It must exceed the 5 s that a slow machine can need
+ * during shutdown, and stay below the 30 s that the watchdog allows.
  */
 const stateMsMax = 15_000
 /** The directory in which `systemctl enable` links the unit. */
@@ -127,7 +127,8 @@ export function installUnit(command: readonly string[]): void {
   const text = unitText(command)
   const isPackaged = existsSync(packagedPath) && readFileSync(packagedPath, 'utf8') === text
   if (!isPackaged || existsSync(unitPath)) writeUnit(text)
-  // This also reloads all units, which takes long on a slow machine.
+  // This command also reloads all units. Reloading takes a long time on a slow machine, so there is
+  // no separate reload.
   systemctl('enable', '--now', unitName)
   for (const directory of [dirname(unitPath), wantsPath]) {
     const fd = openSync(directory, 'r')

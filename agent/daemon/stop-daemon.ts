@@ -34,7 +34,7 @@ export interface StopOptions {
 
 /**
  * Stops the agent and all its containers, as a machine shutdown would. Other nodes take over the
- * tasks, and the node's state is kept for the next start. Throws `timeout`.
+ * tasks, and the node's state is kept until the agent starts again. Throws `timeout`.
  */
 export async function stopWithContainers(options: StopOptions): Promise<void> {
   const { stateDirectory, socketPath, clock, say } = options
@@ -55,8 +55,8 @@ export async function stopWithContainers(options: StopOptions): Promise<void> {
 }
 
 /**
- * Returns a shell command that starts the daemon as it runs now, either in the background with a
- * log file or in the foreground.
+ * Returns a shell command that starts the daemon in the same way as it is running now, either in
+ * the background with a log file or in the foreground.
  */
 function startLineOf(pid: number): string {
   const line = formatShellWords(commandLine(pid).split('\0').slice(0, -1))
@@ -143,8 +143,9 @@ function visiblePid(stateDirectory: string): number | undefined {
 }
 
 /**
- * Returns the process that holds the state directory's lock, or 0 if that process is in another PID
- * namespace. The kernel is queried because the number in a PID file may have been reused.
+ * Returns the ID of the process that holds the state directory's lock, or 0 if that process is in
+ * another PID namespace. The ID comes from the kernel, because the ID in a PID file may belong to
+ * another process by now.
  */
 function daemonPid(stateDirectory: string): number | undefined {
   const fd = openLock(stateDirectory)

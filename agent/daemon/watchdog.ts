@@ -1,8 +1,8 @@
 // Sends keep-alive notifications to systemd's watchdog, so that systemd restarts an agent whose
 // event loop hangs. Containers keep running, and the new agent adopts them.
 //
-// The unit's WatchdogSec allows several minutes for startup, because a large state loads slowly
-// from a slow disk. Once the agent is running, it requests a shorter timeout.
+// The unit's WatchdogSec allows several minutes for startup, because loading a large cluster state
+// from a slow disk takes a long time. Once the agent is running, it requests a shorter timeout.
 
 import { reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -10,8 +10,8 @@ import { notifyService } from '../../net/linux/service-notify.ts'
 import type { Clock } from '../base/clock.ts'
 
 /**
- * The minimum time that the event loop may hang before a restart. It applies on machines of normal
- * speed.
+ * The minimum time that the event loop may hang before the agent is restarted. Machines of normal
+ * speed use this minimum.
  */
 const silenceMsMin = 30_000
 /** The maximum timeout, which equals the time that the unit allows for startup. */
@@ -21,8 +21,8 @@ const silenceMsMax = 300_000
  */
 const silenceStarts = 5
 /**
- * The interval between notifications. It is added to the timeout, because the last notification may
- * be this old when a hang begins.
+ * The interval between notifications. The interval is added to the timeout, because a hang can
+ * begin up to one interval after the last notification.
  */
 const notifyIntervalMs = 5_000
 

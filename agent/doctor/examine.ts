@@ -17,7 +17,10 @@ export interface MachineFacts {
    * the reboot.
    */
   readonly hasModules: boolean
-  /** The required modules that are not loaded, built in or loadable. */
+  /**
+   * The required kernel modules that are unavailable, because they are not loaded, not built in and
+   * not loadable.
+   */
   readonly missingModules: readonly string[]
   /** The required cgroup controllers that are not enabled. */
   readonly missingControllers: readonly string[]
@@ -49,8 +52,8 @@ type Rule = (facts: MachineFacts) => Finding | undefined
 
 const MB = 1024 * 1024
 /**
- * Below the first limit, writes to the Raft log will soon fail. Below the second limit, a typical
- * image does not fit.
+ * With less free space than the first limit, writes to the Raft log will soon fail. With less than
+ * the second limit, a typical image does not fit.
  */
 const freeBytesLeast = 100 * MB
 const freeBytesSmall = 1024 * MB
@@ -170,7 +173,8 @@ function restart(init: MachineFacts['init'], name: string): string {
 /** Returns all findings, most severe first. */
 export function examine(facts: MachineFacts): readonly Finding[] {
   const found = rules.map((rule) => rule(facts)).filter((finding) => finding !== undefined)
-  // Duplicates are removed, because a manager also warns about its blocked port.
+  // Duplicates are removed, because both the doctor and a running manager warn about a blocked
+  // manager port.
   const told = [...new Set([...facts.closedPorts, ...facts.agentWarnings.map(plain)])].map(
     splitSentence,
   )

@@ -1,5 +1,5 @@
-// Reads the facts that the doctor's rules check from the kernel and from local files. It changes
-// nothing and contacts no other machine.
+// Reads facts about this machine from the kernel and from local files, for the rules of `agent
+// doctor`. It changes nothing and contacts no other machine.
 
 import { existsSync, statfsSync } from 'node:fs'
 import { hostname, release } from 'node:os'

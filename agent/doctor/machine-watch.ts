@@ -1,6 +1,6 @@
-// Provides the doctor's findings and the disk usage for a node's description. It has no timer, and
-// is called whenever the description is checked. Every change costs a Raft log entry, so the same
-// object is returned until something significant changes.
+// Provides the doctor's findings and the disk usage for a node's description. This code has no
+// timer, and is called whenever the description is checked. Every change to the description costs a
+// Raft log entry, so the same object is returned until something significant changes.
 
 import { existsSync, statfsSync } from 'node:fs'
 import { defined } from '../../core/base/defined.ts'
@@ -40,14 +40,14 @@ export interface MachineWatch {
 const fullPercent = 90
 const recoveredPercent = 85
 /**
- * A full disk is reported again only after its usage has changed by `stepPercent` points and
- * `reportIntervalMs` has passed.
+ * A full disk is reported again only after its usage has changed by `stepPercent` percentage points
+ * and `reportIntervalMs` has passed.
  */
 const stepPercent = 2
 const reportIntervalMs = 5 * minuteMs
 /**
- * The interval between checks. It is long because the results change only after a reboot or a
- * repair.
+ * The interval between checks. It is long, because the results change only after a reboot or after
+ * the user has fixed a problem.
  */
 const examineMs = 10 * minuteMs
 

@@ -6,12 +6,13 @@
 //
 // Docker achieves the same with the policy of iptables' FORWARD chain (moby,
 // daemon/libnetwork/drivers/bridge/setup_ip_forwarding.go). Skep uses its own nftables table. The
-// rules are added before forwarding is enabled and removed after it is disabled. Both live in the
-// kernel, so the host stays protected without the agent.
+// rules are added before forwarding is enabled, and removed after forwarding is disabled. The
+// kernel keeps both the rules and the forwarding setting, so the host stays protected while the
+// agent is not running.
 //
-// With IPv6 forwarding enabled, the kernel ignores router advertisements and drops their routes,
-// unless a link's accept_ra is 2 (see ip-sysctl in the Linux documentation). Links with the value 1
-// are therefore set to 2 first.
+// With IPv6 forwarding enabled, the kernel ignores router advertisements and drops the routes
+// learned from them, unless a link's accept_ra is 2 (see ip-sysctl in the Linux documentation).
+// Links whose accept_ra is 1 are therefore set to 2 before forwarding is enabled.
 //
 // The host's original settings are saved to a file before any change, and are restored from that
 // file.
@@ -109,8 +110,9 @@ export class Forwarding {
 
   #switchOn(versions: readonly IpVersion[]): boolean {
     const closed = versions.filter((version) => readSysctl(switches[version]) === '0')
-    // New links inherit the setting of `default`. If Docker has already enabled forwarding since
-    // boot, the links saved during the previous boot are used.
+    // The list includes `default`, whose setting new links inherit. If Docker has already enabled
+    // forwarding since this boot, the list of links that was saved during the previous boot is used
+    // instead.
     const links = closed.includes(6)
       ? listSysctls(links6).map((link) => `${links6}/${link}${listens}`)
       : Object.keys(this.#original).filter((name) => name.endsWith(listens))
@@ -148,8 +150,8 @@ export class Forwarding {
 
   /**
    * Restores the host's original settings. If another engine's containers now depend on forwarding,
-   * it stays enabled until the next boot, together with the protective rules. Returns the IP
-   * versions that stay enabled.
+   * forwarding and the protective rules stay enabled until the next boot. Returns the IP versions
+   * for which forwarding stays enabled.
    */
   close(): readonly IpVersion[] {
     this.#opened = []
@@ -190,8 +192,8 @@ export class Forwarding {
   }
 
   /**
-   * Lets container traffic through other firewalls. This is skipped with Docker, which does so for
-   * its own bridges.
+   * Lets container traffic through other firewalls. This step is skipped with Docker, because
+   * Docker opens those firewalls for its own bridges.
    */
   #openOtherFirewalls(): void {
     if (!this.#versions.includes(4) || !linuxFeatures().hasNftables) return
@@ -240,7 +242,10 @@ export class Forwarding {
 const chain = 'forward'
 const ownBridges = { ...table, set: 'bridges', key: ['interface'] } as const
 const base = { type: 'filter', hook: 'forward', priority: 0 } as const
-/** Deletes the table. It is added first, because deleting a missing table would fail. */
+/**
+ * Deletes the table. The table is added before it is deleted, because deleting a missing table
+ * would fail.
+ */
 const gone: readonly NftOperation[] = [
   { type: 'add-table', ...table },
   { type: 'delete-table', ...table },
@@ -283,12 +288,12 @@ function outsideRules(
   { ofLan, ofEngines }: { readonly ofLan: readonly string[]; readonly ofEngines: readonly Match[] },
 ): readonly NftOperation[] {
   return rulesOf(version, [
-    // With br_netfilter loaded, traffic between the ports of one bridge also passes this chain. It
-    // is accepted, because virtual machines reach their LAN that way.
+    // With br_netfilter loaded, traffic between the ports of one bridge also passes through this
+    // chain. Such traffic is accepted, because virtual machines reach their LAN that way.
     ...ofLan.map((name) => [...inputInterface(name), ...outputInterface(name), verdict('accept')]),
     ...ofLan.map((name) => [...inputInterface(name), verdict('drop')]),
-    // Accept traffic from another engine's containers or virtual machines, which that engine
-    // filters itself.
+    // Accept traffic from another engine's containers or virtual machines, because that engine
+    // filters the traffic itself.
     ...ofEngines.map((from) => [...from, verdict('accept')]),
     [verdict('drop')],
   ])
@@ -336,7 +341,8 @@ function loadOriginal(path: string): OriginalSettings {
     if (boot === bootId()) return former
     return Object.fromEntries(Object.entries(former).filter(([name]) => name.endsWith(listens)))
   } catch {
-    // A missing or partial file means that nothing was changed, because the file is written first.
+    // A missing or partial file means that nothing was changed, because the file is written before
+    // any setting is changed.
     return {}
   }
 }

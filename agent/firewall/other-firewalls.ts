@@ -1,10 +1,10 @@
-// Handles other firewalls on the host: ufw, firewalld and the administrator's own rules. A packet
-// passes only if no chain at its hook drops it, regardless of Skep's tables.
+// Handles other firewalls on the host: ufw, firewalld and the administrator's own rules. Any chain
+// at a netfilter hook can drop a packet, even if Skep's own tables accept that packet.
 //
-// In each forward chain that drops unknown traffic, Skep inserts rules that accept its bridges, as
-// Docker does in iptables' FORWARD chain. Skep's own table still restricts that traffic, and
-// firewalld is handled in firewalld.ts. Input chains are never modified. Skep only reports closed
-// ports, with a command that opens them.
+// In each forward chain that drops unknown traffic, Skep inserts rules that accept traffic on
+// Skep's bridges, as Docker does in iptables' FORWARD chain. Skep's own table still restricts that
+// traffic. Firewalld is handled separately in firewalld.ts. Input chains are never modified. Skep
+// only reports closed ports, with a command that opens them.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { PortRange } from '../../net/linux/netlink/nft-foreign.ts'
@@ -19,8 +19,8 @@ import { firewalldTable } from './firewalld.ts'
  */
 const comment = 'skep'
 /**
- * Matches the tables to skip: Skep's own, and firewalld's, which is configured through
- * firewall-cmd.
+ * Matches the tables to skip. These are Skep's own tables, and firewalld's table, which is
+ * configured through firewall-cmd.
  */
 const knownTables = /^(skep-|s[kt]-|firewalld)/
 
@@ -105,8 +105,8 @@ function commandFor(nftables: Nftables, [first, ...more]: readonly NftBaseChain[
   if (chain !== 'INPUT') {
     return (port) => `nft insert rule ${family} ${table} ${chain} th dport ${port} accept`
   }
-  // Suggest iptables here, because iptables cannot read its own table after nft has added a rule to
-  // it.
+  // Suggest an iptables command here instead of an nft command. If nft adds a rule to a table of
+  // iptables, iptables can no longer read that table.
   const rule = (port: number, protocol: string): string =>
     `iptables -I INPUT -p ${protocol} --dport ${port} -j ACCEPT`
   return (port) => `${rule(port, 'tcp')}; ${rule(port, 'udp')}`
@@ -126,7 +126,7 @@ function strictChains(nftables: Nftables, hook: 'forward' | 'input'): readonly N
     .filter((chain) => chain.policy === 'drop' || refusesAll(chain))
 }
 
-/** Returns the ports that the table's rules match and do not reject. */
+/** Returns the ports that are named in the table's rules, except in rules that reject traffic. */
 function namedPorts(nftables: Nftables, table: NftTable): readonly PortRange[] {
   const portsIn = (set: string): readonly PortRange[] => {
     try {

@@ -39,11 +39,14 @@ export interface Challenge {
 
 const orderStates = ['pending', 'ready', 'processing', 'valid', 'invalid'] as const
 const problemPrefix = 'urn:ietf:params:acme:error:'
-/** URLs are limited because account and order URLs are stored in the Raft log. */
+/** The length of URLs is limited, because account and order URLs are stored in the Raft log. */
 const urlMax = 1_024
-/** The limit is small because each order contains only one name. */
+/** The limit is small because each order contains only one host name. */
 const authorizationsMax = 4
-/** The longest rate limit of Let's Encrypt lasts one week. */
+/**
+ * The limit on Retry-After. It is slightly more than the longest rate limit of Let's Encrypt, which
+ * lasts one week.
+ */
 const retryAfterMsMax = 8 * 86_400_000
 const tooMany = { problem: 'rateLimited', detail: 'too many requests' }
 const base64Url = /^[\w-]{1,512}$/
@@ -121,8 +124,8 @@ export function readRefusal(answer: AuthorityAnswer): OrderFailure {
 }
 
 /**
- * Returns the Retry-After delay (RFC 9110, 10.2.3). The header holds either seconds or a date,
- * which is compared with the server's clock.
+ * Returns the Retry-After delay (RFC 9110, 10.2.3). The header holds either seconds or a date. A
+ * date is compared with the server's clock.
  */
 export function readRetryAfterMs(answer: AuthorityAnswer): number | undefined {
   const value = answer.headers['retry-after'] ?? ''
@@ -163,8 +166,8 @@ function fieldsOf({ body }: AuthorityAnswer): JsonRecord {
 }
 
 /**
- * Parses a problem document (RFC 8555, 6.7). An order for one name has at most one subproblem,
- * which is preferred because it is more specific.
+ * Parses a problem document (RFC 8555, 6.7). An order for one host name has at most one subproblem.
+ * The subproblem is preferred to the main problem, because it is more specific.
  */
 function problemIn(fields: JsonRecord): Problem | undefined {
   const inner = record(list(fields['subproblems'])[0])

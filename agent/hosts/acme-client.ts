@@ -1,9 +1,9 @@
 // Implements an ACME client (RFC 8555) for one server: the directory, nonces, signed requests, and
-// the operations that take a single request. It supports IP addresses (RFC 8738), renewal
+// the operations that need only one request. It supports IP addresses (RFC 8738), renewal
 // information (RFC 9773) and profiles (draft-ietf-acme-profiles). acme-order.ts completes orders,
-// and core decides what to order and when.
+// and the `core` layer decides what to order and when.
 //
-// All methods throw OrderFailure, or the reason of their signal.
+// All methods throw OrderFailure, or the abort reason of their signal.
 
 import { clockSkewMsMax } from '../../core/control/certificate-work.ts'
 import type { Validity } from '../../core/object/certificate.ts'
@@ -53,8 +53,8 @@ export interface NewOrder {
 const badNoncesMax = 20
 const noncesKeptMax = 16
 /**
- * The longest Retry-After that the client waits for itself. A longer delay fails the step and is
- * recorded in the Raft log.
+ * The longest Retry-After delay that the client handles by waiting. With a longer delay, the step
+ * fails and the delay is recorded in the Raft log.
  */
 const busyMsMax = 10_000
 const busyTriesMax = 3
@@ -71,8 +71,8 @@ export class AcmeClient {
   }
 
   /**
-   * Returns the URL of the key's account, and creates the account if necessary. This agrees to the
-   * CA's terms of service.
+   * Returns the URL of the key's account, and creates the account if necessary. Creating an account
+   * accepts the CA's terms of service.
    */
   async register(
     { key, binding }: { readonly key: string; readonly binding?: Binding | undefined },

@@ -1,6 +1,7 @@
-// Drives an ACME order from any state to its certificate (RFC 8555, 7.4 and 7.5). Each iteration
-// fetches the order's state and performs the next step. A manager can therefore resume another
-// manager's order, and it is harmless if two managers briefly work on the same order.
+// Advances an ACME order from any state until its certificate is downloaded (RFC 8555, 7.4 and
+// 7.5). Each iteration fetches the order's state and performs the next step. A manager can
+// therefore resume another manager's order, and it is harmless if two managers briefly work on the
+// same order.
 //
 //   pending --challenge answered--> ready --finalize--> processing --> valid --download
 //      '--------------------------------> invalid <---------'
@@ -45,14 +46,14 @@ const retryAfterMsMax = 30_000
  */
 const patientPolls = 12
 /**
- * core retries the same order after these problems. If such a problem has invalidated the order,
- * the order is reported as lost instead.
+ * After these problems, the `core` layer retries the same order. An invalid order cannot be
+ * retried, so if such a problem has invalidated the order, the order is reported as lost instead.
  */
 const transientProblems = ['serverInternal', 'rateLimited', 'badNonce']
 
 /**
- * Completes the order and returns a chain that matches its key and name. Throws OrderFailure, or
- * the signal's reason.
+ * Completes the order and returns a certificate chain that matches the order's key and host name.
+ * Throws OrderFailure, or the signal's abort reason.
  */
 export async function completeOrder(work: Completion): Promise<Chain> {
   const { client, account, signal } = work
@@ -128,7 +129,8 @@ async function answerChallenge(
     return await client.post(url, { account, payload: {}, signal })
   } catch (error) {
     if (problemOf(error) !== 'malformed') throw error
-    // The previous manager may have just responded to this challenge.
+    // The server may have rejected the request because the previous manager has just responded to
+    // this challenge. The challenge is then no longer pending.
     const answer = await client.post(authorizationUrl, { account, signal })
     if (readAuthorization(answer).challenge?.status === 'pending') throw error
     return answer

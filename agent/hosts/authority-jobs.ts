@@ -1,6 +1,6 @@
-// Runs the certificate jobs that contact an ACME server or DNS. Each step of an attempt produces a
-// command, even if the step fails. Connections and the list of trusted root certificates are
-// released shortly after the last job.
+// Runs the certificate jobs that contact an ACME server or DNS. Each step of an attempt to obtain a
+// certificate produces a command for the Raft log, even if the step fails. Connections and the list
+// of trusted root certificates are released shortly after the last job.
 
 import { equal } from '../../core/base/equal.ts'
 import { reasonOf } from '../../core/base/error.ts'
@@ -50,8 +50,8 @@ const httpPort = 80
 export class AuthorityJobs {
   readonly #options: AuthorityJobsOptions
   /**
-   * Serializes registrations. Every pending name registers the same account key, and some CAs
-   * reject concurrent registrations.
+   * Serializes account registrations. The job of every pending host name registers the same account
+   * key, and some CAs reject concurrent registrations.
    */
   readonly #registrations = createSemaphore(1)
   #line: AcmeConnections | undefined
@@ -99,8 +99,8 @@ export class AuthorityJobs {
   }
 
   /**
-   * Checks DNS or renewal information, and returns a command if it has changed. Throws
-   * OrderFailure, or the signal's reason.
+   * Checks DNS records or renewal information, and returns a command if the result has changed.
+   * Throws OrderFailure, or the signal's abort reason.
    */
   async watch(job: WatchJob, signal: AbortSignal): Promise<CertificateCommand | undefined> {
     const { name } = job
@@ -206,7 +206,7 @@ export class AuthorityJobs {
   }
 }
 
-/** Adds the name's DNS addresses to the failure if the CA could not validate the challenge. */
+/** Adds the host name's DNS addresses to the failure if the CA could not validate the challenge. */
 async function explain(
   { fault, isOfChallenge }: OrderFailure,
   name: string,

@@ -1,10 +1,10 @@
 // Runs the jobs that core/control/certificate-work.ts lists for this manager, and aborts jobs that
-// are no longer listed. All lasting state is in the Raft log.
+// are no longer listed. All persistent state is in the Raft log.
 //
 // A job starts only after the leader has confirmed that this manager's view is current. A manager
-// that is replaying its log, is disconnected or cannot commit therefore never contacts the CA. To
-// avoid duplicate orders, each job runs once, and only its resulting command is retried until a
-// leader accepts it.
+// therefore never contacts the CA while it is replaying its log, is disconnected or cannot commit.
+// To avoid duplicate orders, each job runs once. Only the command that records the job's result is
+// retried until a leader accepts it.
 
 import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
@@ -35,9 +35,12 @@ export interface CertificateJobsOptions {
 
 /** The retry interval while there is no leader or the disk is full. */
 const againMs = 1_000
-/** A job that is still listed this long after it has finished runs again. */
+/** If a finished job is still listed after this time, the job runs again. */
 const repeatMs = 30_000
-/** Limits concurrent checks, because a thousand names may be due at the same time. */
+/**
+ * Limits concurrent checks, because the checks of a thousand host names may be due at the same
+ * time.
+ */
 const watchesAtOnceMax = 4
 /** The longest delay before retrying a failed request for renewal information. */
 const adviceAgainMsMax = 3_600_000
@@ -54,8 +57,9 @@ export class CertificateJobs {
   readonly #running = new Map<string, AbortController>()
   readonly #watches = createSemaphore(watchesAtOnceMax)
   /**
-   * The monotonic time of the next check, by renewal ID. It is stored outside the job, because each
-   * new renewal window creates a new job.
+   * The monotonic time of the next check, by renewal ID. The time is stored outside the job,
+   * because each new renewal window creates a new job, which would otherwise check again
+   * immediately.
    */
   readonly #nextAdviceMs = new Map<string, number>()
   #authority: Promise<AuthorityJobs> | undefined
@@ -152,8 +156,9 @@ export class CertificateJobs {
     const askAgainIn = (ms: number): void => {
       if (isAdvice) this.#nextAdviceMs.set(job.renewalId, clock.steadyMs() + ms)
     }
-    // DNS jobs wait first, because DNS was queried when the attempt failed. Otherwise a name with
-    // rotating records would be retried constantly.
+    // A DNS job waits before its first check, because DNS was just queried when the attempt failed.
+    // Without the wait, a host name with rotating DNS records would always seem to have changed,
+    // and would be retried constantly.
     const adviceMs = isAdvice ? (this.#nextAdviceMs.get(job.renewalId) ?? 0) - clock.steadyMs() : 0
     await clock.sleep(isAdvice ? Math.max(0, adviceMs) : job.everyMs, signal)
     try {
@@ -170,7 +175,10 @@ export class CertificateJobs {
     }
   }
 
-  /** Resolves when the job is confirmed to belong to this manager and its result can be stored. */
+  /**
+   * Resolves when the leader has confirmed that the job belongs to this manager and that its result
+   * can be stored.
+   */
   async #confirm(signal: AbortSignal): Promise<void> {
     const { leaderClient, isDiskFull } = this.#options
     await this.#persist(async () => {
@@ -205,8 +213,8 @@ export class CertificateJobs {
   }
 
   /**
-   * Loads the ACME code lazily, so that a cluster with only private names never loads the HTTPS
-   * client.
+   * Loads the ACME code lazily, so that a cluster with only private host names never loads the
+   * HTTPS client.
    */
   async #loadAuthority(signal: AbortSignal): Promise<AuthorityJobs> {
     this.#authority ??= import('./authority-jobs.ts').then(

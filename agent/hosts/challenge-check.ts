@@ -1,10 +1,11 @@
-// Checks that the nodes respond to an http-01 challenge before the CA is asked to validate it. A CA
-// validates only once and counts failures against a rate limit. A node does not need to know the
-// order, but it must know the name and the account, and must have started its web thread.
+// Checks that the nodes respond to an http-01 challenge before the CA is asked to validate the
+// challenge. The check is needed because a CA validates only once and counts failures against a
+// rate limit. To respond, a node does not need to know the ACME order. It must know the host name
+// and the account, and must have started its web thread.
 //
-// The check only delays and never fails, because a node that this manager cannot reach may still be
-// reachable from outside. Nodes are contacted by address, because behind NAT the public name may
-// not be reachable from inside.
+// The check can delay an order but never makes it fail, because a node that this manager cannot
+// reach may still be reachable from outside. Nodes are contacted by address, because behind NAT the
+// public host name may not be reachable from inside.
 
 import { matchesNode, parseConstraints } from '../../core/spec/constraint.ts'
 import { hostsOf } from '../../core/store/hosts.ts'
@@ -14,8 +15,8 @@ import type { Clock } from '../base/clock.ts'
 
 export interface ChallengeCheck {
   /**
-   * Returns the addresses to check. It is called repeatedly, so that the check stops waiting for a
-   * node that goes down.
+   * Returns the addresses to check. The function is called repeatedly, so that the check stops
+   * waiting for a node that goes down.
    */
   readonly addresses: () => readonly string[]
   readonly port: number
@@ -27,8 +28,8 @@ export interface ChallengeCheck {
 }
 
 /**
- * In a larger cluster, only this many nodes are checked. All nodes learn of a name at the same
- * time.
+ * In a larger cluster, only this many nodes are checked. A sample is enough, because all nodes
+ * learn of a host name at the same time.
  */
 const nodesMax = 32
 /**
@@ -45,7 +46,7 @@ const pauseMsMin = 25
 const pauseMsMax = 500
 const answerBytesMax = 4_096
 
-/** Returns the addresses of the ready nodes that should serve the name. */
+/** Returns the addresses of the ready nodes that should serve the host name. */
 export function addressesToCheck(view: View, name: string): readonly string[] {
   const routes = hostsOf(view).get(name)?.routes ?? []
   const rules = routes.map(({ route }) => parseConstraints(route.nodes))
@@ -58,8 +59,8 @@ export function addressesToCheck(view: View, name: string): readonly string[] {
 }
 
 /**
- * Waits until the nodes serve the challenge response. Returns the reachable nodes that still do
- * not. Throws the signal's reason.
+ * Waits until the nodes serve the challenge response. Returns the reachable nodes that still do not
+ * serve it. Throws the signal's abort reason.
  */
 export async function awaitNodes(check: ChallengeCheck): Promise<readonly string[]> {
   const { clock, signal } = check

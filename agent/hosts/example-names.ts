@@ -1,6 +1,7 @@
-// Recognizes names and addresses that are reserved for documentation (RFC 2606, RFC 5737, RFC 3849,
-// RFC 9637). Let's Encrypt rejects them, so it is never contacted for them. Trying an example from
-// the manual or running a test therefore creates no account and agrees to no terms.
+// Recognizes host names and addresses that are reserved for documentation (RFC 2606, RFC 5737, RFC
+// 3849, RFC 9637). Let's Encrypt would reject them, so Skep never requests certificates for them
+// there. A user who tries an example from the manual or runs a test therefore creates no account
+// and accepts no terms of service.
 
 import { containsIp, parseCidr, parseIp } from '../../core/base/address.ts'
 import { defaultAcme } from '../../core/object/cluster.ts'
@@ -10,7 +11,9 @@ const networks = [
   ...['192.0.2.0/24', '198.51.100.0/24', '203.0.113.0/24', '2001:db8::/32', '3fff::/20'],
 ].flatMap((text) => parseCidr(text) ?? [])
 
-/** Reports whether the job would request a reserved name from the default CA. */
+/**
+ * Reports whether the job would request a certificate for a reserved host name from the default CA.
+ */
 export function isExampleForDefault(job: {
   readonly name: string
   readonly directoryUrl: string

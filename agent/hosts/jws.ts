@@ -53,8 +53,8 @@ export function thumbprintOf(key: string): string {
 }
 
 /**
- * Returns the public key as a JWK, with fields in the order that the thumbprint requires. The DER
- * encoding ends with the uncompressed point.
+ * Returns the public key as a JWK, with fields in the order that the thumbprint requires. The
+ * coordinates are taken from the end of the DER encoding, which holds the uncompressed curve point.
  */
 function jwkOf(key: string): object {
   const point = publicKeyOf(key).subarray(-2 * coordinateBytes)

@@ -1,5 +1,6 @@
-// Resolves a host name in DNS. The result is used only to explain a failed validation and to notice
-// DNS changes, because with NAT or split-horizon DNS the CA may see different addresses.
+// Resolves a host name in DNS. With NAT or split-horizon DNS, the CA may see different addresses
+// than this node does. The result is therefore used only to explain a failed validation and to
+// notice DNS changes.
 //
 // The name servers are queried directly, because /etc/hosts and search domains do not apply to the
 // CA.
@@ -9,8 +10,8 @@ import { formatIp, parseIp } from '../../core/base/address.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
 
 /**
- * This is enough for any message. Addresses are sorted before they are truncated, so the result is
- * stable.
+ * The limit on addresses, which is enough for any error message. Addresses are sorted before the
+ * list is truncated, so the result is stable.
  */
 const addressesMax = 32
 const noRecords = ['ENOTFOUND', 'ENODATA']
@@ -25,7 +26,8 @@ export async function lookUpName(
 ): Promise<readonly string[] | undefined> {
   if (parseIp(name) !== undefined) return [name]
   signal.throwIfAborted()
-  // A new resolver rereads resolv.conf and has no cache.
+  // A new resolver is created for each lookup, so that resolv.conf is read again and no cached
+  // results are used.
   const resolver = new Resolver({ timeout: 2_000, tries: 2 })
   const cancel = (): void => resolver.cancel()
   signal.addEventListener('abort', cancel)

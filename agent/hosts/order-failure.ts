@@ -1,5 +1,5 @@
-// Defines the error for a failed ACME step. The error only describes what happened, and core
-// decides when to retry. Text from the ACME server is reduced to one short line here.
+// Defines the error for a failed ACME step. The error only describes what happened, and the `core`
+// layer decides when to retry. Text from the ACME server is reduced to one short line here.
 
 import { sanitizeText } from '../../core/base/text.ts'
 import type { OrderFault } from '../../core/object/certificate.ts'

@@ -18,13 +18,13 @@ export function certify(
     readonly key: Uint8Array
     readonly nowMs: number
     /**
-     * Whether this is the node's next key, which is not in any member table yet and ranks as newer
-     * than the existing keys.
+     * Whether this is the new key of a key rotation. That key is not in any member table yet, and
+     * its certificate marks it as newer than the existing keys.
      */
     readonly isNext?: boolean
     /**
-     * The index of a member table that contains the key. That table may be ahead of this manager's
-     * log.
+     * The log index of a member table that contains the key. That table may be newer than this
+     * manager's log.
      */
     readonly tableIndex?: number | undefined
   },

@@ -1,5 +1,6 @@
-// The file in the state directory that records which node this is. It is small and is replaced atomically. Private
-// keys are stored in separate files (agent/storage/keystore.ts).
+// Reads and writes the file in the state directory that records this node's identity. The file is
+// small and is replaced atomically. Private keys are stored in separate files
+// (agent/storage/keystore.ts).
 
 import { existsSync, readdirSync, rmSync, statSync } from 'node:fs'
 import { join } from 'node:path'
@@ -38,13 +39,16 @@ export interface NodeIdentity {
   readonly clusterKey: Uint8Array
   /** Earlier cluster keys, newest first. Certificates may still be signed with them. */
   readonly formerKeys: readonly Uint8Array[]
-  /** The chain from the earlier cluster keys to the current one. */
+  /** The chain of signatures from the earlier cluster keys to the current key. */
   readonly successions: readonly Succession[]
   /** The encoded certificate for this node's worker key. */
   readonly certificate: Uint8Array
   /** The cluster epoch that this node follows. */
   readonly epoch?: Epoch
-  /** The daemon's addresses when the node joined, which are used to detect a later change. */
+  /**
+   * The daemon's addresses at the time when the node joined. They are used to detect a later
+   * change.
+   */
   readonly configured?: Addresses
   /** The manager certificate and the Raft member ID, while this node is a manager. */
   readonly manager?: { readonly certificate: Uint8Array; readonly memberId: string }
@@ -110,8 +114,8 @@ const workerFiles = ['assignments', 'files', 'overlay', 'mesh', 'volumes.json'].
 )
 
 /**
- * Erases the state of a node that cannot be opened. Unreadable files are set aside. The containers of its tasks
- * remain, because they can no longer be identified.
+ * Erases the state of a node that cannot be opened. Unreadable files are moved aside. The
+ * containers of the node's tasks remain, because they can no longer be identified.
  */
 export async function discardUnreadableState(directory: string, damages: Damages): Promise<void> {
   const remedy = 'this file was set aside by "agent leave": delete it when you no longer need it'
@@ -130,7 +134,10 @@ export async function discardUnreadableState(directory: string, damages: Damages
   await eraseState(directory)
 }
 
-/** This marker exists while init, join or restore is creating a node, and the state is not yet valid. */
+/**
+ * This marker exists while `init`, `join` or `restore` is creating a node. As long as it exists,
+ * the node's state is not yet valid.
+ */
 function unfinishedPathOf(directory: string): string {
   return `${directory}/unfinished`
 }
@@ -158,12 +165,15 @@ export async function eraseUnfinished(directory: string): Promise<boolean> {
   return true
 }
 
-/** The first release ignores the marker, so a user who downgraded may have created a cluster since. */
+/**
+ * Reports whether the node's state was written long after the marker. Skep's first release ignores
+ * the marker, so a user who downgraded may have created a cluster while the marker still existed.
+ */
 function wasUsedSinceMarker(directory: string): boolean {
   const begunMs = statSync(unfinishedPathOf(directory)).mtimeMs
   const log = join(directory, 'raft')
   const files = existsSync(log) ? readdirSync(log).map((name) => join(log, name)) : []
-  // A worker has no log.
+  // A worker has no Raft log, so the identity file and the worker's files are checked too.
   const written = [...files, pathOf(directory), ...workerFiles.map((name) => join(directory, name))]
   return written.some((path) => existsSync(path) && statSync(path).mtimeMs > begunMs + initMsMax)
 }

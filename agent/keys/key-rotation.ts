@@ -7,10 +7,10 @@
 //   4. When the member table lists them, switch certificates.       node.state; this commits the rotation
 //   5. Erase the old keys.                                          node.key, manager.key
 //
-// After a crash between steps 3 and 4, the node presents a key that peers no longer accept. When it
-// is rejected, it presents the other key. The procedure can be restarted at any time. Rotation is
-// not enforced, so a node that misses it, even for years, is still accepted. A locked manager
-// rotates only its worker key.
+// After a crash between steps 3 and 4, the node presents its old key, which peers no longer accept.
+// When a peer rejects that key, the node presents the new key. The procedure can be restarted at
+// any time. Rotation is not enforced, so a node that has not rotated its keys, even for years, is
+// still accepted. A locked manager rotates only its worker key.
 
 import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
@@ -110,7 +110,7 @@ export class KeyRotation {
     this.#part = drawPart(clock)
   }
 
-  /** Sets the maximum key age. It is called when a session opens. */
+  /** Sets the maximum key age. This method is called when a session opens. */
   setMaxAge(keyMsMax: number | undefined): void {
     this.#keyMsMax = keyMsMax
     if (keyMsMax !== undefined) this.#check()
@@ -137,8 +137,8 @@ export class KeyRotation {
   }
 
   /**
-   * Handles a rejection by a peer. Returns true if there is a next key, which is presented from now
-   * on.
+   * Handles a peer's rejection of the current key. Returns true if a rotation has already created
+   * the next key, which is then presented from now on.
    */
   refused(): boolean {
     this.#showsNext = !this.#showsNext && this.hasNext()
@@ -180,7 +180,8 @@ export class KeyRotation {
   /** Returns the time until the next rotation attempt, including any retry delay. */
   #waitMs(): number {
     const { clock } = this.#options
-    // If the clock was set back, do not let the key's creation time lie in the future.
+    // If the clock was set back, the key's creation time may be in the future, so it is capped at
+    // the current time.
     this.#madeAtMs = Math.min(this.#madeAtMs, clock.nowMs())
     return Math.max(this.#dueAtMs() - clock.nowMs(), this.#retryAtMs - clock.steadyMs())
   }
@@ -188,7 +189,7 @@ export class KeyRotation {
   /** Rotates the keys if rotation is due, and otherwise schedules another check. */
   #check(): void {
     this.#cancelCheck?.()
-    // A running rotation checks again when it finishes.
+    // A rotation that is in progress repeats this check when it finishes.
     if (this.#isClosed || this.#isRotating) return
     const { clock } = this.#options
     if (this.#waitMs() <= 0) {

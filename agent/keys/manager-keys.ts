@@ -108,7 +108,7 @@ export class ManagerKeys {
   }
 
   /**
-   * Whether autolock is enabled but the manager key was once stored unencrypted, so that it must be
+   * Whether autolock is enabled but the manager key was once stored unencrypted. Such a key must be
    * rotated.
    */
   get isExposed(): boolean {
@@ -119,8 +119,8 @@ export class ManagerKeys {
 
   /**
    * Saves the manager's next key. An existing next key is kept even if it was stored unencrypted,
-   * because the cluster may already have recorded it. A second rotation then replaces it. Throws
-   * `disk-full`.
+   * because the cluster may already have recorded that key. A second rotation then replaces the
+   * exposed key. Throws `disk-full`.
    */
   saveNext(next: NextKey): Promise<void> {
     return this.#put((keys) => {
@@ -184,7 +184,8 @@ export class ManagerKeys {
           ? this.#unlockKey === undefined
           : this.#unlockKey !== undefined && isEqual(unlockKey, this.#unlockKey)
       if (isSame) return false
-      // Even an encrypted key counts as exposed now, because the old unlock key can decrypt it.
+      // After a change of the unlock key, even a manager key that was stored encrypted counts as
+      // exposed, because the old unlock key can decrypt earlier copies of the file.
       const { hiddenKey: _open, ...keys } = addDataKey(this.#open())
       await this.#save(keys, unlockKey)
       return true

@@ -26,7 +26,9 @@ export interface NodeCertificatesOptions {
   readonly log: Log
 }
 
-/** The delay before requesting a certificate signed with the new cluster key again. */
+/**
+ * The delay before retrying the request for a certificate that is signed with the new cluster key.
+ */
 const retryMs = 1_000
 
 export class NodeCertificates {
@@ -55,7 +57,10 @@ export class NodeCertificates {
     return manager === undefined ? { worker } : { worker, manager: manager.certificate }
   }
 
-  /** Replaces the certificates, which switches the node to the keys that they certify. */
+  /**
+   * Replaces the certificates. From then on, the node uses the keys that the new certificates
+   * certify.
+   */
   async replace({ worker, manager }: Partial<KeyCertificates>): Promise<void> {
     const { manager: before, ...rest } = this.#identity
     const next = {
@@ -65,8 +70,8 @@ export class NodeCertificates {
         ? {}
         : { manager: { ...before, certificate: manager ?? before.certificate } }),
     }
-    // A manager signs again with the index of the table that lists its new key, so that peers with
-    // an older table accept it.
+    // A manager signs its certificates again, with the index of the member table that lists its new
+    // key. Peers that still have an older table then accept the new key.
     await this.setIdentity({ ...next, ...this.#signOwn(next.clusterKey, next) })
   }
 

@@ -24,8 +24,8 @@ export class NodeKeys {
   }
 
   /**
-   * Generates and saves new keys. Pass `keys` to keep the key pair with which the node requested to
-   * join.
+   * Generates and saves new keys. Pass `keys` to keep the key pair that the node used in its join
+   * request.
    */
   static async make(
     place: KeyLocation,

@@ -1,6 +1,6 @@
 // Decides which peers this node accepts as members, and in which role. It holds the newest member
-// table that the node has seen, either from its own Raft log or from a manager, and notifies
-// listeners of changes.
+// table that the node has seen, and notifies listeners of changes. The table comes from the node's
+// own Raft log or from a manager.
 
 import { hasCode } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
@@ -34,9 +34,9 @@ export interface Trust extends TrustPolicy {
   /** Adopts the cluster keys from this manager's own Raft log. */
   readonly adopt: (cluster: Pick<Cluster, 'key' | 'formerKeys'>) => void
   /**
-   * Accepts a signed table if it is newer, and reports whether it was accepted. Set `isOwn` for the
-   * table from this node's disk, which an earlier cluster key may have signed. Throws
-   * `permission-denied` if another cluster signed the table.
+   * Accepts a signed table if it is newer than the current table, and reports whether it was
+   * accepted. Set `isOwn` for the table from this node's disk, which may be signed with an earlier
+   * cluster key. Throws `permission-denied` if another cluster signed the table.
    */
   readonly take: (signed: Uint8Array, options?: { readonly isOwn?: boolean }) => boolean
   /** Accepts a table that this manager has just built and signed, if it is newer. */
@@ -78,8 +78,8 @@ export function createTrust(
       keys = [cluster.key.publicKey, ...former.toReversed()]
       chain = successionsOf(cluster)
     },
-    // Without a member table, the node relies on the peer's certificate and on the cluster key from
-    // its token or manager.
+    // Without a member table, the node relies on the peer's certificate and on the cluster key. The
+    // node got that key from its join token or from a manager.
     roleOf: (certificate) =>
       current === undefined
         ? 'newcomer'

@@ -52,12 +52,14 @@ export async function findingsWithoutAgent(places: DoctorPlaces): Promise<readon
  */
 export async function worstProblem(places: DoctorPlaces): Promise<string | undefined> {
   const facts = await readMachineFacts({ ...places, agentWarnings: [] })
-  const [worst] = examine({ ...facts, agent: 'absent' }) // A killed agent leaves its socket behind.
+  // The agent is treated as absent, so that a socket that a killed agent left behind is not
+  // reported as a problem.
+  const [worst] = examine({ ...facts, agent: 'absent' })
   if (worst?.level !== 'fault') return undefined
   return `${worst.text}. Suggested fix: ${worst.remedy} (run "agent doctor" for all checks)`
 }
 
-/** Returns 1 only for problems, because `agent status` does not count warnings either. */
+/** Returns 1 if there are problems. As in `agent status`, warnings do not affect the exit code. */
 export function exitCodeOf(findings: readonly Finding[]): number {
   return findings.some(({ level }) => level === 'fault') ? 1 : 0
 }
@@ -65,8 +67,8 @@ export function exitCodeOf(findings: readonly Finding[]): number {
 const profileSeconds = 10
 
 /**
- * Returns the agent's warnings. Errors are ignored, because an unresponsive agent is a separate
- * finding.
+ * Returns the agent's warnings. Errors are ignored, because an unresponsive agent is reported as a
+ * separate finding.
  */
 async function warningsOf(api: ApiClient): Promise<readonly string[]> {
   try {

@@ -33,11 +33,14 @@ export interface EnsureDaemonOptions {
   readonly say: (line: string) => void
 }
 
-/** During this time, an exited daemon is not a failure, because the init system may restart it. */
+/**
+ * During this initial period, an exit of the daemon does not count as a failure, because the init
+ * system may restart the daemon.
+ */
 const startMsMax = 20_000
 /**
- * The time limit while the daemon's first process is alive. Starting can take a minute on a busy
- * single-board computer.
+ * The time limit for startup, as long as the daemon process that was started first is still alive.
+ * Starting can take a minute on a busy single-board computer.
  */
 const slowStartMsMax = 300_000
 
@@ -86,15 +89,16 @@ export async function ensureDaemon(options: EnsureDaemonOptions): Promise<boolea
     if (pid === 0 && typeof service !== 'string') pid = service.pid()
     const isDead = !isAlive(pid) && (typeof service === 'string' || ms > startMsMax)
     if (isDead || ms > slowStartMsMax) throw notStarted(socketPath, logPath, service)
-    // Polling slows down over time, because it delays the start on a slow machine.
+    // The polling interval grows over time, because frequent polling would delay the daemon's
+    // startup on a slow machine.
     await clock.sleep(25 + ms / 20)
   }
   return true
 }
 
 /**
- * Throws `unavailable` if a new node could not listen on the address. An existing node is not
- * checked, because it uses its stored address.
+ * Throws `unavailable` if a new node would be unable to listen on the address. The check is skipped
+ * for an existing node, because that node uses its stored address.
  */
 export async function checkPort(listenOn: string, { stateDirectory }: DaemonConfig): Promise<void> {
   // These modules are imported lazily because they load the whole cluster protocol, which commands
@@ -136,7 +140,8 @@ function notStarted(
 }
 
 function isAlive(pid: number): boolean {
-  if (pid === 0) return false // For kill, PID 0 would mean this process's own group.
+  // PID 0 must not be passed to kill, where it means the caller's own process group.
+  if (pid === 0) return false
   try {
     process.kill(pid, 0)
     return true

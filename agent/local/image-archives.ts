@@ -19,8 +19,8 @@ import type { FileRange } from '../containers/images/unpack.ts'
 import { compressionOf, headOf, readRange } from '../containers/images/unpacked.ts'
 
 /**
- * The fastest compression levels are used, because stronger compression would often be slower than
- * the network.
+ * The fastest compression levels are used, because stronger compression would often take longer
+ * than sending the extra bytes.
  */
 const quickest = {
   gzip: () => createGzip({ level: 1 }),

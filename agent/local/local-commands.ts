@@ -100,8 +100,8 @@ const joinCommandRow: CliCommand = {
     return {
       run: joinByToken,
       check: async (call) => void parseJoinToken(joinRequest(call).JoinToken),
-      // After a timeout, a manager may still process the request, and will recognize a retry as
-      // coming from the same node.
+      // After a timeout, a manager may still process the request. The agent keeps running, so that
+      // the manager recognizes a retry as coming from the same node.
       isOpen: (error) => hasCode(error, 'timeout', 'unavailable'),
     }
   }),
@@ -215,8 +215,8 @@ const doctorRow: CliCommand = {
 }
 
 /**
- * `status` works with any agent. It is defined here because it runs the doctor's checks if the
- * local agent does not respond.
+ * `status` also works with remote agents. It is nevertheless defined here, because it runs the
+ * doctor's checks if the local agent does not respond.
  */
 const statusRow: CliCommand = {
   type: 'command',
@@ -291,8 +291,9 @@ const uiRow: CliCommand = {
     },
   ],
   run: async (call) => {
-    // This process runs for hours and mostly forwards log lines. With a busy log, heap growth and
-    // the optimizing compilers would nearly double its memory use.
+    // V8 is configured to save memory, because this process runs for hours and mostly forwards log
+    // lines. With a busy log, heap growth and the optimizing compilers would otherwise nearly
+    // double the memory use.
     const { setFlagsFromString } = await import('node:v8')
     setFlagsFromString('--semi-space-growth-factor=1 --no-turbofan --no-maglev')
     const { pageFiles } = await import('./page-files.ts')
@@ -419,7 +420,10 @@ function startingAgent(
   return { isAgentStarter: true, run }
 }
 
-/** Briefly listens on the metrics address, and throws the error that the daemon would report. */
+/**
+ * Briefly listens on the metrics address. If that fails, throws the error that the daemon would
+ * report.
+ */
 async function checkMetricsAddress({ metricsAddress }: DaemonConfig): Promise<void> {
   if (metricsAddress === undefined) return
   const { openMetricsServer } = await import('../api/skep/metrics-server.ts')

@@ -1,5 +1,5 @@
-// Reads and writes local files as tar archives for `agent container cp`. It uses the same code as
-// the built-in runtime uses for the files of containers.
+// Reads and writes local files as tar archives for `agent container cp`. The built-in runtime uses
+// the same code for the files of containers.
 
 import { lstatSync, realpathSync, statSync } from 'node:fs'
 import { posix } from 'node:path'

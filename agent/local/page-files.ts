@@ -13,7 +13,7 @@ const html = { path: paths.page, source: 'agent/ui/page.html', type: 'text/html'
 const style = { path: paths.style, source: 'agent/ui/page.css', type: 'text/css' }
 const script = { path: paths.script, source: 'agent/ui/page.ts', type: 'text/javascript' }
 
-/** Returns the files that are served without a key, keyed by URL path. */
+/** Returns the files that are served without an access key. The map is indexed by URL path. */
 export function pageFiles(): ReadonlyMap<string, PageFile> {
   if (isExecutable()) {
     return new Map(

@@ -41,8 +41,8 @@ const thisHost: SelinuxHost = {
 }
 
 /**
- * Returns a path from which systemd may start the program, and copies the program there if
- * necessary. Throws `conflict` if a different program already exists at that path.
+ * Returns a path from which systemd may start the program. If necessary, the program is copied to
+ * that path. Throws `conflict` if a different program already exists there.
  */
 export function startableProgram(program: string, host = thisHost): string {
   const { isEnforcing, labelOf, place } = host

@@ -1,6 +1,6 @@
-// Implements `agent uninstall`, which removes the service, the daemon, the containers of its tasks,
-// its kernel settings and its state. Named volumes are kept unless --remove-volumes is given, and a
-// new agent with the same state directory can use them again.
+// Implements `agent uninstall`, which removes the service, the daemon, and the agent's task
+// containers, kernel settings and state. Named volumes are kept unless --remove-volumes is given. A
+// new agent with the same state directory can use the kept volumes again.
 
 import { existsSync, readdirSync, rmdirSync, rmSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -28,7 +28,7 @@ export interface UninstallOptions {
   /** Whether named volumes are removed too. */
   readonly hasVolumes: boolean
   readonly clock: Clock
-  /** Leaves the cluster through the API. It is called only if the daemon is listening. */
+  /** Leaves the cluster through the API. The function is called only if the daemon is listening. */
   readonly leave: () => Promise<void>
   readonly say: (line: string) => void
 }
@@ -84,9 +84,9 @@ function removeExcept(path: string, kept: ReadonlySet<string>): void {
 }
 
 /**
- * Removes a directory tree. If a file system is mounted inside the tree, it throws
- * `failed-precondition` before removing anything, because that data does not belong to the agent. If
- * the path itself is a mount point, it is only emptied.
+ * Removes a directory tree. If a file system is mounted inside the tree, throws
+ * `failed-precondition` before removing anything, because the mounted data does not belong to the
+ * agent. If the path itself is a mount point, the directory is only emptied.
  */
 function removeAll(path: string): void {
   const mounts = mountPoints('self')

@@ -1,6 +1,6 @@
-// Adds alert handling to the manager machine and sends the notifications that the machine requests.
-// The code for both is loaded when the first alert target appears in the log, so a cluster without
-// alert targets spends no memory on it.
+// Adds alert handling to the manager's state machine, and sends the notifications that the state
+// machine requests. The code for both jobs is loaded when the first alert target appears in the
+// Raft log, so a cluster without alert targets spends no memory on that code.
 
 import type { Log } from '../../core/base/log-record.ts'
 import type { ManagerMachine } from '../../core/machine/manager.ts'
@@ -60,8 +60,8 @@ export function startAlerts({ machine, host, clock, log, onFatal }: AlertsOption
 }
 
 /**
- * Reports whether the object is an alert target, or holds leftover delivery state that must be
- * cleared because an older leader removed the targets.
+ * Reports whether the object is an alert target or holds leftover delivery state. Such state
+ * remains if a leader of an older version removed the targets, and it must be cleared.
  */
 function needsAlerts(object: ClusterObject | undefined): boolean {
   if (object?.kind === 'cluster') return object.told !== undefined

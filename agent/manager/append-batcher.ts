@@ -1,7 +1,8 @@
 // Merges consecutive Raft appends to the same member into one message. With many writers, all
 // appends from one event loop iteration then share one message and one response. While a message is
-// in flight, further appends wait for its response, because a message costs both sides far more
-// than an extra entry does. On a slow link they wait at most 2 ms.
+// in flight, further appends wait for its response and are then sent together. This is worthwhile
+// because an extra message costs both sides far more than an extra entry. Even on a slow link,
+// appends wait at most 2 ms.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -65,8 +66,8 @@ export class AppendBatcher {
   }
 
   /**
-   * Adds the commit index to a pending batch, which saves a separate message. Returns false if no
-   * batch of this term is pending.
+   * Adds the commit index to a pending batch, so that no separate message is needed. Returns false
+   * if no batch of this Raft term is pending.
    */
   addCommit(to: MemberId, { term, commit }: Commit): boolean {
     const batch = this.#queues.get(to)?.batch

@@ -1,6 +1,6 @@
-// Handles key rotation for nodes. A node first gets certificates for its new keys and then has the
-// keys recorded in the log. It sends both requests to a manager over a connection that is
-// authenticated with its current key, which proves the node's identity.
+// Handles key rotation for nodes. A node first gets certificates for its new keys, and then asks
+// for the keys to be recorded in the Raft log. It sends both requests to a manager. The connection
+// is authenticated with the node's current key, which proves the node's identity.
 //
 //   node                                manager
 //     | -- node.certify: new keys ----> |   issues certificates; records nothing
@@ -116,7 +116,8 @@ export function certificateHandlers(
 
 /**
  * Rejects an attempt to obtain a manager key with a worker key. A locked manager keeps its worker
- * key unencrypted on disk, so that key must not grant manager access.
+ * key unencrypted on disk, where anyone with access to the disk could read it. That key must
+ * therefore not grant manager access.
  */
 function checkMayChangeManagerKey({ role, nodeId }: MemberPeer, { manager }: NodePublicKeys): void {
   if (manager === undefined || role === 'manager') return

@@ -16,8 +16,8 @@ export type Handlers = { readonly [Type in keyof HandlerTable]?: Readonly<Handle
 export function addHandlers(table: HandlerTable, parts: readonly Handlers[]): void {
   for (const part of parts) {
     const { messages, requests, streams, ...others } = part
-    // The type checker accepts a bare table of requests as an empty `Handlers`, so catch that
-    // mistake here.
+    // A caller could pass a table of request handlers directly, and the type checker would accept
+    // it as an empty `Handlers`. This assertion catches that mistake.
     assert(
       Object.keys(others).length === 0,
       `handlers must be grouped under messages, requests or streams: ${Object.keys(others)}`,

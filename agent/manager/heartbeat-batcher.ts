@@ -1,10 +1,10 @@
 // Batches the heartbeats that a gateway manager relays to the leader. With one request every 50 ms,
 // the leader's cost is the same whether a gateway has ten workers or a thousand.
 //
-// The first heartbeat after a pause is sent immediately, because a gateway with few workers would
-// otherwise set a timer for heartbeats that never come. If the leader has assigned a heartbeat slot
-// (core/dispatch/heartbeat-slot.ts), heartbeats do arrive together, so the batcher waits briefly
-// for them.
+// The first heartbeat after a pause is sent immediately. Otherwise a gateway with few workers would
+// set a timer to wait for further heartbeats that never come. The exception is a gateway to which
+// the leader has assigned a heartbeat slot (core/dispatch/heartbeat-slot.ts). Its heartbeats do
+// arrive together, so the batcher waits briefly for them.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
@@ -34,8 +34,8 @@ interface Waiting {
  */
 const intervalMs = 50
 /**
- * Heartbeats should arrive this long before they must be relayed for the slot, because timers are
- * no more precise than this.
+ * Heartbeats should reach the gateway this long before it must relay them for its heartbeat slot. A
+ * smaller margin would not work, because timers are not precise enough.
  */
 const gatherMs = 4
 

@@ -1,6 +1,6 @@
-// Notifies agent/hosts when this manager's HTTPS certificate work may have changed. That code is
-// loaded when the first certificate appears in the log, so a cluster without host names spends no
-// memory on it.
+// Notifies the code in agent/hosts when this manager's HTTPS certificate jobs may have changed.
+// That code is loaded when the first certificate appears in the Raft log, so a cluster without host
+// names spends no memory on it.
 
 import type { CertificateJobs, CertificateJobsOptions } from '../hosts/certificate-jobs.ts'
 import type { ManagerHost } from './manager-host.ts'

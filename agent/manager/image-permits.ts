@@ -1,12 +1,13 @@
-// Decides whether a node may copy an image from other nodes. It may do so only if one of its tasks
-// needs the image, because images from private registries can be confidential and any member can
-// request any name. Only managers know which tasks a node has, so workers ask a manager.
+// Decides whether a node may copy an image from other nodes. A node may do so only if one of its
+// tasks needs the image. Without this rule, any member could request any image by name, although
+// images from private registries can be confidential. Only managers know which tasks a node has, so
+// workers ask a manager.
 //
 //   worker --image request--> worker --permit request--> manager
 //   worker --image request--> manager (decides itself, even if it only relays the stream)
 //
-// An older manager does not support the permit request. The image is then served, as it was in that
-// version.
+// A manager of an older version does not support the permit request. The image is then served
+// without a check, as that version did.
 
 import { hasCode } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
@@ -21,8 +22,8 @@ import type { LeaderClient } from './leader-client.ts'
 const kind = 'image.permit'
 const nameTextMax = 512
 /**
- * This timeout is shorter than the 4 s after which the requesting node gives up and tries another
- * node.
+ * The timeout for the permit request. It must be shorter than 4 s, because after that time the
+ * requesting node gives up and tries another node.
  */
 const askMsMax = 2_000
 

@@ -1,6 +1,6 @@
 // Admits new nodes to the cluster. A joining node presents either the worker token or the manager
-// token, which determines its role. In return it receives certificates for its keys and the member
-// table.
+// token, and the token determines the node's role. In return, the node receives the member table
+// and certificates for its keys.
 
 import { parseNodeAddress } from '../../core/base/address.ts'
 import { defined } from '../../core/base/defined.ts'
@@ -34,8 +34,8 @@ export interface JoinRequestMessage {
   /** The public key that the node will use as a manager if it has the manager token. */
   readonly managerKey: Uint8Array
   /**
-   * The address for other managers. It is empty if the node cannot listen and therefore cannot be a
-   * manager.
+   * The address at which other managers can reach the node. It is empty if the node cannot listen
+   * and therefore cannot be a manager.
    */
   readonly managerAddress: string
   /** The node's address without a port. If it is empty, the connection's remote address is used. */
@@ -165,8 +165,8 @@ async function checkReachable(managerAddress: string, { peers }: JoinServicePart
 }
 
 /**
- * Waits for the leader's response. It times out before the joining node does, so that the node
- * learns the reason for the failure.
+ * Waits for the leader's response. The wait ends before the joining node's own timeout, so that the
+ * node learns the reason for the failure.
  */
 function withLeaderTimeout<T>(clock: Clock, answer: Promise<T>): Promise<T> {
   return new Promise((resolve, reject) => {

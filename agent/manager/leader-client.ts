@@ -76,7 +76,7 @@ const lostCodes: readonly string[] = ['unavailable', 'timeout']
 
 export class LeaderClient {
   readonly #options: LeaderClientOptions
-  /** The time since which no leader has been known. */
+  /** The time at which this manager lost its leader, or undefined while a leader is known. */
   #lostAtMs: number | undefined
   /** The Raft members that the leader could reach at the last read. */
   #reachable: readonly string[] | undefined
@@ -137,7 +137,7 @@ export class LeaderClient {
   }
 
   /**
-   * Returns the local view without contacting the leader, and the time for which there has been no
+   * Returns the local view without contacting the leader. `ageMs` is how long there has been no
    * leader.
    */
   stale(): { readonly view: View; readonly ageMs: number } {
@@ -148,8 +148,8 @@ export class LeaderClient {
   }
 
   /**
-   * Returns the current time on the leader's clocks. Uses this host's clocks if the leader has not
-   * reported its time, which older agents never do.
+   * Returns the current time on the leader's clocks. If the leader has not reported its time, this
+   * host's clocks are used instead. Older agents never report their time.
    */
   leaderTime(): LeaderTime {
     const { leader, clock, clusterMs } = this.#options
@@ -186,8 +186,8 @@ export class LeaderClient {
           this.#checkLeads()
           const { host } = this.#options
           const command = readCommand(body)
-          // The command is trusted because the sending manager has validated it and holds the same
-          // keys as this one.
+          // The command is not validated again, because the sending manager has already validated
+          // it. That manager can be trusted, because it holds the same keys as this manager.
           const answer = await host.submit(command)
           return { ...answer, index: host.appliedIndex }
         },
@@ -210,8 +210,8 @@ export class LeaderClient {
   }
 
   /**
-   * Runs `here` if this manager is the leader, and `there` otherwise. Retries only while the
-   * operation has certainly not been performed.
+   * Runs `here` if this manager is the leader, and `there` otherwise. A failed operation is retried
+   * only if it certainly had no effect.
    */
   async #atLeader<T>(
     here: () => Promise<T>,

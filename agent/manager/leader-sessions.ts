@@ -1,5 +1,6 @@
-// The leader's record of every node's session and of the gateway manager that holds it. The records
-// are discarded when leadership changes, and the nodes then open new sessions.
+// Holds the leader's record of each node's session, including which manager (the gateway) the node
+// is connected to. The records are discarded when leadership changes, and the nodes then open new
+// sessions.
 
 import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
@@ -43,8 +44,8 @@ interface LeaderSession {
   readonly gateway: NodeId
   readonly id: string
   /**
-   * Identifies the run of the node's agent that holds the session. `earlier` lists the runs that
-   * held it before.
+   * Identifies the agent process that holds the session. The value changes whenever the node's
+   * agent restarts. `earlier` lists the processes that held a session before.
    */
   readonly incarnation: string
   readonly earlier: readonly string[]
@@ -52,7 +53,7 @@ interface LeaderSession {
   seq: number
 }
 
-/** How many earlier runs of a node's agent are remembered. */
+/** How many earlier incarnations of a node's agent are remembered. */
 const earlierMax = 8
 
 export class LeaderSessions {
@@ -175,8 +176,9 @@ export class LeaderSessions {
 }
 
 /**
- * Returns the earlier runs of this node's agent. Throws `permission-denied` if `incarnation` is one
- * of them: a replaced run can only reconnect if two agents use copies of the same state directory.
+ * Returns the earlier incarnations of this node's agent. Throws `permission-denied` if
+ * `incarnation` is one of them. A replaced agent process that reconnects is still running, which
+ * means that two agents use copies of the same state directory.
  */
 function earlierStarts(
   session: LeaderSession | undefined,

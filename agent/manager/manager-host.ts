@@ -1,6 +1,7 @@
-// Runs the manager machine and performs its effects. The host starts the disk writes of each step,
-// immediately sends the messages that do not depend on them, and notifies the machine when a write
-// is durable. It also responds to requests and runs the machine's timer.
+// Runs the manager's state machine and performs its effects. After each step, this host starts the
+// disk writes and immediately sends the messages that do not depend on those writes. It notifies
+// the machine when a write is durable. The host also responds to requests and runs the machine's
+// timer.
 
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
@@ -74,8 +75,9 @@ const requestMsMax = 10_000
  */
 const joinedBytesMax = 64 * 1024
 /**
- * The event loop counts whole milliseconds from the start of its iteration. Without this extra
- * millisecond, half of the timers would fire early and cause a useless wake-up.
+ * This margin is added to each timer. The event loop counts whole milliseconds from the start of
+ * its iteration, so without the margin half of the timers would fire early and cause a useless
+ * wake-up.
  */
 const timerSlackMs = 1
 
@@ -85,8 +87,8 @@ export class ManagerHost {
   readonly #watchers = new Set<(applied: readonly Applied[]) => void>()
   readonly #pendingEvents: ManagerEvent[] = []
   /**
-   * Storage operations that the events being processed have produced but that have not been started
-   * yet.
+   * Storage operations that have not been started yet. They come from the events that are currently
+   * being processed.
    */
   readonly #unsaved: StorageOperation[] = []
   readonly #indexWaiters = new Set<{ readonly index: number; readonly settle: () => void }>()
@@ -134,8 +136,9 @@ export class ManagerHost {
   }
 
   /**
-   * Returns the phase of the leader's Raft wake-ups on the monotonic clock, assuming a period of
-   * `ticks`. The result stays the same as long as the leader keeps that period.
+   * The leader wakes for Raft once every `ticks` ticks. Returns the offset of those wake-ups within
+   * that period, on the monotonic clock. The result stays the same as long as the leader keeps the
+   * period.
    */
   phaseMs(ticks: number): number {
     const tickMs = this.#tickMs
@@ -184,8 +187,8 @@ export class ManagerHost {
   }
 
   /**
-   * Returns a log index that covers everything committed before this call and that the local view
-   * has reached. Works only on the leader.
+   * Returns a log index that covers everything committed before this call. The local view has
+   * already reached the returned index. Works only on the leader.
    */
   async readIndex(): Promise<number> {
     await this.#request('read', (requestId, nowMs) => ({ type: 'readRequested', nowMs, requestId }))
@@ -405,7 +408,8 @@ export class ManagerHost {
         this.dispatch({ type: 'snapshotRead', nowMs: clock.nowMs(), snapshotId: id, objects })
       },
       (error: unknown) => {
-        // A snapshot that a newer snapshot has replaced may already have been deleted.
+        // A read error is fatal only if the machine is still waiting for this snapshot. A snapshot
+        // that has been replaced may already have been deleted.
         if (!this.#isClosed && this.#readingId === id) this.#options.onFatal(error)
       },
     )
@@ -425,8 +429,8 @@ export class ManagerHost {
 
   /**
    * Sets the single timer for the machine's next deadline. An existing timer is kept if the
-   * deadline has only moved later. Otherwise a follower would be woken for every election timeout
-   * that a heartbeat postponed, because Node also wakes for cancelled timers.
+   * deadline has only moved later. Node also wakes for cancelled timers, so replacing the timer
+   * would cause an extra wake-up each time a heartbeat postpones a follower's election timeout.
    */
   #setTimer(): void {
     const dueMs = this.#dueMs()

@@ -1,5 +1,6 @@
-// Controls when this node's manager gets its keys, opens, locks, unlocks and closes. While the
-// manager is open, the node serves the requests that only managers handle.
+// Controls the life cycle of this node's manager: creating its keys, and opening, locking,
+// unlocking and closing the manager. While the manager is open, the node serves the requests that
+// only managers handle.
 //
 //   worker --promoted--> keys created --certificate--> open --demoted, removed--> closed, keys removed
 //                                         locked --unlock--^
@@ -46,9 +47,9 @@ export async function findManagerKeys(
 }
 
 /**
- * Describes an unreadable file of a manager with exactly one remedy. The error keeps its own advice
- * if `managerRemedy` would be wrong, for example because a newer agent wrote the file. Such an error
- * has the code `not-supported` or sets `detail.hasOwnRemedy`.
+ * Describes an unreadable file of a manager, and gives exactly one remedy. The remedy is normally
+ * `managerRemedy`. An error that has the code `not-supported` or sets `detail.hasOwnRemedy` keeps
+ * its own advice instead, for example when a newer agent wrote the file.
  */
 export function managerDamage(defaultPath: string, error: unknown): Damage {
   const detail = error instanceof CodedError ? error.detail : {}
@@ -157,8 +158,8 @@ export class ManagerLifecycle {
   async makeKeys(): Promise<void> {
     if (this.#keys !== undefined) return
     const place = { disk: realDisk, directory: this.#options.stateDirectory }
-    // Reuse existing keys. An interrupted earlier attempt may have registered its key, and managers
-    // do not accept a second key.
+    // Reuse existing keys. An interrupted earlier attempt may already have registered its key with
+    // the cluster, and the managers would then reject a different key.
     const earlier = await ManagerKeys.load(place).catch((error: unknown) => {
       if (!isUnreadable(error)) throw error
     })
@@ -214,7 +215,10 @@ export class ManagerLifecycle {
     await manager.close()
   }
 
-  /** Removes the manager's files: its keys, its log and the record of its starts. */
+  /**
+   * Removes the manager's files: its keys, its log and its startup record
+   * (agent/storage/starts.ts).
+   */
   async clear(): Promise<void> {
     const { stateDirectory } = this.#options
     // This also removes key files that could not be read.
@@ -227,7 +231,8 @@ export class ManagerLifecycle {
 
   /**
    * Applies the cluster's autolock setting to the manager keys and the data that they encrypt.
-   * Resolves when the result is on disk. Throws `disk-full`, and then retries automatically.
+   * Resolves when the result is on disk. If the disk is full, it throws `disk-full` and keeps
+   * retrying in the background.
    */
   followLock(): Promise<void> {
     const done = this.#lastSealing.then(() => this.#followLock())
@@ -249,7 +254,8 @@ export class ManagerLifecycle {
       // A snapshot that is being received keeps using the old data key, so try again later.
       if (keys.dataKeys.length > 1) this.#followLater()
     } catch (error) {
-      // The manager was closed in the meantime. The work resumes when it is next opened.
+      // The manager was closed in the meantime. The work resumes the next time that the manager
+      // opens.
       if (this.#manager !== manager) return
       if (!hasCode(error, 'disk-full')) return onFatal(error)
       log('error', 'manager.keys-not-sealed', { error: error.message })

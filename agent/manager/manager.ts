@@ -192,8 +192,8 @@ export class Manager {
       dispatch: (event) => this.host.dispatch(event),
       ...sessionWelcome({ nodeId, trust, machine, peers, clock, tables: this.#tableUpdates }),
     })
-    // Nodes compute their lease and key lifetime from the session welcome, so they must open new
-    // sessions when those settings change.
+    // Nodes compute their lease and key lifetime from settings in the session welcome. A welcome is
+    // sent only when a session opens, so nodes must open new sessions when those settings change.
     this.host.watch((applied) => {
       if (changesWelcome(applied)) this.router.leaderChanged()
     })
@@ -350,8 +350,8 @@ export function openIdleLog(
 
 /**
  * Writes the initial log of a new manager, replacing the log of any earlier attempt. Call this
- * before the identity file marks the node as a manager, because a manager without a log is assumed
- * to have lost it and never votes. Throws `disk-full`.
+ * before the identity file marks the node as a manager. A manager that starts without a log is
+ * assumed to have lost its log, and never votes. Throws `disk-full`.
  */
 export async function beginLog(
   initialState: Restored,

@@ -1,6 +1,6 @@
 // Publishes the signed member table. A manager builds the table from its log. Every node that
-// receives a newer table saves it, and a manager also forwards it to the nodes whose sessions it
-// holds.
+// receives a newer table saves it. A manager also forwards the table to the nodes that have a
+// session with that manager.
 //
 //   log -> publish -> trust -> distribute (to disk and to attached sessions)
 
@@ -45,8 +45,9 @@ export interface MemberTablePublisher {
 /** Changes within this period are sent to the members as one message. */
 const sendDelayMs = 100
 /**
- * The longest publishing delay, which the largest tables reach. The leader waits longer than this
- * for a node that joined through another manager.
+ * The longest delay before a table is published. Only the largest tables reach this limit. It is
+ * shorter than the time that the leader waits to learn of a node that joined through another
+ * manager.
  */
 const publishDelayMsMax = 500
 const rowsPerMs = 4
@@ -56,8 +57,8 @@ const rowsPerMs = 4
  */
 const publishPauseMsPerRoot = 8
 /**
- * While workers are joining, the pause between two sent changes is this value times the row count.
- * Each change costs every member a signature check and a disk write.
+ * While workers are joining, the pause between two table updates is this value times the row count.
+ * Updates are spaced out because each one costs every member a signature check and a disk write.
  */
 const sendPauseMsPerRow = 4
 const sendPauseMsMax = 2_000
@@ -80,8 +81,9 @@ export function createMemberTablePublisher(
   const publish = ({ isAnyRemoved } = { isAnyRemoved: false }): void => {
     cancelPublish?.()
     cancelPublish = undefined
-    // Send pending changes first. Some nodes learned of the removed node from their session
-    // welcome, so the next change must list its removal.
+    // Send pending changes first, so that the removal is sent as a separate change. Otherwise a
+    // join and a removal of the same node would cancel out, and nodes that learned of that node
+    // from their session welcome would never see its removal.
     if (isAnyRemoved) send()
     const machine = manager()?.machine
     if (machine !== undefined) publishTable(machine, trust, { isAnyRemoved })
@@ -189,8 +191,9 @@ function publishTable(
   const [newest] = trust.clusterKeys()
   const isSigned = newest !== undefined && equal(newest, cluster.key.publicKey)
   if (known !== undefined) {
-    // A node that joined and was removed since the last table leaves the rows unchanged. A new
-    // table is still needed, because that node's certificate is newer than the last table.
+    // If a node both joined and was removed since the last table, the rows are unchanged. A new
+    // table is still needed, because the last table is older than the node's certificate and so
+    // does not prove that the node was removed.
     const isSame = !isAnyRemoved && known.epoch === table.epoch && equal(known.rows, table.rows)
     if ((isSame && isSigned) || !isNewerTable(table, known)) return
   }

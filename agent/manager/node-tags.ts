@@ -1,7 +1,7 @@
-// Prevents collisions between node tags. Overlay networks identify a node by its tag, a hash of its
-// ID that is short enough for a brute-force search. A joining node chooses its own ID, so its tag
-// is checked against the tags of all members. The tags are computed at the first join and then
-// cached.
+// Prevents collisions between node tags. Overlay networks identify a node by its tag, which is a
+// short hash of its ID. A joining node chooses its own ID, so it could search for an ID that has
+// the same tag as a member. Its tag is therefore checked against the tags of all members. The tags
+// are computed at the first join and then cached.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
@@ -30,8 +30,8 @@ export function createNodeTags(view: Pick<View, 'all'>, tagOf = nodeTag): NodeTa
     follow: (applied) => {
       for (const { before, after } of applied) {
         if (before === undefined && after?.kind === 'node') holders?.set(tagOf(after.id), after.id)
-        // Two nodes that joined concurrently may share a tag, so rebuild the cache instead of
-        // deleting the tag.
+        // Rebuild the cache instead of deleting the removed node's tag. Another node may still have
+        // the same tag if the two nodes joined concurrently.
         if (before?.kind === 'node' && after === undefined) holders = undefined
       }
     },

@@ -149,8 +149,8 @@ export class RaftTransport {
   }
 
   /**
-   * Reports whether the node's agent supports the log's state level. Returns undefined until the
-   * node has sent its hello message.
+   * Reports whether the node's agent supports the state level of the Raft log. Returns undefined
+   * until the node has sent its hello message.
    */
   #isUpToDate(nodeId: NodeId): boolean | undefined {
     const level = this.#options.level()
@@ -165,7 +165,8 @@ export class RaftTransport {
     if (current === undefined || current === this.#membership) return
     this.#membership = current
     for (const { id, address } of current.members) {
-      // An unparsable address is skipped, because the member can still connect to this manager.
+      // An unparsable address is skipped. This manager then cannot dial the member, but the member
+      // can still dial this manager.
       const found = id === memberId() ? undefined : parseNodeAddress(address)
       if (found !== undefined) peers().setAddresses(nodeOfMember(id), [found])
     }

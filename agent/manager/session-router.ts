@@ -71,11 +71,14 @@ export interface SessionRouterOptions extends LeaderSessionsOptions {
   readonly log: Log
 }
 
-/** The number of sessions opened in one event loop iteration, which takes about 20 ms. */
+/**
+ * The most sessions that are opened in one event loop iteration. Opening this many takes about 20
+ * ms.
+ */
 const opensAtOnce = 20
 /**
- * Opening sessions is rate-limited because each new session sends the node all published ports of
- * the cluster.
+ * The rate at which a node may open sessions is limited, because the node is sent all published
+ * ports of the cluster for each new session.
  */
 const opensOfNode = { what: 'opens sessions', most: 30, perMinute: 60 }
 /**
@@ -87,11 +90,17 @@ const reportsOfNode = { most: 3_000, perMinute: 3_000 }
 const volumeReportsOfNode = { most: 300, perMinute: 240 }
 const relayTimeoutMs = 3_000
 const members: readonly PeerRole[] = ['manager', 'worker']
-/** Includes nodes that have just joined and are not yet in this manager's member table. */
+/**
+ * All roles. A newcomer is a node that has just joined and is not yet in this manager's member
+ * table.
+ */
 const anybody: readonly PeerRole[] = ['manager', 'worker', 'newcomer']
 const managers: readonly PeerRole[] = ['manager']
 
-/** Older agents omit this field, because they can only leave permanently. */
+/**
+ * Older agents omit this field. They send the request only when they leave the cluster permanently,
+ * so the default is false.
+ */
 const isShutDown = withDefault(flag, false)
 const readIsShutDown = field('leave', 'isShutDown', isShutDown)
 const readBeatSession = field('beat', 'session', text(64))
@@ -139,7 +148,7 @@ export class SessionRouter {
     const { ownId, awaitMember, isManager, checkEpoch, welcome } = this.#options
     await awaitMember(nodeId, open)
     await this.#waitToOpen()
-    // A manager counts as locked if it authenticated with its worker key, regardless of what its
+    // A manager that authenticated with its worker key counts as locked, regardless of what its
     // request says.
     const isLocked = key === 'worker' && isManager(nodeId)
     checkEpoch(nodeId, open)
@@ -195,8 +204,8 @@ export class SessionRouter {
   }
 
   /**
-   * Closes a session on the leader. The response to the node's next heartbeat makes it open a new
-   * session.
+   * Closes a session on the leader. The node learns of this from the response to its next
+   * heartbeat, and then opens a new session.
    */
   endSession(nodeId: NodeId): void {
     this.#leaderSessions.end(nodeId)
@@ -319,8 +328,8 @@ export class SessionRouter {
           const report = readSessionReport(body)
           const isAllowed = report.volumes === undefined ? mayReport : mayReportVolumes
           if (isAllowed(peer.nodeId)) this.report(peer.nodeId, report)
-          // The report is dropped, so make the node open a new session, in which it resends all
-          // reports.
+          // The report is dropped. To recover it, make the node open a new session, because a node
+          // resends all reports in a new session.
           else peers.send(peer.nodeId, 'session.moved', { session: report.session })
         },
       },

@@ -85,9 +85,10 @@ function managerCertificate(
 }
 
 /**
- * Reports whether this key may get a manager certificate. Joining nodes send their token secret to
- * any holder of such a certificate, so the member table must list the node as a manager. A node
- * that already has a different manager key must rotate it through certificate-service.ts.
+ * Reports whether this key may get a manager certificate. The member table must list the node as a
+ * manager, because joining nodes send their token secret to any holder of such a certificate. A
+ * node that already has a different manager key must rotate that key through
+ * certificate-service.ts.
  */
 function mayHaveManagerCertificate(id: NodeId, key: Uint8Array, trust: Trust): boolean {
   const { role, keys } = trust.member(id) ?? {}
@@ -148,10 +149,10 @@ function sendTable(
 }
 
 /**
- * Checks that the node's epoch is compatible with this manager's. A worker may move to an epoch
- * that was recovered directly from its own. A manager that was left out of the recovery may not,
- * because it may have acknowledged entries that the recovery discarded. Throws `conflict`, or
- * `permission-denied` with `isExpelled` for such a manager.
+ * Checks that the node's epoch is compatible with this manager's epoch. A worker may move to a new
+ * epoch that a recovery created directly from the worker's epoch. A manager that was left out of
+ * the recovery may not move, because it may have acknowledged entries that the recovery discarded.
+ * Throws `conflict`, or `permission-denied` with `isExpelled` for such a manager.
  */
 function checkEpoch(
   id: NodeId,

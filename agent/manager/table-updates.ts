@@ -1,6 +1,7 @@
-// Computes the member table update that a node needs when it opens a session. If only workers have
-// joined since the node's version, it gets their rows and the signature of the whole table. After
-// any other change, or if the node could not apply those rows, it gets the whole table.
+// Computes the member table update that a node needs when it opens a session. If the only change
+// since the node's version is that workers have joined, the node gets the new rows and the
+// signature of the whole table. After any other change, or if the node could not apply those rows,
+// it gets the whole table.
 //
 //   this manager's tables   a --removal--> b --joins--> c --joins--> d
 //   the node has            a: whole table   b or c: new rows   d or newer: nothing
@@ -32,8 +33,8 @@ interface Run {
   /** The added rows in order, each with the index of the first table that contains it. */
   readonly joined: { readonly index: number; readonly row: MemberRow }[]
   /**
-   * The base index of the last update sent to each node. A node that returns with the same index
-   * could not apply that update.
+   * For each node, the index of the table on which its last update was based. If the node
+   * reconnects with that same index, it could not apply the update.
    */
   readonly offered: Map<NodeId, number>
 }
@@ -70,8 +71,8 @@ export function createTableUpdates(
 }
 
 /**
- * Appends the table to the run. Returns false if it differs from the run's last table by more than
- * added workers.
+ * Appends the table to the sequence `run`. Returns false if the table differs from the previous one
+ * by more than added workers.
  */
 function extend(run: Run, table: MemberTable): boolean {
   const rows = joinedWorkers(run.last, table)

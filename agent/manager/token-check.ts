@@ -13,7 +13,10 @@ import { isSameSecret } from '../../net/secure/join-token.ts'
 import type { Clock } from '../base/clock.ts'
 import type { LeaderClient } from './leader-client.ts'
 
-/** Both checks throw `no-leader`, or an error with Swarm's text. */
+/**
+ * Checks a join token during the handshake and again for the join request. Both checks throw
+ * `no-leader`, or an error with Swarm's text.
+ */
 export interface TokenCheck {
   readonly atHandshake: (secret: string) => Promise<CertificateRole>
   readonly atRequest: (secret: string) => Promise<CertificateRole>
@@ -21,7 +24,7 @@ export interface TokenCheck {
 
 /** Requests within this period share one read. The first request after a pause does not wait. */
 const gatherMs = 20
-/** How long after a response the leader is assumed to be reachable. */
+/** The leader is assumed to be reachable for this long after its last response. */
 const answeredMsMax = 200
 
 export function createTokenCheck(

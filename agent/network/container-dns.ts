@@ -140,8 +140,8 @@ export class ContainerDns {
   }
 
   /**
-   * Returns the data from which DNS queries are currently answered. Queries do not wait for missing
-   * VIP maps.
+   * Returns the data from which DNS queries are currently answered. If the VIP maps are missing,
+   * queries do not wait for them, and service names resolve to task addresses.
    */
   view(): ZoneView {
     return { networks: this.#networks, hasVips: this.hasVips }
@@ -153,8 +153,8 @@ export class ContainerDns {
   }
 
   /**
-   * Opens a UDP socket in the namespace that is bound to `host` and bypasses the DNS redirect. The
-   * caller must close it.
+   * Opens a UDP socket inside the namespace. The socket is bound to `host` and bypasses the DNS
+   * redirect. The caller must close it.
    */
   openDatagramFd(host: string): number {
     if (this.#isStopped) throw new CodedError('unavailable', 'the container was detached')
@@ -213,9 +213,9 @@ export class ContainerDns {
   }
 
   /**
-   * Stops serving DNS when the agent exits but the container keeps running. The maps stay so that
-   * traffic continues. Call `leave` afterwards. Stopping all containers before leaving any of them
-   * means waiting for the kernel only once.
+   * Stops serving DNS when the agent exits but the container keeps running. The VIP maps stay so
+   * that traffic continues. Call `leave` afterwards. With several containers, call `stop` on all of
+   * them before the first `leave`, so that the agent waits for the kernel only once.
    */
   stop(): void {
     this.#stop(removeRedirect)
@@ -272,8 +272,9 @@ export class ContainerDns {
   }
 
   /**
-   * Returns the gateways to redirect. There are none if queries are forwarded to the engine's
-   * resolver, because that resolver queries the gateways and would create a loop.
+   * Returns the gateway addresses whose DNS traffic is redirected. The list is empty if queries are
+   * forwarded to the engine's resolver. That resolver queries the gateways, so a redirect would
+   * create a loop.
    */
   #redirectedGateways(): readonly string[] {
     return this.place.hasEngineNames === true ? [] : gatewaysOf(this.#networks)

@@ -75,7 +75,7 @@ export function createContainerServices(options: ContainerServicesOptions): Cont
 
 type Asking = Pick<ContainerNetworkConfig, 'taskId' | 'resolvers' | 'search' | 'hasEngineNames'>
 
-/** Resolver addresses that are redirected to this agent inside a container. */
+/** The resolver addresses whose DNS traffic is redirected to this agent inside a container. */
 const redirected: ReadonlySet<string> = new Set(usualResolvers)
 
 /** A container that sends queries to a gateway before it is attached. */
@@ -114,7 +114,8 @@ class NodeServices {
   }
 
   attach(place: ContainerNetworkConfig): void {
-    // The namespace's rules are replaced in one step, so they do not have to be removed first.
+    // The new rules replace the old rules in one step, so the old rules do not have to be removed
+    // first.
     this.#containers.get(place.taskId)?.leave()
     this.#containers.delete(place.taskId)
     this.#waiting.delete(place.taskId)
@@ -197,7 +198,8 @@ class NodeServices {
       this.#open(place)
     } catch (error) {
       if (!(error instanceof CodedError)) throw error
-      // Other errors are permanent. They usually mean that the container no longer exists.
+      // Only `unavailable` is retried. Other errors are permanent, and usually mean that the
+      // container no longer exists.
       if (hasCode(error, 'unavailable')) this.#waiting.set(place.taskId, place)
     }
   }
@@ -257,7 +259,8 @@ class NodeServices {
 
   /**
    * Returns the responder for queries that an endpoint sends to a gateway. These queries may come
-   * from the engine's resolver, so they are never forwarded to it.
+   * from the engine's resolver, so forwarding them to that resolver could create a loop and is
+   * never done.
    */
   #responderOf(id: string): DnsResponder {
     const known = this.#unattached.get(id)

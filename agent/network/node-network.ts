@@ -9,7 +9,9 @@ import { Netlink } from '../../net/linux/netlink/netlink.ts'
 import { type Route, RT_TABLE_MAIN } from '../../net/linux/netlink/route.ts'
 import { isOverlayLink } from './overlay-links.ts'
 
-/** The most addresses that a node reports. More addresses would not make it easier to reach. */
+/**
+ * The most addresses that a node reports. More addresses would not make the node easier to reach.
+ */
 const addressesMax = 8
 /**
  * Matches the container bridges of Docker and Skep. Their addresses are only meaningful on the

@@ -93,8 +93,8 @@ export interface OverlayKeeperOptions {
 }
 
 /**
- * The MTU of a network that does not set one. It fits into any underlay with an MTU of 1500, with
- * some margin.
+ * The default MTU of an overlay network. Its encapsulated packets fit, with some margin, into any
+ * underlying network with an MTU of 1500.
  */
 export const defaultMtu = 1380
 /**
@@ -161,8 +161,8 @@ class Keeper {
     this.#state = state
     this.#options.services.setState(state)
     this.#follow()
-    // A scheduled sweep is not postponed, because frequent updates could otherwise delay it
-    // forever.
+    // A cleanup that is already scheduled is not postponed, because frequent updates could
+    // otherwise delay it forever.
     if (this.#hasUnwanted() && this.#cancelSweep === undefined) this.#sweepSoon(lingerMs)
   }
 
@@ -170,16 +170,17 @@ class Keeper {
     for (const id of networks) {
       const ensure = (): Promise<void> =>
         this.#inOrder(id, async () => {
-          // Wait inside the queue, because a removal of this network may have been running until
-          // now.
+          // Wait for the network's devices inside the queue, because the previous operation in the
+          // queue may have removed them.
           await this.#followed(id)
           await this.#ensure(id, signal)
         })
       try {
         await ensure()
       } catch (error) {
-        // An obsolete network may still hold the subnet, so remove such networks and retry. The
-        // sweep runs outside this network's queue, because it may have to remove this very network.
+        // An obsolete network may still hold the subnet, so remove obsolete networks and retry. The
+        // cleanup may have to remove this same network, so it must run outside this network's
+        // queue.
         if (!this.#hasUnwanted()) throw error
         await this.#sweep()
         await ensure()
@@ -264,8 +265,9 @@ class Keeper {
   }
 
   async #run(): Promise<void> {
-    // Yield so that `#following` is assigned before the loop runs. It must be cleared exactly when
-    // no work is left, or a later change would wait for a run that has already finished.
+    // Yield so that `#following` is assigned before the loop runs. `#following` must be cleared
+    // exactly when no work is left. Otherwise a later change would wait for a loop that has already
+    // finished.
     await undefined
     try {
       while (this.#isDirty && !this.#closing.signal.aborted) {

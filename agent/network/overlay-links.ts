@@ -127,7 +127,8 @@ function create(
         setSysctl(`net/ipv6/conf/${name}/accept_ra`, '0'),
         masked.length > 0 && repairMasquerade6(name, masked),
         repairLinks(netlink, { bridge: here, port, tap }),
-        // This comes last, because the kernel deletes a device's entries when the device goes down.
+        // Repair the entries last, because the kernel deletes a device's entries when the device
+        // goes down.
         remotes.repair(),
       ]
       return changes.includes(true) ? 'repaired' : 'whole'
@@ -187,8 +188,8 @@ function attachTap(netlink: Netlink, { bridge, tap }: { bridge: Link; tap: Tap }
 
 /**
  * Masquerades IPv6 traffic that leaves the overlay through this node, because responses would not
- * arrive otherwise. Docker versions before 27 do not do this themselves. Each network has one
- * nftables table, which every call recreates.
+ * arrive otherwise. Docker versions before 27 do not masquerade IPv6 traffic. Each network has one
+ * nftables table, and every call recreates that table.
  */
 function masquerade6(bridge: string, subnets: readonly string[]): void {
   const table = { family: 'ip6', table: bridge } as const

@@ -90,12 +90,13 @@ class Keeper {
   /** Attachments that have been allocated but do not yet appear in a container's settings. */
   readonly #pending = new Set<AttachmentId>()
   /**
-   * Attachments whose containers are being served DNS, each with the container's process ID and
-   * networks.
+   * The attachments whose containers currently get DNS from this agent, each with the container's
+   * process ID and networks.
    */
   readonly #served = new Map<string, string>()
   /**
-   * Attachments that had no container at the last check, and the time at which that was first seen.
+   * The attachments that had no container at the last check, each with the time at which its
+   * container was first found missing.
    */
   readonly #missing = new Map<AttachmentId, number>()
   #state: OverlayState = emptyOverlay
@@ -227,7 +228,8 @@ class Keeper {
       if (container === undefined) await attachments.detach(id)
       else await attachments.update({ id, containerId: container.id })
     } catch (error) {
-      // A later comparison with the engine's containers corrects the attachment.
+      // The failure is only logged, because a later comparison with the engine's containers
+      // corrects the attachment.
       log('warn', 'attachment.not-told', { attachment: id, error: reasonOf(error) })
     }
     this.#pending.delete(id)
@@ -333,7 +335,7 @@ class Keeper {
 
   /**
    * Reports whether the attachment has had no container for a while. A single check is not enough,
-   * because it may run between two steps of an engine operation.
+   * because a container can appear to be missing between two steps of an engine operation.
    */
   #isMissingLong(id: AttachmentId): boolean {
     const nowMs = this.#options.clock.steadyMs()

@@ -155,8 +155,8 @@ async function writeManager(
 }
 
 /**
- * Returns the saved cluster's unlock key. With autolock, keys must be encrypted from the first
- * write, because overwritten data can be recovered from a disk.
+ * Returns the saved cluster's unlock key. With autolock, the restored keys must never be written
+ * unencrypted, because data can be recovered from a disk even after it is overwritten.
  */
 function unlockKeyIn(objects: readonly unknown[]): Uint8Array | undefined {
   const all = objects as readonly ClusterObject[]

@@ -1,6 +1,6 @@
 // Joins this machine to a cluster with a join token. Nothing is kept unless a manager accepts the
-// request. Once it is accepted, the cluster counts the node as a member even if the response is
-// lost.
+// request. Once a manager has accepted the request, the cluster counts the node as a member even if
+// the response is lost.
 
 import { defined } from '../../core/base/defined.ts'
 import { CodedError, hasCode } from '../../core/base/error.ts'
@@ -51,8 +51,9 @@ export interface JoinRequest {
 }
 
 /**
- * The identity of a joining node. Retries reuse it, so that a lost response does not create a
- * second node, and a delayed earlier request does not conflict with the latest request.
+ * The identity of a joining node. All retries use the same identity. A lost response therefore does
+ * not create a second node, and a delayed earlier request does not conflict with the latest
+ * request.
  */
 export interface JoiningNode {
   readonly nodeId: NodeId
@@ -101,8 +102,8 @@ export async function joinCluster(
     else await beginLog(initialState, { directory, dataKeys: managerKeys.dataKeys, clock })
     await saveMembers(directory, grant.table)
     await saveIdentity(directory, identity)
-    // Mark the state as complete first. Once the node is open it may vote, so its state must not be
-    // erased at the next start.
+    // Mark the state as complete before opening the node. Incomplete state is erased when the agent
+    // next starts, which must not happen once the node may have voted.
     await markFinished(directory)
     const keys = isManager ? { nodeKeys, managerKeys } : { nodeKeys }
     node = new ClusterNode(options, { identity, ...keys })
@@ -151,8 +152,8 @@ async function requestToJoin(
   const { request, joining } = of
   const { address, availability } = request
   // Listen before sending the request, because managers test whether they can reach a new manager.
-  // A failure to listen does not matter for a worker, but only the response reveals the node's
-  // role.
+  // A failure to listen is not fatal yet. It does not matter for a worker, and the node's role is
+  // unknown until the response arrives.
   const listenError = await listenBefore(peers, request.listenOn)
   const body: JoinRequestMessage = {
     nodeId: joining.nodeId,

@@ -78,8 +78,8 @@ export class ManagerRecovery {
     if (keys?.isLocked !== true) throw new CodedError('conflict', 'swarm is not locked')
     await keys.unlock(key)
     await rotation.followTable()
-    // Clear rejections received while the manager was locked, because they say nothing about the
-    // state of its log.
+    // Clear the rejections that were received while the manager was locked, because they do not
+    // indicate a problem with the manager's log.
     membership.managerTrouble = undefined
     await openManager().catch((error: unknown) => this.#reportUnreadableLog(error))
     onUnlocked()

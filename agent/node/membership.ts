@@ -42,8 +42,8 @@ export interface MembershipOptions {
   /** Updates peer addresses and connections to match the member table. */
   readonly followConnections: () => void
   /**
-   * Called after the manager's keys are removed, when the worker's data no longer needs autolock
-   * protection.
+   * Called after the manager's keys are removed. From then on, the worker's data no longer needs
+   * autolock protection.
    */
   readonly followLock: () => Promise<void>
   readonly dropTasks: () => void
@@ -141,8 +141,8 @@ export class Membership {
     // The node may have been demoted while it was offline, and even promoted again with a new Raft
     // member ID.
     const isOver = manager !== undefined && !this.#isStillManager()
-    // Do not create new keys for a manager whose keys are unreadable, because it would forget the
-    // votes in its old log.
+    // Do not create new keys for a manager whose keys are unreadable. With new keys, the manager
+    // would forget the votes in its old log.
     const hasKeys = lifecycle.keys !== undefined || manager !== undefined
     if (member === undefined) this.#expel(`this node (${nodeId}) was removed from the cluster`)
     else if (member.role === 'manager' && !hasKeys) this.change(() => this.#prepareManager())
@@ -153,14 +153,14 @@ export class Membership {
 
   /**
    * Handles a manager's rejection of this node's identity. `isFinal` is set if the leader rejected
-   * the node or the same node is running twice.
+   * the node, or if two agents are running as this node.
    */
   refused(by: NodeId, error: CodedError, isFinal: boolean): void {
     const { rotation, lifecycle, log } = this.#options
     if (isFinal) return this.#expel(error.message)
     if (rotation.hasNext()) {
-      // The cluster may already have recorded the next key, although this node has not received
-      // that member table yet.
+      // A key rotation is in progress, so try the other key. The cluster may already have recorded
+      // the next key, although this node has not received that member table yet.
       const isAnother = rotation.refused()
       this.#disconnectAll()
       if (isAnother) return
@@ -176,11 +176,15 @@ export class Membership {
     }
     this.#refusers.add(by)
     this.managerTrouble = error.message
-    // Require a majority, because a single manager may be out of date or in another epoch.
+    // The node is expelled only if a majority of the managers reject it, because a single manager
+    // may be out of date or in another epoch.
     if (this.#refusers.size * 2 > this.#otherManagers().length) this.#expel(error.message)
   }
 
-  /** Handles Raft stopping this member because it was removed, is outdated or was superseded. */
+  /**
+   * Called when Raft stops this member because the member was removed, is outdated or was
+   * superseded.
+   */
   managerStopped(reason: StopReason): void {
     const { lifecycle, log, renewSession } = this.#options
     const { nodeId, manager } = this.#identity

@@ -1,6 +1,7 @@
-// Maintains the description that a node sends when it opens a session: its engine, its networks,
-// the published ports that it cannot listen on, a full disk and the doctor's findings. Any change
-// reopens the session, so the managers always have a consistent description.
+// Maintains the description that a node sends when it opens a session. The description covers the
+// node's engine, its networks, the published ports that it cannot listen on, whether its disk is
+// full, and the findings of `agent doctor`. Any change reopens the session, so the managers always
+// have a consistent description.
 
 import { defined } from '../../core/base/defined.ts'
 import { equal } from '../../core/base/equal.ts'
@@ -26,8 +27,8 @@ export interface DescriptionKeeperOptions {
   /** Returns the status of the published ports on this node. */
   readonly ports: () => readonly PortReport[]
   /**
-   * Returns the disk state and the doctor's findings. It returns the same object until something
-   * changes.
+   * Returns the disk state and the findings of `agent doctor`. It returns the same object until
+   * something changes.
    */
   readonly machine: () => MachineState
   /** Returns the port for peer connections, once the node is listening. */
@@ -39,8 +40,8 @@ export interface DescriptionKeeperOptions {
 }
 
 /**
- * How long the engine may be unreachable before the node reports a failure. An engine upgrade takes
- * less time.
+ * How long the engine may be unreachable before the node reports a failure. This is long enough for
+ * an engine upgrade to finish.
  */
 const engineMsMax = 15_000
 const retryMsMin = 250

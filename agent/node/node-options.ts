@@ -16,13 +16,13 @@ import type { Damages } from '../storage/damage.ts'
 export interface NodeOptions {
   readonly stateDirectory: string
   /**
-   * The state directory and the engine's data directories. The node reports the fullest of their
-   * disks.
+   * The state directory and the engine's data directories. Of the disks that hold these
+   * directories, the node reports the fullest.
    */
   readonly diskDirectories: readonly string[]
   /** The daemon's addresses. `given` lists the addresses that were set by flags. */
   readonly configured: Addresses & { readonly given: readonly (keyof Addresses)[] }
-  /** The packet mark bit for published ports. */
+  /** The bit of the packet mark that is used for published ports. */
   readonly markBit?: number
   /** The CPU time that this process needed to start. */
   readonly startCpuMs?: number
@@ -36,8 +36,8 @@ export interface NodeOptions {
   /** The local images, which other nodes may fetch. */
   readonly images: LocalImages
   /**
-   * Returns the disk state and the doctor's findings. It returns the same object until something
-   * changes.
+   * Returns the disk state and the findings of `agent doctor`. It returns the same object until
+   * something changes.
    */
   readonly machine: () => MachineState
   /** Receives reports of unreadable files. */

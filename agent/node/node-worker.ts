@@ -46,7 +46,7 @@ export interface NodeWorkerParts {
   readonly listenPort: () => number | undefined
   /** Reports whether this node is a manager with autolock enabled. */
   readonly isLocking: () => boolean
-  /** Called when the data that is sent to open a session has changed. */
+  /** Called when the node's description or other data in its session request has changed. */
   readonly onChange: () => void
   readonly onReport: (reports: readonly TaskReport[], volumes?: NodeVolumes) => void
   /** Called with the worker nodes that accept peer connections. */
@@ -171,8 +171,8 @@ export class NodeWorker {
   }
 
   /**
-   * Returns functions that restore kernel settings removed by other programs. Each function returns
-   * the names of what it restored.
+   * Returns functions that restore kernel settings after other programs have removed them. Each
+   * function returns the names of the settings that it restored.
    */
   repairers(): readonly (() => readonly string[])[] {
     // Overlay links are repaired first, because the other settings depend on them.
@@ -196,7 +196,7 @@ export class NodeWorker {
 
   /** Stops all containers at machine shutdown, each with its own stop signal and grace period. */
   async stopAll(signal: AbortSignal): Promise<void> {
-    // Close the worker host first, because it would restart the containers.
+    // Close the worker host first, because it would otherwise restart the stopped containers.
     this.host.close()
     await this.executor.stopAll(signal).catch((error: unknown) => {
       this.#options.log('warn', 'containers.not-stopped', { error: reasonOf(error) })

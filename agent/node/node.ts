@@ -58,8 +58,8 @@ import { createTableCatchUp, type TableCatchUp } from './table-catch-up.ts'
 
 const pollMs = 50
 /**
- * How long a request to enable autolock waits for the manager key to be rotated. After this time it
- * returns anyway.
+ * How long a request to enable autolock waits for the manager key to be rotated. After this time,
+ * the request returns even if the rotation is unfinished.
  */
 const keyChangeMsMax = 5_000
 
@@ -91,8 +91,8 @@ export class ClusterNode {
   #listenPort: number | undefined
 
   /**
-   * The components refer to each other through callbacks, because many are created after the
-   * components that use them.
+   * The components refer to each other through callbacks, because a component often needs another
+   * component that is created later.
    */
   constructor(options: NodeOptions, parts: NodeParts) {
     const { stateDirectory, socketPath, images, clock, log } = options
@@ -297,8 +297,8 @@ export class ClusterNode {
   }
 
   /**
-   * Returns functions that restore kernel settings removed by other programs. Each function returns
-   * the names of what it restored.
+   * Returns functions that restore kernel settings after other programs have removed them. Each
+   * function returns the names of the settings that it restored.
    */
   repairers(): readonly (() => readonly string[])[] {
     return this.#worker.repairers()
@@ -335,7 +335,8 @@ export class ClusterNode {
     await this.#lifecycle.followLock()
     const { clock } = this.#options
     const deadlineMs = clock.steadyMs() + keyChangeMsMax
-    // The wait is limited because rotation needs quorum. It continues in the background.
+    // The wait has a time limit, because the rotation cannot finish without a quorum. After the
+    // limit, the rotation continues in the background.
     while (this.#managerKeys?.isExposed === true && clock.steadyMs() < deadlineMs) {
       await clock.sleep(pollMs)
     }
@@ -356,9 +357,9 @@ export class ClusterNode {
   async backup(): Promise<BackupParts> {
     const { leaderClient, machine } = this.#openedManager()
     await leaderClient.read()
-    // Record the backup before copying the state, so that a restored cluster knows about it. An
-    // older leader or a leader with a full disk rejects the command, which must not prevent the
-    // backup.
+    // Record the backup before copying the state, so that a restored cluster knows about the
+    // backup. A leader that runs an older version or has a full disk rejects this command. Such a
+    // rejection must not prevent the backup.
     await leaderClient.submit({ type: 'cluster.backedUp' }).catch((error: unknown) => {
       this.#options.log('info', 'backup.not-noted', { reason: reasonOf(error) })
     })
@@ -408,8 +409,8 @@ export class ClusterNode {
 
   /**
    * Handles a machine shutdown. Containers are stopped before the managers are notified, because
-   * replacement tasks start immediately and may write to the same storage. Never throws. Call
-   * `close` afterwards.
+   * the managers start replacement tasks immediately, and those tasks may write to the same
+   * storage. Never throws. Call `close` afterwards.
    */
   async shutDown(signal: AbortSignal): Promise<void> {
     const { log } = this.#options
@@ -694,8 +695,8 @@ export class ClusterNode {
 
   async #followSealing(): Promise<void> {
     await this.#worker.followLock()
-    // A new session delivers everything that the worker may now store, and triggers the rotation of
-    // the manager key.
+    // Open a new session, so that the managers resend all data that the worker may now store. The
+    // new session also triggers the rotation of the manager key.
     this.#session.renew()
   }
 

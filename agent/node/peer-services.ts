@@ -181,7 +181,7 @@ function logTargets(
     return task !== undefined && isWanted(task)
   }
   return {
-    // Skip tasks on removed nodes, so that those nodes are not reported as unavailable.
+    // Skip tasks on removed nodes, so that a removed node is not reported as unavailable.
     tasks: ids.flatMap((id) => {
       const nodeId = view().get('task', id)?.nodeId
       const isKnown = nodeId !== undefined && view().get('node', nodeId) !== undefined

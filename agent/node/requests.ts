@@ -1,4 +1,4 @@
-// Defines the request to create a cluster and the plan of a recovery.
+// Defines the request to create a cluster, and the description of what a cluster recovery does.
 
 import type { NodeId } from '../../core/base/id.ts'
 import type { ClusterSpec } from '../../core/object/cluster.ts'

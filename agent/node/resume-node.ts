@@ -84,7 +84,8 @@ export function followConfiguration(
 }
 
 /**
- * Moves an address to the machine's new host if it used the old host. A custom port is preserved.
+ * Updates an address after the machine's own address has changed from `before` to `now`. The
+ * address is updated only if it used the old host. A custom port is preserved.
  */
 function followMachine(inUse: string, before: string, now: string): string {
   const [own, old, fresh] = [parseHostPort(inUse), parseHostPort(before), parseHostPort(now)]

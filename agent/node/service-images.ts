@@ -27,8 +27,8 @@ const retryMs = 600_000
 
 export function createServiceImages(options: {
   /**
-   * Reports whether this node is a manager, even a locked or starting one. Such a manager keeps the
-   * images that it retained earlier.
+   * Reports whether this node is a manager, even if it is locked or still starting. A locked or
+   * starting manager keeps the images that it retained earlier.
    */
   readonly isManager: () => boolean
   /** Returns this manager's local view, whether or not there is a leader. */

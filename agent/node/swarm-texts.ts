@@ -9,21 +9,21 @@ export const swarmTexts = {
     'advertise address must be a non-zero IP address or network interface (with optional port number)',
   badDataPath:
     'data path address must be a non-zero IP address or network interface (without a port number)',
-  /** Used with not-in-swarm when leaving. */
+  /** Used with the code `not-in-swarm` for a request to leave the cluster. */
   notPart: 'This node is not part of a swarm',
-  /** Used with not-in-swarm for all other requests. */
+  /** Used with the code `not-in-swarm` for all other requests. */
   notManager:
     'This node is not a swarm manager. Use "docker swarm init" or "docker swarm join" to connect this node to swarm and try again.',
-  /** Used with not-a-manager on a worker. */
+  /** Used with the code `not-a-manager` on a worker. */
   isWorker:
     "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. Please run this command on a manager node or promote the current node to a manager.",
-  /** Used with forbidden on a worker. */
+  /** Used with the code `forbidden` on a worker. */
   networkOnWorker:
     'Cannot create a multi-host network from a worker node. Please create the network from a manager node.',
-  /** Used with not-a-manager on a manager that is not ready yet. */
+  /** Used with the code `not-a-manager` on a manager that is not ready yet. */
   isPreparing:
     'This node is not a swarm manager. Manager is being prepared or has trouble connecting to the cluster.',
-  /** Used with unavailable (status 503) for init and join. */
+  /** Used with the code `unavailable` (status 503) for init and join. */
   isPart:
     'This node is already part of a swarm. Use "docker swarm leave" to leave this swarm and join another one.',
   isLocked:

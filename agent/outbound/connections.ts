@@ -20,7 +20,7 @@ export interface ConnectionSettings {
   readonly certificatesDirectory?: string
 }
 
-/** The rules that differ between the users of a pool. */
+/** The rules that each user of a connection pool chooses for itself. */
 export interface ConnectionPolicy {
   readonly isKeptAlive: boolean
   /** A socket is closed after it has been idle for this long, because a router may have silently dropped it. */
@@ -110,8 +110,8 @@ export class ConnectionPool {
         : new (await import('node:https')).Agent({
             ...options,
             rejectUnauthorized: !isInsecure,
-            // With a list of CA certificates instead, each socket would build its own context and
-            // block the event loop.
+            // Pass a shared TLS context instead of a list of CA certificates. Given a list, Node
+            // would build a new context for each socket, which blocks the event loop.
             secureContext: await secureContextFor(url, { directory, isInsecure }),
           })
     if (proxy !== undefined && isSocks) connectBySocks(agent, proxy)
@@ -135,14 +135,16 @@ export async function sendRequest(
     )
   }
   const response = new Promise<IncomingMessage>((resolve, reject) => {
-    // While a socket returns to the agent, Node briefly has no listener for its errors.
+    // Add an error listener, because Node briefly has none while it returns a socket to the HTTP
+    // agent's pool.
     call.on('socket', ignoreErrors).on('response', resolve).on('error', reject).end(body)
   })
   try {
-    // Node ignores the signal while the request is waiting for a socket.
+    // Watch the signal here too, because Node ignores it while the request is waiting for a socket.
     return await untilAborted(response, signal)
   } catch (error) {
-    // A server may close an idle socket at any time, so the request is retried after this reset.
+    // A server may close an idle socket at any time, so the request is retried if a reused socket
+    // was reset.
     if (call.reusedSocket && codeOf(error) === 'ECONNRESET')
       return await sendRequest(connection, url, options)
     throw error

@@ -42,11 +42,17 @@ export interface OutboundHttpOptions extends ConnectionSettings {
 }
 
 export interface OutboundLimits {
-  /** The time from the DNS lookup to the last byte of the response. */
+  /** The time limit for a request, from the DNS lookup to the last byte of the response. */
   readonly answerMsMax: number
-  /** With 0, only the headers are read, and then the connection is closed. */
+  /**
+   * The size limit for the response body. If it is 0, only the headers are read, and then the
+   * connection is closed.
+   */
   readonly answerBytesMax: number
-  /** The number of hosts is limited because each holds its own copy of the trusted roots. */
+  /**
+   * The number of hosts is limited, because each host needs its own copy of the trusted root
+   * certificates.
+   */
   readonly hostsMax: number
 }
 
@@ -82,7 +88,8 @@ export class OutboundHttp {
         return await readAnswer(response, answerBytesMax)
       } catch (cause) {
         request.signal.throwIfAborted()
-        // The cached certificates may have caused the failure.
+        // The cached certificates may have caused the failure, so read them again for the next
+        // request.
         this.#connections.forget(url)
         throw new CodedError(
           'unavailable',
@@ -96,7 +103,10 @@ export class OutboundHttp {
     this.#connections.close()
   }
 
-  /** Returns a short reason, for a message that has already named the server and this manager. */
+  /**
+   * Returns a short reason for a failure. It omits the server and this manager, because the
+   * surrounding message already names them.
+   */
   #reasonOf(error: unknown, url: URL): string {
     if (error instanceof CodedError) return error.message
     const code = codeOf(error)

@@ -46,8 +46,8 @@ export function describeRequestError(error: unknown, { url, proxy }: RequestRout
   if (wantsCertificate.test(code)) {
     return `${url.host} aborted the TLS handshake; if it requires a client certificate, put client.cert and client.key into ${directory}`
   }
-  // A Skep node sends this alert for an unknown host name. The text is checked because the code is
-  // only EPROTO if a write fails.
+  // A Skep node sends this TLS alert for an unknown host name. The message is checked instead of
+  // the code, because an alert that arrives during a write has only the generic code EPROTO.
   if (reasonOf(error).includes('tlsv1 unrecognized name')) {
     return `${url.host} resolves to a server that does not recognize this name; check its DNS record`
   }
@@ -72,7 +72,8 @@ function isPlainAnswer(error: unknown): boolean {
 
 function refusalOf(error: unknown, { url, proxy }: { url: URL; proxy: URL }): string {
   const status = Number((error as { readonly statusCode?: unknown }).statusCode)
-  // Without a status, the proxy closed the connection, timed out, or uses another protocol.
+  // If there is no HTTP status, the proxy has closed the connection, has timed out, or uses another
+  // protocol.
   const why =
     status > 0
       ? `it responded with status ${status}`

@@ -19,8 +19,8 @@ export interface HostTrust {
   /** Whether plain HTTP and unverified certificates are allowed. */
   readonly isInsecure: boolean
   /**
-   * The only addresses that may be used, if the host is insecure because of its current addresses.
-   * Pinning them prevents DNS rebinding.
+   * Set if the host may be used insecurely only because of its current IP addresses. Connections
+   * must then use exactly these addresses, which prevents DNS rebinding.
    */
   readonly addresses?: readonly string[]
 }
@@ -45,7 +45,8 @@ export async function trustOf(
     ip !== undefined && (isLoopback(ip) || subnets.some((subnet) => containsIp(subnet, ip)))
   const own = parseIp(host)
   if (own !== undefined) return { isInsecure: isListed(own) }
-  // Docker Hub is never insecure, because a forged DNS response could otherwise impersonate it.
+  // Docker Hub is never treated as insecure. Otherwise an attacker could impersonate Docker Hub by
+  // forging a DNS response.
   if (!isDialled || host.endsWith('.docker.io')) return { isInsecure: false }
   const { lookup } = await import('node:dns/promises')
   const found = (await lookup(host, { all: true })).map(({ address }) => address)

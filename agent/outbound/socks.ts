@@ -21,7 +21,10 @@ const refusals = [
   ...['', 'general proxy failure', 'its rules forbid the connection', 'the network is unreachable'],
   ...['the host is unreachable', 'the host refused the connection', 'the connection timed out'],
 ]
-/** The length of an address, by address type. A domain name starts with its own length instead. */
+/**
+ * The length of an address, by address type. A domain name is not listed, because it is preceded by
+ * its own length.
+ */
 const addressBytes: Readonly<Record<number, number>> = { 1: 4, 4: 16 }
 
 /** Makes the agent connect through the proxy. TLS is tunnelled to the destination. */

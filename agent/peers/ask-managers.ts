@@ -13,8 +13,8 @@ export interface ManagerRequestOptions {
 }
 
 /**
- * The errors after which another manager is tried. A manager that has just started, or runs an
- * older version, does not handle every request.
+ * The errors after which another manager is tried. `unimplemented` is included because a manager
+ * that has just started, or runs an older version, does not handle every request.
  */
 const retriedCodes = ['unavailable', 'timeout', 'no-leader', 'locked', 'unimplemented'] as const
 

@@ -1,6 +1,6 @@
-// Finds the gateway of a node that accepts no incoming connections, which is a manager that the
-// node is connected to. A manager without its own connection to the node asks all other managers
-// and uses the first that has one.
+// Finds the gateway of a node that accepts no incoming connections. A gateway is a manager that the
+// node is connected to. A manager without its own connection to the node asks all other managers,
+// and uses the first manager that has a connection.
 
 import type { NodeId } from '../../core/base/id.ts'
 import type { RequestHandler } from '../../net/cluster/connection.ts'

@@ -58,8 +58,8 @@ const pauseMs = 3_000
 const refusedPauseMs = 60_000
 const checkMs = 2_000
 /**
- * After this many checks without incoming data, the tunnel is pinged (4 s) and then closed (12 s).
- * Peer connections use the same timeouts.
+ * A tunnel is pinged after this many checks without incoming data (4 s), and is closed after 12 s
+ * without data. Peer connections use the same timeouts.
  */
 const silentChecksToPing = 2
 const silentChecksMax = 6
@@ -68,14 +68,14 @@ const silentChecksMax = 6
  */
 const idleChecksMax = 30
 /**
- * The most tunnels to one node. Each side may have dialed one, and more may exist under other keys.
- * Each tunnel uses 1 MB of memory.
+ * The most tunnels to one node. Each side may have dialed one tunnel, and further tunnels may have
+ * been opened with other keys. Each tunnel uses 1 MB of memory.
  */
 const tunnelsOfNodeMax = 6
 /** How long existing clients may keep using a tunnel after the other node has rotated its key. */
 const supersededMs = 60_000
 
-/** Creates the tunnel manager. It dials a node only when a client needs it. */
+/** Creates the tunnel manager. It dials a node only when a client needs to reach that node. */
 export function createIngressConnections(options: IngressConnectionsOptions): IngressConnections {
   const { peers } = options
   const pool = new TunnelPool(options)
@@ -188,8 +188,8 @@ class TunnelPool {
   adopt(connection: PortsConnection): void {
     const { stream, proof, isDialer } = connection
     const tools = tryRelayTools()
-    // The member table may have changed since the handshake. A newly joined node gets no tunnel
-    // until both tables list it.
+    // Check the role again, because the member table may have changed since the handshake. A newly
+    // joined node gets no tunnel until the member tables on both nodes list it.
     const role = this.#options.trust.roleOf(proof.certificate)
     const isMember = role === 'manager' || role === 'worker'
     if (this.#isClosed || tools === undefined || !isMember) return stream.destroy()
@@ -264,8 +264,8 @@ class TunnelPool {
   }
 
   /**
-   * Closes the tunnels from an earlier run of the node's agent, and the oldest tunnel if the node
-   * has too many.
+   * Closes the tunnels that were opened before the node's agent last restarted. Also closes the
+   * oldest tunnel if the node has too many.
    */
   #makeRoom({ nodeId, connection }: PooledTunnel): void {
     const ofNode = [...this.#all].filter((each) => each.nodeId === nodeId)
@@ -300,8 +300,8 @@ class TunnelPool {
     const dueAtMs = clock.steadyMs() + checkMs
     this.#cancelCheck = clock.after(checkMs, () => {
       this.#cancelCheck = undefined
-      // If this process was suspended, data from other nodes may still be unread, so the silence
-      // does not count.
+      // If this process was suspended, data from other nodes may have arrived without being read.
+      // The tunnels are therefore not counted as silent in this check.
       const wasStopped = clock.steadyMs() - dueAtMs > checkMs
       for (const pooled of [...this.#all]) this.#check(pooled, wasStopped)
       this.#scheduleCheck()

@@ -36,7 +36,8 @@ export const meshKinds = { connect: 'mesh.connect', datagrams: 'mesh.datagrams' 
 const textMax = 64
 const datagramBytesMax = 65_507
 /**
- * The limit on datagram bytes that are queued for a stream or in it. Further datagrams are dropped.
+ * The most bytes of datagrams that may be waiting for one stream or buffered inside it. Further
+ * datagrams are dropped.
  */
 const waitingBytesMax = 256 * 1024
 
@@ -96,8 +97,8 @@ export function meshHandlers(options: {
         from: ['manager', 'worker'],
         handle: async (_peer, stream) => {
           const to = readTarget(stream.header)
-          // This comes first because it throws if the task does not exist, and nothing needs
-          // cleaning up at this point.
+          // Connect to the task first. This call throws if the task does not exist, and at this
+          // point nothing needs to be cleaned up.
           const toTask = ingress.carryDatagrams(to, {
             onMessage: (data) => toClient.send(data),
             onFailed: () => toClient.close(),

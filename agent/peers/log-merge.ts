@@ -56,9 +56,9 @@ const heldBytesMax = 16 * 1024 * 1024
 const lineBytes = 200
 
 /**
- * Yields the newest `count` lines of a finite log. If those lines exceed the memory limit, it
- * yields them and all following lines, so the result may have more lines than requested but never
- * fewer.
+ * Yields the newest `count` lines of a finite log. If the buffered lines exceed the memory limit,
+ * this function stops discarding lines and yields everything from there on. The result may
+ * therefore have more lines than requested, but never fewer.
  */
 export async function* newestOf(
   log: AsyncIterable<readonly TaskLog[]>,
@@ -102,13 +102,13 @@ interface Head {
 }
 
 /**
- * Merges the logs by time using a heap. Only the log whose entry was taken is advanced, so each
- * line reads from one log.
+ * Merges the logs by time using a heap. After an entry is taken, only the log that it came from is
+ * advanced, so each output line needs a read from only one log.
  */
 async function* inOrder(sources: readonly Source[]): AsyncIterable<readonly TaskLog[]> {
   const found = await Promise.all(sources.map(nextHead))
   const heads = found.filter((head) => head !== undefined)
-  heads.sort((a, b) => (a.time < b.time ? -1 : 1)) // A sorted array is a heap.
+  heads.sort((a, b) => (a.time < b.time ? -1 : 1)) // A sorted array is already a valid heap.
   let merged: TaskLog[] = []
   for (let first = heads[0]; first !== undefined; first = heads[0]) {
     const { entries, at, source } = first
@@ -159,9 +159,9 @@ function sink(heads: Head[], head: Head): void {
 }
 
 /**
- * Yields batches from all logs as they arrive, reading at most one batch ahead in each log. A quiet
- * log has a single pending read, because waiting on it again for every line of the other logs would
- * leak memory.
+ * Yields batches from all logs as they arrive, reading at most one batch ahead in each log. The
+ * pending read of a quiet log is awaited only once. Awaiting it again for every line of the other
+ * logs would leak memory.
  */
 async function* interleave(sources: readonly Source[]): AsyncIterable<readonly TaskLog[]> {
   const ready: {
@@ -203,7 +203,9 @@ export function isBefore(a: Pick<LogEntry, 'time'>, b: Pick<LogEntry, 'time'>): 
   return sortable(a.time) < sortable(b.time)
 }
 
-/** The length of a time as engines write it, such as 2026-01-02T03:04:05.123456789Z. */
+/**
+ * The length of a timestamp as container engines write it, such as 2026-01-02T03:04:05.123456789Z.
+ */
 const wholeLength = 30
 
 function sortable(time: string): string {

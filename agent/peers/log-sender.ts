@@ -71,7 +71,7 @@ async function sendLines(
     bundle = []
     bundleBytes = 0
     written = stream.write(encodeLogLines(lines))
-    written.catch(() => undefined) // The error surfaces with the next line.
+    written.catch(() => undefined) // A write error is thrown when the next line is sent.
   }
   for await (const entries of logs) {
     for (const entry of entries) {

@@ -124,7 +124,7 @@ export class LogStreams {
     awaited.take(stream)
   }
 
-  /** Relays a node's logs to the manager that requested them through this manager. */
+  /** Relays a node's logs to another manager, which requested them through this manager. */
   async #relay(stream: MuxStream): Promise<void> {
     const nodeId = readNodeId(stream.header)
     const { signal } = stream

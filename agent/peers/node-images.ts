@@ -67,15 +67,18 @@ const answerMsMax = 4_000
  */
 const sentMax = 3
 /**
- * The time budget for waiting on a worker. It is used up by time in the worker's queue and by
- * transfers slower than `bytesPerMsMin`.
+ * The time budget for a transfer from a worker. The budget shrinks while the request waits in the
+ * worker's queue, and while data arrives more slowly than `bytesPerMsMin`.
  */
 const waitMsMax = 60_000
 const bytesPerMsMin = 4
 const nameTextMax = 512
 const layersMax = 2_000
 const digestPattern = /^sha256:[a-f0-9]{64}$/
-/** Use the fastest compression level, because the network between nodes is often just as fast. */
+/**
+ * Use the fastest compression level, because slower compression often could not keep up with the
+ * network between nodes.
+ */
 const compression = { params: { [constants.ZSTD_c_compressionLevel]: 1 } }
 
 const readHeader = struct('header', { image: text(nameTextMax), layers: layersIn })
@@ -149,7 +152,7 @@ class ImageFetcher {
     return false
   }
 
-  /** Returns the nodes to ask, with managers first and nodes that failed before last. */
+  /** Returns the nodes to ask. Managers come first, and nodes that have failed before come last. */
   #candidates(image: ImageReference): readonly Member[] {
     const { ownId, members, clock } = this.#options
     const others = members().filter(({ id }) => id !== ownId)

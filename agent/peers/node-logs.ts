@@ -40,8 +40,8 @@ export interface LogRequest {
    */
   readonly isAsked: (nodeId: NodeId, tasks: readonly TaskId[]) => boolean
   /**
-   * Reports whether these tasks can still produce output. If not, a client that follows logs stops
-   * waiting for a lost node.
+   * Reports whether these tasks can still produce output. If they cannot, a client that follows the
+   * logs stops waiting for their unreachable node.
    */
   readonly isAlive: (tasks: readonly TaskId[]) => boolean
   /** Called at most once for each node whose logs could not be read completely. */
@@ -103,9 +103,9 @@ interface NodeRead {
 }
 
 /**
- * Reads and merges the logs of all nodes. A node knows only the last lines of each of its own
- * tasks, so with `tail` the newest lines overall are selected first, and following starts after
- * them.
+ * Reads and merges the logs of all nodes. Each node can apply `tail` only to its own tasks. With
+ * `tail`, this function therefore first selects the newest lines across all nodes, and then follows
+ * the logs from that point.
  */
 async function* readNodes(
   context: ReadContext,

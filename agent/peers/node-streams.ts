@@ -58,8 +58,8 @@ export interface NodeStreams {
 export interface RelayRow {
   readonly from: StreamHandler['from']
   /**
-   * Authorizes the original sender. The relay must do this because the destination sees only a
-   * manager. Throws the error to send back.
+   * Authorizes the original sender. The relay must do this, because the destination sees the
+   * relaying manager as the sender. Throws the error to send back.
    */
   readonly check?: (peer: MemberPeer, header: unknown) => Promise<void>
 }
@@ -90,8 +90,9 @@ export function createNodeStreams(
   const answerReach: RequestHandler['handle'] = async (peer, _body, { signal }) => {
     const stream = await peers.openStream(peer.nodeId, kinds.dialed, {}, { signal })
     stream.end()
-    // Wait until the manager closes the stream, which proves that it has registered the connection.
-    // The response travels on another connection and could otherwise arrive first.
+    // Wait until the manager closes the stream, which proves that the manager has registered the
+    // new connection. The response to this request travels on another connection, and could
+    // otherwise arrive before the registration.
     await stream.read()
     return {}
   }
@@ -144,8 +145,8 @@ class StreamOpener {
   }
 
   /**
-   * Opens the onward leg of a relayed stream. It relays again only if the node is neither connected
-   * nor dialable.
+   * Opens the next hop of a relayed stream. The stream goes through a second manager only if the
+   * node is not connected and cannot be dialed.
    */
   async openOnward(nodeId: NodeId, request: StreamRequest): Promise<MuxStream> {
     const { peers } = this.#options
@@ -158,8 +159,8 @@ class StreamOpener {
     const { peers, isManager } = this.#options
     if (!peers.isStreamable(nodeId)) {
       if (peers.peer(nodeId) === undefined) throw notReached(nodeId)
-      // Nodes dial back only for managers, because only managers are sure to have a reachable
-      // address.
+      // Only a manager can ask a node to dial back, because only managers are certain to have a
+      // reachable address.
       if (isManager()) {
         await peers.request(nodeId, kinds.reach, {}, { timeoutMs: answerMsMax, signal })
       }
@@ -191,8 +192,8 @@ async function relay(
 ): Promise<void> {
   const { peer, stream, relayable } = asked
   const { nodeId, kind, header } = readRelayHeader(stream.header)
-  // The destination sees only a manager, so a worker must not be able to open manager-only streams
-  // through the relay.
+  // The destination sees the relaying manager as the sender. The relay must therefore check the
+  // role itself, or a worker could open streams that are reserved for managers.
   const row = relayable.get(kind)
   if (row?.from.includes(peer.role) !== true) {
     throw new CodedError('permission-denied', `${kind} is not relayed for a ${peer.role}`)

@@ -44,9 +44,9 @@ export function remoteApiHandlers(socketPath: string): {
 }
 
 /**
- * Copies data and half-closes in both directions. The agent may finish while the client is still
- * sending. Its response must still arrive, so the stream is closed gracefully and the rest of the
- * request is discarded.
+ * Forwards data and half-closes between the client and the agent. The agent may finish while the
+ * client is still sending. The agent's response must still reach the client, so the stream is
+ * closed gracefully and the rest of the request is discarded.
  */
 function join(client: Duplex, agent: Duplex): void {
   agent.on('error', () => undefined)

@@ -1,5 +1,5 @@
-// The backup file format: a sequence of values encrypted with one key. The data is split into
-// pieces because the cipher needs each message in memory as a whole.
+// The backup file format: a sequence of values encrypted with one key. The cipher needs a whole
+// message in memory at once, so the data is split into pieces that are encrypted separately.
 //
 //   SKEPSAVE | piece | piece | ...
 //   piece:     length, 4 | nacl.secretbox of: number, 4 | last-piece flag, 1 | bytes

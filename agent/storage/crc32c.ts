@@ -41,8 +41,8 @@ const [t0, t1, t2, t3, t4, t5, t6, t7] = tables as [
 ]
 
 /**
- * Returns the unsigned checksum of the bytes from `from` up to `to`. To checksum data in pieces,
- * pass the checksum of the preceding pieces as `before`.
+ * Returns the unsigned checksum of the bytes from `from` up to `to`. To checksum data in several
+ * chunks, pass the checksum of the preceding chunks as `before`.
  */
 export function crc32c(
   bytes: Uint8Array,

@@ -22,7 +22,9 @@ export function isUnreadable(error: unknown): boolean {
   return ['open', 'read', 'fstat', 'scandir'].includes(String(call))
 }
 
-/** Returns an error's description without the suggested remedy that its message may include. */
+/**
+ * Returns an error's description. If the error's message suggests a remedy, the remedy is left out.
+ */
 export function reasonWithoutRemedy(error: unknown): string {
   const reason = error instanceof CodedError ? error.detail['reason'] : undefined
   return typeof reason === 'string' ? reason : reasonOf(error)
@@ -58,8 +60,8 @@ export class Damages {
   readonly #record: LatestFile | undefined
   #setAside: readonly SetAsideFile[] = []
   /**
-   * Warnings about files that were left in place. They are not saved, because the next start finds
-   * those files again.
+   * Warnings about files that were not renamed. These warnings are not saved, because the agent
+   * finds the same files again when it next starts.
    */
   readonly #unmovedWarnings = new Set<string>()
 
@@ -87,8 +89,8 @@ export class Damages {
   }
 
   /**
-   * Renames a damaged file, within its directory or into the directory `into`. Rejects with the
-   * disk's error on failure, and the caller must then not overwrite the file.
+   * Renames a damaged file, either within its directory or into the directory given as `into`. On
+   * failure it rejects with the disk's error, and the caller must then not overwrite the file.
    */
   async setAside({ path, reason, remedy }: Damage, into?: string): Promise<void> {
     const { disk, log } = this.#options

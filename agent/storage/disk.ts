@@ -110,8 +110,8 @@ function listNow(directory: string): readonly string[] {
 }
 
 function readNow(path: string, bytesMax: number): Uint8Array {
-  // Open without blocking, because a FIFO at this path would otherwise keep the agent from
-  // starting.
+  // Open without blocking. If the path is a FIFO, a blocking open would hang and keep the agent
+  // from starting.
   const fd = openSync(path, constants.O_RDONLY | constants.O_NONBLOCK)
   try {
     const { size } = fstatSync(fd)
@@ -187,8 +187,8 @@ export function isAbsent(error: unknown): boolean {
 }
 
 /**
- * Reports whether an error can be fixed by freeing space or remounting, which means that the disk
- * itself is healthy.
+ * Reports whether an error can be fixed by freeing space or remounting. Such an error does not mean
+ * that the disk is faulty.
  */
 export function isNoSpace(error: unknown): boolean {
   return ['ENOSPC', 'EDQUOT', 'EROFS'].includes(codeOf(error))

@@ -130,8 +130,8 @@ export async function loadNodeKeys(place: KeyLocation): Promise<StoredNodeKeys |
   return {
     keys,
     madeAtMs: typeof madeAtMs === 'number' ? madeAtMs : undefined,
-    // Files from before key rotation have no storage key, because their data was encrypted with the
-    // private key itself.
+    // Files that were written before Skep supported key rotation have no storage key. The worker's
+    // data was then encrypted with the private key itself.
     storageKey: isKey(storageKey) ? storageKey : keys.privateKey,
     ...nextOf(next, path),
   }

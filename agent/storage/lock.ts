@@ -38,8 +38,8 @@ export async function lockDirectory(directory: string): Promise<DirectoryLock> {
       throw new CodedError('conflict', text, { detail: { directory } })
     }
     if (codeOf(error) !== sqlite.notDatabase) throw error
-    // The lock file should be empty. Truncate it instead of renaming it, or two agents could lock
-    // different files.
+    // The lock file should be empty. Truncate it instead of renaming it. After a rename, one agent
+    // could lock the old file while another agent locks the new file.
     writeFileSync(path, '')
     database = lockFile(path)
   }

@@ -52,7 +52,8 @@ export function createLockingStore(options: LockingStoreOptions): LockingStore {
   const openWhole = (): WorkerStore => createWorkerStore({ ...options, directory: memoryDirectory })
   let whole = openWhole()
   let last: StoredWorkerMemory | undefined
-  // This is memoized because the store rewrites a file whenever it receives a different object.
+  // The result is memoized so that unchanged sites yield the same object. The store rewrites a file
+  // whenever it receives a different object.
   const clearOnce = memoized((sites: SiteState) => applySites(noSites, redactSites(sitesOf(sites))))
 
   const store = (memory: StoredWorkerMemory): void => {
@@ -68,7 +69,8 @@ export function createLockingStore(options: LockingStoreOptions): LockingStore {
       mountMemory(memoryDirectory)
       whole.store({ ...rest, overlay: emptyOverlay, mesh: noMeshChange })
     } catch (error) {
-      // Without the tmpfs, tasks wait for the unlock after every restart of the agent.
+      // Without the tmpfs, tasks must wait for the node to be unlocked after every restart of the
+      // agent.
       log('warn', 'assignments.not-in-memory', { error: reasonOf(error) })
     }
   }

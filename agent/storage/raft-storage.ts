@@ -76,9 +76,9 @@ export interface RaftStorage {
     range: { readonly offset: number; readonly count: number },
   ) => Promise<Uint8Array>
   /**
-   * Re-encrypts all stored data with the first key. The other keys are needed for as long as
-   * `stats` lists them, because a snapshot that is being received keeps its key. Throws
-   * `disk-full`, after which it can be retried.
+   * Re-encrypts all stored data with the first key. A snapshot that is being received keeps its old
+   * key, so the other keys are needed for as long as `stats` lists them. Throws `disk-full`, after
+   * which the call can be retried.
    */
   readonly changeKey: (keys: DataKeys) => Promise<void>
   /**
@@ -198,11 +198,12 @@ class MemberStorage implements RaftStorage {
 
   async takeSnapshot(head: SnapshotHead, values: readonly unknown[]): Promise<Snapshot> {
     // An entry can be applied before it is on this member's disk, and may even still be queued
-    // behind a snapshot install. Wait for it, because the snapshot must not become durable first.
+    // behind a snapshot install. Wait until the entry is written, because a snapshot must not
+    // become durable before its entries.
     await this.#last
     await this.#wal.save({})
     const level = levelOfObjects(values)
-    // Log entries have normally raised the level already. A restored backup is the exception.
+    // Log entries have normally raised the state level already. A restored backup is the exception.
     if (level > this.#markedLevel) {
       this.#level = level
       await this.#mark()
@@ -311,8 +312,8 @@ class MemberStorage implements RaftStorage {
   }
 
   /**
-   * Compacts the log past the installed snapshot once a newer snapshot exists, so that the
-   * installed one can be pruned.
+   * Once a newer snapshot exists, compacts the log past the installed snapshot, so that the
+   * installed snapshot can be pruned.
    */
   async #leaveInstalled(): Promise<void> {
     const index = this.#installedIndex
@@ -382,8 +383,8 @@ class MemberStorage implements RaftStorage {
 
   /**
    * Returns the log entries and the newest intact snapshot that covers the compacted part of the
-   * log. The snapshot may be ahead of a log that lost its tail (`acceptLossAtTail`), and Raft then
-   * installs it at startup.
+   * log. If the log has lost its tail (`acceptLossAtTail`), the snapshot may be ahead of the log.
+   * Raft then installs the snapshot at startup.
    */
   async #restore(log: LogState): Promise<Restored | undefined> {
     const { hardState, installed, compactedTo, entries } = log
@@ -393,9 +394,10 @@ class MemberStorage implements RaftStorage {
       this.#installedIndex = installed.index
       const isNewer = snapshots.list().some(({ snapshot }) => snapshot.index > installed.index)
       if (!this.#has(installed.id)) {
-        // The first release pruned the installed snapshot once two newer ones existed, and then
-        // failed to start. If there is no newer snapshot, a crash occurred after the log recorded
-        // the snapshot but before the file was renamed.
+        // The installed snapshot can be missing for two reasons. If a newer snapshot exists, Skep's
+        // first release pruned the installed one, which it did once two newer ones existed (and
+        // then failed to start). Otherwise, a crash occurred after the log recorded the snapshot
+        // but before the file was renamed.
         if (isNewer) await this.#leaveInstalled()
         else await snapshots.adopt(installed.id)
       }

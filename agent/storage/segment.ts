@@ -41,7 +41,8 @@ const generationMax = 2 ** 32 - 1
 export interface SegmentHead {
   readonly format: number
   /**
-   * The number of records in the previous segment, which was complete when this one was started.
+   * The number of records in the previous segment. That segment was complete when this segment was
+   * started.
    */
   readonly recordsBefore: number
   /** The ID of the data key that encrypts all records in the segment. */
@@ -124,8 +125,8 @@ export interface SegmentImage {
 }
 
 /**
- * Wraps the bytes of a whole segment. Damage does not throw, but is reported through the sector
- * states.
+ * Wraps the bytes of a whole segment. This function does not throw if the segment is damaged. The
+ * sector states report the damage instead.
  */
 export function readImage(bytes: Uint8Array): SegmentImage {
   assert(bytes.length === segmentBytes, 'a segment image is a whole segment')

@@ -198,7 +198,8 @@ class Store implements SnapshotStore {
     }
     try {
       await staging.writer.finish(snapshot)
-      // The log refers to this file next, so its directory entry must be durable first.
+      // The log is about to refer to this file, so the file's directory entry must be durable
+      // first.
       await this.#options.disk.syncDirectory(this.#options.directory)
       this.#staging = undefined
     } catch (error) {
@@ -289,8 +290,8 @@ class Store implements SnapshotStore {
   async #name(made: StoredSnapshot): Promise<void> {
     const { disk, directory } = this.#options
     const { index, id } = made.snapshot
-    // The name includes the key ID, so re-encrypting a snapshot does not disturb readers of the old
-    // file.
+    // The file name includes the key ID, so a re-encrypted snapshot gets a new name and readers of
+    // the old file are not disturbed.
     const name = [String(index).padStart(16, '0'), id.slice(0, 16), made.keyId.slice(0, 8)].join(
       '-',
     )
@@ -313,7 +314,7 @@ interface Staging {
   readonly keyId: string
   readonly writer: SnapshotWriter
   readonly size: number
-  /** The cached digest, because the writer can compute it only once. */
+  /** The digest is cached here, because the writer can compute it only once. */
   readonly digest?: SnapshotDigest
 }
 

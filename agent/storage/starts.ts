@@ -10,12 +10,13 @@ import type { HardState } from '../../core/raft/types.ts'
 import type { Disk } from './disk.ts'
 import { loadState, saveState } from './files.ts'
 
-/** The result of comparing this start with the previous one. */
+/** The result of comparing this startup of the member with the previous startup. */
 export interface Start {
-  /** The number of starts, including this one. */
+  /** How often the member has been started, including this time. */
   readonly count: number
   /**
-   * The evidence that the log is older than at the last start, if any. Such a member must not vote.
+   * If the log is older than it was at the previous startup, this field describes the evidence.
+   * Such a member must not vote.
    */
   readonly rewound: string | undefined
 }
@@ -30,9 +31,9 @@ interface StartRecord {
 }
 
 /**
- * Compares the log's position with the previous start, and durably records this start. `hardState`
- * is undefined if no log exists yet. If the log is behind, the old record is kept until
- * `forgetStarts` is called.
+ * Compares the log's position with its position at the previous startup, and durably records this
+ * startup. `hardState` is undefined if no log exists yet. If the log is behind, the old record is
+ * kept until `forgetStarts` is called.
  */
 export async function recordStart(
   disk: Disk,
@@ -54,7 +55,7 @@ export async function recordStart(
   return { count, rewound }
 }
 
-/** Removes the record of starts when the member leaves, rejoins or is deliberately recovered. */
+/** Removes the startup record when the member leaves, rejoins or is deliberately recovered. */
 export async function forgetStarts(disk: Disk, directory: string): Promise<void> {
   await disk.remove(`${directory}/starts`)
   await disk.syncDirectory(directory)

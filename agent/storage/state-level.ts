@@ -1,5 +1,5 @@
 // Determines the state level (core/store/level.ts) of Raft entries and snapshots. The level is a
-// field of the cluster object, which is updated in the first entry that needs the new level.
+// field of the cluster object. The first entry that needs a new level also updates that field.
 
 import type { Cluster } from '../../core/object/cluster.ts'
 import type { Entry } from '../../core/raft/types.ts'

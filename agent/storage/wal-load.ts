@@ -128,8 +128,8 @@ async function readFiles({
     try {
       const bytes = await file.read(0, segmentBytes)
       if (bytes.length === segmentBytes) files.push({ path, image: readImage(bytes) })
-      // A file has its full length before its first use, so a short file of zeros is an interrupted
-      // preallocation.
+      // A segment file is extended to its full length before its first use. A short file of zeros
+      // is therefore left over from an interrupted preallocation.
       else if (bytes.every((byte) => byte === 0)) leftovers.push(path)
       else {
         const place = { path, offset: bytes.length }
@@ -143,8 +143,8 @@ async function readFiles({
 }
 
 /**
- * Throws unless a file without a valid header is entirely blank, which means that it was
- * preallocated and never used.
+ * Checks a file that has no valid header. Throws unless the file is entirely blank. A blank file
+ * was preallocated and never used.
  */
 function checkBlank({ path, image }: FoundFile): void {
   for (let sector = 0; sector < segmentSectors; sector++) {
@@ -216,8 +216,9 @@ function openSegment(
 }
 
 /**
- * Decrypts a record, or returns undefined if no key works. All keys are tried because older agents,
- * after a crash during key rotation, appended to the existing segment with the new key.
+ * Decrypts a record, or returns undefined if no key works. All keys are tried, because a segment
+ * can contain records with different keys. After a crash during key rotation, older agents used the
+ * new key to append to the existing segment.
  */
 function openRecord(
   sealed: Uint8Array,
@@ -236,8 +237,8 @@ type Span =
   | { readonly missingSector: number }
 
 /**
- * Returns the extent of the record that starts at a sector, or the first of its sectors that is
- * missing.
+ * Returns the sector range of the record that starts at `sector`. If the record is incomplete,
+ * returns its first missing sector instead.
  */
 function findRecord(
   image: SegmentImage,
@@ -300,8 +301,8 @@ function replaySegments(live: readonly OpenedSegment[]): Omit<LoadedLog, 'spares
       lastIndex = Math.max(lastIndex, reader.lastIndex())
       if (record.piece?.number === 0) pieceStart = segments.length
       if (record.piece?.isLast === true) {
-        // The operation's first pieces may be in earlier segments, which must be kept for as long
-        // as this segment.
+        // The first fragments of the operation may be in earlier segments. Those segments must be
+        // kept for as long as this segment is kept.
         for (let at = pieceStart; at < segments.length; at++) {
           const before = present(segments[at], 'the segment of a piece')
           segments[at] = { ...before, lastIndex: Math.max(before.lastIndex, lastIndex) }

@@ -39,8 +39,8 @@ export interface Checkpoint {
 }
 
 /**
- * One piece of a large encoded operation. The operation takes effect only once its last piece is
- * stored.
+ * One fragment of a large encoded operation. The operation takes effect only once its last fragment
+ * is stored.
  */
 export interface WalPiece {
   readonly number: number
@@ -185,8 +185,8 @@ function checkCheckpoint(value: unknown, place: WalLocation): Checkpoint {
 }
 
 // Authenticated encryption proves that Raft produced these values, so a shallow check is enough.
-// Decoding omits keys whose value was undefined, so the two such keys that Raft always sets are
-// restored.
+// Decoding omits keys whose value was undefined. Raft always sets two keys even if they are
+// undefined, so the checks below add those keys back.
 
 function checkHardState(value: unknown, place: WalLocation): HardState {
   const fields = fieldsOf(value, place)
@@ -232,8 +232,8 @@ export const emptyLog: LogState = {
 }
 
 /**
- * Replays records in order. It mutates its state because a log has many entries and only one
- * reader.
+ * Replays records in order. The reader mutates its state instead of copying it, because a log has
+ * many entries and the state is not shared.
  */
 export interface WalReader {
   readonly apply: (record: WalRecord, place: WalLocation) => void
@@ -280,15 +280,15 @@ export function createLogReader(): WalReader {
   }
   const apply = (record: WalRecord, place: WalLocation): void => {
     const { checkpoint, piece } = record
-    // A checkpoint repeats the state from earlier segments, which may have been freed.
+    // Earlier segments may have been freed, so a checkpoint repeats their state.
     if (checkpoint !== undefined) {
       hardState = checkpoint.hardState
       installed = checkpoint.installed
       compactedTo = checkpoint.compactedTo
     }
     if (piece !== undefined) {
-      // An operation without its last piece was never acknowledged, so it is discarded when the
-      // next one starts.
+      // An operation whose last fragment is missing was never acknowledged, so it is discarded when
+      // the next operation starts.
       if (piece.number === 0) pieces = []
       else if (piece.number !== pieces.length && pieces.length > 0) {
         throw damaged(place, `piece ${piece.number} of an operation follows ${pieces.length - 1}`)

@@ -56,7 +56,7 @@ import {
  * for too long.
  */
 const recordBytesWanted = 256 * 1024
-/** A larger operation is split into pieces of this size, with one record for each piece. */
+/** A larger operation is split into fragments of this size, with one record for each fragment. */
 const pieceBytes = 1024 * 1024
 /** The most freed segments that are kept for reuse. Any others are removed. */
 const sparesMax = 3
@@ -193,7 +193,8 @@ class LogWriter implements Wal {
     const { disk, directory } = this.#options
     await disk.makeDirectory(directory)
     await disk.syncDirectory(parentOf(directory))
-    // Any segment files here have no header, so they are left over from an interrupted first start.
+    // Any segment files here have no header, so they are left over from an interrupted attempt to
+    // create the log.
     for (const name of await disk.list(directory)) {
       if (name.endsWith(segmentSuffix)) await disk.remove(`${directory}/${name}`)
     }
@@ -202,8 +203,8 @@ class LogWriter implements Wal {
   }
 
   /**
-   * Continues an existing log. The last record is rewritten and synced, because it may have been
-   * read from the page cache without being durable.
+   * Continues an existing log. The last record is rewritten and synced, because it may exist only
+   * in the page cache and not yet be durable.
    */
   async resume(loaded: LoadedLog): Promise<void> {
     const { disk, log } = this.#options
@@ -289,8 +290,8 @@ class LogWriter implements Wal {
   }
 
   #start(): void {
-    // Start at the end of the event loop iteration, so that its other operations share the first
-    // record and its messages are sent before the record is encrypted.
+    // Start writing at the end of the event loop iteration. All operations of this iteration can
+    // then share the first record, and network messages are sent before the record is encrypted.
     this.#running ??= this.#turn().then(() => this.#run())
   }
 
@@ -352,9 +353,9 @@ class LogWriter implements Wal {
   }
 
   /**
-   * Re-encrypts the log by rewriting all entries as one operation into unused files. The rewrite is
-   * therefore atomic, and no sector encrypted with an older key remains. Throws `disk-full`, after
-   * which it can be retried.
+   * Re-encrypts the log by rewriting all entries into unused files, as a single operation. The
+   * rewrite is therefore atomic, and no sector encrypted with an older key remains. Throws
+   * `disk-full`, after which the call can be retried.
    */
   async #seal(keys: DataKeys): Promise<void> {
     const { disk, directory } = this.#options
@@ -534,7 +535,10 @@ class LogWriter implements Wal {
     })
   }
 
-  /** Creates a segment filled with zeros, so that later writes never change its size or extents. */
+  /**
+   * Creates a segment filled with zeros, so that later writes never change the file's size or
+   * allocate disk blocks.
+   */
   async #prepareSpare(): Promise<void> {
     const { disk, directory, log } = this.#options
     const taken = new Set([...this.#older, ...this.#currentList()].map((one) => one.path))

@@ -93,8 +93,8 @@ const delayMs = 1_000
  */
 const retryMs = 10_000
 /**
- * The mesh is saved rarely, because it changes with every task in the cluster and is only an
- * initial guess at startup.
+ * The routing mesh is saved rarely. It changes whenever any task in the cluster changes, and the
+ * saved copy serves only as an initial guess at startup.
  */
 const meshDelayMs = 30_000
 
@@ -168,12 +168,13 @@ class DiskWorkerStore implements WorkerStore {
   }
 
   async #save({ tasks, files, overlay, sites }: StoredWorkerMemory): Promise<void> {
-    // Save the files before the tasks, because a task whose files are missing has to wait.
+    // Save the secrets and configs before the tasks, because a task cannot start while its secrets
+    // or configs are missing.
     await this.#parts.files.save(files)
     await this.#parts.overlay.save(overlay)
     await this.#parts.tasks.save(tasks)
-    // Save the sites last. They may be the largest part, and must not take the disk space that the
-    // tasks need.
+    // Save the host names and certificates last. They may be the largest part, and must not take
+    // the disk space that the tasks need.
     await (sites === undefined ? this.#parts.sites.remove() : this.#parts.sites.save(sites))
   }
 

@@ -120,8 +120,8 @@ function outcome(view: View, { output, result, undo }: Panel): Content {
     h(
       'div',
       { class: 'keys' },
-      // Undo is also offered while the command runs, because a command that waits for tasks that
-      // cannot start never finishes.
+      // Undo is also offered while the command runs. If the new tasks cannot start, the command
+      // waits for them forever.
       undo &&
         output !== '' &&
         result !== 'failed' &&
@@ -136,8 +136,8 @@ function closeButton(view: View, name: string): Tree {
 }
 
 /**
- * Wraps a click handler so that it ignores the second click of a double click, which would hit the
- * button that the first click revealed.
+ * Wraps a click handler so that it ignores the second click of a double click. Otherwise the second
+ * click would press the button that the first click revealed.
  */
 function single(work: () => void): (event: MouseEvent) => void {
   return ({ detail }) => {

@@ -24,7 +24,10 @@ export interface Chart {
 
 export interface Unit {
   readonly format: (value: number) => string
-  /** The smallest maximum of the axis. It is a value that `format` shows without rounding. */
+  /**
+   * The top of the axis is never lower than this value. `format` must be able to show the value
+   * without rounding.
+   */
   readonly axisMin: number
 }
 

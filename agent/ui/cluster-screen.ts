@@ -57,8 +57,8 @@ export function clusterScreen(view: View): Content {
 }
 
 /**
- * Returns the screen's title. A node that knows only its own state, or only stale state, must not
- * claim that the whole cluster is healthy.
+ * Returns the screen's title. If the node knows only its own state, or only stale state, the title
+ * must not claim that the whole cluster is healthy.
  */
 function headline({ overview }: View): string {
   const { Cluster, Conditions, MoreConditions } = overview

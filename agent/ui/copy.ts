@@ -20,9 +20,10 @@ export function copyableCommand({ local, set }: View, command: string): Tree {
 }
 
 /**
- * Copies text to the clipboard, and reports whether that succeeded. The Clipboard API does not exist
- * on plain HTTP (`--listen-addr`), so the fallback selects the element that shows the text and copies
- * the selection. If that fails too, the text stays selected for the user to copy.
+ * Copies text to the clipboard, and reports whether that succeeded. The Clipboard API does not
+ * exist on plain HTTP (`--listen-addr`). In that case, this function selects the element that shows
+ * the text and copies the selection. If that fails too, the text stays selected for the user to
+ * copy.
  */
 async function copyText(text: string, element: Element | null): Promise<boolean> {
   try {

@@ -40,7 +40,7 @@ function drawChildren(parent: Element, children: Tree['children']): void {
 
 /**
  * Removes the elements whose keys are no longer present, and returns the remaining keyed elements.
- * Removing them first avoids moving every element that follows them.
+ * If the obsolete elements were removed later, every element after them would have to be moved.
  */
 function keepKeyed(parent: Element, children: Tree['children']): Map<unknown, ChildNode> {
   const keyed = new Map<unknown, ChildNode>()

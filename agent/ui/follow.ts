@@ -103,7 +103,10 @@ export function pollFor(place: Place, poller: Poller): void {
   if (place.type === 'service') void pollPorts(place.name, poller)
 }
 
-/** Returns the details that a screen needs. A worker has none of them. */
+/**
+ * Returns the names of the details (details.ts) that a screen needs. A worker cannot provide any
+ * details.
+ */
 export function detailsFor(
   place: Place,
   { Cluster, Services }: Overview,

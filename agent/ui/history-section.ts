@@ -1,5 +1,5 @@
-// Renders the charts of a service or node, with the time at which recording began and the nodes
-// whose data is missing.
+// Renders the charts of a service or node. It also shows when recording began and which nodes have
+// no data.
 
 import { hourMs } from '../../core/base/time.ts'
 import { formatClock } from '../../core/status/wording.ts'

@@ -15,14 +15,14 @@ import type { View } from './view.ts'
 import { formatTimeOfDay } from './words.ts'
 
 /**
- * The distance from the bottom that still counts as the bottom. It only allows for rounding,
- * because a busy log scrolls to the bottom on every frame and a larger value would cancel the start
- * of the user's scroll.
+ * A scroll position within this distance of the bottom counts as the bottom. The value only allows
+ * for rounding. A busy log scrolls to the bottom on every frame, so with a larger value the user
+ * could not start to scroll up.
  */
 const endPixels = 3
 /**
- * Events up to this long before the first log line are shown too, because the events that led to a
- * task's start slightly precede its first line.
+ * Events up to this long before the first log line are shown too, because the events that started a
+ * task occur slightly before the task's first log line.
  */
 const eventsBeforeMs = 10_000
 

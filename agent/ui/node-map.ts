@@ -120,8 +120,8 @@ export function taskList(view: View, tasks: readonly TaskStatus[], label: string
 }
 
 /**
- * Caches the tree of each task. There can be thousands of tasks and few of them change, and draw.ts
- * skips a tree that is the same object as before.
+ * Caches the virtual DOM tree of each task, because draw.ts skips a tree that is the same object as
+ * before. There can be thousands of tasks, and few of them change.
  */
 const chips = new WeakMap<TaskRow, { readonly look: string; readonly tree: Tree }>()
 
@@ -146,8 +146,8 @@ function chip({ row, name, service, tone, word }: TaskStatus, isKin: boolean): T
 }
 
 /**
- * Renders the compact map. When all nodes also have rows, the map is redundant, so it is hidden
- * from keyboard navigation and screen readers.
+ * Renders the compact map. When every node also has a row in the list, the map is redundant and is
+ * hidden from keyboard navigation and screen readers.
  */
 export function smallMap(view: View): Tree {
   const { nodes, unplaced, services } = view.statuses

@@ -42,7 +42,8 @@ function take(line: StreamLine): void {
   const told =
     line.type === 'end' ? { ...line, message: linkFailure ?? (line.message || ended) } : line
   known = applyLine(known, told, Date.now())
-  // Without a leader, the usage data also determines which managers are unreachable.
+  // Without a leader, the statuses are recomputed for every line, because the usage data then
+  // determines which managers are unreachable.
   if (line.type === 'overview' || known.overview?.Cluster.IsStale) statuses = undefined
   drawSoon()
 }
@@ -109,8 +110,9 @@ function chooseLogs({ services }: Statuses): void {
 }
 
 /**
- * Moves the focus after the focused element was removed. The panel itself is focused instead of one
- * of its buttons, because a key that is held down would press the button.
+ * Moves the focus after the focused element was removed. The panel itself gets the focus instead of
+ * one of its buttons, because a key that the user is still holding down would press a focused
+ * button.
  */
 function refocus(): void {
   const back = opener instanceof HTMLElement && opener.isConnected ? opener : undefined
@@ -173,7 +175,7 @@ function portsEveryMs(): number | undefined {
     : undefined
 }
 
-/** Reopens the stream, because the key may have changed. */
+/** Reopens the stream, because the authentication key may have changed. */
 function reopenStream(): void {
   stopLoop('stream')
   ask()
@@ -204,8 +206,8 @@ async function arrive(): Promise<void> {
 }
 
 /**
- * Exchanges a link's secret for a key, after removing the secret from the address bar. If the link
- * was already used, an earlier key may still be valid.
+ * Removes a login link's secret from the address bar, and exchanges the secret for an
+ * authentication key. If the link was already used, an earlier key may still be valid.
  */
 async function openLink(secret: string): Promise<void> {
   history.replaceState(null, '', formatPlace(place))

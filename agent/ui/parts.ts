@@ -66,7 +66,7 @@ export function track(part: number): Tree {
   )
 }
 
-/** Indexes rows by the short IDs that the overview uses. */
+/** Returns a map of the rows, keyed by the short IDs that the overview uses. */
 export function byId<Row extends { readonly ID: string }>(
   rows: readonly Row[] = [],
 ): ReadonlyMap<string, Row> {

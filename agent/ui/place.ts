@@ -27,8 +27,8 @@ export function formatPlace(place: Place): string {
 }
 
 /**
- * Reports whether `agent ui` accepts the string as a name. Service names are always accepted, but a
- * node can report any host name.
+ * Reports whether `agent ui` accepts the string as the name of a service or node. Service names are
+ * always accepted, but a node's host name can be any string and may be rejected.
  */
 export function isPlainName(name: string): boolean {
   return /^[a-z0-9][\w.-]{0,252}$/i.test(name)

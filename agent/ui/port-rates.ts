@@ -9,8 +9,8 @@ export interface PortRates {
   /** The number of failed connections since the agents started. */
   readonly failures: number
   /**
-   * Connections per second, by the ID of the node that accepted them and by the ID of the task that
-   * served them.
+   * Connections per second. `nodes` is keyed by the ID of the node that accepted the connections,
+   * and `tasks` by the ID of the task that served them.
    */
   readonly nodes: ReadonlyMap<string, number>
   readonly tasks: ReadonlyMap<string, number>

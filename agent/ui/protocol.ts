@@ -87,8 +87,9 @@ export type Source = 'overview' | 'usage' | 'events' | 'logs'
 /**
  * One line of the stream. The first line is `hello`. Each source then sends `begun`, followed by
  * its initial data: the whole overview, the stored events or the last log lines. The web UI
- * therefore discards its events or log when it receives `begun`. A source that fails sends `broken`
- * and is retried until it sends `begun` again, while the other sources continue.
+ * therefore discards its events or log when it receives `begun`. A source that fails sends
+ * `broken`, and is retried until it sends `begun` again. The other sources continue in the
+ * meantime.
  */
 export type StreamLine =
   | Hello
@@ -218,9 +219,10 @@ export interface RunRequest {
 }
 
 /**
- * One line of the response to POST /run: the command's combined output, formatted as for a file,
- * and finally its exit code. Disconnecting early stops waiting for the service, as Ctrl-C does, but
- * does not cancel the change.
+ * One line of the response to POST /run. The lines carry the command's stdout and stderr, formatted
+ * as if redirected to a file, and the last line carries the exit code. If the client disconnects
+ * early, the command stops waiting for the service, as with Ctrl-C. The change itself is not
+ * cancelled.
  */
 export type RunLine =
   | { readonly type: 'output'; readonly text: string }

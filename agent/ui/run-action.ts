@@ -10,9 +10,9 @@ import type { Panel } from './view.ts'
 const outputLinesMax = 12
 
 /**
- * Runs the action, and calls `show` whenever the panel changes. After `closed` is aborted, the
- * request is cancelled as soon as the command has printed something, because only then is the
- * change certain to have been submitted.
+ * Runs the action, and calls `show` whenever the panel changes. Aborting `closed` cancels the
+ * request, but not before the command has printed something. Until then, the command may not have
+ * submitted its change.
  */
 export async function runAction(
   panel: Panel,

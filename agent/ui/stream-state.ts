@@ -30,8 +30,8 @@ export interface NumberedLine extends LogLine {
 }
 
 /**
- * The number of events to keep. It equals the number of Docker events plus task events that a
- * manager keeps.
+ * The number of events to keep. A manager keeps the same number, counting both Docker events and
+ * task events.
  */
 const eventsMax = 512
 

@@ -38,8 +38,8 @@ export interface Local extends AskedDetails {
   /** The command whose Copy button was just clicked, and whether copying succeeded. */
   readonly copied?: { readonly command: string; readonly isCopied: boolean } | undefined
   /**
-   * A snapshot taken when the user scrolled up in the log, so that the lines do not move while they
-   * are being read.
+   * A copy of the stream state from the moment when the user scrolled up in the log. It keeps the
+   * lines from moving while the user reads them.
    */
   readonly held?: StreamState | undefined
   readonly panel?: Panel | undefined

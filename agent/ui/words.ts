@@ -59,7 +59,10 @@ export function shortImage(image: string): string {
   return image.replace(/^(localhost|[^/]*[.:][^/]*)\//, '')
 }
 
-/** Turns an error message into a sentence that can stand alone. A leading command name keeps its lower case. */
+/**
+ * Turns an error message into a sentence that can stand alone. If the message starts with a command
+ * name, that name is not capitalized.
+ */
 export function asSentence(message: string): string {
   const first = message.startsWith('agent ') ? 'a' : message.charAt(0).toUpperCase()
   return `${first}${message.slice(1).replace(/\.$/, '')}.`

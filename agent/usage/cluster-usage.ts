@@ -1,6 +1,6 @@
 // Collects the resource usage of all nodes into one response. A manager queries the other nodes
-// concurrently and lists those that are down, slow or too old. Any other node reports only itself.
-// Nodes are queried only while a client is waiting.
+// concurrently, and lists those that are down, are slow or run too old a version. A node that is
+// not a manager reports only its own usage. Nodes are queried only while a client is waiting.
 
 import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
@@ -135,8 +135,8 @@ export class ClusterUsage {
   }
 
   /**
-   * Returns the counters for a scrape within five seconds. Nodes that do not respond are listed in
-   * `missed`.
+   * Returns the counters for a Prometheus scrape. It takes at most five seconds, and nodes that do
+   * not respond are listed in `missed`.
    */
   async counters(signal: AbortSignal): Promise<ClusterCounters> {
     const answers = await this.#askOnce(this.#nodes(), signal, {
@@ -158,8 +158,8 @@ export class ClusterUsage {
   }
 
   /**
-   * Reports whether a node responds before the signal aborts. This needs no leader, and it also
-   * tries a node that is marked as down.
+   * Reports whether a node responds before the signal aborts. The check works without a leader, and
+   * contacts the node even if it is marked as down.
    */
   async isReachable(id: NodeId, signal: AbortSignal): Promise<boolean> {
     const { missed } = await this.#askOnce([{ id, name: id, isDown: false, cpus: 0 }], signal, {

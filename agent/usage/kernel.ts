@@ -43,8 +43,8 @@ const sectorBytes = 512
  */
 const cardName = /^(eth|venet|host)\d+$/
 /**
- * The size limit of the caches, which is needed because devices and interfaces are created and
- * removed continually.
+ * The size limit of the caches. Devices and interfaces are created and removed continually, so the
+ * caches would otherwise grow forever.
  */
 const keptMax = 4_096
 
@@ -101,8 +101,8 @@ export class Kernel {
   }
 
   /**
-   * Finds the cgroups of a container. Returns undefined if the process is not in them, because it
-   * has exited or its PID was reused.
+   * Finds the cgroups of a container. Returns undefined if the process is not in those cgroups,
+   * which happens if the process has exited or its PID was reused.
    */
   findSources({ id, pid }: Pick<ContainerStatus, 'id' | 'pid'>): ContainerSources | undefined {
     const proc = `${this.#root}/proc`
@@ -158,8 +158,8 @@ export class Kernel {
 
 /**
  * Parses /proc/PID/cgroup, and maps each controller ('' for cgroup v2) to the cgroup whose name
- * contains the container ID. The process may be in a child of that cgroup. Controllers for which
- * the container has no cgroup of its own are omitted.
+ * contains the container ID. The process may be in a child of that cgroup. A controller is omitted
+ * if the container has no cgroup of its own for that controller.
  */
 function containerCgroups(text: string, id: string): ReadonlyMap<string, string> {
   const paths = new Map<string, string>()

@@ -27,8 +27,8 @@ export class LazyUsage {
   }
 
   /**
-   * Starts recording. It is called with a task ID when a container starts, and without one when the
-   * engine has listed the existing containers.
+   * Starts recording. It is called with a task ID when a container starts, and without an ID when
+   * the engine has listed the existing containers.
    */
   started(id?: TaskId): void {
     const { running, onFatal } = this.#options

@@ -1,6 +1,7 @@
-// Measures the resource usage of this node and its tasks. It takes a reading every minute for the
-// history while containers run, every few seconds while a client is watching, and just before a
-// task is stopped, because the task's counters disappear with it.
+// Measures the resource usage of this node and its tasks. While containers run, it takes a reading
+// every minute for the history. While a client is watching, it takes a reading every few seconds.
+// It also takes a reading just before a task is stopped, because the task's counters disappear with
+// the task.
 
 import { defined } from '../../core/base/defined.ts'
 import type { TaskId } from '../../core/base/id.ts'
@@ -117,8 +118,9 @@ export class Recorder {
   }
 
   /**
-   * Records history until a minute ends with no running container. It uses the boot clock, which
-   * advances during suspend, so that ages stay correct.
+   * Records history, and stops at the end of a minute if no container is running. It uses the boot
+   * clock, which advances while the machine is suspended, so that the ages of the samples stay
+   * correct.
    */
   async #record(): Promise<void> {
     const { clock, running } = this.#options
@@ -210,8 +212,8 @@ export class Recorder {
 }
 
 /**
- * Counts connections on the node that runs the task, regardless of where the client connected, so
- * that each is counted once.
+ * Counts the connections of each task. A connection is counted only on the node that runs the task,
+ * not on the node that the client connected to, so it is never counted twice.
  */
 function connectionsByTask(ports: readonly PortReport[]): ReadonlyMap<TaskId, number> {
   const counts = new Map<TaskId, number>()

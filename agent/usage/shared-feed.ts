@@ -3,8 +3,8 @@
 // nothing is queued.
 
 /**
- * Publishes values until the signal aborts. An error that it throws before then is passed to all
- * watchers.
+ * Publishes values until the signal aborts. If the producer throws before then, the error is passed
+ * to all watchers.
  */
 export type Producer<T> = (publish: (value: T) => void, signal: AbortSignal) => Promise<void>
 

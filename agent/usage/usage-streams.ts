@@ -55,8 +55,8 @@ export async function serveUsage(recorder: Recorder, stream: MuxStream): Promise
 }
 
 /**
- * Yields the unvalidated messages of a node's response. It never ends normally, but throws either
- * the node's error or unavailable, including when the signal aborts.
+ * Yields the unvalidated messages of a node's response. The generator never returns normally. It
+ * throws either the node's error or `unavailable`, even when the signal aborts.
  */
 export async function* requestUsage(
   streams: Pick<NodeStreams, 'open'>,

@@ -1,6 +1,7 @@
-// Detects through the kernel that a container's main process has exited. The engine reuses the
-// container's address for the next container, but reports the exit late, or not at all if the
-// engine restarts. An unreachable engine does not imply an exit, because containers can outlive it.
+// Uses the kernel to detect that a container's main process has exited. The engine reports an exit
+// late, or not at all if the engine restarts. By then, the engine may have given the container's
+// address to another container. An unreachable engine does not imply an exit, because containers
+// can outlive the engine.
 
 import { existsSync } from 'node:fs'
 import { CodedError } from '../../core/base/error.ts'
@@ -17,7 +18,7 @@ export interface ContainerExitWatcherOptions {
 
 /**
  * The polling interval on kernels that cannot report process exits (before Linux 5.3). It is
- * shorter than the time an engine needs to start another container.
+ * shorter than the time that an engine needs to start another container with the same address.
  */
 const lookMs = 100
 

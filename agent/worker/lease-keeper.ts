@@ -44,9 +44,9 @@ export interface LeaseKeeper {
 }
 
 /**
- * The longest time between checks of the clock, which are needed because timers stop while the
- * machine is suspended. Each renewal also checks, so an idle agent that is renewed every second is
- * not woken for this.
+ * The longest time between two checks of the clock. The checks are needed because timers stop while
+ * the machine is suspended. Each lease renewal also checks the clock, so an idle agent whose lease
+ * is renewed every second needs no extra wake-ups.
  */
 const lookMsMax = 1_500
 

@@ -29,8 +29,8 @@ interface Watch {
 const pauseMsMin = 50
 const pauseMsMax = 5_000
 /**
- * Until a port is found, the polling interval is this fraction of the elapsed time. That limits the
- * relative delay before a task receives requests.
+ * Until a port is found, the polling interval is this fraction of the elapsed time. Polling
+ * therefore adds at most this fraction to the time that a task needs before it receives requests.
  */
 const waitShare = 0.1
 

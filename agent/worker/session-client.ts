@@ -30,8 +30,8 @@ import {
 import type { Clock } from '../base/clock.ts'
 
 /**
- * The manager in this process. On a manager, the worker holds its session without a network
- * connection.
+ * The session router of the manager in this process. A worker on a manager node uses this router
+ * directly, without a network connection.
  */
 interface LocalRouter {
   open(nodeId: NodeId, open: SessionOpen): Promise<SessionWelcome>
@@ -92,8 +92,8 @@ interface Session {
 }
 
 /**
- * The send time on two clocks. A lease includes time in which the machine was suspended, but a
- * round trip does not.
+ * The time at which a message was sent, on two clocks. The lease needs a clock that keeps running
+ * while the machine is suspended, and the round-trip time needs a clock that stops.
  */
 interface SentAt {
   readonly bootMs: number
@@ -102,15 +102,15 @@ interface SentAt {
 
 const openTimeoutMs = 4_000
 /**
- * How often the open timeout is doubled after failures. A manager responds slowly when a thousand
- * nodes connect at once.
+ * How many times the timeout for opening a session is doubled after failures. A manager responds
+ * slowly when a thousand nodes connect at once.
  */
 const openDoublingsMax = 2
 const pauseMsMin = 50
 const pauseMsMax = 2_000
 /**
- * The shortest silence after which a manager is abandoned. It is half the default grace period,
- * which leaves time to switch to another manager.
+ * A manager must be silent for at least this long before the node switches to another manager. This
+ * is half the default grace period, so the other half remains for the switch.
  */
 const silenceMsMin = 1_500
 /** On a slow link, the allowed silence is this multiple of the recent round-trip time. */
@@ -118,8 +118,8 @@ const silenceRoundTrips = 4
 /** The timeout for a heartbeat response while other data is still arriving from the manager. */
 const heartbeatTimeoutMs = 10_000
 /**
- * A heartbeat that is sent this much too late is logged, because it shows that the agent or its
- * machine stalled.
+ * A heartbeat that is sent at least this late is logged, because the delay shows that the agent or
+ * its machine stalled.
  */
 const lateMsMin = 500
 /** If announced assignments do not arrive within this many heartbeats, they are considered lost. */
@@ -164,8 +164,8 @@ export class SessionClient {
       'session.table': {
         from: ['manager', 'newcomer'],
         handle: (peer, body) => {
-          // Accept table changes only from the gateway, because a change that does not apply forces
-          // a new session.
+          // Accept member table changes only from the gateway, because a change that cannot be
+          // applied forces the node to open a new session.
           if (this.#session?.gateway === peer.nodeId) this.#options.onTable(readTableChange(body))
         },
       },
@@ -176,7 +176,7 @@ export class SessionClient {
     return this.#isOpen
   }
 
-  /** The time for which no manager has responded. It is undefined while the session is open. */
+  /** How long no manager has responded. It is undefined while the session is open. */
   get cutOffMs(): number | undefined {
     return this.#isOpen ? undefined : Math.round(this.#options.clock.bootMs() - this.#answeredAtMs)
   }
@@ -218,8 +218,8 @@ export class SessionClient {
   }
 
   /**
-   * Sends status reports. Without a session they are dropped, because a new session starts with all
-   * reports.
+   * Sends status reports. Without a session they are dropped, because all reports are sent again
+   * when a new session opens.
    */
   report(reports: readonly TaskReport[], volumes?: NodeVolumes): void {
     const session = this.#session
@@ -319,8 +319,9 @@ export class SessionClient {
     const heldReports = new Map<TaskId, TaskReport>()
     this.#session = { id, gateway, seq: 0, heldReports }
     let sent: SentAt | undefined
-    // Build the request only once the connection is open. Otherwise a task that exited and was
-    // restarted locally during dialing would be reported as exited and be replaced.
+    // Build the request only once the connection is open, so that the request is up to date. A task
+    // may exit and be restarted locally while the node is dialing. An older request would report
+    // that task as exited, and the managers would replace it.
     const welcome = await this.#requestOpen(gateway, () => {
       sent = this.#now()
       heldReports.clear()
@@ -389,7 +390,8 @@ export class SessionClient {
     const { peers, clock, log } = this.#options
     let failure: unknown
     let complete = { seq: 0, atMs: clock.steadyMs() }
-    // The time at which a heartbeat should have been sent to arrive in the leader's slot.
+    // The time at which a heartbeat should have been sent, so that it arrives when the leader wakes
+    // anyway.
     let slotAtMs: number | undefined
     const sendHeartbeat = async (): Promise<void> => {
       const sent = this.#now()

@@ -56,7 +56,7 @@ interface WantedFile {
 }
 
 /**
- * Creates the manager of task files in `directory`. The tmpfs is mounted when the first task needs
+ * Creates the store for task files in `directory`. The tmpfs is mounted when the first task needs
  * it.
  */
 export function createTaskFiles(options: TaskFilesOptions): HostedTaskFiles {
@@ -204,8 +204,8 @@ function number(what: string, field: 'UID' | 'GID', text: string): number {
 }
 
 /**
- * Reports whether a path exists. Other errors are thrown, because treating them as absence could
- * hide existing files.
+ * Reports whether a path exists. An error that does not mean "not found" is thrown, because the
+ * path may exist in that case.
  */
 async function exists(path: string): Promise<boolean> {
   try {

@@ -69,8 +69,9 @@ export interface WorkerHostOptions {
 }
 
 /**
- * How long non-urgent reports are delayed for batching. Each batch costs every manager a disk sync.
- * Most containers start within this time, so one report covers all their state changes.
+ * How long non-urgent reports are delayed, so that they can be sent as one batch. Each batch costs
+ * every manager a disk sync. Most containers start within this time, so one report covers all state
+ * changes of a container.
  */
 const reportDelayMs = 1_000
 /**
@@ -96,8 +97,8 @@ export class WorkerHost {
   #isRelisting = false
   #cancelTimer: (() => void) | undefined
   /**
-   * Allows one container operation for each event loop iteration. Each blocks for about 20 ms, so
-   * heartbeats must be able to run between them.
+   * Allows one container operation in each event loop iteration. An operation blocks the event loop
+   * for about 20 ms, so heartbeats must be able to run between operations.
    */
   readonly #turn: () => Promise<void>
   readonly #networkTurn: () => Promise<void>
@@ -159,7 +160,8 @@ export class WorkerHost {
 
   assign(assignments: Assignments): void {
     this.#dispatch({ type: 'assigned', nowMs: this.#nowMs(), assignments })
-    // Containers may have been listed before their tasks were known.
+    // Make the usage recorder read the container list again, because containers may have been
+    // listed before their tasks were known.
     if (assignments.isComplete) this.#options.usage?.started()
   }
 
@@ -396,8 +398,8 @@ export class WorkerHost {
       case 'start': {
         await this.#turn()
         const started = await executor.start(this.#expanded(task), signal)
-        // Use a separate queue, because the container is already running and needs DNS before other
-        // containers start.
+        // Network setup has its own queue. This container is already running and needs DNS, so it
+        // must not wait behind containers that have yet to start.
         await this.#networkTurn()
         this.#follow(task.id, started)
         return { type: 'started', started }
@@ -430,8 +432,8 @@ export class WorkerHost {
   /** Watches a running container for its exit, and provides DNS and VIPs on its networks. */
   #follow(id: TaskId, started: Started | undefined): void {
     if (started === undefined || this.#closing.signal.aborted) return
-    // The built-in runtime needs no watch, because it frees an address only after it has seen the
-    // exit.
+    // Containers of the built-in runtime are not watched, because that runtime frees a container's
+    // address only after it has seen the container exit.
     if (this.#options.executor.kind === 'docker') this.#ends.watch(id, started.container)
     if (started.endpoints.length === 0) return
     const networks = started.endpoints.map(({ networkId }) => networkId)

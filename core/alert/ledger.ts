@@ -1,6 +1,6 @@
 // Updates the alert state (`Told`) when conditions begin or end and when targets respond. The state
-// diagram is in core/object/alert.ts. Alerts that change together share a turn, and each turn
-// becomes one message to each target.
+// diagram is in core/object/alert.ts. Alerts that change together get the same timestamp
+// (`turnMs`), and are sent to each target as one message.
 
 import { defined } from '../base/defined.ts'
 import type { SecretId } from '../base/id.ts'
@@ -18,8 +18,8 @@ export interface Observation {
   /** The conditions that can trigger an alert, with causes first. */
   readonly conditions: readonly Observed[]
   /**
-   * Reports whether an alert's condition still exists. This includes consequences of other
-   * conditions and conditions that cannot be observed now.
+   * Reports whether an alert's condition still exists. A condition also counts as existing if it is
+   * now a consequence of another condition, or if it currently cannot be observed.
    */
   readonly isThere: (alert: Alert) => boolean
 }
@@ -59,7 +59,8 @@ export function withTargets(
     owed: [...kept(alert.owed), ...(alert.state === 'over' ? [] : fresh)],
     missed: kept(alert.missed),
   }))
-  // A target with nothing left to receive is not retried, so its error must be cleared here.
+  // A target that has nothing left to receive is not retried. No successful delivery would ever
+  // clear its error, so the error is cleared here.
   const isIdle = (id: SecretId) =>
     listeners.includes(id) && !alerts.some(({ owed }) => owed.includes(id))
   const targets = ids.map((id) => statusOf(id) ?? { id })
@@ -108,8 +109,8 @@ export function advance(
 }
 
 /**
- * Returns when an alert can be deleted. A resolved alert is kept to detect flapping, and until all
- * targets have received it.
+ * Returns the time at which an alert can be deleted. A resolved alert is kept for a while to detect
+ * flapping, and also until all targets have received it.
  */
 function forgottenAtMs({ state, owed, turnMs }: Alert): number {
   return state === 'over' && owed.length === 0 ? turnMs + flappingMs : Infinity
@@ -142,15 +143,16 @@ function beginningOf(
     missed: [],
   })
   if (before === undefined || before.state === 'over') {
-    // A task that has waited hours for a node briefly becomes a root cause when the node returns.
+    // The alert is never due before `seenAtMs`. When a node returns, a task that has waited hours
+    // for that node briefly becomes a root cause, and must not trigger an alert immediately.
     return { atMs: Math.max(condition.sinceMs + delayMs, seenAtMs), heldUntilMs, make: begin }
   }
   if (before.state === 'flapping') {
     const atMs = (before.againAtMs ?? before.turnMs) + flappingMs
     return { atMs, heldUntilMs, make: (turnMs) => begin(turnMs, [turnMs]) }
   }
-  // Recurrences count only for conditions with a delay, because otherwise each restart of a failing
-  // task would count.
+  // A recurrence counts toward flapping only if the condition has a delay. Otherwise each restart
+  // of a failing task would count.
   const { againAtMs, ...rest } = before
   if (againAtMs === undefined || delayMs === 0) return undefined
   const count = (turnMs: number): Alert => {
@@ -177,8 +179,8 @@ function factsOf(condition: Condition) {
 
 function endOf(alert: Alert, listeners: readonly SecretId[]): Due | undefined {
   const { state, goneAtMs, kind } = alert
-  // This leader cannot determine whether an alert is resolved if only a newer version knows its
-  // kind.
+  // An alert whose kind only a newer version knows is left unchanged, because this leader cannot
+  // determine whether it is resolved.
   if (state === 'over' || goneAtMs === undefined || ruleOf(kind) === undefined) return undefined
   const atMs = goneAtMs + (state === 'flapping' ? flappingMs : quietMs)
   const make = (turnMs: number): Alert => {
@@ -188,8 +190,8 @@ function endOf(alert: Alert, listeners: readonly SecretId[]): Due | undefined {
 }
 
 /**
- * Returns when the earliest change is sent. It is delayed for other changes that are due within
- * `gatherMs`.
+ * Returns the time at which the earliest change is sent. That change is delayed so that it can be
+ * sent together with other changes that are due within `gatherMs`.
  */
 function gatheredAtMs(dues: readonly Due[]): number {
   const first = dues.toSorted((a, b) => a.atMs - b.atMs)[0]
@@ -199,8 +201,8 @@ function gatheredAtMs(dues: readonly Due[]): number {
 }
 
 /**
- * Stores an alert at the end, so that messages keep the order of the conditions. At the limit, the
- * oldest alert is dropped.
+ * Stores an alert at the end of the map, so that messages keep the order of the conditions. If the
+ * map is full, the oldest alert is dropped.
  */
 function keep(alerts: Map<string, Alert>, alert: Alert): void {
   alerts.delete(alert.id)
@@ -222,8 +224,8 @@ export function undeliveredAlerts({ alerts }: AlertState, target: SecretId): rea
 }
 
 /**
- * Records that a target accepted the message of the given turn, or a heartbeat if `turnMs` is
- * absent.
+ * Records that a target accepted the message with the timestamp `turnMs`, or a heartbeat if
+ * `turnMs` is absent.
  */
 export function withSuccess(
   told: AlertState,

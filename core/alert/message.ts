@@ -28,8 +28,8 @@ export interface Sender {
 }
 
 /**
- * The size limit for one condition. It ensures that the first condition of a message fits together
- * with the reason for a delay.
+ * The size limit for the text of one condition. It ensures that a message has room for both its
+ * first condition and the reason for a delay.
  */
 const sentencesBytesMax = 900
 const commandBytesMax = 300
@@ -39,7 +39,7 @@ const lateMs = minuteMs
 
 /** Formats a condition with its consequences, followed by the suggested command on a new line. */
 export function textOf({ message, follows, help, command }: Condition): string {
-  // A command needs the advice that explains it.
+  // The help text is included only if there is a command for it to explain.
   const advice = command === undefined || help === undefined ? [] : [help]
   const sentences = [message, ...follows.map((each) => each.message), ...advice]
   const text = joinWithin(
@@ -51,7 +51,7 @@ export function textOf({ message, follows, help, command }: Condition): string {
   return isWhole ? `${text}\n${sanitizeText(command, commandBytesMax)}` : text
 }
 
-/** Builds the message to one target for alerts that share a turn. */
+/** Builds the message to one target for alerts that changed together (with the same `turnMs`). */
 export function messageOf(
   alerts: readonly Alert[],
   options: {

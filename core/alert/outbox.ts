@@ -46,8 +46,8 @@ const heartbeatMs = 5 * minuteMs
 const retryMsMin = 2_000
 const retryMsMax = 2 * minuteMs
 /**
- * The maximum retry delay after a rejection. It is longer because servers block clients that keep
- * repeating rejected requests.
+ * The maximum retry delay after a target has rejected a request. It is longer than for other
+ * failures, because servers block clients that keep repeating rejected requests.
  */
 const refusedMsMax = 10 * minuteMs
 
@@ -164,7 +164,8 @@ function presenceIn({ conditions, moreCount }: Conditions, view: View): (alert: 
     if (there.has(id)) return true
     if (goneAtMs !== undefined) return false
     const node = view.get('node', nodeId)
-    // A node that is down does not report the state of its disk and ports.
+    // A node that is down does not report the state of its disk and ports, so its other conditions
+    // cannot be observed.
     const isMute = kind !== 'node' && node?.status.state === 'down' && !hasLeft(node)
     return isMute || moreCount > 0 || (hasCut && serviceId !== undefined)
   }

@@ -42,8 +42,8 @@ function ntfyRequest({ cluster, title, text, isUrgent }: AlertMessage): AlertReq
 }
 
 /**
- * Encodes a header according to RFC 2047, which ntfy decodes. Plain text that looks encoded must
- * therefore be encoded too.
+ * Encodes a header value according to RFC 2047. ntfy decodes every value that looks encoded, so
+ * plain text that happens to look encoded must be encoded too.
  */
 function encodeHeader(text: string): string {
   if (/^[ -~]*$/.test(text) && !text.includes('=?')) return text

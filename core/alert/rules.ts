@@ -64,8 +64,8 @@ const rules: Readonly<Record<ConditionKind, AlertRule | undefined>> = {
     was: 'had an expiring or expired certificate',
   },
   host: { delayMs: 5 * minuteMs, over: 'is working again', was: 'had a problem' },
-  // A lost manager is reported with the node that is down. If there is no such node, the manager
-  // was drained for maintenance.
+  // This condition needs no alert of its own. If a manager is lost, the alert for its node reports
+  // the loss. If no node is down, the manager was drained for maintenance.
   managers: undefined,
   machine: undefined,
   'alert-target': undefined,

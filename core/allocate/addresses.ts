@@ -158,7 +158,7 @@ function next(options: {
   const before = last === undefined ? undefined : parseCidr(last)?.ip
   const isInside = before !== undefined && before.value >= first && before.value < final
   const start = isInside ? before.value + 1n : first
-  // A free address must turn up within one more step than there are used addresses.
+  // If n addresses are in use, checking n + 1 addresses is enough to find a free one.
   const tries = BigInt(set.size) + 1n
   const size = final - first + 1n
   for (let step = 0n; step < (tries < size ? tries : size); step++) {
@@ -238,9 +238,9 @@ function exhaustedText(
 }
 
 /**
- * Returns the virtual IPs (VIPs) of a service. The service keeps its VIPs on networks that its spec
- * or its tasks still use, and gets new VIPs on the other networks in its spec. A VIP that cannot be
- * allocated is omitted and retried later.
+ * Returns the virtual IPs (VIPs) of a service. The service keeps its VIP on each network that its
+ * spec or its tasks still use. It gets a new VIP on each other network in its spec. A VIP that
+ * cannot be allocated is omitted and retried later.
  */
 export function allocateVips(
   draft: Draft,

@@ -25,8 +25,8 @@ const unroutable = ['127.0.0.0/8', '169.254.0.0/16', '224.0.0.0/4', '::1/128', '
   .flatMap((text) => parseCidr(text) ?? [])
 
 /**
- * Caches the parsed routes, because descriptions are immutable and are read whenever a network is
- * created or placed.
+ * Caches the parsed routes, which are read whenever a network is created or assigned to a node.
+ * Node descriptions are immutable, so the cache never becomes stale.
  */
 const known = new WeakMap<NetworkDescription, readonly OccupiedSubnet[]>()
 
@@ -50,8 +50,8 @@ function readRoutes(network: NetworkDescription): readonly OccupiedSubnet[] {
 
 /**
  * Reduces a node's routes to those that the managers store. Irrelevant routes and routes contained
- * in other routes are dropped. The widest routes come first, so a router with a full internet table
- * is cut down to its widest routes.
+ * in other routes are dropped. If too many routes remain, as on a router with a full internet
+ * routing table, only the widest routes are kept.
  */
 export function condensedRoutes(network: NetworkDescription): NetworkDescription {
   const sorted = [...readRoutes(network)].sort(

@@ -170,8 +170,8 @@ const isNonUnicast = within('0.0.0.0/8', '224.0.0.0/4', '255.255.255.255/32', ':
 const isInLoopbackRange = within('127.0.0.0/8', '::1/128')
 
 /**
- * Returns a membership test for the subnets. They are parsed on first use, which saves every CLI
- * command half a millisecond.
+ * Returns a function that reports whether an address is in one of the subnets. The subnets are
+ * parsed on first use, which saves every CLI command half a millisecond.
  */
 function within(...texts: readonly string[]): (ip: Ip) => boolean {
   let subnets: readonly Cidr[] | undefined

@@ -119,8 +119,8 @@ function leafOf(value: unknown, rule: LeafRule, missing: Set<string>): unknown {
 }
 
 /**
- * Reports whether this is a leaf rule. In nested rules, a field named `type` holds a rule instead
- * of a string.
+ * Reports whether this is a leaf rule. A leaf rule has a string in `type`. Nested rules may also
+ * have a field named `type`, but that field then holds a rule.
  */
 function isLeaf(rule: AnyRule): rule is LeafRule {
   return typeof rule['type'] === 'string'

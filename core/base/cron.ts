@@ -64,7 +64,8 @@ export const zoneExamples =
 
 const dayMs = 86_400_000
 /**
- * Limits the search for the next run. The rarest date, 29 February, is at most eight years away.
+ * Limits the search for the next run. The rarest date, 29 February, occurs at least once in eight
+ * years.
  */
 const daysSearched = 8 * 366 + 1
 
@@ -158,7 +159,8 @@ export function nextTime(
   const firstDay = Math.floor((afterMs + offsetMs) / dayMs) - 1
   for (let day = firstDay; day <= firstDay + daysSearched; day++) {
     const found = firstOf(cron, { day, afterMs, offsetAt })
-    // A time that was delayed by a clock change may fall after the first time of the next day.
+    // Check the next day too, because a clock change may delay a run until after the first run of
+    // the next day.
     if (found < Infinity) return Math.min(found, firstOf(cron, { day: day + 1, afterMs, offsetAt }))
   }
   return undefined

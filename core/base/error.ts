@@ -86,8 +86,8 @@ export class CodedError extends Error {
     message: string,
     options: { detail?: Record<string, unknown>; cause?: unknown } = {},
   ) {
-    // The message may quote external text and is sent to other nodes, whose decoder rejects lone
-    // surrogates.
+    // Replace lone surrogates, which quoted external text may contain. The message is sent to other
+    // nodes, and their decoder rejects lone surrogates.
     const text = message.toWellFormed()
     super(text, options.cause === undefined ? undefined : { cause: options.cause })
     this.code = code

@@ -1,5 +1,5 @@
 // Parses external JSON. Where JavaScript and Go's encoding/json treat strings differently, this
-// follows Go.
+// parser behaves like Go.
 
 /**
  * Parses JSON and replaces each lone surrogate with U+FFFD, because a lone surrogate cannot be

@@ -42,10 +42,10 @@ export const limits = {
   /** The smallest MTUs that IPv4 hosts and IPv6 links must support (RFC 791, RFC 8200). */
   mtuMin: 576,
   mtu6Min: 1_280,
-  /** The maximum size of an IP packet. */
+  /** The largest MTU, which is the maximum size of an IP packet. */
   mtuMax: 65_535,
 
-  /** The size of one service spec, which is copied into each task of the service. */
+  /** The size of one service spec. The spec is copied into each task of the service. */
   serviceSpecBytesMax: 1024 * 1024,
   /** The number of tasks in one service. Each task takes a few kB of memory on every manager. */
   replicasMax: 10_000,
@@ -73,26 +73,27 @@ export const limits = {
   /** The number of published ports of one service. Each port needs a socket on every node. */
   portsMax: 1_000,
   /**
-   * The number of host names in a cluster. Every node holds the certificate and key of every name.
+   * The number of host names in a cluster. Every node holds the certificate and key of every host
+   * name.
    */
   hostNamesMax: 1_000,
   /** The number of routes (host name plus path) in a cluster. Every node holds all routes. */
   hostRoutesMax: 4_000,
   /**
-   * The number of listening ports that a node reports for a container. With two or more, the user
-   * must choose one anyway.
+   * The number of listening ports that a node reports for a container. A long list is not useful,
+   * because the user must choose a port as soon as there are two.
    */
   listeningPortsMax: 16,
   /** The length of a route's path. */
   hostPathCharactersMax: 255,
   /**
-   * The minimum number of Raft entries between snapshots. With fewer, a manager would write only
-   * snapshots.
+   * The minimum number of Raft entries between snapshots. With a lower value, a manager would do
+   * nothing but write snapshots.
    */
   snapshotIntervalMin: 1,
   /**
-   * The number of standalone containers that one node may attach to cluster networks. Each uses up
-   * a shared address.
+   * The number of standalone containers that one node may attach to cluster networks. Each
+   * container takes an address from a subnet that all nodes share.
    */
   attachmentsPerNodeMax: 1_000,
   /** The number of named volumes that one node reports to the managers. */
@@ -100,21 +101,22 @@ export const limits = {
   /** A volume's name is used as a directory name, which has this length limit. */
   volumeNameCharactersMax: 255,
   /**
-   * The number of slot names that a volume remembers. Names of removed services would otherwise
-   * accumulate.
+   * The number of task slots that a volume remembers by name. Without a limit, the slots of removed
+   * services would accumulate.
    */
   volumeSlotsMax: 1_000,
   /** The number of registries for which the cluster stores credentials. */
   loginsMax: 1_000,
   /**
-   * The length of credentials in base64. Some cloud tokens have thousands of characters, but they
-   * must fit in a header.
+   * The length of registry credentials in base64. Some cloud tokens have thousands of characters,
+   * but credentials must fit in an HTTP header.
    */
   loginCharactersMax: 32 * 1024,
-  /** The number of name and path combinations in one Traefik rule. */
+  /** The number of combinations of host name and path in one Traefik rule. */
   ruleMatchesMax: 100,
   /**
-   * The number of Traefik or Caddy routers and paths for one host name. They are compared pairwise.
+   * The number of Traefik or Caddy routers and paths for one host name. Each is compared with all
+   * the others, which takes quadratic time.
    */
   claimsPerNameMax: 200,
   /**
@@ -123,8 +125,8 @@ export const limits = {
    */
   basicAuthUsersMax: 200,
   /**
-   * The highest bcrypt cost that htpasswd generates. Each step doubles the time, and this cost
-   * takes about ten seconds.
+   * The highest bcrypt cost that htpasswd generates. Each increment doubles the time to check a
+   * password, and a check at this cost takes about ten seconds.
    */
   bcryptCostMax: 17,
   /**
@@ -133,11 +135,11 @@ export const limits = {
    */
   ordersAtOnceMax: 10,
   /**
-   * How often `host retry` may be used for one name. Let's Encrypt blocks a name after five
-   * failures in an hour.
+   * How many times per hour `host retry` may be used for one host name. Let's Encrypt blocks a host
+   * name after five failures in an hour.
    */
   retriesPerHourMax: 3,
-  /** The number of certificates that are kept for names that no service uses any more. */
+  /** The number of certificates that are kept for host names that no service uses any more. */
   unusedCertificatesMax: 1_000,
   /**
    * The length of a certificate chain or a key. Three certificates with 4096-bit RSA keys take 6
@@ -170,8 +172,8 @@ export const limits = {
   /** The longest heartbeat period, chosen so that a lost node is noticed within about an hour. */
   heartbeatPeriodNsMax: 3_600_000_000_000,
   /**
-   * The number of previous cluster keys that are kept for nodes that were offline. Each comes from
-   * a manual key rotation.
+   * The number of previous cluster keys that are kept for nodes that were offline. Each manual key
+   * rotation adds one key.
    */
   formerKeysMax: 16,
   /**
@@ -186,8 +188,8 @@ export const limits = {
    */
   uiBrowsersMax: 8,
   /**
-   * How long a login link is valid. This is enough to open a tunnel, but a link left in a terminal
-   * soon expires.
+   * How long a login link is valid. The user has enough time to open an ssh tunnel, but a link that
+   * is left in a terminal soon expires.
    */
   uiLinkMs: 10 * 60_000,
   /** `agent ui` exits when no browser tab has been visible for this long. */
@@ -201,8 +203,8 @@ export const limits = {
   uiCommandsMax: 8,
   uiCommandMs: 30 * 60_000,
   /**
-   * The number of other concurrent web UI requests of one kind, and of connections. A browser opens
-   * six connections.
+   * `uiRequestsMax` limits the concurrent requests to each of the web UI's other routes.
+   * `uiConnectionsMax` limits the connections to `agent ui`. A browser opens six connections.
    */
   uiRequestsMax: 48,
   uiConnectionsMax: 128,
@@ -214,8 +216,8 @@ export const limits = {
   /** The number of services in one node's usage history. Each service takes 4 to 5 kB. */
   historyServicesMax: 64,
   /**
-   * The number of problems, and of consequences per problem, that are listed. Further ones are only
-   * counted.
+   * The number of problems that are listed, and the number of consequences that are listed for each
+   * problem. Any others are only counted.
    */
   conditionsMax: 100,
   consequencesMax: 10,

@@ -25,8 +25,8 @@ export function changedKeys<Key, Value>(
 }
 
 /**
- * Memoizes a function of one immutable object. A result is cached for as long as its argument is
- * alive.
+ * Memoizes a function whose only argument is an immutable object. A result is cached until its
+ * argument is garbage-collected.
  */
 export function memoized<Of extends object, Result extends object | boolean>(
   make: (of: Of) => Result,
@@ -41,7 +41,9 @@ export function memoized<Of extends object, Result extends object | boolean>(
   }
 }
 
-/** A multimap in which each key has members with values, in insertion order. */
+/**
+ * A multimap. Each key maps to a group of members in insertion order, and each member has a value.
+ */
 export class Groups<Key, Member, Value> {
   readonly #groups = new Map<Key, Map<Member, Value>>()
 

@@ -40,7 +40,10 @@ export interface Field<V, Absent = undefined> {
   readonly format: (value: V | undefined) => unknown
 }
 
-/** A Field for every key of T. Only the optional keys of T may be parsed as absent. */
+/**
+ * A Field for every key of T. The parser of a field may return undefined only if that key is
+ * optional in T.
+ */
 export type FieldMap<T> = {
   readonly [K in keyof T]-?: Record<never, never> extends Pick<T, K>
     ? Field<Exclude<T[K], undefined>, undefined>
@@ -330,7 +333,8 @@ export function unlessZero<V>(name: string, codec: Codec<V>): Field<V> {
 }
 
 /**
- * Returns a required field that defaults to `zero` and is omitted from the JSON when it is zero.
+ * Returns a required field that defaults to `zero`. The field is omitted from the JSON when its
+ * value is zero.
  */
 export function omitZero<V>(name: string, codec: Codec<V>, zero: V): Field<V, never> {
   return {
@@ -370,9 +374,9 @@ type CaseMap<T extends { readonly type: string }> = {
 }
 
 /**
- * Returns a codec for a union that is discriminated by `type` in Skep, and by the key that is
- * present in JSON. For example, { type: 'replicated', replicas: 3 } corresponds to { "Replicated":
- * { "Replicas": 3 } }.
+ * Returns a codec for a union. In Skep, `type` identifies the member of the union. In JSON, the key
+ * that is present identifies it. For example, { type: 'replicated', replicas: 3 } corresponds to {
+ * "Replicated": { "Replicas": 3 } }.
  */
 export function choice<T extends { readonly type: string }>(
   cases: CaseMap<T>,

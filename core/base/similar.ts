@@ -1,6 +1,8 @@
 // Finds names that are similar to a misspelled name, for "did you mean ...?" hints.
 
-/** Returns the names of which `word` may be a misspelling or a prefix. */
+/**
+ * Returns the names that start with `word`, and the names that differ from `word` only by typos.
+ */
 export function similarNames(word: string, names: readonly string[]): readonly string[] {
   const lower = word.toLowerCase()
   // Allow one typo in a short word and two typos in a long word.

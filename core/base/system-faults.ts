@@ -55,8 +55,8 @@ const unreached: Readonly<Record<string, string>> = {
 
 /**
  * Describes a failure to reach a host or the proxy in front of it. Returns undefined if the code is
- * not a connection error. The failing host comes first, because lists show only the first thirty
- * characters.
+ * not a connection error. The message starts with the failing host, because tables show only the
+ * first thirty characters of an error.
  */
 export function describeUnreachable(
   code: string,

@@ -16,8 +16,8 @@ export function decodeTextFile(bytes: Uint8Array): string {
   if (nul >= 0) {
     throw invalid(text.slice(0, nul), `found a NUL byte: this is not a ${encoding} text file`)
   }
-  // Classic Mac OS ends lines with a carriage return. In a file that has line feeds, carriage
-  // returns are left alone.
+  // Classic Mac OS ends lines with a carriage return, so carriage returns are converted to line
+  // feeds. A file that already has line feeds is left unchanged.
   return text.includes('\n') ? text : text.replaceAll('\r', '\n')
 }
 

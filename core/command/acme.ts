@@ -90,8 +90,8 @@ export function storeAccountUrl(
 }
 
 /**
- * Returns the cluster, after raising its state level so that no manager drops the certificate
- * fields.
+ * Raises the cluster's state level and returns the cluster. The higher level ensures that no
+ * manager with an older version drops the certificate fields.
  */
 function clusterOf(draft: Draft): Cluster {
   if (draft.cluster() !== undefined) requireLevel(draft, levelOfKind.certificate)

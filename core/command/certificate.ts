@@ -32,15 +32,15 @@ type Of<Step extends string> = Extract<Command, { type: `certificate.${Step}` }>
 type Attempted = Certificate & Required<Pick<Certificate, 'manager'>>
 
 /**
- * The first `promptTries` retries follow a DNS change immediately, and later retries wait
- * `dnsPauseMs`. CAs allow only five failures per hour.
+ * The first `promptTries` retries follow a DNS change immediately. Later retries wait for
+ * `dnsPauseMs`, because CAs allow only five failures per hour.
  */
 const promptTries = 3
 const dnsPauseMs = 15 * minuteMs
 
 /**
- * Stores a new ACME order and advances the attempt's turn, so that late results of this step are
- * rejected. Throws `conflict`.
+ * Stores a new ACME order. It also advances the attempt's step number (`turn`), so that late
+ * results of the previous step are rejected. Throws `conflict`.
  */
 export function storeOrder(
   draft: Draft,
@@ -56,8 +56,9 @@ export function storeOrder(
   const wallMs = wallMsOf(draft, context)
   const aheadMs = wallMs - (authorityMs ?? wallMs)
   if (Math.abs(aheadMs) > clockSkewMsMax) {
-    // The leader's clock decided that the certificate was due, and it would consider the next
-    // certificate due as well.
+    // The leader's clock differs too much from the CA's clock, so stop here. The leader's clock
+    // decides when a certificate is due, and a wrong clock would consider each new certificate due
+    // as well.
     const managerId = context.leader?.id ?? certificate.manager.id
     return fail(draft, certificate, { fault: { type: 'clock', aheadMs }, managerId, wallMs })
   }
@@ -125,8 +126,8 @@ export function storeFailure(
   const problem = fault.type === 'problem' ? fault.problem : ''
   const wasReplacing =
     order === undefined && issued?.renewalId !== undefined && issued.isReplaced !== true
-  // Retry without `replaces`. A CA also rejects it if the old certificate is unknown or belongs to
-  // another account (RFC 9773, 5).
+  // Retry the order without its `replaces` field. A CA rejects that field if the old certificate
+  // was already replaced, is unknown, or belongs to another account (RFC 9773, 5).
   if (
     wasReplacing &&
     ['alreadyReplaced', 'conflict', 'malformed', 'unauthorized'].includes(problem)
@@ -151,8 +152,9 @@ function fail(draft: Draft, certificate: Certificate, failure: Failure): Command
 }
 
 /**
- * Reports whether the order may still succeed. A busy CA returns the same error for a rejected
- * request as for a permanently failed order, so such an order is checked exactly once more.
+ * Reports whether the order may still succeed. An error from a busy CA does not show whether only
+ * the request was rejected or the whole order has failed. Such an order is therefore checked
+ * exactly once more.
  */
 function mayOrderSucceed(fault: OrderFault, { kind, tries }: Trouble): boolean {
   if (fault.type !== 'problem') return fault.type !== 'order-lost'
@@ -225,8 +227,8 @@ export function storeSigned(draft: Draft, command: Of<'signed'>): CommandAnswer 
 }
 
 /**
- * Records the result of inspecting a certificate secret. If the secret is unusable, the name keeps
- * its current certificate. Throws `conflict` unless this secret is awaiting inspection.
+ * Records the result of inspecting a certificate secret. If the secret is unusable, the host name
+ * keeps its current certificate. Throws `conflict` unless this secret is awaiting inspection.
  */
 export function storeSecretFinding(
   draft: Draft,

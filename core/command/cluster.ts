@@ -75,8 +75,9 @@ export function updateCluster(
 const nameLevel = 3
 
 /**
- * Rejects a new cluster name while any manager is too old. An older leader would reject every later
- * settings change, including token rotation, because of the unknown label.
+ * Rejects a new cluster name while any manager runs too old a version. The name is stored in a
+ * label that such a manager does not know. As the leader, that manager would reject every later
+ * settings change, including token rotation.
  */
 function checkNameIsKnown(draft: Draft, name: string | undefined): void {
   if (name === undefined || name === draft.cluster()?.spec.labels[nameLabel]) return
@@ -87,7 +88,8 @@ function checkNameIsKnown(draft: Draft, name: string | undefined): void {
 
 /**
  * Returns the key fields after a rotation, with the current key added to the former keys. The
- * caller's version check ensures that the signed key is still current.
+ * caller checks the cluster's version, which ensures that no other rotation has happened since the
+ * new key was signed.
  */
 function rotatedKey(
   { key, formerKeys = [] }: Cluster,

@@ -70,8 +70,8 @@ export type Command =
       readonly freshUnlockKey: Uint8Array
       readonly isUnlockKeyRotated: boolean
       /**
-       * The next cluster key, signed by the current key. The signature is omitted if the current
-       * key is compromised, and then only managers adopt the new key.
+       * The next cluster key, signed by the current key. If the current key is compromised, the
+       * signature is omitted, and only managers adopt the new key.
        */
       readonly nextKey?: { readonly key: ClusterKey; readonly signature?: Uint8Array }
     }
@@ -93,8 +93,8 @@ export type Command =
    */
   | { readonly type: 'cluster.told'; readonly told: AlertState }
   /**
-   * Records that Raft has removed the node's member. Only the leader's state machine submits this
-   * command.
+   * Records that Raft has removed the node from its membership. Only the leader's state machine
+   * submits this command.
    */
   | { readonly type: 'node.retire'; readonly id: NodeId; readonly memberId: string }
   | {
@@ -297,7 +297,7 @@ export type CertificateCommand =
     } & AttemptRef &
       Validity)
   | ({ readonly type: 'certificate.failed'; readonly fault: OrderFault } & AttemptRef)
-  /** Reports that the name's DNS records have changed. */
+  /** Reports that the DNS records of the host name have changed. */
   | {
       readonly type: 'certificate.resolved'
       readonly name: string

@@ -24,8 +24,8 @@ import { checkWebPorts } from './host-labels.ts'
  */
 export function checkHosts(draft: Draft, spec: ServiceSpec, id: ServiceId | undefined): void {
   checkWebPorts(draft, spec)
-  // Invalid Traefik or Caddy labels never reject a spec. They are reported as status messages
-  // instead.
+  // A spec is never rejected because of invalid Traefik or Caddy labels. Such labels are reported
+  // in status messages instead.
   const routes = hostRoutesOf(spec.labels)
   if (routes.length === 0) return
   const taken = findTakenRoute(draft, spec, id)

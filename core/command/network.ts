@@ -82,7 +82,8 @@ export function removeNetwork(
   if (task !== undefined) throw inUse(id, `task ${task.id}`)
   const attachment = draft.all('attachment').find(({ networkId }) => networkId === id)
   if (attachment !== undefined) {
-    // Swarm has no such message, so this one can use names instead of IDs.
+    // Swarm has no equivalent message to stay compatible with, so this message can use names
+    // instead of IDs.
     const { name, nodeId } = attachment
     const node = nodeName(draft.get('node', nodeId) ?? { id: nodeId })
     throw inUse(network.spec.name, `container ${name} on node ${node}`)
@@ -159,8 +160,8 @@ export function updateAttachment(
   const { containerId = attachment.containerId, name = attachment.name, mac } = command
   const isOwn = mac !== undefined && mayUseMac(draft, attachment, mac)
   const updated = { ...attachment, containerId, name, ...(isOwn ? { mac } : {}) }
-  // A node repeats this command for as long as its MAC is not accepted, so unchanged attachments
-  // are not rewritten.
+  // Write the attachment only if it has changed, because a node keeps repeating this command while
+  // its MAC is not accepted.
   if (!equal(updated, attachment)) draft.put<Attachment>(updated)
   return { id: attachment.id, warnings: [] }
 }

@@ -31,8 +31,8 @@ type Rules<Report, Subject> = {
 }
 
 /**
- * Accepts a field unchanged. Use it for fields that other nodes never see, or treat only as this
- * worker's claim.
+ * Accepts a field unchanged. Use this rule for fields that other nodes either never see or treat
+ * only as an unverified claim of this worker.
  */
 const own = <T>(report: T): T => report
 
@@ -43,16 +43,16 @@ interface TaskContext {
 }
 
 const statusRules: Rules<TaskStatus, TaskContext> = {
-  // A task that was stopped without being asked to stop counts as failed, so that the restart
-  // policy applies.
+  // A task that stopped although the managers did not request it counts as failed, so that the
+  // restart policy applies.
   state: (state, { task }) =>
     state === 'shutdown' && isWanted(task) && !isLeased(task) ? 'failed' : state,
   atMs: sinceCreation,
   runningSinceMs: sinceCreation,
   message: own,
   error: own,
-  // Requests for a container ID are routed to the node that reported the ID first, so duplicates
-  // are dropped.
+  // A container ID that another task already has is dropped, so that requests for the ID keep going
+  // to the node that reported it first.
   container: (container, { draft, task }) =>
     draft.tasksOfContainer(container.id).some(({ id }) => id !== task.id) ? undefined : container,
   ports: (ports, { task }) =>
@@ -65,8 +65,8 @@ const statusRules: Rules<TaskStatus, TaskContext> = {
       ),
     ),
   addresses: own,
-  // Other nodes forward clients with this port, but the worker itself chooses the destination
-  // address.
+  // Other nodes pass this port along when they forward clients. A false port is harmless, because
+  // the worker itself chooses the destination address.
   listening: own,
   endpoints: (endpoints, { draft, task }) =>
     endpoints.flatMap((endpoint) => ownEndpoint(draft, task, endpoint)),
@@ -84,10 +84,11 @@ const descriptionRules: Rules<NodeDescription, Draft> = {
   agentCommit: own,
   // The state level matters only for managers (core/store/level.ts).
   stateLevel: own,
-  // Other nodes connect to this port, and the handshake verifies the node's identity
-  // (core/dispatch/node-hosts.ts).
+  // Other nodes connect to this port. A false port is harmless, because the handshake verifies the
+  // node's identity (core/dispatch/node-hosts.ts).
   listenPort: own,
-  // A node's routes can exclude only that node from a network (core/allocate/networks.ts).
+  // False routes can exclude only the reporting node from a network, never another node
+  // (core/allocate/networks.ts).
   network: condensedRoutes,
   // These fields are only displayed as the node's own report.
   fullDisk: own,

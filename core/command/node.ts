@@ -120,8 +120,8 @@ export function rekeyNode(
 }
 
 /**
- * Clears a node's manager state after Raft has removed its member, regardless of the role in the
- * node's spec.
+ * Clears a node's manager state after Raft has removed the node from its membership, regardless of
+ * the role in the node's spec.
  */
 export function retireManager(
   draft: Draft,
@@ -134,8 +134,8 @@ export function retireManager(
 
 /**
  * Returns the node without its manager key and Raft member ID. A later promotion creates new ones.
- * Call this only after Raft has removed the member, because until then the node must stay connected
- * to hand over leadership and learn that it may stop.
+ * Call this only after Raft has removed the member. Until then, the node must stay connected, so
+ * that it can hand over leadership and learn that it may stop.
  */
 export function demoted(node: Node): Node {
   const { managerAddress: _address, memberId: _member, ...rest } = node
@@ -196,8 +196,8 @@ function managersOf(draft: Draft): readonly Node[] {
 }
 
 /**
- * Warns about an even number of managers, which adds no fault tolerance, and about more than 7,
- * which slows down every change.
+ * Warns if the number of managers is even or greater than 7. An even number adds no fault
+ * tolerance, and more than 7 managers slow down every change.
  */
 function managerWarnings(draft: Draft): readonly string[] {
   const count = managersOf(draft).length
@@ -239,15 +239,15 @@ export function describeNode(
         : { state: 'down', address, message: fault },
     ...managerPart(node, behind === undefined ? command.manager : undefined),
   }
-  // All sessions reconnect after a leader change, so avoid rewriting the many nodes that are
-  // unchanged.
+  // Write the node only if it has changed. After a leader change, all nodes send their descriptions
+  // again, and most descriptions are unchanged.
   if (!equal(described, node)) draft.put<Node>(described)
   return { id: node.id, warnings: [] }
 }
 
 /**
- * Records when each of the node's problems began. The leader tracks this because the node's clock
- * may be wrong and its agent forgets on restart.
+ * Records when each of the node's problems began. The leader tracks these times because the node's
+ * clock may be wrong, and because the node's agent forgets the times when it restarts.
  */
 function troubleTimes(
   { troublesSinceMs: known }: Node,
@@ -274,9 +274,9 @@ function managerPart(
   if (manager === undefined || node.spec.role !== 'manager') return undefined
   if (parseNodeAddress(manager.address) === undefined) return undefined
   return {
-    // An existing manager key can be changed only with that key (node.rekey). An attacker with the
-    // disk of an autolocked manager has its worker key, and must not be able to become the manager
-    // with it.
+    // Keep an existing manager key. Only the holder of that key may replace it (node.rekey). An
+    // attacker who has the disk of an autolocked manager can read the worker key, and must not be
+    // able to use the worker key to become the manager.
     keys: { ...node.keys, manager: node.keys.manager ?? manager.key },
     managerAddress: manager.address,
     memberId: node.memberId ?? memberIdOf(node),

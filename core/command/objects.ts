@@ -64,8 +64,8 @@ export function updateSecret(
   validateSecretChange('secret', secret.spec, command.spec)
   checkVersion(secret, command.version)
   checkTargetCount(draft, command.spec)
-  // Host names use this label to find the current version of a stack's secret, so it must not
-  // change while in use.
+  // The current version of a stack's certificate secret is found through this label, so the label
+  // must not change while a host name uses the secret.
   const versionOf = secret.spec.labels[versionLabel]
   if (versionOf !== undefined && versionOf !== command.spec.labels[versionLabel]) {
     refuseInUse(secret, hostSecretUsers(draft, secret))

@@ -199,8 +199,8 @@ export function removeService(
 }
 
 /**
- * Requests one rebalancing pass. Throws `invalid-argument` for global services, jobs and services
- * with volumes.
+ * Requests that the service's tasks be spread evenly over the nodes, once. Throws
+ * `invalid-argument` for global services, jobs and services with volumes.
  */
 export function rebalanceService(
   draft: Draft,

@@ -8,9 +8,9 @@ import type { Command, CommandAnswer } from './command.ts'
 import { acceptedStatus } from './node-restriction.ts'
 
 /**
- * Stores the reported task states. A task's state never moves backwards. Reports from removed
- * nodes, and reports about deleted tasks or other nodes' tasks, are ignored; the node's assignments
- * will correct it.
+ * Stores the reported task states. A task's state never moves backwards. Reports from removed nodes
+ * are ignored, and so are reports about deleted tasks or other nodes' tasks. The node learns the
+ * correct state from its assignments.
  */
 export function reportTasks(
   draft: Draft,

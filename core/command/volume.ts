@@ -103,8 +103,9 @@ function putPresent(
     return false
   }
   if (!hasRoom) return false
-  // The same name and creation time on a departed node mean that the machine rejoined or its disk
-  // was moved. If a ready node has them too, the machines are clones and the match means nothing.
+  // If a node that has left had a volume with the same name and creation time, that machine has
+  // rejoined or its disk was moved. The exception is when a ready node has such a volume too. The
+  // machines are then clones, and the match means nothing.
   const same = places.filter((each) => isSameDisk(each, time))
   const isCopy = same.some(({ nodeId: id }) => draft.get('node', id)?.status.state === 'ready')
   const before = isCopy ? undefined : same.find((each) => isGone(draft, each.nodeId))

@@ -65,7 +65,7 @@ interface Edge extends Dependency {
   readonly from: string
 }
 
-/** In which order the services of a file start. */
+/** The order in which the services of a file start. */
 export interface StartOrder {
   /** The keys of all services. Each service comes after its dependencies. */
   readonly keys: readonly string[]
@@ -125,7 +125,8 @@ function inOrder(
 ): { readonly keys: readonly string[]; readonly circle?: readonly Edge[] } {
   const keys = new Set<string>()
   /**
-   * The edges of the current search path. `places` holds the index of each service on that path.
+   * The edges of the current search path. `places` maps each service on the path to its position in
+   * `trail`.
    */
   const trail: Edge[] = []
   const places = new Map<string, number>()

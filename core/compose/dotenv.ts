@@ -16,8 +16,9 @@ import { type Environment, substitute } from './interpolate.ts'
 
 /**
  * Returns the variables of an env file. A value may refer to variables defined earlier in the file,
- * but the environment takes precedence. `earlier` is `env` combined with the preceding files, whose
- * variables this file may replace. Throws `invalid-argument` with the line number.
+ * but the environment takes precedence. `earlier` holds the variables of `env` and of the preceding
+ * env files. This file may override the variables of those files. Throws `invalid-argument` with
+ * the line number.
  */
 export function parseDotenv(
   text: string,
@@ -25,7 +26,8 @@ export function parseDotenv(
   { earlier = env }: { readonly earlier?: Environment } = {},
 ): Readonly<Record<string, string>> {
   const found = new Map<string, string>()
-  // Copy the property descriptors, because their getters record which variables are used.
+  // The properties of `earlier` may be getters that record which variables are used. Copying the
+  // values would call every getter, so copy the property descriptors instead.
   const known: Record<string, string | undefined> = Object.defineProperties(
     Object.create(null),
     Object.getOwnPropertyDescriptors(earlier),

@@ -77,8 +77,8 @@ function ignoredValues(file: ComposeFile, key: string): readonly string[] {
   const isOtherPull = !/^(?:|always|missing|if_not_present|never)$/.test(pull)
   return [
     ...(restart !== undefined && deploy?.restart_policy !== undefined ? ['restart'] : []),
-    // `docker stack` ignores `restart: no`, so existing stack files contain it for services that
-    // are expected to restart.
+    // `restart: no` is ignored here, as it is by `docker stack`. Existing stack files may therefore
+    // contain this setting for services that are expected to restart.
     ...(restart === 'no' && deploy?.restart_policy === undefined && !isAwaitedToComplete(file, key)
       ? ['restart no']
       : []),

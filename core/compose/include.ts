@@ -20,11 +20,11 @@ export interface IncludedFiles {
   readonly paths: readonly string[]
   /** The directory against which relative paths in the files are resolved. */
   readonly directory: string
-  /** The env files that supply variables which the environment does not set. */
+  /** The env files that supply values for variables that are not set in the environment. */
   readonly envFiles: readonly string[]
   /**
-   * Whether the entry names its env files, which must then exist. Otherwise `envFiles` holds the
-   * optional `.env` of the directory.
+   * Whether the entry lists env files explicitly. Such files must exist. Otherwise `envFiles` holds
+   * the optional `.env` of the directory.
    */
   readonly hasOwnEnvFiles: boolean
 }
@@ -47,8 +47,8 @@ export function includedFiles(
 }
 
 /**
- * Reports whether a path refers to a Git repository, a registry or a web server, from which Compose
- * would download it.
+ * Reports whether a path refers to a file that Compose would download from a Git repository, a
+ * registry or a web server.
  */
 export function isRemote(path: string): boolean {
   return /^(?:[a-z][a-z0-9+.-]*:\/\/|git@|github\.com\/)/i.test(path)

@@ -20,8 +20,8 @@ import { mergeDependsOn } from './depends-on.ts'
 import { isMapping } from './reader.ts'
 
 /**
- * Merges files in command-line order. The fields of the result are not in canonical order, so
- * `mergeResolved` reads the result again to sort them.
+ * Merges files in command-line order. The fields of the result are not in canonical order.
+ * `mergeResolved` sorts them by passing the result through the readers again.
  */
 export function mergeFiles(files: readonly [ComposeFile, ...ComposeFile[]]): ComposeFile {
   let [base] = files

@@ -12,7 +12,10 @@ import { similarNames } from '../base/similar.ts'
 import { Numeral } from './numeral.ts'
 import { type DocumentPath, type Findings, formatPlace } from './place.ts'
 
-/** A reader's current path in the document, and the findings to which the reader reports. */
+/**
+ * Holds a reader's current path in the document, and the findings in which the reader records
+ * problems and warnings.
+ */
 export class Cursor {
   readonly place: DocumentPath
   readonly #findings: Findings
@@ -135,9 +138,9 @@ export const flag: Reader<boolean> = (value, spot) => {
 export const anything: Reader = (value) => value ?? undefined
 
 /**
- * Creates a reader from a parse function that throws on invalid text. If `what` is given, such as
- * "a size such as 512M", numbers are accepted too, and `what` replaces the function's error
- * message.
+ * Creates a reader from a parse function that throws on invalid text. `what` describes the expected
+ * value, for example "a size such as 512M". If `what` is given, the reader also accepts numbers,
+ * and uses `what` instead of the function's error message.
  */
 export function parsed<T>(parse: (text: string) => T, what?: string): Reader<T> {
   const read = what === undefined ? text : scalar
@@ -220,8 +223,8 @@ export interface TableOptions {
   /** Maps each unsupported field to the alternative that its error message suggests. */
   readonly refused?: Readonly<Record<string, string>>
   /**
-   * Whether unknown fields cause a warning instead of an error. Docker ignores them in these
-   * mappings, and other tools write such fields.
+   * Whether unknown fields cause a warning instead of an error. This is set for mappings in which
+   * Docker ignores unknown fields, because other tools write such fields there.
    */
   readonly isOpen?: boolean
 }

@@ -21,8 +21,8 @@ interface Located {
 }
 
 /**
- * Removes the paths that `later` resets from the earlier files, and returns those files followed by
- * `later`.
+ * Removes from the earlier files every path that is reset in the file `later`. Returns the earlier
+ * files followed by `later`.
  */
 export function applyResets<T extends Located>(
   earlier: readonly T[],
@@ -30,8 +30,9 @@ export function applyResets<T extends Located>(
 ): readonly T[] {
   let { file } = later
   const removed = [...resets]
-  // A network, volume, secret or config is taken as a whole from the last file that defines it.
-  // Resetting one field should keep the other fields, so they are copied into the later file.
+  // Merging takes a network, volume, secret or config as a whole from the last file that defines
+  // it. A file that resets one field would therefore lose the other fields too, so those fields are
+  // copied into the later file.
   for (const kind of ['networks', 'volumes', 'secrets', 'configs'] as const) {
     for (const [key, object] of Object.entries(file[kind] ?? {})) {
       const inside = placesBelow(resets, [kind, key])
@@ -69,8 +70,9 @@ export function withoutPlaces<T>(value: T, places: readonly DocumentPath[]): Par
 function without(value: unknown, places: readonly DocumentPath[]): unknown {
   if (places.length === 0) return value
   const keys = new Set(places.filter(({ length }) => length === 1).flat())
-  // Some options can be written as a mapping but are stored as a list, such as "db" in depends_on
-  // and "db:10.0.0.1" in extra_hosts.
+  // Some options can be written as a mapping but are stored as a list, so a key in the path must be
+  // matched against list items. Examples of such items are "db" in depends_on and "db:10.0.0.1" in
+  // extra_hosts.
   if (Array.isArray(value)) {
     return value.filter((item) => typeof item !== 'string' || !keys.has(item.replace(/:.*/, '')))
   }
@@ -82,8 +84,9 @@ function without(value: unknown, places: readonly DocumentPath[]): unknown {
 }
 
 /**
- * Returns the paths at which a document has false, 0, "" or an empty command. The readers drop
- * these values, but in Compose they replace an earlier value, just as a reset does.
+ * Returns the paths at which a document has false, 0, "" or an empty command. In Compose, these
+ * values replace the value from an earlier file. The readers drop these values, so their paths are
+ * treated as resets instead.
  */
 export function emptiedPlaces(written: unknown, read: unknown = {}): readonly DocumentPath[] {
   if (!isMapping(written) || !isMapping(read)) return []

@@ -20,9 +20,9 @@ export interface ResolveContext {
   readonly directory: string
   readonly env: Environment
   /**
-   * The process environment without variables from any file. Defaults to `env`. `docker stack`
-   * fills empty service variables from the process environment, and `.env` must not change that
-   * result.
+   * The process environment, without the variables from any env file. Defaults to `env`. A service
+   * variable with an empty value is filled only from this environment, so that the result matches
+   * `docker stack` even if a `.env` file exists.
    */
   readonly outside?: Environment
   /** The `NAME=value` lines of each env file and label file, by the file's `key`. */
@@ -47,7 +47,8 @@ export function envFilesOf(file: ComposeFile, directory: string): readonly EnvFi
   const files = Object.values(file.services).flatMap(({ env_file = [], label_file = [] }) =>
     [...env_file, ...label_file.map(labelFile)].map((each) => envFileOf(each, directory)),
   )
-  // Required entries sort last and win, so a file is required if any service requires it.
+  // Required entries are sorted last, so they override optional entries for the same file. A file
+  // is therefore required if any service requires it.
   const sorted = files.toSorted((one, other) => Number(one.isRequired) - Number(other.isRequired))
   return [...new Map(sorted.map((each) => [each.key, each])).values()]
 }
@@ -159,8 +160,8 @@ function pairsOf(
 }
 
 /**
- * Returns a service's environment variables. An empty or missing value is taken from the user's
- * environment if it is set there.
+ * Returns a service's environment variables. A variable with an empty or missing value gets its
+ * value from the user's environment, if the variable is set there.
  */
 function environmentOf(
   service: ComposeService,

@@ -24,7 +24,8 @@ export function mounts(
 ): readonly Json[] {
   const { tmpfs = [], volumes = [] } = service
   const covered = coveredTmpfs(service)
-  // The lists of several files are concatenated, so the last entry for each directory wins.
+  // Merging Compose files concatenates their lists, so a directory may appear more than once. The
+  // last entry for each directory wins.
   const last = new Map(tmpfs.map((text, index) => [directoryOf(text), index]))
   return [
     ...volumes.map((volume, index) => mount(volume, [...place, 'volumes', index], around)),
@@ -50,8 +51,8 @@ function directoryOf(text: string): string {
 }
 
 /**
- * The default options of every tmpfs. They are not sent, so that older agents and engines still
- * accept the mount.
+ * The default options of every tmpfs. These options are left out of the request, so that older
+ * agents and engines still accept the mount.
  */
 const usualOptions = ['rw', 'nosuid', 'nodev', 'noexec']
 

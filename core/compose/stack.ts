@@ -145,8 +145,8 @@ export interface ServiceContext {
   /** Returns the base64 contents of a seccomp profile that security_opt names. */
   readonly seccompProfile?: (path: string) => string
   /**
-   * Whether the deployed service has a /dev/shm size. An update that omits the size keeps it, so
-   * removing the size requires sending 0.
+   * Whether the deployed service has a /dev/shm size. If an update omits the size, the service
+   * keeps its old size. To remove the size, the update must send 0.
    */
   readonly hasShmSize?: boolean
   /**
@@ -180,8 +180,8 @@ export function stackService(key: string, around: ServiceContext): Json {
         [devicesLabel]: service.devices?.join(','),
         [privilegedLabel]: service.privileged === true ? 'true' : '',
         [pullPolicyLabel]: pullPolicy(service),
-        // An explicit label wins, because it can express more than the list form that `docker
-        // stack` accepts.
+        // A label that the user wrote takes precedence over `depends_on`, because the label can
+        // express more than the plain list that `docker stack` accepts.
         [dependsOnLabel]: deploy.labels?.[dependsOnLabel] ?? dependencies(key, around),
         [hostHttpsLabel]: hostSecret(service, around),
       }),
@@ -207,7 +207,8 @@ export function stackService(key: string, around: ServiceContext): Json {
       ForceUpdate: around.forceUpdate ?? 0,
     },
     Mode: mode({ ...service, deploy: { ...deploy, mode: modeName(key, around) } }, place),
-    // Update settings do not apply to a service that implicitly became a job.
+    // Update settings are dropped if the service became a job only because another service waits
+    // for it to complete.
     ...(isJob && deploy.mode === undefined
       ? {}
       : defined({
@@ -240,8 +241,9 @@ function dependencies(key: string, { stack, file }: ServiceContext): string {
 }
 
 /**
- * Translates an HTTPS label of the form `secret:KEY` to the secret's cluster name, which selects
- * its newest version. Returns '' if the label does not name a secret of this file.
+ * Translates an HTTPS label of the form `secret:KEY` to use the secret's name in the cluster. That
+ * name refers to the newest version of the secret. Returns '' if the label does not name a secret
+ * of this file.
  */
 function hostSecret({ deploy }: ComposeService, { stack, file }: ServiceContext): string {
   const https = hostRoutesOf(deploy?.labels ?? {})[0]?.https
@@ -395,8 +397,8 @@ function healthCheck(check: HealthCheck, place: DocumentPath): Json {
 
 /**
  * Returns the restart policy from `deploy.restart_policy`, or else from `restart`. As in Compose, a
- * job that other services wait for is not restarted by default, because its failure would otherwise
- * never be reported.
+ * job that other services wait for is not restarted by default. If such a job were restarted
+ * indefinitely, its failure would never be reported.
  */
 function restartPolicy(
   { restart = '', deploy = {} }: ComposeService,

@@ -118,7 +118,7 @@ function listedPairs(value: unknown, spot: Cursor): readonly Pair[] | undefined 
 }
 
 /**
- * Returns the record with sorted keys, which is the order in which Docker prints and sends them.
+ * Returns the record with its keys sorted, because Docker prints and sends keys in sorted order.
  */
 export function sorted<T>(record: Readonly<Record<string, T>>): Readonly<Record<string, T>> {
   const keys = Object.keys(record).sort()
@@ -205,11 +205,15 @@ function warnOfAddress(
   spot.warn(`ignoring IP-address (${port}) service will listen on '0.0.0.0'`)
 }
 
-/** Reads a file mode, which is a number or a string of octal digits, as other tools print it. */
+/**
+ * Reads a file mode, which is a number or a string of octal digits. Other tools print modes as such
+ * strings.
+ */
 const fileMode: Reader<number> = (value, spot) => {
   if (typeof value === 'string') {
-    // `docker stack` parses a mode from a variable as decimal, so existing setups use 256 for 0400
-    // and 420 for 0644.
+    // A mode that comes from a variable is a string, and `docker stack` parses that string as a
+    // decimal number. Existing setups therefore use 256 for 0400 and 420 for 0644, and these values
+    // must keep working.
     const isDecimal = /^[2-5]\d\d$/.test(value) && !/^[45][04-7]{2}$/.test(value)
     if (isDecimal && Number(value) >= 0o400 && Number(value) <= 0o777) return Number(value)
     const digits = /^(?:0o)?([0-7]{1,5})$/.exec(value)?.[1]
@@ -217,8 +221,9 @@ const fileMode: Reader<number> = (value, spot) => {
     return Number.parseInt(digits, 8)
   }
   const mode = count(value, spot)
-  // Warn about a number such as 400, which almost certainly means 0400 instead of 0620.
-  // Deliberately decimal modes such as 256 and 288 do not match this pattern.
+  // A mode such as 400 is read as a decimal number (octal 0620), but the user almost certainly
+  // meant 0400, so warn about it. Modes that are decimal on purpose, such as 256 and 288, do not
+  // match this pattern.
   const [, owner = '', group = '', others = ''] =
     value instanceof Numeral ? (/^([4-7])([04-7])([04-7])$/.exec(value.written) ?? []) : []
   if (owner !== '' && owner >= group && group >= others) {
@@ -270,7 +275,7 @@ export const volume: Reader<ServiceVolume> = (value, spot) => {
 
 /**
  * Reports whether the text contains a Windows path such as `C:\data`, `c:/data:/data` or `.\data`.
- * The text "v:/data" is a volume with a one-letter name.
+ * The text "v:/data" does not count, because it mounts a volume with a one-letter name.
  */
 function isWindowsPath(text: string): boolean {
   return /(^|:)[a-z]:\\|^[a-z]:\/[^:]*:\/|^\.{0,2}\\/i.test(text)

@@ -44,7 +44,7 @@ function ownSource(view: View, { name, https }: Host): CertificateSource {
 
 /**
  * Reports whether the wildcard's secret provides the host's certificate. While the secret is being
- * read, a new name waits for it and an existing name keeps its own certificate.
+ * read, a new host name waits for the result, and an existing host name keeps its own certificate.
  */
 function isSupplied(view: View, { wildcard, host }: { wildcard: Host; host: Host }): boolean {
   const { supplied, secret } = view.get('certificate', wildcard.name) ?? {}

@@ -30,11 +30,11 @@ export interface CertificateStatus {
    */
   readonly isPending: boolean
   /**
-   * The configured source of the certificate. For a name that shares a wildcard's certificate, this
-   * is the wildcard's source.
+   * The configured source of the certificate. For a host name that shares a wildcard's certificate,
+   * this is the wildcard's source.
    */
   readonly source: 'authority' | 'root' | 'secret' | 'off'
-  /** The wildcard name whose certificate this name shares. */
+  /** The wildcard whose certificate is also used for this host name. */
   readonly wildcard?: string
   /** The certificate that nodes currently serve. `chain` is in PEM format. */
   readonly served?: Validity & { readonly chain: string; readonly isStandIn: boolean }
@@ -50,8 +50,8 @@ export interface CertificateStatus {
 type Words = Pick<CertificateStatus, 'summary' | 'trouble' | 'isPending'>
 
 /**
- * Returns the certificate status of a name at the wall clock time `nowMs`. A name that no service
- * uses is `off`.
+ * Returns the certificate status of a host name at the wall clock time `nowMs`. A host name that no
+ * service uses is `off`.
  */
 export function certificateStatus(view: View, name: string, nowMs: number): CertificateStatus {
   const host = hostsOf(view).get(name)
@@ -108,7 +108,7 @@ function wordsOfOrdered(view: View, certificate: Certificate, nowMs: number): Wo
     }
   }
   const day = formatDay(issued.endMs)
-  // If the clock is known to be wrong, it cannot show that the certificate has expired.
+  // The certificate is not reported as expired while the clock is known to be wrong.
   const isEnded = issued.endMs <= nowMs && trouble?.kind !== 'clock'
   const summary = `${isEnded ? 'expired' : 'until'} ${day}`
   if (trouble === undefined) return { summary, isPending: isEnded }

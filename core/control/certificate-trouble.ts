@@ -54,7 +54,10 @@ const rateLimitMsMax = 8 * dayMs
 
 const tenfold = (tries: number): number => (tries > 3 ? dayMs : 10 ** (tries - 1) * minuteMs)
 const doubling = (tries: number): number => Math.min(hourMs, 2 ** (tries - 1) * minuteMs)
-/** Retries immediately the first time. This suits failures that a new order usually fixes. */
+/**
+ * A retry schedule whose first retry is immediate. It suits failures that a new ACME order usually
+ * fixes.
+ */
 const atOnceFirst = (tries: number): number => (tries === 1 ? 0 : tenfold(tries - 1))
 
 /** Returns the problem record to store on the certificate after this failure. */

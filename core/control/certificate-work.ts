@@ -30,8 +30,8 @@ import type { View } from '../store/view.ts'
 export interface CertificateWork {
   readonly jobs: readonly CertificateJob[]
   /**
-   * The time at which the list changes even if the store does not. Undefined if there is no such
-   * time.
+   * The time at which the job list will change even if nothing changes in the store. Undefined if
+   * there is no such time.
    */
   readonly wakeAtMs: number | undefined
 }
@@ -119,13 +119,13 @@ export interface AttemptJob {
   readonly name: string
   readonly turn: number
   readonly directoryUrl: string
-  /** The ACME identifier type of the name (RFC 8555, 9.7.7; RFC 8738). */
+  /** The ACME identifier type of the host name (RFC 8555, 9.7.7; RFC 8738). */
   readonly identifier: 'dns' | 'ip'
 }
 
 /**
- * A step that takes longer must fail as `unreachable` with the reason "timeout". Another manager
- * takes over soon afterwards.
+ * The time limit for one step. A step that exceeds the limit must fail as `unreachable` with the
+ * reason "timeout". Another manager takes over soon afterwards.
  */
 export const stepTimeoutMs = 90_000
 /**
@@ -135,8 +135,8 @@ export const stepTimeoutMs = 90_000
 export const clockSkewMsMax = dayMs
 
 /**
- * The maximum number of CPU-bound jobs that are listed at a time, because one stack may add a
- * thousand names.
+ * The maximum number of CPU-bound jobs that are listed at a time. The limit is needed because one
+ * stack may add a thousand host names at once.
  */
 const localJobsMax = 16
 

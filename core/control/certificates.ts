@@ -1,10 +1,10 @@
 // The certificate controller creates a `certificate` object for each host name, assigns a manager
-// to it, and decides when an attempt begins. certificate-work.ts lists the jobs that the assigned
-// manager then runs.
+// to the object, and decides when an attempt to obtain the certificate begins. certificate-work.ts
+// lists the jobs that the assigned manager then runs.
 //
 // Only this controller decides what is due, using the leader's clock. Agents just act on the stored
-// objects. A committed order stays in its object when another manager takes over, so a name never
-// has two orders.
+// objects. A committed ACME order stays in the object when another manager takes over, so a host
+// name never has two orders.
 
 import { parseIp } from '../base/address.ts'
 import { asId, type CertificateId, type NodeId } from '../base/id.ts'
@@ -32,8 +32,8 @@ export interface CertificateContext {
    */
   readonly hasEntry?: (manager: NodeId, index: number) => boolean
   /**
-   * Restricts the pass to these names, none of which is a wildcard. If absent, all names are
-   * checked.
+   * Restricts the controller pass to these host names, which must not include wildcards. If absent,
+   * all host names are checked.
    */
   readonly names?: ReadonlySet<string> | undefined
 }
@@ -45,12 +45,13 @@ interface Pass extends CertificateContext {
 }
 
 /**
- * A manager that responds to Raft but makes no progress on a certificate for this long is replaced.
+ * If the assigned manager responds to Raft but makes no progress on a certificate for this long,
+ * another manager takes over.
  */
 export const silenceMs = stepTimeoutMs + 30_000
 /**
- * A manager is also replaced if it has not stored the attempt's log entry after this long, because
- * its disk may be full or stuck.
+ * Another manager also takes over if the assigned manager has not stored the attempt's log entry
+ * after this long. The assigned manager's disk may be full or stuck.
  */
 const lagMs = 5_000
 const rootLifeMs = 365 * dayMs
@@ -75,8 +76,8 @@ export function reconcileCertificates(draft: Draft, context: CertificateContext)
   const pass: Pass = { ...context, draft, wake }
   const [hosts, { names }] = [hostsOf(draft), context]
   const needed = new Set<string>()
-  // Wildcards sort first, which matters because the names below a wildcard depend on its
-  // certificate.
+  // Wildcards sort first and are therefore processed first. This matters because the host names
+  // that a wildcard covers depend on the wildcard's certificate.
   for (const name of names ?? hosts.keys()) {
     const host = hosts.get(name)
     if (host !== undefined && followHost(pass, host)) needed.add(name)
@@ -139,8 +140,8 @@ function followSecret(pass: Pass, certificate: Certificate, secretName: string):
 }
 
 /**
- * Clears a renewal failure once the renewal is no longer due, because a clock was corrected or the
- * CA postponed the renewal.
+ * Clears a renewal failure if the renewal is no longer due. This happens when a clock is corrected
+ * or the CA postpones the renewal.
  */
 function followTrouble({ draft, wallMs }: Pass, certificate: Certificate): Certificate {
   if (certificate.trouble === undefined || certificate.attempt !== undefined) return certificate
@@ -149,9 +150,9 @@ function followTrouble({ draft, wallMs }: Pass, certificate: Certificate): Certi
 }
 
 /**
- * Marks an expired IP address certificate. These certificates last six days, so they can expire
- * while a site is offline. The certificate is withdrawn only after a renewal has also failed, and
- * it is served again if the clock was wrong.
+ * Marks an IP address certificate as expired. These certificates last six days, so they can expire
+ * while a site is offline. The certificate is withdrawn only after a renewal has also failed. If
+ * the clock turns out to have been wrong, the certificate is served again.
  */
 function followEnd({ wallMs, wake }: Pass, certificate: Certificate): Certificate {
   const { name, issued, trouble } = certificate
@@ -198,8 +199,8 @@ export function resignAtMs({ startMs, endMs }: Validity): number {
 }
 
 /**
- * Rounds down to whole seconds and clamps to 1970, because X.509 supports neither fractions nor
- * dates before 1950.
+ * Rounds a time down to whole seconds, and raises any time before 1970 to 1970. X.509 supports
+ * neither fractions of a second nor dates before 1950.
  */
 function wholeSeconds(ms: number): number {
   return Math.max(0, Math.floor(ms / 1000) * 1000)
@@ -214,9 +215,9 @@ function withNewWork({ wallMs }: Pass, certificate: Certificate): Certificate {
 }
 
 /**
- * Reassigns the certificate if necessary. The leader replaces an unreachable or lagging manager,
- * because the leader is known to work. The next manager in order replaces a manager that makes no
- * progress.
+ * Reassigns the certificate if necessary. If the assigned manager is unreachable or lagging, the
+ * leader takes over, because the leader is known to work. If the assigned manager makes no
+ * progress, the next manager in round-robin order takes over.
  */
 function followManager(pass: Pass, certificate: Certificate): Certificate {
   const { wallMs, leaderId, managers, hasEntry = () => true, wake } = pass
@@ -236,8 +237,8 @@ function followManager(pass: Pass, certificate: Certificate): Certificate {
 }
 
 /**
- * Assigns the certificate to a manager. A running attempt gets a new turn, so late results from the
- * previous manager are rejected.
+ * Assigns the certificate to a manager. A running attempt gets a new fencing token (`turn`), so
+ * late results from the previous manager are rejected.
  */
 function assignManager(
   { draft, wallMs, wake }: Pass,
@@ -256,8 +257,8 @@ function managerAfter({ managers, leaderId }: Pass, id: NodeId): NodeId {
 }
 
 /**
- * Starts the attempts that are due. Names without a certificate come first, followed by the most
- * overdue names.
+ * Starts the attempts that are due. Host names without a certificate come first, followed by the
+ * host names that are most overdue.
  */
 function beginAttempts(pass: Pass): void {
   const { draft, wallMs, leaderId, wake } = pass
@@ -290,8 +291,8 @@ function beginAttempts(pass: Pass): void {
 }
 
 /**
- * Returns the time at which the next attempt is due. Delays that were set by a clock far in the
- * future are ignored.
+ * Returns the time at which the next attempt is due. A stored delay is ignored if the clock that
+ * set it was far ahead.
  */
 export function dueAtMs(
   view: Pick<View, 'cluster'>,

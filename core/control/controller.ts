@@ -1,9 +1,10 @@
 // Defines the interface of controllers. A controller is a function that examines one service and
-// writes the changes that bring it closer to its desired state.
+// writes the changes that bring the service closer to its desired state. One run of the controllers
+// is called a pass.
 //
-// A controller reads and writes only the draft, and keeps no state between calls. Anything that it
-// must remember is stored in an object, so that a new leader can continue. To run again at a later
-// time, a controller calls `wake`.
+// A controller reads and writes only the draft, and keeps no state between calls. Anything that a
+// controller must remember is stored in an object, so that a new leader can continue. To run again
+// at a later time, a controller calls `wake`.
 
 import type { NodeId } from '../base/id.ts'
 import type { Random } from '../base/random.ts'
@@ -12,8 +13,8 @@ import type { Draft } from '../store/draft.ts'
 export interface ControlContext {
   readonly random: Random
   /**
-   * Requests another pass for this service at the given time. If it is called several times, the
-   * earliest time wins.
+   * Requests another controller pass for this service at the given time. If `wake` is called
+   * several times, the earliest time wins.
    */
   readonly wake: (atMs: number) => void
   /**
@@ -29,9 +30,9 @@ export interface ControlPass extends ControlContext {
 }
 
 /**
- * Returns a cache that computes a value once per key and pass, for queries that every task of a
- * service would repeat. The key must include every input that a controller can change during the
- * pass.
+ * Returns a cache that computes the value for each key only once per controller pass. It is meant
+ * for queries that would otherwise be repeated for every task of a service. The key must include
+ * every input that a controller can change during the pass.
  */
 export function oncePerPass<T>(): (pass: ControlPass, key: string, find: () => T) => T {
   const passes = new WeakMap<ControlPass, Map<string, { readonly value: T }>>()

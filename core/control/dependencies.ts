@@ -1,12 +1,13 @@
-// Decides whether a service's dependencies (label skep.depends-on) are satisfied, and what its
-// tasks are waiting for. slots.ts uses this for new tasks, handover.ts for waiting tasks, and
-// order.ts for rolling updates.
+// Decides whether a service's dependencies (label skep.depends-on) are satisfied, and what the
+// service's tasks are waiting for. slots.ts uses this for new tasks, handover.ts for waiting tasks,
+// and order.ts for rolling updates.
 //
 // A service version that has never run waits for its required dependencies indefinitely. In all
-// other cases, a dependency only orders the start, and counts as satisfied unless it is about to
-// become ready. This applies to restarted tasks (for example after a power failure), to optional
-// dependencies, and to the condition `started`, which a plain depends_on list in a Compose file
-// produces. A service that has run before must not stay down just because another service is down.
+// other cases, a dependency affects only the startup order: a task waits only while the dependency
+// is about to become ready. The weaker rule applies to restarted tasks (for example after a power
+// failure), to optional dependencies, and to the condition `started`. A plain depends_on list in a
+// Compose file produces that condition. The reason for the weaker rule is that a service that has
+// run before must not stay down just because another service is down.
 
 import { equal } from '../base/equal.ts'
 import { formatTime } from '../base/time.ts'
@@ -42,8 +43,8 @@ interface DependencyState {
  */
 const patienceMs = 60_000
 /**
- * How long they wait for a task that is starting or has its own dependencies. Its health check or
- * dependencies normally finish sooner.
+ * How long dependent services wait for a task that is starting or is waiting for its own
+ * dependencies. The task's health check or dependencies normally finish sooner.
  */
 const longPatienceMs = 600_000
 /** After this many consecutive failures, a task is no longer expected to start. */
@@ -53,7 +54,10 @@ const failuresMax = 3
  */
 const lookMs = 200
 
-/** The state of a dependency can be cached, because a pass changes only its own service. */
+/**
+ * A controller pass changes only the service that it processes, so the state of a dependency stays
+ * the same and can be cached for the pass.
+ */
 const dependencyStateOnce = oncePerPass<DependencyState | undefined>()
 
 /**
@@ -67,7 +71,8 @@ export function findWait(
 ): Wait | undefined {
   const waits = knownDependencies(spec.labels).flatMap((dependency) => {
     const { condition, isOptional } = dependency
-    // The job already did its preparation before this version first ran.
+    // This version has run before, so the job that it depends on has already done its work. There
+    // is no need to wait for the job again.
     if (isAgain && condition === 'completed') return []
     const isOrder = isAgain || isOptional
     const key = `${dependency.service} ${condition} ${isOrder}`
@@ -135,8 +140,9 @@ function trailTo(
 }
 
 /**
- * Returns the state of a dependency, or undefined if it is satisfied. If `isOrder` is set, a task
- * that is about to be replaced also satisfies it.
+ * Returns the state of a dependency, or undefined if the dependency is satisfied. `isOrder` means
+ * that the dependency affects only the startup order. In that case, a task that is about to be
+ * replaced also satisfies the dependency.
  */
 function dependencyStateOf(
   pass: ControlPass,
@@ -153,7 +159,7 @@ function dependencyStateOf(
   )
   if (condition === 'completed' ? isComplete(service, tasks, reached) : reached.length > 0) {
     if (condition === 'completed' || reached.some((task) => isCertain(pass, task))) return undefined
-    // The task's node may have rebooted without having reported it yet.
+    // The task's node may have rebooted and not yet told this leader, so check again soon.
     pass.wake(pass.draft.nowMs + lookMs)
     return { isComing: true, isFailing: false }
   }
@@ -178,8 +184,9 @@ function hasReached(service: Service, task: Task, condition: DependencyCondition
 }
 
 /**
- * Reports whether an update is about to replace the task. For example, a migration must not start
- * against such a database task.
+ * Reports whether an update is about to replace the task. Dependent services wait for the
+ * replacement. For example, a migration must not start against a database task that is about to be
+ * stopped.
  */
 function isBeingReplaced({ spec, updateStatus }: Service, task: Task): boolean {
   return updateStatus?.state === 'updating' && !equal(task.spec, spec.task)
@@ -198,8 +205,8 @@ function isComplete({ spec: { mode } }: Service, tasks: readonly Task[], done: r
 }
 
 /**
- * Reports whether the task's status is reliable. It is not if the task is running on a node that
- * this leader has not yet heard from.
+ * Reports whether the task's status is reliable. The status is unreliable if the task is running on
+ * a node that this leader has not yet heard from.
  */
 function isCertain({ isHeard }: ControlPass, { nodeId, status }: Task): boolean {
   return isEnded(status.state) || nodeId === undefined || isHeard(nodeId)
@@ -254,8 +261,8 @@ function activeUntilMs({ createdAtMs, status: { state }, hold, restarts }: Task)
 }
 
 /**
- * Returns the time until which optional dependents wait for a task. Returns 0 for a task that keeps
- * failing.
+ * Returns the time until which services with an optional dependency on this task wait for it.
+ * Returns 0 for a task that keeps failing.
  */
 export function expectedUntilMs(task: {
   readonly sinceMs: number

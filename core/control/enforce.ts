@@ -1,9 +1,9 @@
-// This controller evicts tasks from nodes that are drained or no longer satisfy their constraints.
-// It also marks the tasks of down nodes as orphaned.
+// This controller evicts tasks from nodes that are drained or no longer satisfy the tasks'
+// constraints. It also marks the tasks on nodes that are down as orphaned.
 //
 // An orphaned task may still be running. Its slot gets a new task, and the orphan is told to stop
-// only when the new task runs. A node that returns in the meantime therefore does not lose a
-// working copy needlessly.
+// only when the new task runs. If the node returns before then, the orphan keeps running, so a
+// working copy is not stopped needlessly.
 
 import { defined } from '../base/defined.ts'
 import { isLeased, replaceableAtMs } from '../object/lease.ts'
@@ -31,21 +31,21 @@ export function evictTasks(pass: ControlPass, service: Service): void {
 const triesMax = 3
 
 /**
- * Evicts a slot's tasks. A working task is replaced in the service's update order, and the handover
- * controller stops it. If no other node can take the replacement, the task is stopped anyway, as
- * the operator requested.
+ * Evicts a slot's tasks. A working task is replaced according to the service's update order
+ * (start-first or stop-first), and the handover controller stops the old task. If no other node can
+ * take the replacement, the old task is stopped anyway, as the operator requested.
  */
 function evict(
   pass: ControlPass,
   { service, slot, unwelcome }: { service: Service; slot: TaskSlot; unwelcome: readonly Task[] },
 ): void {
   const last = unwelcome.findLast((task) => !isHeldNewVersion(task)) ?? unwelcome.at(-1)
-  // A global service's slot is tied to its node, so its task is never kept while waiting for a
-  // replacement.
+  // A global service's slot is tied to its node, so no replacement can start elsewhere. The evicted
+  // task is therefore never kept running to wait for one.
   const working = slot.number === 0 ? undefined : servingOf(service, unwelcome, pass.draft.nowMs)
   const welcome = slot.active.filter((task) => !unwelcome.includes(task) && !isHeldNewVersion(task))
-  // A newer version that cannot be scheduled either, perhaps because of a mistake in its spec, does
-  // not count as a replacement.
+  // A task of a newer version does not count as a replacement if it cannot be scheduled, because
+  // the cause may be a mistake in the new spec.
   const next =
     welcome.findLast((task) => !isUnschedulable(pass, task)) ??
     welcome.findLast((task) => working === undefined || task.specVersion === last?.specVersion)
@@ -82,8 +82,8 @@ function orphanLost(pass: ControlPass, service: Service): void {
     const node = pass.draft.get('node', task.nodeId)
     if (node !== undefined && node.status.state !== 'down') continue
     if (node !== undefined && isLeased(task)) {
-      // A node that is connected but cannot stop containers keeps its leased task, because the task
-      // may still be running.
+      // The node is connected but cannot stop containers. Its leased task may still be running, so
+      // the task must not be orphaned and replaced.
       if (node.status.downAtMs === undefined) continue
       const dueMs = replaceableAtMs(task, node.status.downAtMs)
       if (pass.draft.nowMs < dueMs) {

@@ -36,8 +36,8 @@ import {
 import { nextStateOf, provedAtMs, servingOf, updateConfigOf } from './update-settings.ts'
 
 /**
- * How long a task waits for other tasks to free resources, or to start serving before its own slot
- * is interrupted.
+ * The longest time that a task waits for other tasks. It may wait for them to free resources, or
+ * for them to start serving before this task's slot is interrupted.
  */
 const otherTasksWaitMsMax = 15_000
 
@@ -105,8 +105,8 @@ function startWhenAllowed(
 }
 
 /**
- * Reports whether the task is held for its dependencies, and records what it waits for. Releases
- * the hold when they are satisfied.
+ * Reports whether the task is held until its dependencies are satisfied, and records in its status
+ * what it is waiting for. Releases the hold when the dependencies are satisfied.
  */
 function isHeld(
   pass: ControlPass,
@@ -116,11 +116,13 @@ function isHeld(
   const wait = findWait(pass, service, task.hold.isAgain)
   const { hold, status, ...rest } = task
   if (wait !== undefined) {
-    // Until the task is ready, its status shows its own progress instead of the wait.
+    // Until the task is ready, its status shows its own progress instead of the wait message.
     if (status.state === 'ready' && status.error !== wait.text) {
       pass.draft.put<Task>({ ...task, status: { ...status, error: wait.text } })
     }
-    // A task whose predecessor could not be prepared is retried during the wait.
+    // If the previous task could not be prepared, this task's preparation is delayed until
+    // `startAtMs`. After that time, let the preparation begin even though the task is still waiting
+    // for dependencies.
     const { isHeldBack, startAtMs = 0, ...due } = task
     if (isHeldBack === true && startAtMs > pass.draft.nowMs) pass.wake(startAtMs)
     else if (isHeldBack === true) pass.draft.put<Task>(due)
@@ -128,8 +130,8 @@ function isHeld(
   }
   pass.wake(pass.draft.nowMs)
   if (hold.next !== 'ready' && slot.active.length > 1) {
-    // The task should run alongside its predecessor, but was scheduled as its replacement, so it
-    // must be scheduled again.
+    // The task should run alongside its predecessor. However, the scheduler placed it on the
+    // assumption that the predecessor stops first, so the task must be scheduled again.
     pass.draft.put<Task>({ ...task, desiredState: 'remove' })
     putTask(pass, service, { slot: task, desiredState: 'running', from: task })
     return true
@@ -142,8 +144,8 @@ function isHeld(
 
 /**
  * Reports whether a start-first task should wait because its predecessor is the service's last
- * running task. Another slot that had to stop first gets time to come back. The wait is limited,
- * because that slot may fail.
+ * running task. The wait gives another slot, whose task had to stop first, time to start serving
+ * again. The wait is limited, because the other slot may fail.
  */
 function waitsForOtherSlot(
   pass: ControlPass,
@@ -161,7 +163,7 @@ function waitsForOtherSlot(
 }
 
 /**
- * Reports whether `other` is a successor of the task that is not running yet, or that may run
+ * Reports whether `other` is a successor of the task, and either is not running yet or may run
  * alongside the task.
  */
 function isAhead(service: Service, { tasks }: TaskSlot, other: Task, task: Task): boolean {
@@ -221,8 +223,8 @@ function dropUnschedulable(pass: ControlPass, { active }: TaskSlot, newest: Task
 }
 
 /**
- * Removes an unschedulable replacement if the task that it should replace is running or starting
- * again.
+ * Removes an unschedulable replacement if the old task is running or starting again, and therefore
+ * needs no replacement.
  */
 function dropNeedless(pass: ControlPass, slot: TaskSlot, newest: Task): boolean {
   const { specVersion } = newest
@@ -254,8 +256,8 @@ function dropIntermediate(
 
 /**
  * Falls back from start-first to stop-first when there is no capacity for both tasks. This applies
- * if the new task could use what its predecessor holds, such as a host port, a per-node replica
- * limit or memory.
+ * if stopping the predecessor would free something that the new task needs, such as a host port,
+ * memory, or room under the per-node replica limit.
  */
 function fallBackToStopFirst(
   pass: ControlPass,

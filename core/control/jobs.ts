@@ -86,11 +86,12 @@ export function runJob(pass: ControlPass, service: Service): void {
   for (const task of all) if (!isOfNow(task)) endFormer(pass, service, task)
   const slots = slotsOf(all.filter(isOfNow))
   for (const slot of slots) {
-    // If a task that was considered lost has completed after all, its replacement is stopped.
+    // A task that was considered lost may turn out to have completed. Its replacement is then
+    // stopped.
     if (slot.tasks.some(hasCompleted)) for (const task of slot.active) putShutdown(pass, task)
   }
-  // A task that was stopped, for example by a drain, has not done its work, so its slot is open
-  // again.
+  // A task that was stopped, for example by a drain, has not done its work, so its slot needs a new
+  // task.
   const begun = slots.filter(({ tasks }) => tasks.some(({ status }) => status.state !== 'shutdown'))
   if (spec.mode.type === 'global-job') {
     coverNodes(pass, service, new Set(begun.map(({ tasks }) => tasks[0]?.nodeId)))
@@ -108,8 +109,8 @@ export function runJob(pass: ControlPass, service: Service): void {
 }
 
 /**
- * Stops a task of an earlier iteration. A finished task is kept as history, unless the job no
- * longer has its slot.
+ * Stops a task of an earlier iteration. A finished task is kept as history, unless the task's slot
+ * no longer exists.
  */
 function endFormer(pass: ControlPass, { spec }: Service, task: Task): void {
   if (isActive(task)) putShutdown(pass, task)

@@ -15,8 +15,8 @@ import { isActive, isDirty } from './slots.ts'
 import { isUnderWay, pauseUpdate, stopUpdate } from './update.ts'
 
 /**
- * Runs one pass for a service. It does nothing for the many services that have no tasks waiting for
- * dependencies.
+ * Runs one controller pass for a service. It does nothing unless the service has tasks that are
+ * waiting for dependencies, which is rare.
  */
 export function haltOnFailedDependency(pass: ControlPass, service: Service): void {
   const { updateStatus: status, ...rest } = service
@@ -36,7 +36,8 @@ export function haltOnFailedDependency(pass: ControlPass, service: Service): voi
   if (!isOpen || !tasks.some((task) => isHeldNewVersion(task) && !isDirty(service, task))) return
   const wait = findWait(pass, service, false)
   if (wait?.isFailing !== true) return
-  // A service that is only being scaled up has no update to roll back, so it is paused.
+  // A service that is only being scaled up has no update to roll back, so the scale-up is paused
+  // instead.
   const stop = isUnderWay(status) || hasOlderTasks() ? stopUpdate : pauseUpdate
   stop(pass, service, { cause: `because it ${wait.text}`, isWaiting: true })
 }

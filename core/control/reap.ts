@@ -1,5 +1,5 @@
 // This controller deletes finished tasks from the store. A task with the desired state `remove` is
-// deleted as soon as its node reports that it has stopped. Other tasks are kept as the slot's
+// deleted as soon as its node reports that the task has stopped. Other tasks are kept as the slot's
 // history, up to the history limit.
 
 import { holdsAddresses } from '../allocate/addresses.ts'
@@ -33,8 +33,8 @@ export function reapTasks(pass: ControlPass, serviceId: ServiceId): void {
 }
 
 /**
- * Reports whether a global task's node was removed. No later task would ever push such a task out
- * of the history.
+ * Reports whether the task belongs to a global service and its node was removed. Such a slot gets
+ * no new tasks, so the history limit alone would never cause the task to be deleted.
  */
 function hasLostSlot(view: View, service: Service | undefined, task: Task): boolean {
   if (task.slot !== 0 || task.nodeId === undefined || isCounted(service, task)) return false
@@ -42,8 +42,8 @@ function hasLostSlot(view: View, service: Service | undefined, task: Task): bool
 }
 
 /**
- * The number of tasks that a slot keeps, regardless of the history limit, while its failures still
- * affect decisions.
+ * While controllers still need to count a slot's failed tasks, the slot keeps up to this many
+ * tasks, even if the history limit is lower.
  */
 const triesKept = 5
 
@@ -57,8 +57,8 @@ function isInTrial(service: Service | undefined, { tasks, active }: TaskSlot): b
 }
 
 /**
- * Reports whether the task completed in the job's current run. Deleting such a task would make the
- * job run it again.
+ * Reports whether the task completed in the job's current run. If such a task were deleted, the job
+ * would repeat the task's work.
  */
 function isCounted(service: Service | undefined, task: Task): boolean {
   return hasCompleted(task) && task.jobIteration === service?.job?.iteration

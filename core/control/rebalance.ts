@@ -1,6 +1,6 @@
 // This controller moves a service's tasks to nodes that have fewer of them, after a node has joined
-// or returned. It runs continuously for services with the label skep.rebalance=true, and once on
-// request for other services.
+// or returned. The controller runs continuously for services with the label skep.rebalance=true.
+// For other services, it runs once for each request.
 //
 //   n1: 1 2 3 4   n2: -      ->   n1: 1 2 3   n2: 4   ->   n1: 1 2   n2: 3 4
 //

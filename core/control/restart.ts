@@ -23,8 +23,8 @@ export const delayMsMax = 60_000
 /** Marks exited tasks as shut down, and creates replacements according to the restart policy. */
 export function restartTasks(pass: ControlPass, service: Service): void {
   for (const slot of slotsOf(pass.draft.tasksOfService(service.id))) {
-    // If a node failure took down several tasks of the slot, only the oldest version is replaced,
-    // because that version was serving.
+    // If a node failure took down several tasks of the slot, only the task with the oldest spec
+    // version is replaced, because that task was the one serving requests.
     let isReplaced = false
     for (const task of slot.tasks) {
       if (!isWanted(task) || !isEnded(task.status.state) || hasCompleted(task)) continue
@@ -47,19 +47,20 @@ export function restartTasks(pass: ControlPass, service: Service): void {
 }
 
 /**
- * Reports whether `other` makes a restart of the exited task unnecessary, because it is serving or
- * about to serve. A task that was serving is restarted even while a newer version is pending,
- * because that version may never start.
+ * Reports whether the exited task needs no restart because the task `other` is serving or about to
+ * serve. A task that was serving is restarted even while a newer version is pending, because that
+ * version may never start.
  */
 function canFollow(other: Task, task: Task): boolean {
   const { state } = other.status
   const hasServed = task.status.runningSinceMs !== undefined
-  // An orphaned task is examined on every pass until its replacement runs, and that replacement may
-  // have a newer version.
+  // An orphaned task is examined on every controller pass until its replacement runs. The
+  // replacement may have a newer spec version, so it is also recognized by its creation time.
+  // Otherwise the orphan would be replaced again.
   const isReplacement =
     other.specVersion <= task.specVersion || other.createdAtMs >= task.status.atMs
-  // A version that waits for dependencies may never start, so the exited task must keep serving in
-  // the meantime.
+  // A version that waits for dependencies may never start, so the exited task must be restarted to
+  // serve requests in the meantime.
   if (isHeldNewVersion(other)) return isHeldNewVersion(task)
   return !hasServed || isReplacement || state === 'ready' || state === 'running'
 }
@@ -93,8 +94,8 @@ function replaceTask(
 }
 
 /**
- * Explains why the replacement is delayed. The last error comes first, because lists truncate the
- * text.
+ * Explains why the replacement is delayed. The text starts with the most recent error, because task
+ * listings truncate long text.
  */
 function delayText(
   { status: { error } }: Task,
@@ -105,8 +106,9 @@ function delayText(
 }
 
 /**
- * Reports whether a crashed task must restart with its old spec. While an update is running, paused
- * or waiting for dependencies, a crash must not let a slot skip ahead.
+ * Reports whether a crashed task must restart with its old spec. This is the case while an update
+ * is running, paused or waiting for dependencies. Otherwise a crash would move the slot to the new
+ * spec before the update has reached that slot.
  */
 function keepsSpec(pass: ControlPass, service: Service): boolean {
   switch (service.updateStatus?.state) {
@@ -158,8 +160,8 @@ export function decideRestart(task: Task, nowMs: number): RestartDecision {
       failingSinceMs: (inARow > 0 ? task.restarts?.failingSinceMs : undefined) ?? task.status.atMs,
       ...(windowMs > 0 && policy.maxAttempts > 0
         ? {
-            // The recorded times are shifted by the delay, so that time spent in backoff does not
-            // count towards the window.
+            // The delay is added to the recorded restart times, so that time spent in backoff does
+            // not count towards the restart policy's window.
             timesMs: [...timesMs, nowMs].slice(-policy.maxAttempts).map((atMs) => atMs + delayMs),
           }
         : {}),

@@ -1,6 +1,6 @@
-// Summarizes what the handover of one slot needs to know about the other slots and the nodes. Each
-// fact is computed lazily and at most once per pass, because thousands of slots may be changing at
-// the same time.
+// Summarizes the facts about other slots and about nodes that are needed to replace the task of one
+// slot. Each fact is computed lazily and at most once per controller pass, because thousands of
+// slots may be changing at the same time.
 
 import type { Service } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
@@ -13,19 +13,23 @@ import { provedAtMs } from './update-settings.ts'
 export interface SlotSummary {
   /**
    * Reports whether a task of the same version has passed the monitoring period in another slot and
-   * is still serving. If every slot waited separately, ten replicas would need ten times as long or
-   * twice the memory. This never applies to global services, whose slots cannot substitute for each
+   * is still serving. If so, this slot does not wait for the monitoring period again. If every slot
+   * waited, updating ten replicas would take ten times as long, or need twice the memory when done
+   * in parallel. This never applies to global services, whose slots cannot substitute for each
    * other.
    */
   readonly isProvedElsewhere: (task: Task) => boolean
   /**
-   * Reports whether this slot is serving or starting while no other slot will keep serving. The
-   * other slots must then come back first.
+   * Reports whether this slot is serving or starting while no other slot will keep serving. In that
+   * case, this slot's task must not stop until the other slots are serving again.
    */
   readonly isLastToStay: (slot: TaskSlot) => boolean
   /** Records that the slot's task will stop before its successor starts. */
   readonly noteLeaving: (slot: TaskSlot) => void
-  /** Reports whether no other slot is serving yet, although another slot is about to. */
+  /**
+   * Reports whether none of the other slots is serving yet, but at least one of them is about to
+   * serve.
+   */
   readonly isLastToServe: (slot: TaskSlot) => boolean
   /** Records that the slot's task was told to stop and its successor is not running yet. */
   readonly noteGone: (slot: TaskSlot) => void

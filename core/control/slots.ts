@@ -55,8 +55,8 @@ export function slotsOf(tasks: readonly Task[]): readonly TaskSlot[] {
 }
 
 /**
- * Returns the keys of the slots in which one of these tasks is still on a node, including tasks
- * that are being removed.
+ * Returns the keys of the slots that still have a task on a node. Tasks that are being removed
+ * count too.
  */
 export function takenSlots(tasks: readonly Task[]): ReadonlySet<string> {
   const isThere = ({ status: { state } }: Task): boolean => state !== 'pending' && !isEnded(state)
@@ -118,8 +118,8 @@ export function goalOf(service: Service): 'running' | 'complete' {
 }
 
 /**
- * Creates an unscheduled task for a slot. The task is held if the service's dependencies are not
- * satisfied.
+ * Creates an unscheduled task for a slot. If the service's dependencies are not satisfied, the task
+ * is marked as waiting for them (see `TaskHold`).
  */
 export function putTask(
   pass: ControlPass,
@@ -168,7 +168,10 @@ export function putTask(
   })
 }
 
-/** Whether a version has run can be cached, because no task starts during a pass. */
+/**
+ * No task starts during a controller pass, so the answer to whether a version has run can be cached
+ * for the pass.
+ */
 const hasRunOnce = oncePerPass<boolean>()
 
 /**
@@ -184,8 +187,8 @@ function holdOf(
   const isBack = /^rollback/.test(service.updateStatus?.state ?? '')
   const isSame = (task: Task): boolean =>
     specVersion === undefined ? !isDirty(service, task) : task.specVersion === specVersion
-  // A task whose container has started has replaced the previous version, even if it never became
-  // healthy.
+  // A version counts as having run once a container has started, even if the container never became
+  // healthy. By then, the version has already replaced the previous version.
   const hasRun = ({ status, hold }: Task): boolean =>
     status.container !== undefined || hold?.isAgain === true
   const iteration = service.job?.iteration
@@ -207,8 +210,8 @@ export function putShutdown(pass: ControlPass, task: Task): void {
   if (!isWanted(task) || hasCompleted(task)) return
   const { state } = task.status
   const isWithNode = state !== 'new' && state !== 'pending'
-  // A node's report normally triggers the next pass. This task has no node, so the pass is
-  // requested here.
+  // A node's status report normally triggers the next controller pass. This task has no node to
+  // send a report, so the pass is requested here.
   if (!isWithNode) pass.wake(pass.draft.nowMs)
   pass.draft.put<Task>({
     ...task,
@@ -234,8 +237,8 @@ export function fitsAfterStopping(pass: ControlPass, before: readonly Task[], ta
 }
 
 /**
- * Reports whether the scheduler found no node for the task. A task created in this pass has not
- * been scheduled yet, so another pass is requested immediately.
+ * Reports whether the scheduler found no node for the task. If the task was created in this
+ * controller pass, the scheduler has not seen it yet, so another pass is requested immediately.
  */
 export function isUnschedulable(pass: ControlPass, task: Task): boolean {
   if (task.status.state !== 'pending') return false

@@ -44,9 +44,9 @@ export function putSpec(
     },
     ...defined({ previousSpec }),
     // A change that affects no task (labels, replicas) keeps the status of an unfinished update.
-    // The status of a finished update is cleared, because waiting clients would mistake it for the
-    // result of this change. A paused update is also cleared if the spec is identical, because that
-    // is how Docker users resume it.
+    // The status of a finished update is cleared, because waiting clients would mistake that status
+    // for the result of this change. The status of a paused update is also cleared if the spec is
+    // identical, because Docker users resume an update by sending the same spec again.
     ...(!isTaskChange(service.spec, spec) &&
     isOpen(service.updateStatus) &&
     !(/paused$/.test(service.updateStatus.state) && equal(service.spec, spec))
@@ -57,8 +57,8 @@ export function putSpec(
 
 /**
  * Returns the spec for an automatic rollback. If another service has since taken one of the old
- * host names, the service keeps its current host labels. The tasks must still be rolled back, and
- * no client is there to receive an error.
+ * host names, the returned spec keeps the current host labels. The conflict cannot be treated as an
+ * error, because the tasks must still be rolled back and no client is waiting for a response.
  */
 export function withoutTakenHosts(
   draft: Draft,

@@ -40,7 +40,9 @@ interface Progress {
    * The slots whose task is being replaced, or whose new task has not yet run for the update delay.
    */
   readonly moving: readonly TaskSlot[]
-  /** For each slot, a task of the newest spec that exited within the monitoring period. */
+  /**
+   * The tasks of the newest spec that exited within the monitoring period, at most one per slot.
+   */
   readonly failed: readonly Task[]
   /** The tasks of slots in which the newest spec is still being monitored. */
   readonly watched: readonly Task[]
@@ -53,11 +55,14 @@ interface Progress {
 }
 
 /**
- * How long a replacement for a working task may stay unschedulable. Other tasks may be stopping, or
- * nodes may be returning.
+ * How long a replacement for a working task may stay unschedulable. Capacity may become available
+ * in this time, because other tasks stop or nodes return.
  */
 const placeMsMax = 30_000
-/** The longer limit for a replacement that will fit once its predecessor gets its turn to stop. */
+/**
+ * The longer time limit for a replacement that will fit on a node as soon as its predecessor is
+ * allowed to stop.
+ */
 const turnMsMax = 300_000
 
 /**
@@ -73,8 +78,8 @@ export function updateTasks(pass: ControlPass, service: Service): void {
   const slots = dropObsoleteReplacements(pass, service).filter((slot) =>
     isSlotAvailable(pass, service, slot),
   )
-  // This is the common case. Computing the progress here would trigger a second pass for every new
-  // task.
+  // Return early in the common case that nothing needs updating. Computing the update's progress
+  // here would trigger a second controller pass for every new task.
   if (!isUnderWay(status) && !slots.some((slot) => isWaiting(service, slot))) return
   const progress = progressOf(pass, { service, slots, config })
   if (isUnderWay(status) && config.failureAction !== 'continue' && isOverRatio(progress, config)) {
@@ -86,8 +91,8 @@ export function updateTasks(pass: ControlPass, service: Service): void {
     return
   }
   if (progress.waiting.length === 0) return
-  // Slots left over from a finished update (a node was down, or a task failed) are updated without
-  // changing the update status.
+  // A finished update may have left some slots outdated, because a node was down or a task failed.
+  // These slots are updated without changing the update status.
   const current = status === undefined ? startUpdate(pass, service) : service
   const room = config.parallelism === 0 ? Infinity : config.parallelism - progress.moving.length
   let begun = 0
@@ -100,8 +105,8 @@ export function updateTasks(pass: ControlPass, service: Service): void {
 }
 
 /**
- * Stops replacements that became unnecessary because a rollback or correction restored a spec that
- * is still running. Returns the updated slots.
+ * Stops replacement tasks that are no longer needed, because a rollback or correction has restored
+ * the spec that the old task is still running. Returns the updated slots.
  */
 function dropObsoleteReplacements(pass: ControlPass, service: Service): readonly TaskSlot[] {
   const slots = slotsOf(pass.draft.tasksOfService(service.id))
@@ -190,8 +195,8 @@ function progressOf(
 }
 
 /**
- * Reports whether the task is unschedulable. A task that is held back is only waiting for its
- * restart delay.
+ * Reports whether the task is unschedulable. A task with `isHeldBack` does not count, because it is
+ * only waiting for its restart delay.
  */
 function isWaitingForNode(pass: ControlPass, task: Task): boolean {
   return task.isHeldBack !== true && !isEnded(task.status.state) && isUnschedulable(pass, task)
@@ -282,8 +287,8 @@ function beginSlot(pass: ControlPass, service: Service, slot: TaskSlot): void {
     slot: { slot: slot.number, ...(last?.nodeId === undefined ? {} : { nodeId: last.nodeId }) },
     desiredState: nextStateOf(service),
   })
-  // An unschedulable task sends no report that would trigger the next pass, so the pass is
-  // requested here.
+  // No node sends a status report for an unschedulable task, so nothing would trigger the next
+  // controller pass. The pass is therefore requested here.
   pass.wake(pass.draft.nowMs)
 }
 
@@ -372,7 +377,8 @@ export function pauseUpdate(
 
 /**
  * Stops tasks of the failed version in slots where an older task is still serving. This must happen
- * immediately, because the rollback's own monitoring period might count them as healthy.
+ * immediately. Otherwise the failed version's tasks might count as healthy under the rollback's own
+ * monitoring period.
  */
 function endTrials(pass: ControlPass, service: Service): void {
   for (const { active } of slotsOf(pass.draft.tasksOfService(service.id))) {

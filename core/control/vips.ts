@@ -1,7 +1,7 @@
-// This controller maintains a service's virtual IPs (VIPs), one on each of its networks. Most VIPs
-// are allocated when the spec is stored (spec-change.ts). The controller retries failed
-// allocations, and releases the VIP on a network that the service has left when its last task there
-// has stopped.
+// This controller maintains a service's virtual IPs (VIPs), one on each of the service's networks.
+// Most VIPs are allocated when the spec is stored (spec-change.ts), and the controller retries
+// failed allocations. When a service leaves a network, the controller releases the VIP after the
+// service's last task on that network has stopped.
 
 import { allocateVips } from '../allocate/addresses.ts'
 import { equal } from '../base/equal.ts'

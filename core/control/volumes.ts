@@ -20,8 +20,9 @@ export function mayTrackVolumes(view: Pick<View, 'all' | 'cluster'>): boolean {
 }
 
 /**
- * Enables volume tracking if possible, and reports whether it is enabled. Tracking is enabled once
- * in the life of a cluster, starting from the volumes that the existing tasks use.
+ * Enables volume tracking if possible, and reports whether it is enabled. Tracking is enabled only
+ * once in the life of a cluster. The initial records are built from the volumes that the existing
+ * tasks use.
  */
 export function trackVolumes(draft: Draft): boolean {
   if (!mayTrackVolumes(draft)) return false
@@ -44,8 +45,8 @@ export function followVolumes({ draft }: ControlPass, { id, spec }: Service): vo
 }
 
 /**
- * Stops older tasks that block a slot's newest task, because a node never starts two tasks of a
- * slot that write to the same volumes.
+ * Stops older tasks that keep a slot's newest task from starting. They block it because a node
+ * never runs two tasks of one slot that write to the same volumes.
  */
 export function endOtherWriters(pass: ControlPass, service: Service): void {
   const tasks = pass.draft.tasksOfService(service.id)
@@ -90,7 +91,10 @@ export function releaseNodeVolumes(draft: Draft, node: Node): void {
   }
 }
 
-/** Returns a predicate for the node's volumes that only global services use or wait for. */
+/**
+ * Returns a predicate that selects the node's volumes that are used or awaited only by global
+ * services.
+ */
 function globalPlacesOn(view: View, node: Node): (name: string, place: VolumePlace) => boolean {
   const namesOf = (tasks: readonly Task[]): ReadonlySet<string> =>
     new Set(tasks.flatMap((task) => volumesOn(node, task).map(({ name }) => name)))

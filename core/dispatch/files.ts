@@ -1,5 +1,6 @@
-// Computes which secrets and configs each node needs. A node receives the contents of the files
-// that its tasks reference once, and is told to discard them when the last such task has stopped.
+// Computes which secrets and configs each node needs. A node receives each file once, when one of
+// its tasks references the file. The node is told to discard the file when the last such task has
+// stopped.
 //
 //   node's tasks before -> IDs --.
 //                                 difference -> files, removedFiles
@@ -60,8 +61,8 @@ function needOf(
 }
 
 /**
- * Reports whether the task needs its files, which is true from its assignment until its container
- * exits.
+ * Reports whether the task needs its files. A task needs them from the time it is assigned until
+ * its container exits.
  */
 function needsFiles({ nodeId, status }: Task): boolean {
   const isPlaced = nodeId !== undefined && status.state !== 'new' && status.state !== 'pending'
@@ -86,8 +87,9 @@ export function fileContents(view: View, ids: Iterable<FileId>): readonly FileCo
 }
 
 /**
- * Returns the assignments without confidential data, for a locked manager. It authenticates with a
- * key that anyone who has its disk can read.
+ * Returns the assignments without confidential data, for a locked manager. A locked manager
+ * authenticates with a key that is readable on its disk, so anyone who steals the disk could
+ * receive these assignments.
  */
 export function assignmentsWhenLocked(assignments: Assignments): Assignments {
   const { tasks, sites } = assignments
@@ -100,8 +102,8 @@ export function assignmentsWhenLocked(assignments: Assignments): Assignments {
 }
 
 /**
- * Reports whether a node may store this file on disk. The cluster's settings or a secret's label
- * can forbid that for secrets.
+ * Reports whether a node may store this file on disk. For a secret, the cluster's settings or the
+ * secret's label can forbid storing it.
  */
 function isOffline(view: View, object: Secret | Config): boolean {
   if (object.kind === 'config') return true

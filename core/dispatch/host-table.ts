@@ -12,8 +12,8 @@ export interface HostTable {
    */
   readonly sites: readonly HostSite[]
   /**
-   * The upstreams that the sites route to, and those with a task on this node, to which other nodes
-   * forward clients.
+   * The upstreams that this node's sites route to. The list also includes upstreams with a task on
+   * this node, because other nodes forward clients to those tasks.
    */
   readonly upstreams: readonly HostUpstream[]
   /**
@@ -27,12 +27,12 @@ export interface HostSite {
   readonly name: string
   readonly routes: readonly SiteRoute[]
   /**
-   * Absent if this node has no TLS for the name, because HTTPS is off, the certificate is not
-   * issued yet, or this manager is locked.
+   * Absent if this node cannot serve the host name over TLS, because HTTPS is off, the certificate
+   * is not issued yet, or this manager is locked.
    */
   readonly certificate?: SiteCertificate
   /**
-   * Whether an ACME server may validate this name. If so, the node answers http-01 challenges
+   * Whether an ACME server may validate this host name. If so, the node answers http-01 challenges
    * instead of passing them to a task.
    */
   readonly isOrdered: boolean

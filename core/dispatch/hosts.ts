@@ -1,12 +1,13 @@
-// Computes which sites (host names) each node serves, and how that changes. The leader keeps one
-// site for each name, built from the committed objects, and compares it with the previous version.
-// A node receives a site and its private key only if the node satisfies `skep.host.nodes`.
+// Computes which sites (host names) each node serves, and how that set changes. The leader builds
+// one site for each host name from the committed objects, and compares each site with its previous
+// version. A node receives a site and the site's private key only if the node satisfies
+// `skep.host.nodes`.
 //
 //   services, certificates --> one site for each name --> compare for each node --> SiteChange
 //
-// If several services share a name, the route with the shortest path determines which nodes get the
-// site, just as it determines the HTTPS settings. A route with a longer path can restrict itself to
-// fewer nodes.
+// If several services share a host name, the route with the shortest path determines the HTTPS
+// settings and which nodes get the site. A route with a longer path can restrict itself to fewer
+// nodes.
 
 import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
@@ -35,7 +36,7 @@ interface PlacedSite {
   readonly site: Site
   /** The constraints that a node must satisfy to get the site. */
   readonly nodes: readonly Constraint[]
-  /** The constraints that a node must satisfy to get the route with the same index. */
+  /** The node constraints of each route, in the same order as the routes. */
   readonly routeNodes: readonly (readonly Constraint[])[]
 }
 
@@ -144,8 +145,8 @@ function firstStates(applied: readonly Applied[]): ReadonlyMap<NodeId, Node | un
 }
 
 /**
- * Builds the sites for all host names. With `only`, it rebuilds just the given names and keeps the
- * other given sites.
+ * Builds the sites for all host names. If `only` is given, only the host names listed there are
+ * rebuilt, and the other sites in `only` are reused.
  */
 function placeSites(
   view: View,
@@ -157,8 +158,8 @@ function placeSites(
   const place = (host: Host): PlacedSite => {
     const { name, routes } = host
     const served = certificateFor(view, name)
-    // If a wildcard's key must not be stored on disk, that also applies to the names that use its
-    // certificate.
+    // If a wildcard's key must not be stored on disk, the same restriction applies to the host
+    // names that use the wildcard's certificate.
     const wildcard = hosts.get(wildcardOver(name))
     const isLent =
       wildcard !== undefined &&
@@ -196,8 +197,9 @@ function routeToService({ route, service }: ServiceRoute): RouteToService {
 }
 
 /**
- * Returns a function that reports whether a host's key may be stored on disk. As with secrets, the
- * cluster's settings or the label of the secret that contains the key can forbid it.
+ * Returns a function that reports whether a host's private key may be stored on disk. As with
+ * secrets, the cluster's settings can forbid this. If the key comes from a secret, the secret's
+ * label can also forbid it.
  */
 function offlineRule(view: View): (host: Host) => boolean {
   if (view.cluster()?.spec.labels[offlineSecretsLabel] === 'false') return () => false

@@ -6,16 +6,16 @@
 //
 // This state exists only in the leader's memory, so a new leader gives every node a fresh grace
 // period. A thousand nodes need some time to reconnect, so a new leader keeps waiting for the
-// remaining nodes while others are still arriving.
+// remaining nodes while others are still reconnecting.
 //
 // Several rules prevent false alarms. A node whose heartbeats are often late, for example on a
-// lossy link, gets a longer grace period for as long as that continues. A slow machine always gets
-// a longer one. If a node was marked down but returns as the same process, its grace period is
-// doubled and then shrinks back over time.
+// lossy link, gets a longer grace period until its heartbeats are on time again. A slow machine
+// always gets a longer grace period. If a node was marked down but returns without having restarted
+// its agent, its grace period is doubled and then shrinks back over time.
 //
-// When many nodes stop responding together, the cause is probably the network or the leader, so
-// their tasks are replaced later and in batches. Time in which the leader itself was stalled, and
-// jumps of its clock, do not count against any node.
+// When many nodes stop responding together, the cause is probably the network or the leader, so the
+// tasks of those nodes are replaced later and in batches. Stalls of the leader itself, and jumps of
+// the leader's clock, do not count against any node.
 
 import type { NodeId } from '../base/id.ts'
 import { graceHeartbeats as usualGraceHeartbeats } from '../object/lease.ts'
@@ -39,14 +39,15 @@ const forgiveMs = 30 * 60_000
 const togetherMs = 3_000
 const unknownMs = 15_000
 /**
- * A node that has been quiet for this many heartbeats when another node's grace period expires
- * counts as lost with it. Two nodes that are disconnected at the same moment were last heard up to
- * one heartbeat apart, or slightly more on a busy machine.
+ * When one node's grace period expires, any other node that has been silent for this many heartbeat
+ * periods counts as lost in the same failure. If two nodes are disconnected at the same moment,
+ * their last heartbeats can be up to one period apart, or slightly more on a busy machine.
  */
 const lostHeartbeats = 1.75
 /**
- * A new leader marks no awaited node as down until this fraction of the grace period has passed
- * without any node reconnecting.
+ * A new leader keeps waiting for missing nodes while other nodes are still reconnecting. It marks
+ * the missing nodes as down only after no node has reconnected for this fraction of the grace
+ * period.
  */
 const lullGraces = 1 / 2
 /** When many nodes are lost together, this fraction of all nodes is marked down in each batch. */
@@ -58,8 +59,8 @@ const latenessFall = 1 / 16
 /** The grace period is extended by this multiple of the average lateness. */
 const latenessWeight = 4
 /**
- * The CPU time that an agent may need to start before its machine counts as slow. Servers need a
- * third of it. Any excess is added to the grace period.
+ * A machine counts as slow if its agent needs more than this much CPU time to start. A typical
+ * server needs a third of this time. Any CPU time above this limit is added to the grace period.
  */
 const usualStartCpuMs = 1_000
 const slowMsMax = 3_000
@@ -102,7 +103,7 @@ export class Liveness {
    */
   #dueAtMs: number | undefined
   #usualMs = 0
-  /** The time at which an awaited node last reconnected to this new leader. */
+  /** The last time at which a node that this new leader was waiting for reconnected. */
   #cameAtMs = -Infinity
   /** The earliest time at which the next batch of unknown nodes may be marked down. */
   #nextBatchAtMs = -Infinity
@@ -150,7 +151,7 @@ export class Liveness {
     if (watched.isAwaited) this.#cameAtMs = nowMs
     watched.isAwaited = false
     if (watched.state === 'heard') {
-      // The grace period may have shrunk, so it can expire before the cached deadline.
+      // The grace period may have shrunk, so it may now expire before the cached deadline.
       const endsAtMs = nowMs + this.graceMs(id, nowMs)
       if (this.#dueAtMs !== undefined && endsAtMs < this.#dueAtMs) this.#dueAtMs = endsAtMs
       return
@@ -235,7 +236,10 @@ export class Liveness {
     return Math.max(endMs, Math.min(lullEndMs, watched.heardAtMs + graceMsMax))
   }
 
-  /** Returns the next batch of nodes that have been unknown for long enough to be marked down. */
+  /**
+   * Returns the next batch of nodes that have been in the state `unknown` for long enough to be
+   * marked down.
+   */
   #batch(nowMs: number): readonly (readonly [NodeId, Watched])[] {
     if (nowMs < this.#nextBatchAtMs) return []
     const isOver = ({ state, unknownSinceMs }: Watched): boolean =>
@@ -253,7 +257,8 @@ export class Liveness {
   #compensateStall(nowMs: number): void {
     const sinceMs = nowMs - this.#judgedAtMs
     const isLate = this.#dueAtMs !== undefined && nowMs - this.#dueAtMs >= lateMsMin
-    // After the clock was set back, timestamps lie in the future and are clamped to the present.
+    // If the clock was set back, some timestamps lie in the future. They are clamped to the
+    // present.
     const shiftMs = isLate ? Math.max(0, sinceMs) : 0
     this.#judgedAtMs = nowMs
     if (shiftMs === 0 && sinceMs >= 0) return

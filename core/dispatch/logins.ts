@@ -1,6 +1,6 @@
-// Adds registry credentials to tasks as they are sent to their nodes. Credentials that came with
-// the service take precedence. The cluster-wide credentials are not copied into stored tasks, so
-// changing them updates only one object.
+// Adds registry credentials to tasks as the tasks are sent to their nodes. A service's own
+// credentials take precedence. The cluster-wide credentials are not copied into stored tasks, so a
+// change of those credentials updates only one object.
 
 import type { Login } from '../object/login.ts'
 import type { Task } from '../object/task.ts'
@@ -9,7 +9,9 @@ import { hasLogin } from '../spec/registry-login.ts'
 import type { Applied } from '../store/change.ts'
 import type { View } from '../store/view.ts'
 
-/** Returns the task with the cluster's credentials for its registry, if it needs them. */
+/**
+ * Returns the task with the cluster's credentials for its registry added, if the task needs them.
+ */
 export function withLogin(view: View, task: Task): Task {
   if (view.count('login') === 0) return task
   const login = view.get('login', registryFor(task) ?? '')
@@ -17,8 +19,8 @@ export function withLogin(view: View, task: Task): Task {
 }
 
 /**
- * Returns the tasks whose registry credentials were changed or removed. Stopped tasks are included
- * because nodes keep them too.
+ * Returns the tasks whose registry credentials were changed or removed. Stopped tasks are included,
+ * because nodes also keep stopped tasks together with their credentials.
  */
 export function tasksOfLogins(view: View, applied: readonly Applied[]): readonly Task[] {
   const changed = new Set<string>()

@@ -35,8 +35,9 @@ export function nextMemberStep(
     if (!isIn && isOver) return { type: 'retire', id, memberId }
   }
   const wanted = new Set<string>()
-  // An unreachable learner must not delay other promotions. A learner that has never connected must
-  // not delay removals either.
+  // The promotion of an unreachable learner is tried only after all other promotions, so that it
+  // does not delay them. If the learner has never connected, its promotion also comes after the
+  // removals.
   let silent: MemberStep | undefined
   let neverCame: MemberStep | undefined
   for (const { spec, description, memberId: id, managerAddress: address } of view.all('node')) {

@@ -1,6 +1,6 @@
 // The routing mesh lists the tasks behind all published ports and host names in the cluster. Every
-// node receives every such service with its tasks, so any node can accept a connection for any of
-// them.
+// node receives every service that has a published port or host name, with the service's tasks. Any
+// node can therefore accept a connection for any of these services.
 //
 //   manager: objects --differences--> MeshChange --session--> worker: applyMesh --> port table
 //
@@ -26,11 +26,14 @@ import { hostsOf } from './node-hosts.ts'
 export interface MeshTask {
   readonly id: TaskId
   readonly nodeId: NodeId
-  /** The port on which the task's container listens, if a host name needs it and it is known. */
+  /**
+   * The port on which the task's container listens. It is present only if a host route needs the
+   * port and the port is known.
+   */
   readonly port?: number
 }
 
-/** The value in `routePorts` that means whichever port each container listens on. */
+/** A special value in `routePorts` that stands for whichever port each container listens on. */
 export const listeningPort = 0
 
 /** A change to one service, or the whole service if `isComplete` is set. */
@@ -48,7 +51,10 @@ export interface MeshServiceChange {
   readonly removedTasks: readonly TaskId[]
 }
 
-/** A node that runs tasks of the mesh, with its addresses. It is sent together with those tasks. */
+/**
+ * A node that runs tasks of the mesh, with the node's addresses. This record is sent together with
+ * those tasks.
+ */
 export interface MeshNode {
   readonly id: NodeId
   /**
@@ -231,7 +237,8 @@ function meshTask(task: AssignedTask): MeshTask {
 }
 
 /**
- * Returns a key that changes whenever the task's entry in the mesh does, ignoring its node's state.
+ * Returns a key that changes whenever the task's entry in the mesh changes. The state of the task's
+ * node is not part of the key.
  */
 function taskKey(object: Applied['before']): string | undefined {
   if (object?.kind !== 'task' || !isUp(object)) return undefined
@@ -260,9 +267,10 @@ function factsOf(view: View, object: Applied['before']): ServiceFacts | undefine
 }
 
 /**
- * Returns the services whose routes may have changed indirectly, in the form of newly created
- * objects. A cluster setting controls whether labels for other proxies create routes, and those
- * routes depend on the labels of all services. Returns undefined if neither has changed.
+ * Returns the services whose routes may have changed indirectly, each as a change that creates the
+ * service. A cluster setting controls whether Traefik or Caddy labels create routes, and each such
+ * route depends on the labels of all services. Returns undefined if neither the setting nor those
+ * labels have changed.
  */
 function rereadServices(
   view: View,

@@ -1,6 +1,6 @@
-// Determines the addresses at which other nodes try to reach a node. The node reports them itself,
-// so only addresses that can belong to a remote machine are passed on. The handshake verifies that
-// the right node responds.
+// Determines the addresses at which other nodes try to reach a node. The node reports these
+// addresses itself, so they are not trusted. Only addresses that can belong to a remote machine are
+// passed on. The handshake verifies that the right node responds.
 
 import { formatIp, isRemoteUnicast, parseIp } from '../base/address.ts'
 import type { Node } from '../object/node.ts'
@@ -11,8 +11,8 @@ import type { Node } from '../object/node.ts'
 const hostsMax = 9
 
 /**
- * Returns a node's IP addresses: first those that it reports, then the remote address of its
- * session.
+ * Returns a node's IP addresses: first the addresses that the node reports, then the address from
+ * which its session connected.
  */
 export function hostsOf({ description, status }: Pick<Node, 'description' | 'status'>): string[] {
   const named = [...(description?.network?.addresses ?? []), status.address ?? '']

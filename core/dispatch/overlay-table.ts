@@ -49,10 +49,13 @@ export class OverlayTable {
   /** The nodes that can relay traffic. They are sent to every node that is on a network. */
   readonly #relays = new Set<NodeId>()
   readonly #memberships = new Map<NodeId, Set<NetworkId>>()
-  /** For each node with a session, the other nodes that it has been sent. */
+  /** For each node with a session, the other nodes that it has been told about. */
   readonly #sent = new Map<NodeId, Map<NodeId, OverlayNode>>()
 
-  /** Builds the table from the view, and keeps reading that view afterwards. */
+  /**
+   * Builds the table from the view. The table keeps a reference to the view and reads from it
+   * later.
+   */
   constructor(view: View) {
     this.#view = view
     for (const node of view.all('node')) this.#setNode(node.id, overlayNodeOf(view, node))
@@ -214,8 +217,8 @@ export class OverlayTable {
   }
 
   /**
-   * Given the networks where each node gained or lost endpoints, returns those that the node
-   * actually joined or left.
+   * Takes the networks on which each node gained or lost endpoints, and returns only the networks
+   * that the node actually joined or left.
    */
   #settleMembers(
     moved: ReadonlyMap<NodeId, ReadonlySet<NetworkId>>,
@@ -273,7 +276,7 @@ export class OverlayTable {
     return changes
   }
 
-  /** Returns the nodes with sessions that the changes may affect. */
+  /** Returns the nodes that have a session and may be affected by the changes. */
   #listeners(
     deltas: ReadonlyMap<NetworkId, Delta>,
     moved: ReadonlyMap<NodeId, ReadonlySet<NetworkId>>,
@@ -326,8 +329,9 @@ export class OverlayTable {
   }
 
   /**
-   * Returns the changes to `others` that a node has not been sent yet. If `others` is undefined,
-   * all nodes are compared, because the node's networks have changed.
+   * Returns the changes to the nodes in `others` that have not yet been sent to the node `nodeId`.
+   * If `others` is undefined, all nodes are compared. That is needed when `nodeId` has joined or
+   * left a network.
    */
   #nodeDifference(
     nodeId: NodeId,

@@ -4,9 +4,9 @@
 //
 //   manager: objects --differences--> OverlayChange --session--> worker: applyOverlay --> keeper
 //
-// A node receives a network while it has a task that has not stopped, or an attached container, on
-// that network. It receives another node while the two share a network or the other node can relay
-// traffic.
+// A node is told about a network while the node has an attached container or an unfinished task on
+// that network. A node is told about another node while the two share a network, or if the other
+// node can relay traffic.
 
 import { endpointMac } from '../allocate/mac.ts'
 import type { NetworkId, NodeId, ServiceId } from '../base/id.ts'
@@ -31,8 +31,8 @@ export interface OverlaySubnet {
 }
 
 /**
- * One container's attachment to one network. It gets ARP and forwarding entries as soon as it is
- * assigned to a node.
+ * One container's attachment to one network. The endpoint gets ARP and forwarding entries as soon
+ * as it is assigned to a node.
  */
 export interface OverlayEndpoint {
   /** The ID of the task or attachment. */
@@ -52,8 +52,8 @@ export interface OverlayEndpoint {
    */
   readonly names: readonly string[]
   /**
-   * Whether the container is running and healthy on a node that is not down. Only then do VIPs and
-   * service names include it.
+   * Whether the container is running and healthy on a node that is not down. VIPs and service names
+   * lead to the container only while this is true.
    */
   readonly isServing: boolean
 }
@@ -75,8 +75,8 @@ export interface OverlayService {
 export interface OverlayNode {
   readonly id: NodeId
   /**
-   * The addresses to try: first those that the node reports, then the remote address of its
-   * session.
+   * The addresses to try: first the addresses that the node reports, then the address from which
+   * its session connected.
    */
   readonly addresses: readonly string[]
   /** The UDP port of the data path. */
@@ -164,8 +164,8 @@ export function applyOverlay(
 }
 
 /**
- * Applies a change to one network. Returns undefined for a partial change to an unknown network,
- * which a complete change will follow.
+ * Applies a change to one network. Returns undefined for a partial change to an unknown network. A
+ * complete change for that network will arrive later.
  */
 function applyNetwork(
   before: NetworkState | undefined,
@@ -183,8 +183,8 @@ function applyNetwork(
 }
 
 /**
- * Validates the endpoint's MAC address, because an older manager or a stored file may contain an
- * unchecked address that another node reported.
+ * Validates the endpoint's MAC address. The address was reported by another node, and may not have
+ * been checked if it comes from an older manager or from a file on disk.
  */
 function withOwnMac(endpoint: OverlayEndpoint, { subnets }: OverlayNetwork): OverlayEndpoint {
   const place = { addresses: endpoint.addresses, subnets: subnets.map(({ subnet }) => subnet) }
@@ -228,8 +228,8 @@ export function withServing(state: NetworkState, changes: readonly ServingChange
 }
 
 /**
- * Returns the state as one complete change, which is the format that is stored on disk and that
- * starts a session.
+ * Returns the state as one complete change. This format is stored on disk and is sent at the start
+ * of a session.
  */
 export function overlayOf(state: OverlayState): OverlayChange {
   return {

@@ -1,6 +1,7 @@
 // Finds pending joins that have expired. A pending join is a node that is recorded in the log but
-// has not sent its description yet. Most nodes send it immediately. A node that was told its join
-// had failed, or was switched off, never does and would otherwise stay in the node list forever.
+// has not sent its description yet. Most nodes send their description immediately. A node never
+// sends it if the node was switched off or was told that the join had failed. Without an expiry,
+// such a node would stay in the node list forever.
 
 import type { NodeId } from '../base/id.ts'
 import type { View } from '../store/view.ts'
@@ -21,8 +22,8 @@ export function nextPendingJoins(
   at: {
     readonly nowMs: number
     /**
-     * Reports whether a member is a voter. A voter is evidently alive and is kept even without a
-     * session.
+     * Reports whether a member is a voter. A voter must have been running to be promoted, so it is
+     * kept even without a session.
      */
     readonly isVoter: (memberId: string) => boolean
   },

@@ -1,6 +1,6 @@
 // Redacts tasks for managers that use autolock. Such a manager stores only redacted tasks on disk,
-// where a thief could read them. While it is locked it also receives only redacted tasks, because
-// it authenticates with a key from that disk.
+// because a thief could read the disk. While the manager is locked, it also receives only redacted
+// tasks. A locked manager authenticates with a key from that disk, so a thief could impersonate it.
 //
 // Redaction uses an allow-list, so the environment, the command, registry credentials and any
 // future fields are omitted.
@@ -152,8 +152,8 @@ export function redactTask(task: Task): Task {
 }
 
 /**
- * Removes cluster-wide registry credentials. A task does not wait for them, because its image may
- * be public or already present.
+ * Removes cluster-wide registry credentials. The task does not wait for these credentials, because
+ * its image may be public or already on the node.
  */
 function withoutClusterLogin(task: Task): Task {
   if (task.hasClusterLogin !== true) return task

@@ -3,8 +3,9 @@
 //
 //   manager: hosts.ts --differences--> SiteChange --session--> worker: applySites --> HostTable
 //
-// Most of a certificate chain is the same for all names, and one wildcard certificate may cover all
-// of them. A change therefore contains each PEM block once, and sites refer to the blocks by index.
+// Most of a certificate chain is the same for all host names, and one wildcard certificate may
+// cover all of the host names. To avoid repetition, a change contains each PEM block once, and
+// sites refer to the blocks by index.
 
 import { defined } from '../base/defined.ts'
 import type { ServiceId } from '../base/id.ts'
@@ -117,9 +118,9 @@ export function sitesOf({ sites, accountThumbprint }: SiteState): SiteChange {
 }
 
 /**
- * Removes keys and password hashes from a change. The result is what a locked manager receives, and
- * what a manager with autolock stores on disk. A route that requires a password then rejects every
- * client.
+ * Removes private keys and password hashes from a change. The result is what a locked manager
+ * receives, and what a manager with autolock stores on disk. Without its password hashes, a route
+ * that requires a password rejects every client.
  */
 export function redactSites(change: SiteChange): SiteChange {
   const sites = change.sites.map((site) => ({

@@ -77,8 +77,9 @@ function makeRow(node: Node): MemberRow {
 }
 
 /**
- * Classifies the effect of these changes on the table: none, only added workers, or anything else.
- * Added workers are not urgent, because their certificates identify them in the meantime.
+ * Classifies the effect of these changes on the table: no effect, only new workers, or any other
+ * effect. Sending out a table with only new workers is not urgent, because the new workers can
+ * identify themselves with their certificates in the meantime.
  */
 export function kindOfTableChange(applied: readonly Applied[]): 'none' | 'workers' | 'other' {
   let news: 'none' | 'workers' = 'none'
@@ -132,9 +133,9 @@ export function isNewerTable(table: MemberTable, other: MemberTable): boolean {
 }
 
 /**
- * Returns the role of a certificate's holder, or undefined if it is not a member. The key
- * determines the role, not the certificate, so a demoted manager is accepted only with its worker
- * key.
+ * Returns the role of a certificate's holder, or undefined if the holder is not a member. The role
+ * is determined by the key rather than by the certificate, so a demoted manager is accepted only
+ * with its worker key.
  */
 export function roleInTable(
   table: MemberTable,
@@ -152,8 +153,8 @@ export function roleInTable(
 }
 
 /**
- * Reports whether the holder of this certificate is still a member in that role and has only
- * rotated its key. A connection with the old key then still belongs to a known node.
+ * Reports whether the holder of this certificate has rotated its key but is still a member with the
+ * same role. A connection that uses the old key then still belongs to a known node.
  */
 export function isSuperseded(
   table: MemberTable,

@@ -3,13 +3,13 @@
 //
 //   conditions -> ledger -> cluster.told -> committed -> send -> result -> ledger -> cluster.told -> ...
 //
-// A notification is sent after it is committed to the log, and the next one only after its delivery
-// is committed. A new leader therefore repeats at most one notification for each target, with the
-// same ID. Without a leader nothing can be written to the log, so each manager tracks alerts about
-// the lost quorum in a separate in-memory ledger.
+// A notification is sent only after it has been committed to the log. The next notification is sent
+// only after the delivery of the previous one has been committed. A new leader therefore repeats at
+// most one notification for each target, with the same ID. Without a leader nothing can be written
+// to the log, so each manager tracks alerts about the lost quorum in a separate in-memory ledger.
 //
-// The host adds this component when the first target exists (ManagerMachine.addAlerts). Without
-// targets it needs no timer.
+// The host adds this component when the first alert target exists (ManagerMachine.addAlerts).
+// Without targets, the component needs no timer.
 
 import { emptyAlertState } from '../alert/ledger.ts'
 import type { Sender } from '../alert/message.ts'
@@ -38,8 +38,8 @@ export interface AlertRunnerOptions {
 /** The minimum interval between checks that are triggered by changes. */
 const lookMsMin = 1_000
 /**
- * The intervals of periodic checks, which are needed because conditions can start or end by time
- * alone. An idle cluster is checked less often.
+ * The intervals between periodic checks. These checks are needed because an alert condition can
+ * start or end just because time passes. An idle cluster is checked less often.
  */
 const lookMs = 10_000
 const restingLookMs = minuteMs
@@ -137,7 +137,8 @@ export class AlertRunner {
     }
     const isNewTerm = isReady() && this.#term === undefined
     if (!this.#hasNewInput && !isNewTerm && nowMs < this.#wakeAtMs) return
-    // Clear the flag first, because a proposal below may be applied immediately and set it again.
+    // Clear the flag first, because a proposal below may be applied immediately and set the flag
+    // again.
     this.#hasNewInput = false
     this.#wakeAtMs = Math.min(this.#runOwn(nowMs), isReady() ? this.#lead(nowMs) : Infinity)
   }
@@ -225,8 +226,8 @@ export class AlertRunner {
   }
 
   /**
-   * Returns the conditions about the missing leader. Their messages name this manager, because it
-   * may be the only one that is disconnected.
+   * Returns the alert conditions about the missing leader. Their messages name this manager,
+   * because the rest of the cluster may be healthy and only this manager disconnected.
    */
   #noLeader(nowMs: number): readonly Condition[] {
     const node = this.#view.get('node', nodeOfMember(this.#context.raft.id))

@@ -1,7 +1,8 @@
-// Decides when the certificate controller runs. It runs after a change that may affect a
-// certificate, when the set of reachable managers changes, when the clock is set back, and at the
-// time that it requested. In a cluster without host names it never runs and needs no timer. If only
-// services and certificates have changed, it checks only the affected names.
+// Decides when the certificate controller runs. The controller runs after a change that may affect
+// a certificate, when the set of reachable managers changes, and when the clock is set back. It
+// also runs at the wake-up time that it requested. In a cluster without host names, the controller
+// never runs and needs no timer. If only services and certificates have changed, the controller
+// checks only the affected host names.
 
 import type { NodeId } from '../base/id.ts'
 import { hourMs, minuteMs } from '../base/time.ts'
@@ -40,13 +41,13 @@ export class CertificateRunner {
   readonly #options: CertificateRunnerOptions
   #isDirty = false
   /**
-   * The certificates that have changed since the last pass. It is undefined if all names must be
-   * checked.
+   * The certificates that have changed since the last controller pass. Undefined if all host names
+   * must be checked.
    */
   #changed: Set<string> | undefined
   /**
-   * The inputs and requested wake-up time of the last pass, by the wall clock. It is undefined
-   * while there are no host names.
+   * The inputs of the last controller pass, and the wall clock time at which that pass asked to be
+   * woken. Undefined while there are no host names.
    */
   #last: LastPass | undefined
 
@@ -60,8 +61,8 @@ export class CertificateRunner {
     const { clock } = this.#options
     if (this.#last === undefined) return Infinity
     if (this.#isDirty) return clock.nowMs
-    // Wake at least hourly, because timers do not notice wall clock changes and a single manager
-    // has no other timer.
+    // Wake at least hourly to detect changes of the wall clock, which timers do not notice. In a
+    // cluster with a single manager, no other timer would wake the manager.
     return Math.min(clock.fromHostMs(this.#last.wakeAtMs), clock.nowMs + hourMs)
   }
 
@@ -113,14 +114,15 @@ export class CertificateRunner {
         ? undefined
         : touchedNames({ before: last.hosts, after: hosts }, this.#changed)
     const askedMs = reconcileCertificates(draft, { wallMs, leaderId, managers, hasEntry, names })
-    // After a partial pass, the wake-up times of the unchecked names still apply.
+    // If the pass checked only some host names, the earlier wake-up time still applies to the other
+    // host names.
     const wakeAtMs = Math.min(askedMs, (names && last?.wakeAtMs) ?? Infinity)
     this.#isDirty = false
     this.#changed = new Set()
     this.#last = { members: reachable.join(), hosts, atMs: wallMs, wakeAtMs }
   }
 
-  /** Schedules another pass because Raft rejected the changes of the last one. */
+  /** Schedules another controller pass, because Raft rejected the changes of the previous pass. */
   retryAfter(delayMs: number): void {
     if (this.#last === undefined) return
     this.#isDirty = false

@@ -27,8 +27,9 @@ export class ClusterClock {
   }
 
   /**
-   * Moves the clock forward to the newest timestamp in any object. That timestamp came from another
-   * leader, and a leader whose clock is years behind would otherwise wait for years.
+   * Moves the clock forward to the newest timestamp in any object, which an earlier leader may have
+   * written. Otherwise a leader whose clock is years behind would wait years for the stored
+   * deadlines.
    */
   advanceTo(newestMs: number): void {
     if (newestMs <= this.#nowMs) return

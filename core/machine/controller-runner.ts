@@ -20,8 +20,8 @@ export interface ControllerRunnerOptions {
   /** Reports whether a node has a session with this leader. */
   readonly isHeard: (node: NodeId) => boolean
   /**
-   * The certificate controller shares the same drafts, so a service's tasks and certificates are
-   * created together.
+   * The certificate controller uses the same drafts as the other controllers, so a service's tasks
+   * and certificates are created together.
    */
   readonly certificates: CertificateRunner
 }
@@ -32,14 +32,14 @@ export interface ControllerRunnerOptions {
  */
 const partBytesMax = 512 * 1024
 /**
- * After a report, the controllers wait for further reports about the service for one millisecond
- * for every ten of its tasks.
+ * After a task status report, the controllers wait briefly for further reports about the same
+ * service. The wait is one millisecond for every ten tasks of the service.
  */
 const paceTasksPerMs = 10
 const paceMsMax = 250
 /**
- * The most controller passes in one step. Every pass after the first is triggered by an earlier
- * pass.
+ * The maximum number of controller passes in one step. Every pass after the first is triggered by
+ * an earlier pass.
  */
 const passesMax = 8
 /** The delay before the controllers retry after Raft has rejected their changes. */
@@ -78,8 +78,8 @@ export class ControllerRunner {
   }
 
   /**
-   * Wakes the services that these changes affect. Call it before the changes are added to the
-   * store's newest view.
+   * Wakes the services that are affected by these changes. Call it before the changes are added to
+   * the store's newest view.
    */
   follow(
     changes: readonly Change[],
@@ -101,7 +101,10 @@ export class ControllerRunner {
     return [...this.#wakes].filter(([, atMs]) => atMs <= nowMs).map(([id]) => id)
   }
 
-  /** Runs the controllers on the due services until no more are due. */
+  /**
+   * Runs the controllers on the services whose wake-up time has come, and repeats until no such
+   * service is left.
+   */
   run(nowMs: number): void {
     const { store, raft, isReady } = this.#context
     const { certificates } = this.#options
@@ -123,8 +126,8 @@ export class ControllerRunner {
       if (areCertificatesDue) certificates.run(draft)
       const changes = draft.changes()
       const isTaken = changes.length === 0 || this.#propose(changes, nowMs)
-      // The controllers' own changes do not wake these services again. Only their requested wake-up
-      // times do.
+      // The changes that the controllers make do not wake these services again. The services are
+      // woken only at the times that the controllers requested.
       for (const id of due) this.#wakes.delete(id)
       for (const [id, atMs] of later) this.#wake(id, atMs)
       // The log is full or leadership is being lost, so process these services again later.
@@ -184,8 +187,8 @@ function inParts(changes: readonly Change[]): readonly (readonly Change[])[] {
 }
 
 /**
- * Reports whether the change is a node's join or its first session. Such a node has no tasks that
- * could need moving.
+ * Reports whether the change records that a node has joined or has opened its first session. Such a
+ * node has no tasks that might have to be moved.
  */
 function isOfJoining(view: View, change: Change): boolean {
   if (change.type !== 'put' || change.object.kind !== 'node') return false

@@ -67,7 +67,8 @@ function mark(view: View, object: ClusterObject, dirty: Set<ServiceId>): void {
 
 /**
  * Marks the services whose tasks are waiting for a changed service (core/control/dependencies.ts).
- * A task that is not prepared yet is processed when it becomes prepared.
+ * Tasks that are not prepared yet are skipped, because their service is processed anyway when the
+ * preparation finishes.
  */
 function markDependents(view: View, changes: readonly Change[], dirty: Set<ServiceId>): void {
   const held = view.readyTasks().filter(({ hold }) => hold !== undefined)
@@ -95,7 +96,7 @@ function markAll(view: View, dirty: Set<ServiceId>): void {
 
 /**
  * Reports whether the node is a manager that is too old to track volumes. No volume is recorded
- * until it is upgraded, demoted or removed.
+ * until that manager is upgraded, demoted or removed.
  */
 function isHoldingLevel(view: View, node: Node | undefined): boolean {
   if (node?.spec.role !== 'manager') return false
@@ -121,8 +122,8 @@ function isGlobal(service: Service): boolean {
 }
 
 /**
- * Reports whether a node's change can affect task placement, which is true for its spec, its state
- * and its description.
+ * Reports whether a change to a node can affect task placement. This is true if the node's spec,
+ * state or description has changed.
  */
 function concernsTasks(before: Node | undefined, after: Node): boolean {
   return (

@@ -86,7 +86,7 @@ export type ManagerEvent =
       readonly nowMs: number
       readonly nodeId: NodeId
       readonly isLeaving: boolean
-      /** True if the node is leaving only until its machine is started again. */
+      /** True if the node is leaving temporarily because its machine is shutting down. */
       readonly isShutDown?: boolean
     }
   | {
@@ -127,7 +127,7 @@ export type ManagerEffect =
   | { readonly type: 'send'; readonly outgoing: Outgoing }
   | { readonly type: 'answer'; readonly requestId: number; readonly answer: CommandAnswer }
   | { readonly type: 'refuse'; readonly requestId: number; readonly error: CodedError }
-  /** The committed view now includes everything that the read must see. */
+  /** The committed view now includes everything that the read request must see. */
   | { readonly type: 'readReady'; readonly requestId: number }
   | { readonly type: 'assign'; readonly nodeId: NodeId; readonly assignments: Assignments }
   /** The node was marked down or unknown, and must open a new session to become ready again. */

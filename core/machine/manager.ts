@@ -50,7 +50,10 @@ export interface ManagerOptions {
   readonly zoneOffset?: ZoneOffset
   /** The index and objects of the newest snapshot. */
   readonly snapshot?: { readonly index: number; readonly objects: readonly ClusterObject[] }
-  /** If true, a recovered epoch also accepts nodes from epochs other than its parent. */
+  /**
+   * If true, the epoch that a recovery creates also accepts nodes from epochs other than its parent
+   * epoch.
+   */
   readonly isRecoveryForced?: boolean
 }
 
@@ -66,7 +69,7 @@ export class ManagerMachine {
   readonly #snapshots: Snapshots
   #alerts: AlertRunner | undefined
   /**
-   * The index of the first entry of this leader's term. The leader is ready once that entry is
+   * The index of the first log entry in this leader's term. The leader is ready once that entry is
    * applied.
    */
   #readyAtIndex: number | undefined
@@ -164,7 +167,7 @@ export class ManagerMachine {
 
   /**
    * Whether this leader has heard from a quorum so recently that no other leader can exist yet.
-   * While this is true, it can grant leases on behalf of the cluster.
+   * While this is true, the leader can grant leases on behalf of the cluster.
    */
   get isQuorate(): boolean {
     return this.#isReady && this.#members.isQuorate
@@ -194,8 +197,8 @@ export class ManagerMachine {
 
   /**
    * Processes an event and returns the effects. For events other than `ticked`, `elapsedTicks` is
-   * the number of ticks since the previous step. Without it, Raft would treat a heartbeat as if it
-   * had arrived at the last `ticked` event.
+   * the number of ticks since the previous step. Without `elapsedTicks`, Raft would treat a
+   * heartbeat as if it had arrived at the time of the last `ticked` event.
    */
   step(event: ManagerEvent, elapsedTicks = 0): readonly ManagerEffect[] {
     this.#effects = []
@@ -308,8 +311,8 @@ export class ManagerMachine {
     }
     this.#readyAtIndex = undefined
     if (this.#isReady) this.#stopLeading()
-    // Reject only the queued commands. Commands in the log may still be committed, and get their
-    // response when their index is applied.
+    // Reject only the queued commands. Commands that are already in the log may still be committed.
+    // They get their response when the entry at their log index is applied.
     this.#proposer.refuseQueued()
   }
 

@@ -25,16 +25,22 @@ export class Members {
   #retryAtMs = Infinity
   /** The time of the next check for overdue joins, or Infinity if no joins are pending. */
   #joinsAtMs = Infinity
-  /** The inputs of the last comparison that found nothing to change. */
+  /**
+   * The inputs of the last comparison of Raft's membership with the nodes' roles, if that
+   * comparison found nothing to change.
+   */
   #agreed: { readonly nodesIndex: number; readonly raft: readonly Membership[] } | undefined
-  /** The index of the last entry that changed a current or former Raft member's node. */
+  /**
+   * The index of the last log entry that changed the node object of a current or former Raft
+   * member.
+   */
   #nodesIndex = 0
   /** The membership is not changed until the store has reached this index. */
   #fromIndex = 0
 
   /**
-   * With `isRecoveryForced`, a recovered epoch also accepts nodes from epochs other than its
-   * parent.
+   * With `isRecoveryForced`, the epoch that a recovery creates also accepts nodes from epochs other
+   * than its parent epoch.
    */
   constructor(context: ManagerContext, { isRecoveryForced }: { isRecoveryForced: boolean }) {
     this.#context = context
@@ -67,8 +73,9 @@ export class Members {
   }
 
   /**
-   * Records a new epoch after a recovery, which demotes all other managers. The need for this is
-   * derived from the stored state, so a crash in the middle of a recovery does no harm.
+   * Records a new epoch after a recovery. Recording the epoch demotes all other managers. The
+   * stored state shows whether this step is still needed, so a crash in the middle of a recovery
+   * does no harm.
    */
   #recover(nowMs: number): void {
     const { raft, store, runOwn, log } = this.#context
@@ -110,7 +117,7 @@ export class Members {
 
   /**
    * Removes nodes that never connected after joining, for example because the join response was
-   * lost and they did not retry.
+   * lost and the node did not retry.
    */
   forgetOverdueJoins(nowMs: number): void {
     if (nowMs < this.#joinsAtMs) return

@@ -1,6 +1,6 @@
-// One node's view of the overlay networks. It combines the state from the managers with the serving
-// status of the node's own tasks. The node learns that status before the managers do, and is the
-// only one to know it while disconnected.
+// One node's view of the overlay networks. The view combines the state from the managers with the
+// serving status of the node's own tasks. The node learns that status before the managers do. While
+// the node is disconnected, the managers do not learn the status at all.
 
 import { equal } from '../base/equal.ts'
 import type { NetworkId, TaskId } from '../base/id.ts'
@@ -31,7 +31,8 @@ export class OverlayView {
   #isAssignedAnew = false
 
   /**
-   * The state from the managers, for storing on disk. It stays the same object until it changes.
+   * The state from the managers, for storing on disk. The same object is returned until the state
+   * changes.
    */
   get memory(): OverlayState {
     return this.#assigned

@@ -1,9 +1,10 @@
-// Holds reads until Raft has confirmed them (ReadIndex, section 6.4 of the Raft thesis) and the
-// store has reached their index.
+// Holds read requests until Raft has confirmed them (ReadIndex, section 6.4 of the Raft thesis) and
+// the store has applied the log up to their read index.
 //
-// A command that is rejected or changes nothing is also a read, because its outcome may depend on
-// uncommitted entries or on a leadership that has already been lost. Its response waits here for
-// both the read index and the last entry that the command saw.
+// A command that is rejected or changes nothing is also treated as a read. Its outcome may be wrong
+// if it was based on uncommitted entries, or if this manager is no longer the leader. The response
+// therefore waits here until the store has reached both the read index and the last entry that the
+// command saw.
 
 import { CodedError } from '../base/error.ts'
 import { noLeader } from '../base/no-leader.ts'
@@ -13,7 +14,7 @@ import type { ManagerEffect } from './manager-events.ts'
 /** The response to a command that changes nothing. */
 type Outcome = Extract<ManagerEffect, { type: 'answer' | 'refuse' }>
 
-/** The most outcomes that can wait for confirmation. */
+/** The maximum number of command outcomes that can wait for confirmation. */
 const outcomesMax = 1_000
 
 export class PendingReads {
@@ -64,7 +65,10 @@ export class PendingReads {
     }
   }
 
-  /** Rejects a read that Raft has rejected, or has dropped because leadership was lost. */
+  /**
+   * Returns an error for a read that Raft has rejected, or that Raft has dropped because this
+   * manager is no longer the leader.
+   */
   refuse(requestId: number): void {
     this.#outcomes.delete(requestId)
     // The request had no effect, so it is safe to retry.
@@ -72,8 +76,8 @@ export class PendingReads {
   }
 
   /**
-   * Rejects the confirmed outcomes after a role change, because the entries that they depend on may
-   * be overwritten.
+   * Rejects the confirmed outcomes after this manager's Raft role has changed, because a new leader
+   * may overwrite the entries that the outcomes depend on.
    */
   dropOutcomes(): void {
     for (const requestId of this.#outcomes.keys()) {

@@ -38,7 +38,7 @@ interface PendingAnswer {
   readonly answer: CommandAnswer
 }
 
-/** The most commands that can wait for a new leader to become ready. */
+/** The maximum number of commands that can wait for a new leader to become ready. */
 const queuedMax = 1_000
 
 export class Proposer {
@@ -120,8 +120,8 @@ export class Proposer {
   }
 
   /**
-   * Rejects the requests up to `index` after a snapshot has replaced their entries. Their outcome
-   * is unknown.
+   * Rejects the requests whose entries, up to `index`, were replaced by a snapshot. It is unknown
+   * whether those requests took effect.
    */
   refuseUpTo(index: number): void {
     for (const [at, { requestId }] of this.#answers) {
@@ -148,7 +148,8 @@ export class Proposer {
       }),
     )
     if (answer instanceof CodedError) {
-      // An error that does not depend on the state can be returned without confirming the state.
+      // An error that does not depend on the cluster's state can be returned immediately, without
+      // confirming that the state is current.
       if (requestId === undefined || !isRead) this.#refuse(requestId, command, answer)
       else reads.conclude({ type: 'refuse', requestId, error: answer })
       return
@@ -175,8 +176,8 @@ export class Proposer {
   #errorOf({ reason, text }: RaftRefusal): CodedError {
     const { raft } = this.#context
     const isLeaving = reason === 'not-leader' || reason === 'transferring'
-    // Leadership is being given up because the disk is full. Report the disk, which the operator
-    // must fix if no other manager takes over.
+    // This manager is giving up leadership because its disk is full. Report the full disk as the
+    // error, because the operator must free space if no other manager takes over.
     if (isLeaving && this.#options.isDiskFull()) {
       const help = `the disk of manager ${raft.id} is full, and no other manager has become the leader yet; free some disk space`
       return new CodedError('disk-full', help, { detail: { isUntried: true } })

@@ -1,6 +1,6 @@
-// Builds one node's table of published ports. The node uses its own knowledge for local tasks and
-// the managers' mesh for remote tasks. Without mesh data, a port has only local backends. A row is
-// rebuilt only when a task or service that uses its port has changed.
+// Builds one node's table of published ports. The node uses its own task state for local tasks, and
+// the mesh from the managers for remote tasks. Without mesh data, a port has only local backends. A
+// port's row is rebuilt only when a task or service that uses the port has changed.
 
 import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
@@ -36,7 +36,10 @@ export class PublishedPorts {
   /** The local tasks and the services that publish each port, keyed by `portKey`. */
   readonly #tasks = new Groups<number, TaskId, Claim<TaskId>>()
   readonly #services = new Groups<number, ServiceId, Claim<MeshService>>()
-  /** Ports that have had a backend. They stay open until they are unpublished. */
+  /**
+   * The ports that have had a backend at some time. These ports stay open until they are
+   * unpublished.
+   */
   readonly #openPorts = new Set<number>()
   /** The ports whose rows must be rebuilt. */
   readonly #stale = new Set<number>()
@@ -48,7 +51,10 @@ export class PublishedPorts {
     return this.#mesh
   }
 
-  /** The mesh from the managers, for storing on disk. It stays the same object until it changes. */
+  /**
+   * The mesh from the managers, for storing on disk. The same object is returned until the mesh
+   * changes.
+   */
   get memory(): MeshChange {
     this.#stored ??= meshOf(this.#mesh)
     return this.#stored
@@ -72,8 +78,8 @@ export class PublishedPorts {
     const [had, has] = [this.#touch(was?.task.ports), this.#touch(is?.task.ports)]
     for (const key of had.keys()) if (!has.has(key)) this.#tasks.set(key, id, undefined)
     for (const [key, ports] of has) this.#tasks.set(key, id, { owner: id, ports })
-    // The mesh's entry for a task is used only while the task is not local, so its service's rows
-    // may change too.
+    // A local task overrides its own entry in the mesh. Adding or removing a local task may
+    // therefore also change the rows for the ports that the mesh lists for its service.
     const serviceId = (is ?? was)?.task.serviceId
     if (serviceId !== undefined) this.#touch(this.#mesh.services.get(serviceId)?.ports)
   }
@@ -124,7 +130,10 @@ export class PublishedPorts {
   }
 }
 
-/** Returns a port's row with its serving local tasks, or undefined if there are none. */
+/**
+ * Returns a port's row with the local tasks that are serving, or undefined if no local task is
+ * serving.
+ */
 function ownRow(claims: readonly Claim<TaskId>[], drivers: Drivers): ClusterIngressRow | undefined {
   const answering = claims.flatMap(({ owner, ports }) => {
     const driver = drivers.get(owner)

@@ -1,5 +1,5 @@
-// Builds one node's host table from the sites that the managers have sent and the tasks behind
-// their routes. As with published ports, the node uses its own knowledge for local tasks and the
+// Builds one node's host table from the sites that the managers have sent and the tasks behind the
+// sites' routes. As with published ports, the node uses its own task state for local tasks and the
 // mesh for remote tasks. Only changed sites and services are recomputed.
 
 import { defined } from '../base/defined.ts'
@@ -26,8 +26,8 @@ import type { WatchedContainer, WorkerEffect } from './worker-events.ts'
 type Drivers = ReadonlyMap<TaskId, TaskDriver>
 
 /**
- * A container port of a service that routes point to. The value `listeningPort` means whichever
- * port each container listens on.
+ * A service's container port that is the target of routes. The value `listeningPort` stands for
+ * whichever port each container listens on.
  */
 interface Target {
   readonly serviceId: ServiceId
@@ -37,15 +37,15 @@ interface Target {
 
 export class ServedHosts {
   /**
-   * The sites from the managers. The next two fields hold the versions for the disk and for the
-   * host table.
+   * The sites from the managers. The next two fields hold the same sites in the forms needed for
+   * the disk and for the host table.
    */
   #state: SiteState = noSites
   #stored: SiteState = noSites
   readonly #sites = new SortedRows<string, HostSite>()
   /**
-   * Indexes by service: the route targets for each site name, the local tasks, and the upstream
-   * keys.
+   * These three maps are keyed by service. They hold the service's route targets for each host
+   * name, its local tasks, and its upstream keys.
    */
   readonly #targets = new Groups<ServiceId, string, readonly Target[]>()
   readonly #own = new Groups<ServiceId, TaskId, TaskDriver>()
@@ -60,14 +60,14 @@ export class ServedHosts {
   #lastWatched = this.#watched.list
 
   /**
-   * The sites to store on disk, or undefined if there are none. It stays the same object until it
-   * changes.
+   * The sites to store on disk, or undefined if there are none. The same object is returned until
+   * the sites change.
    */
   get memory(): SiteState | undefined {
     return this.#stored.sites.size === 0 ? undefined : this.#stored
   }
 
-  /** The names that this node would serve over HTTPS if it had their keys. */
+  /** The host names that this node would serve over HTTPS if it had their private keys. */
   get namesWithoutKey(): readonly string[] {
     return [...this.#state.sites.values()].filter(isWithoutKey).map(({ name }) => name)
   }
@@ -134,8 +134,9 @@ export class ServedHosts {
   }
 
   /**
-   * Recomputes a service's upstreams. If the service has a local task, all of its route ports get
-   * an upstream, because other nodes may serve names that this node does not.
+   * Recomputes a service's upstreams. If the service has a local task, all of the service's route
+   * ports get an upstream. This is needed because other nodes may forward requests for host names
+   * that this node does not serve itself.
    */
   #renew(serviceId: ServiceId, drivers: Drivers): void {
     const mesh = this.#mesh
@@ -164,8 +165,9 @@ function isWithoutKey({ certificate }: Site): boolean {
 }
 
 /**
- * Reports whether this node can serve a site. Without its key, the site would be served unencrypted
- * on port 80, so it is left to other nodes unless they serve plain HTTP too.
+ * Reports whether this node can serve a site. Without the site's private key, this node could serve
+ * the site only unencrypted on port 80. The node therefore leaves such a site to other nodes,
+ * unless those nodes also serve the site over plain HTTP.
  */
 function isServable(site: Site): boolean {
   if (!isWithoutKey(site) || site.certificate?.isStandIn === true) return true
@@ -202,7 +204,8 @@ function upstreamOf(
   },
 ): HostUpstream {
   const { own, drivers, mesh } = known
-  // The mesh is saved later than the sites, so it may lack the service after a power failure.
+  // The mesh is saved to disk later than the sites, so after a power failure the restored mesh may
+  // lack the service.
   const service = mesh.services.get(target.serviceId)
   const named = target.port === listeningPort ? undefined : target.port
   const here = own.filter(isServing).flatMap((driver) => {
@@ -225,7 +228,7 @@ function upstreamOf(
 
 /**
  * Returns the container to watch for listening ports. Watching starts before the health check
- * passes, so the port is already known when it does.
+ * passes, so that the port is already known when the task becomes healthy.
  */
 function watchedContainer(driver: TaskDriver): readonly WatchedContainer[] {
   const { task, started } = driver

@@ -41,20 +41,20 @@ export class Sessions {
   readonly #open = new Set<NodeId>()
   /** The nodes with open sessions that are locked managers and receive no secrets. */
   readonly #locked = new Set<NodeId>()
-  /** The overlay state that the nodes have been sent. Only the leader has it. */
+  /** The overlay state that was sent to the nodes. This field is set only on the leader. */
   #overlay: OverlayTable | undefined
-  /** The host names that the nodes have been sent. Only the leader has them. */
+  /** The host names that were sent to the nodes. This field is set only on the leader. */
   #hosts: HostFeed | undefined
   /**
-   * The complete mesh at one log index. It is cached because all nodes request it from a new
-   * leader.
+   * The complete mesh at one log index. The mesh is cached because every node requests it after a
+   * change of leader.
    */
   #mesh: { readonly index: number; readonly whole: MeshChange } | undefined
   readonly #liveness: Liveness
   readonly #retiredKeys = new RetiredKeys()
   /**
-   * Volume reports that are held until the cluster starts tracking volumes, because nodes do not
-   * repeat them.
+   * Volume reports that arrived before the cluster started tracking volumes. They are kept until
+   * tracking starts, because nodes do not send them again.
    */
   readonly #heldVolumes = new Map<NodeId, NodeVolumes>()
   /** The time of the next liveness check, or Infinity if no nodes are being watched. */
@@ -144,8 +144,8 @@ export class Sessions {
   }
 
   /**
-   * Records a node's volumes. Call it after the task reports, because the tasks' states show
-   * whether a volume may still be created.
+   * Records a node's volumes. Call it after the node's task reports have been recorded, because the
+   * tasks' states show whether a volume may still be created.
    */
   #takeVolumes({ nodeId, volumes }: SessionOpened | Reported, nowMs: number): void {
     if (volumes === undefined) return
@@ -155,9 +155,9 @@ export class Sessions {
   }
 
   /**
-   * Records the held volume reports before the first service with volumes is scheduled. They are
-   * not recorded earlier, so that a downgrade stays possible. `due` lists the services that the
-   * controllers process next.
+   * Records the postponed volume reports just before the first service with volumes is scheduled.
+   * Recording them earlier would needlessly prevent a downgrade to an older release. `due` lists
+   * the services that the controllers process next.
    */
   releaseVolumes(due: readonly ServiceId[], nowMs: number): void {
     const { store, runOwn } = this.#context
@@ -213,7 +213,8 @@ export class Sessions {
       sites: this.#hosts.take(applied, this.#open),
     }
     if (changesOffline(applied)) {
-      // Incremental assignments cannot express this rare change, so resend everything.
+      // The rule for which secrets may be stored on disk has changed. This is rare, and incremental
+      // assignments cannot express it, so resend everything.
       for (const nodeId of this.#open) this.#assignAll(nodeId)
       return
     }
@@ -238,8 +239,8 @@ export class Sessions {
   }
 
   /**
-   * Restarts the lease timeouts of down nodes on this leader's clock, because the previous leader's
-   * clock may have been far off.
+   * Restarts the lease timeouts of nodes that are down, using this leader's clock. The previous
+   * leader's clock may have been far off.
    */
   #restartLeases(nowMs: number): void {
     const { newest } = this.#context.store

@@ -9,8 +9,8 @@ import type { ManagerContext } from './manager-context.ts'
 /** The number of retained entries is limited because they are also kept in memory. */
 const entriesKeptMax = 100_000
 /**
- * A store with more objects is considered large, because its snapshot takes at least a tenth of a
- * second.
+ * A store with more objects than this is considered large, because its snapshot takes at least a
+ * tenth of a second.
  */
 const smallObjectsMax = 10_000
 /** A store has stopped growing if it has not reached a new maximum size for this long. */
@@ -36,8 +36,8 @@ export class Snapshots {
    */
   #peak: { readonly objectsCount: number; readonly atMs: number } | undefined
   /**
-   * The leader's snapshot that is being read, and the entries that were committed after it in the
-   * meantime.
+   * The leader's snapshot that is being read, and the later entries that were committed during the
+   * read.
    */
   #restoring: { readonly snapshot: Snapshot; readonly entries: Entry[] } | undefined
 
@@ -67,8 +67,8 @@ export class Snapshots {
   }
 
   /**
-   * Checks whether a postponed snapshot is due. It needs no timer, because heartbeats and Raft
-   * ticks call it often enough.
+   * Checks whether a postponed snapshot is due. This method needs no timer, because it is called
+   * often enough on heartbeats and Raft ticks.
    */
   takeIfPostponed(nowMs: number): void {
     if (this.#peak !== undefined) this.takeIfDue(nowMs)
@@ -114,8 +114,9 @@ export class Snapshots {
   }
 
   /**
-   * The number of entries to keep after a snapshot for slow followers, from the cluster's settings
-   * and with an upper limit. For Swarm's default value it is 0, which lets Raft decide.
+   * The number of entries to keep after a snapshot for slow followers. The value comes from the
+   * cluster's settings and is capped. If the setting has Swarm's default value, the result is 0,
+   * which lets Raft decide.
    */
   get entriesKept(): number {
     const usual = defaultClusterSpec.raft.logEntriesForSlowFollowers
@@ -124,9 +125,10 @@ export class Snapshots {
   }
 
   /**
-   * Reports whether to postpone a snapshot because a large store is still growing. Entries that
-   * create objects waste no log space, and a snapshot would only rewrite them while the managers
-   * are busiest. The delay ends when the log has as many new entries as the store has objects.
+   * Reports whether to postpone a snapshot because a large store is still growing. Most new entries
+   * then create objects that a snapshot would have to contain too. A snapshot would therefore save
+   * little space, and would add work while the managers are busiest. The delay ends when the log
+   * has as many new entries as the store has objects.
    */
   #isPostponed(nowMs: number): boolean {
     const { objectsCount, appliedIndex } = this.#context.store
@@ -137,8 +139,8 @@ export class Snapshots {
   }
 
   /**
-   * The number of entries between snapshots. It is at least the number of objects, because a
-   * snapshot's cost grows with that number.
+   * The number of entries between snapshots. The cost of a snapshot grows with the number of
+   * objects, so the interval is never smaller than that number.
    */
   get #interval(): number {
     const cluster = this.#context.store.committed.cluster()

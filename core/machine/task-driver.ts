@@ -38,8 +38,8 @@ export interface StartedFacts {
   readonly endpoints?: readonly TaskEndpoint[]
   readonly hasHealthCheck: boolean
   /**
-   * Describes requested settings that the container runs without. The task's status shows it while
-   * the container runs.
+   * A warning about requested settings that could not be applied to the container. The task's
+   * status shows the warning while the container runs.
    */
   readonly warning?: string
 }
@@ -77,8 +77,8 @@ export interface TaskDriver {
   readonly started?: StartedFacts
   readonly exit?: ExitFacts
   /**
-   * The PID of the container's main process if the kernel has reported its exit, which can precede
-   * the engine's report.
+   * The PID of the container's main process, set once the kernel has reported that the process
+   * exited. The kernel's report can arrive before the engine's report.
    */
   readonly endedPid?: number
   readonly health: HealthFacts
@@ -101,8 +101,8 @@ export interface TaskDriver {
 }
 
 /**
- * A change to one of this node's tasks. `was` is undefined for a new task, and `is` for a removed
- * one.
+ * A change to one of this node's tasks. The field `was` is undefined for a new task, and the field
+ * `is` is undefined for a removed task.
  */
 export interface DriverChange {
   readonly id: TaskId
@@ -160,7 +160,8 @@ export function isRunning(driver: TaskDriver): boolean {
  * stopped.
  */
 export function isServing(driver: TaskDriver): boolean {
-  // The process has exited, so its address may already belong to another container.
+  // The container's main process has exited, so the container's IP address may already belong to
+  // another container.
   if (driver.endedPid === driver.started?.container.pid) return false
   return driver.status.state === 'running' && isRunning(driver) && !mustEnd(driver)
 }
@@ -268,8 +269,9 @@ export function listenersSeen(
   const { status, started } = driver
   if (pid !== started?.container.pid || isEnded(status.state)) return driver
   if (equal(listening, status.listening)) return driver
-  // Keep a port that has been serving for a while, so that a port opened later, for example by a
-  // debugger, does not take the site down.
+  // Once a container has served on a single port for a while, ignore ports that it opens later, for
+  // example for a debugger. A second port would make the default port ambiguous and take the site
+  // down.
   const isSettled = nowMs - (status.runningSinceMs ?? nowMs) > listeningSettleMs
   if (isSettled && listening.ports.includes(soleListeningPort(driver) ?? 0)) return driver
   return { ...driver, status: { ...status, listening } }
@@ -429,8 +431,8 @@ export function renew(driver: TaskDriver, nowMs: number): TaskDriver {
 }
 
 /**
- * Marks a task to be stopped because the node's lease has expired. It is stopped as soon as the
- * engine is reachable.
+ * Marks a task to be stopped because the node's lease has expired. The task is stopped as soon as
+ * the engine is reachable.
  */
 export function fence(driver: TaskDriver): TaskDriver {
   return { ...driver, isFenced: true }

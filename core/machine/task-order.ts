@@ -1,6 +1,6 @@
-// Orders the restart of a node's tasks while no manager is reachable, for example after a power
-// failure that also affected the managers. Only dependencies on local tasks count, because the node
-// knows nothing about remote tasks and should not wait for them.
+// Decides the order in which a node restarts its tasks while no manager is reachable, for example
+// after a power failure that also affected the managers. Only dependencies on local tasks count,
+// because the node knows nothing about remote tasks and should not wait for them.
 
 import { expectedUntilMs, waitText } from '../control/dependencies.ts'
 import { knownDependencies } from '../object/dependency.ts'
@@ -14,8 +14,9 @@ export interface LocalWait {
 }
 
 /**
- * Returns the dependency that a task must wait for, or undefined if it may start. Tasks that a
- * manager starts never wait here, because the manager has already ordered them.
+ * Returns the dependency that a task must wait for, or undefined if the task may start. Tasks that
+ * a manager starts never wait here, because the manager has already taken their dependencies into
+ * account.
  */
 export function findLocalWait(
   { task, restarts }: TaskDriver,

@@ -1,6 +1,6 @@
 // Checks whether a task on this node can use its named volumes. The node makes the final decision,
-// because it would otherwise create an empty directory where a disk is not mounted, and a database
-// would start without its data.
+// because only the node can see that a volume's disk is not mounted. Without this check, the node
+// would create an empty directory, and a database would start without its data.
 
 import { isWanted, type Task, taskName } from '../object/task.ts'
 import { isSoleWriter, type NodeVolumes, sharedVolumesLabel } from '../object/volume.ts'
@@ -37,8 +37,8 @@ export function lastWriter({ task }: TaskDriver, drivers: Iterable<TaskDriver>):
   const names = new Set(volumes.map(({ name }) => name))
   for (const other of drivers) {
     if (other.task.id === task.id || !mayWrite(other)) continue
-    // A task may share a volume with tasks that keep running, but a sole writer never overlaps with
-    // a task in its own slot.
+    // A task may share a volume with tasks that keep running. However, a task that needs exclusive
+    // write access never runs at the same time as another task of its own slot.
     if (!isEnding(other) && !(isOfSlot(other.task, task) && isSoleWriter(task))) continue
     const written = other.task.volumes?.find((each) => !each.isReadOnly && names.has(each.name))
     if (written !== undefined) {

@@ -31,8 +31,8 @@ export type WorkerEvent =
   /** Tasks that depend on the node's lease may run again. */
   | { readonly type: 'leaseRenewed'; readonly nowMs: number }
   /**
-   * Tasks that depend on the lease must stop, because they may soon be started elsewhere. A node
-   * starts in this state.
+   * Tasks that depend on the lease must stop, because they may soon be started elsewhere. When the
+   * agent starts, its lease counts as expired.
    */
   | { readonly type: 'leaseEnded'; readonly nowMs: number }
   /**
@@ -42,7 +42,7 @@ export type WorkerEvent =
   | { readonly type: 'lockChanged'; readonly nowMs: number; readonly isLocked: boolean }
   | { readonly type: 'ticked'; readonly nowMs: number }
   | { readonly type: 'assigned'; readonly nowMs: number; readonly assignments: Assignments }
-  /** The engine is reachable, and these are its containers that belong to this node's tasks. */
+  /** The engine is reachable. The event lists the containers that belong to this node's tasks. */
   | {
       readonly type: 'listed'
       readonly nowMs: number
@@ -120,7 +120,7 @@ export type WorkerEffect =
   | {
       readonly type: 'serve'
       readonly rows: readonly ClusterIngressRow[]
-      /** The nodes of the mesh, including all that the rows refer to. */
+      /** The nodes of the mesh, including every node that the rows refer to. */
       readonly nodes: readonly MeshNode[]
     }
   /** Serve this host table. The nodes that it refers to were passed in a `serve` effect. */
@@ -138,15 +138,15 @@ export type WorkerEffect =
 
 /**
  * The named volumes of this node. A task's permission to create a volume (`Task.volumes`) is valid
- * only once. The executor records the volume's name on disk before it reports `prepared`, and the
- * name stays listed, even across reboots, until a user removes the volume. This is how an unmounted
- * disk is distinguished from a new one.
+ * only once. The executor records the volume's name on disk before it reports `prepared`. The name
+ * stays listed, even across reboots, until a user removes the volume. This record lets the node
+ * distinguish a volume on an unmounted disk from a volume that was never created.
  */
 export interface ListedVolumes extends NodeVolumes {
   /**
-   * Volumes that the node had but that were removed externally or have lost their files. Tasks that
-   * need one wait until it is listed in `names` again. If all volumes are missing, the disk is
-   * assumed to be unmounted and no new volume is created.
+   * Volumes that the node once had, but that were removed externally or have lost their files. A
+   * task that needs such a volume waits until the volume is listed in `names` again. If all volumes
+   * are missing, the disk is assumed to be unmounted and no new volume is created.
    */
   readonly missing: readonly string[]
 }
@@ -156,12 +156,13 @@ export interface WorkerMemory {
   readonly tasks: readonly Task[]
   /** The secrets and configs that the tasks need and that may be stored on disk. */
   readonly files: readonly FileContent[]
-  /** The overlay state. It stays the same object until it changes. */
+  /** The overlay state. The same object is reused until the state changes. */
   readonly overlay: OverlayState
-  /** The routing mesh state. It stays the same object until it changes. */
+  /** The routing mesh state. The same object is reused until the state changes. */
   readonly mesh: MeshChange
   /**
-   * The host names, with only the keys that may be stored on disk. It is absent if there are none.
+   * The sites (host names), with only the private keys that may be stored on disk. Absent if there
+   * are no sites.
    */
   readonly sites?: SiteState
 }

@@ -62,8 +62,8 @@ export interface RunningTask {
 }
 
 /**
- * After this long without a manager, the node restarts exited tasks itself. A failed leader is
- * normally replaced sooner.
+ * After this long without a manager, the node restarts exited tasks itself. The delay is longer
+ * than the cluster normally needs to replace a failed leader.
  */
 const aloneAfterMs = 5_000
 
@@ -87,7 +87,10 @@ export class WorkerMachine {
   #volumes: ListedVolumes | undefined
   #areVolumesChanged = false
   #isConnected = false
-  /** The time since which no manager has been reachable, or undefined while one is. */
+  /**
+   * The time at which the node lost contact with the managers, or undefined while a manager is
+   * reachable.
+   */
   #cutOffSinceMs: number | undefined
   /** True if the node has been disconnected for so long that it restarts its tasks itself. */
   #isAlone = false
@@ -101,8 +104,8 @@ export class WorkerMachine {
   #isLeaseOver = true
   #isLocked = false
   /**
-   * False until the first complete assignment arrives. Until then, no container is treated as a
-   * stray.
+   * False until the first complete assignments arrive. Until then, no container is removed for
+   * lacking an assigned task.
    */
   #isAssigned = false
   #found: ReadonlyMap<TaskId, ContainerFacts> = new Map()
@@ -133,8 +136,8 @@ export class WorkerMachine {
   volumes(): NodeVolumes | undefined {
     if (this.#volumes === undefined) return undefined
     const told = reportedVolumes(this.#volumes)
-    // Managers reject a session that lists too many volumes. Keep the end of the list, which has
-    // the new and the missing ones.
+    // Managers reject a session that lists too many volumes, so the list is truncated. Keep the end
+    // of the list, which holds the new volumes and the missing volumes.
     return { ...told, names: told.names.slice(-limits.volumesPerNodeMax) }
   }
 
@@ -144,8 +147,8 @@ export class WorkerMachine {
   }
 
   /**
-   * The host names whose keys this node lacks. Either this manager is locked, or the keys may not
-   * be stored on disk and no manager is reachable.
+   * The host names whose private keys this node lacks. This happens if this node is a locked
+   * manager. It also happens if the keys may not be stored on disk and no manager is reachable.
    */
   get namesWithoutKey(): readonly string[] {
     return this.#hosts.namesWithoutKey
@@ -259,8 +262,8 @@ export class WorkerMachine {
       const driver = this.#drivers.get(assigned.id)
       const task = withKnownParts(assigned, driver?.task)
       if (driver !== undefined) {
-        // The managers have just started tracking volumes and do not know yet which ones are
-        // remote, so report them again.
+        // The managers have just started tracking volumes and do not yet know which volumes are
+        // remote, so report the volumes again.
         this.#areVolumesChanged ||= task.volumes !== undefined && driver.task.volumes === undefined
         this.#set(reassign(driver, task, nowMs))
         continue
@@ -391,8 +394,8 @@ export class WorkerMachine {
   }
 
   #takeFiles({ isComplete, tasks, files, removedFiles }: Assignments): void {
-    // Keep the files that are still needed, because a locked manager is not sent them again and
-    // their contents never change.
+    // Even after complete assignments, keep the files that are still needed. A locked manager would
+    // not receive the files again. Keeping them is safe, because their contents never change.
     const needed = new Set(tasks.flatMap(({ spec }) => fileReferences(spec).map(({ id }) => id)))
     const gone = isComplete ? [...this.#files.keys()].filter((id) => !needed.has(id)) : removedFiles
     for (const id of gone) this.#files.delete(id)
@@ -477,7 +480,8 @@ export class WorkerMachine {
 
   #report(effects: WorkerEffect[]): void {
     const reports = this.#changed()
-    // A finished task will not create its volumes any more, so report which ones actually exist.
+    // A task that has finished can no longer create its volumes, so tell the managers which volumes
+    // actually exist.
     const isGivenUp = reports.some(
       ({ id, status }) => isEnded(status.state) && makesVolumes(this.#drivers.get(id)?.task),
     )
@@ -542,8 +546,8 @@ export class WorkerMachine {
 }
 
 function storedTask({ task, status, isUnassigned }: TaskDriver): Task {
-  // Keep an unassigned task until it is removed, so that a restarted agent still knows about it and
-  // the volumes that it writes to.
+  // Keep an unassigned task on disk until it is removed, so that a restarted agent still knows
+  // about the task and the volumes that the task writes to.
   return { ...task, status, ...(isUnassigned ? { desiredState: 'remove' } : {}) }
 }
 

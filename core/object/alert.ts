@@ -13,8 +13,8 @@ import type { NodeId, SecretId, ServiceId } from '../base/id.ts'
 import type { SecretSpec } from './secret.ts'
 
 /**
- * The label that marks a secret with a URL as an alert target. Its value is `ntfy`, `webhook`,
- * `alive` or a request body template.
+ * The label that turns a secret containing a URL into an alert target. The label's value is `ntfy`,
+ * `webhook`, `alive` or a request body template.
  */
 export const alertLabel = 'skep.alert'
 
@@ -29,8 +29,8 @@ export interface AlertState {
 
 export interface StoredAlertState extends AlertState {
   /**
-   * Between these two versions of the cluster object only this field changed, so they do not
-   * conflict for optimistic locking.
+   * A range of versions of the cluster object in which only the alert state changed. Optimistic
+   * locking does not treat versions in this range as conflicting.
    */
   readonly versions: { readonly from: number; readonly to: number }
 }
@@ -50,8 +50,8 @@ export interface Alert {
 
   readonly state: 'begun' | 'flapping' | 'over'
   /**
-   * The time at which the alert entered this state. It is unique, and also identifies the message
-   * that reports the state.
+   * The time at which the alert entered this state. The time is unique, so it also identifies the
+   * message that reports the state.
    */
   readonly turnMs: number
   /** The times within the last hour at which the alert began. */
@@ -71,7 +71,8 @@ export interface TargetStatus {
   /** Present if the last delivery attempt failed. */
   readonly fault?: TargetFault & { readonly sinceMs: number }
   /**
-   * The reason why messages were delayed. It is kept until the last delayed message has been sent.
+   * The reason why messages were delayed. The reason is kept until the last delayed message has
+   * been sent.
    */
   readonly lateReason?: string
   /** The last message that the target accepted, which is shown in the event stream. */
@@ -103,8 +104,8 @@ export interface AlertMessage {
   readonly text: string
   readonly isUrgent: boolean
   /**
-   * The IDs of the conditions. They are the same in the opening message and in the message that
-   * resolves it.
+   * The IDs of the conditions. The message that reports an alert and the message that resolves the
+   * alert list the same IDs.
    */
   readonly conditions: readonly string[]
 }

@@ -22,17 +22,20 @@ export interface Certificate extends Meta<CertificateId> {
   /** The host name, normalized as in HostRoute. It is unique and is also the object's ID. */
   readonly name: string
   /**
-   * The source in effect. Absent if no service uses the name; a CA-issued certificate is then kept
-   * until it expires.
+   * The source in effect. Absent if no service uses the host name. In that case, a CA-issued
+   * certificate is kept until it expires.
    */
   readonly source?: 'authority' | 'root' | 'secret'
-  /** The manager that runs the jobs for this name, and the time of its last progress. */
+  /**
+   * The manager that runs the jobs for this host name, and the time at which that manager last made
+   * progress.
+   */
   readonly manager?: { readonly id: NodeId; readonly sinceMs: number }
 
   readonly issued?: IssuedCertificate
   /**
-   * Present while the manager should obtain a certificate. `turn` is a log index that its next
-   * command must carry as a fencing token.
+   * Present while the manager should obtain a certificate. `turn` is a log index that serves as a
+   * fencing token. The manager's next command must carry this token.
    */
   readonly attempt?: { readonly turn: number }
   readonly order?: Order
@@ -45,7 +48,7 @@ export interface Certificate extends Meta<CertificateId> {
   /** Present while the manager should create a new `signed` certificate with these dates. */
   readonly signing?: Validity
 
-  /** The certificate from the most recent secret that was valid for this name. */
+  /** The certificate from the most recent secret that was valid for this host name. */
   readonly supplied?: KeyedChain
   /**
    * The secret that the label currently refers to. `verdict` is absent until the manager has
@@ -73,8 +76,8 @@ export interface IssuedCertificate extends KeyedChain {
   readonly receivedAtMs: number
   readonly renewAtMs: number
   /**
-   * The earliest time for the next order. It is set if this certificate arrived within an hour of
-   * the previous certificate.
+   * The earliest time for the next ACME order. This time is set if this certificate arrived within
+   * an hour of the previous certificate.
    */
   readonly restUntilMs?: number
   /** The certificate's ID (RFC 9773, 4.1). Absent if the CA offers no renewal information. */
@@ -123,7 +126,7 @@ export interface Trouble {
   readonly sinceMs: number
   readonly atMs: number
   readonly nextTryAtMs: number
-  /** For DNS problems, the sorted addresses that the name resolved to. */
+  /** For DNS problems, the sorted addresses to which the host name resolved. */
   readonly addresses?: readonly string[]
   /**
    * The managers that failed because of a local problem, with their reasons. The most recent
@@ -138,7 +141,8 @@ export type SecretVerdict =
   | { readonly type: 'bad'; readonly reason: string }
 
 /**
- * What an agent observed when an attempt failed. core/control/certificate-trouble.ts interprets it.
+ * Describes what an agent observed when an attempt failed. core/control/certificate-trouble.ts
+ * interprets the observation.
  */
 export type OrderFault =
   /**
@@ -166,8 +170,8 @@ export type OrderFault =
       /** The value of the Retry-After header. */
       readonly retryAfterMs?: number
       /**
-       * After a failed challenge, the name's A and AAAA records, or [] if it has none. Absent if
-       * DNS did not respond.
+       * After a failed challenge, the host name's A and AAAA records, or [] if there are none.
+       * Absent if DNS did not respond.
        */
       readonly addresses?: readonly string[]
     }

@@ -47,7 +47,7 @@ export interface ClusterKey {
   readonly privateKey: Uint8Array
 }
 
-/** A previous cluster key, with its signature over the key that replaced it. */
+/** A previous cluster key, with the signature that it made over its successor key. */
 export interface FormerKey {
   readonly publicKey: Uint8Array
   /** The 64-byte Ed25519 signature over the next public key. */
@@ -60,15 +60,18 @@ export interface FormerKey {
  */
 export interface ClusterEpoch {
   readonly counter: number
-  /** True if nodes may switch to this epoch even from an epoch that is not its parent. */
+  /**
+   * True if a node may switch to this epoch even if the node's current epoch is not the parent of
+   * this epoch.
+   */
   readonly isForced: boolean
 }
 
 /** The ACME server from which the cluster obtains certificates for public host names. */
 export interface AcmeSettings {
   /**
-   * The ACME directory URL (RFC 8555, 7.1.1). If absent, ACME is off and all names get certificates
-   * from the internal CA.
+   * The ACME directory URL (RFC 8555, 7.1.1). If absent, ACME is off and all host names get
+   * certificates from the internal CA.
    */
   readonly directoryUrl?: string
   /** The external account binding (RFC 8555, 7.3.4). `key` is a secret in base64url. */
@@ -108,7 +111,7 @@ export interface HostRoot {
   readonly key: string
 }
 
-/** The reverse proxy whose labels are read as host names, in addition to Skep's own labels. */
+/** The reverse proxy whose labels also define host routes, in addition to Skep's own labels. */
 export type HostLabels = 'traefik' | 'caddy'
 
 export interface Cluster extends Meta<ClusterId> {
@@ -134,8 +137,9 @@ export interface Cluster extends Meta<ClusterId> {
   readonly stateLevel?: number
   /** The time of the last backup. Absent if no backup has been recorded. */
   readonly lastBackupMs?: number
-  // The host name settings are outside the spec and have their own commands, because a client that
-  // does not know them would erase them when it sends a whole spec.
+  // The host name settings are outside the spec and have their own commands. Clients update the
+  // spec as a whole, so a client that does not know these settings would erase them if they were in
+  // the spec.
   /** The ACME settings. The default is `defaultAcme`. */
   readonly acme?: AcmeSettings
   readonly acmeAccount?: AcmeAccount
@@ -143,8 +147,8 @@ export interface Cluster extends Meta<ClusterId> {
   /** The proxy whose labels are read. If absent, only Skep's own labels are read. */
   readonly hostLabels?: HostLabels
   /**
-   * The state of alert notifications. Absent if there are no targets. An older leader sends no
-   * alerts and leaves this field unchanged.
+   * The state of alert notifications. Absent if there are no targets. A leader from an older
+   * release sends no alerts and leaves this field unchanged.
    */
   readonly told?: StoredAlertState
 }

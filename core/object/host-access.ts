@@ -1,5 +1,6 @@
-// Parses the labels that give a service's containers more access to their node than Swarm's spec
-// can express. Labels are used so that Docker's CLI and stack files can set them.
+// Parses the labels that give a service's containers access to their node, such as access to
+// devices, which Swarm's spec cannot express. These options are labels so that Docker's CLI and
+// stack files can set them.
 //
 //   skep.devices     /dev/ttyUSB0,/dev/snd:/dev/snd:rw     PATH[:PATH IN CONTAINER[:rwm]], ...
 //   skep.privileged  true                                  all devices and capabilities

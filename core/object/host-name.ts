@@ -29,7 +29,8 @@ export function readHostName(text: string): string {
   const plain = fold(text).replace(/\.$/, '')
   const prefix = plain.startsWith(wildcard) ? wildcard : ''
   const labels = plain.slice(prefix.length).split('.').map(readLabel)
-  // Browsers treat such a name as an IPv4 address (WHATWG URL, "ends in a number").
+  // Browsers treat a host name whose last label is a number as an IPv4 address (WHATWG URL, "ends
+  // in a number").
   if (/^(\d+|0x[0-9a-f]*)$/.test(labels.at(-1) ?? ''))
     throw invalid(`${text} is not a valid IPv4 address`)
   const name = prefix + labels.join('.')
@@ -38,8 +39,9 @@ export function readHostName(text: string): string {
 }
 
 /**
- * Maps a name as browsers do (UTS 46). Characters are lowercased one by one, so that a final sigma
- * is not changed to another letter.
+ * Normalizes the characters of a host name as browsers do (UTS 46). Characters are lowercased one
+ * by one, because lowercasing the whole string would turn a Greek sigma at the end of a word into a
+ * different letter.
  */
 function fold(text: string): string {
   const lowered = Array.from(text.normalize('NFKC'), (character) => character.toLowerCase())
@@ -114,8 +116,8 @@ export function coversName(pattern: string, name: string): boolean {
 }
 
 /**
- * Top-level domains that are reserved (RFC 6761, 6762, 7686, 8375, 9476), or widely used privately
- * and not for sale.
+ * Top-level domains that are reserved (RFC 6761, 6762, 7686, 8375, 9476), or that are common in
+ * private networks and cannot be registered.
  */
 const privateEndings: ReadonlySet<string> = new Set([
   ...['local', 'localhost', 'test', 'invalid', 'onion', 'arpa', 'alt', 'internal'],
@@ -142,7 +144,8 @@ export function wildcardOver(name: string): string {
 }
 
 /**
- * Reports whether the name or address is private, so that no public CA issues certificates for it.
+ * Reports whether the host name or IP address is private, which means that no public CA issues
+ * certificates for it.
  */
 export function isPrivateName(name: string): boolean {
   const ip = parseIp(name)

@@ -36,8 +36,8 @@ export interface PlainPrefix {
 
 export interface HostRoute {
   /**
-   * The name in lower case and punycode without a trailing dot ("shop.example", "*.shop.example"),
-   * or a normalized IP address.
+   * The host name in lower case and punycode without a trailing dot ("shop.example",
+   * "*.shop.example"), or a normalized IP address.
    */
   readonly name: string
   /**
@@ -53,7 +53,7 @@ export interface HostRoute {
   /** The container's port. If absent, the port on which the container listens is used. */
   readonly port?: number
   readonly https: HttpsMode
-  /** What happens to requests on port 80 once the name has a certificate. */
+  /** How requests on port 80 are handled once the host name has a certificate. */
   readonly http: 'redirect' | 'serve'
   /** True if `path` is removed from the request before it reaches the task. */
   readonly isStripped: boolean

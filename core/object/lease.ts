@@ -7,17 +7,21 @@
 //               |sent --------- grace ------------->|-- stop grace --->|
 //   manager       |received ------ grace ------------->|Down -- stop grace + slack -->|replaces
 //
-// The worker counts from when it sent the heartbeat, and the manager counts from the later time at
-// which it was received. A leader renews a lease only if it has just heard from a quorum, so a
-// deposed leader cannot grant leases. The guarantee has one limit: an agent that has crashed, or is
-// frozen for longer than both grace periods, cannot stop its tasks.
+// The worker measures the grace period from when it sent the heartbeat. The manager measures it
+// from when the heartbeat arrived, so the worker's period always ends first. A leader renews a
+// lease only if it has just heard from a quorum, so a deposed leader cannot grant leases. The
+// guarantee has one limit: an agent that has crashed, or is frozen for longer than both grace
+// periods, cannot stop its tasks.
 
 import { nsPerMs } from '../base/time.ts'
 import { defaultStopGraceNs } from './defaults.ts'
 import type { Labels } from './meta.ts'
 import type { Task } from './task.ts'
 
-/** The service label whose value `stop` stops tasks on a node that cannot reach any manager. */
+/**
+ * If this service label has the value `stop`, a node that cannot reach any manager stops the
+ * service's tasks.
+ */
 export const onDisconnectLabel = 'skep.on-disconnect'
 
 /** The length of the grace period, in missed heartbeats. */

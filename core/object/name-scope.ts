@@ -3,9 +3,10 @@
 import type { Labels } from './meta.ts'
 
 /**
- * The service label whose value "all" makes the service's DNS names include tasks that are still
- * starting. Clustered databases need this if their members must find each other to become healthy
- * and cannot be configured to use all.SERVICE.
+ * If this service label has the value "all", the service's DNS names also resolve to tasks that are
+ * still starting. The members of some clustered databases must find each other before they become
+ * healthy. Such a database needs this label if it cannot be configured to use the DNS name
+ * all.SERVICE.
  */
 export const nameScopeLabel = 'skep.dns'
 

@@ -61,8 +61,8 @@ export interface Network extends Meta<NetworkId> {
   readonly ipam: readonly IpamConfig[]
   readonly vni?: number
   /**
-   * The most recently allocated address of each subnet. Allocation continues after it, so that a
-   * released address is not reused while others are free.
+   * The most recently allocated address of each subnet. Allocation continues after that address, so
+   * that a released address is not reused while other addresses are free.
    */
   readonly lastGiven?: readonly string[]
 }
@@ -73,6 +73,9 @@ export interface NetworkAttachment {
   /** The addresses in CIDR notation, with IPv4 first. */
   readonly addresses: readonly string[]
   readonly aliases: readonly string[]
-  /** The network's VNI. It is not reused while a task has it, even if the network was removed. */
+  /**
+   * The network's VNI. The VNI is not reused while a task refers to it, even if the network was
+   * removed.
+   */
   readonly vni?: number
 }

@@ -1,5 +1,5 @@
-// A Node is a machine in the cluster. The administrator sets its spec, the node reports its
-// description, and the managers maintain its status.
+// A Node is a machine in the cluster. The administrator sets the `spec`, the node itself reports
+// the `description`, and the managers maintain the `status`.
 
 import type { NodeId } from '../base/id.ts'
 import type { Labels, Meta } from './meta.ts'
@@ -82,7 +82,7 @@ export interface UnavailablePort {
 /** The maximum number of unavailable ports that a node reports. */
 export const unavailablePortsMax = 32
 
-/** The last reported usage of the fullest disk that holds the node's state or images. */
+/** The last reported usage of the fullest of the disks that hold the node's state or images. */
 export interface FullDisk {
   /** The percentage in use, computed as df does. */
   readonly percent: number
@@ -187,8 +187,8 @@ export interface ManagerStatus {
 export interface NodePublicKeys {
   readonly worker: Uint8Array
   /**
-   * The node's manager key, present once it becomes a manager. With autolock, the private key is
-   * encrypted on disk.
+   * The node's manager key, present once the node becomes a manager. With autolock, the private key
+   * is encrypted on disk.
    */
   readonly manager?: Uint8Array
 }
@@ -198,13 +198,13 @@ export interface Node extends Meta<NodeId> {
   readonly spec: NodeSpec
   readonly keys: NodePublicKeys
   /**
-   * A counter that every demotion increments, which invalidates the node's earlier manager keys and
-   * Raft member IDs.
+   * A counter that is incremented on every demotion. Incrementing it invalidates the node's earlier
+   * manager keys and Raft member IDs.
    */
   readonly generation: number
   /**
-   * A counter that every key rotation increments. Absent if the node still has the keys that it
-   * joined with.
+   * A counter that is incremented on every key rotation. Absent if the node still has the keys that
+   * it joined with.
    */
   readonly rotation?: number
   readonly description?: NodeDescription
@@ -214,7 +214,9 @@ export interface Node extends Meta<NodeId> {
    * Absent if there are no problems.
    */
   readonly troublesSinceMs?: Readonly<Record<string, number>>
-  /** The cluster public key that signed the node's certificate, as reported by its session. */
+  /**
+   * The cluster public key that signed the node's certificate, as reported in the node's session.
+   */
   readonly trustedKey?: Uint8Array
   /** The host:port at which this manager is reached. Absent on workers. */
   readonly managerAddress?: string
@@ -228,7 +230,8 @@ export function nodeName(node: Pick<Node, 'id' | 'description'>): string {
 }
 
 /**
- * Returns a node's Raft member ID, which is different each time that the node becomes a manager.
+ * Returns a node's Raft member ID. The node gets a different member ID whenever it becomes a
+ * manager.
  */
 export function memberIdOf(node: Pick<Node, 'id' | 'generation'>): string {
   return node.generation === 1 ? node.id : `${node.id}.${node.generation}`

@@ -34,8 +34,9 @@ export type ObjectKind = ClusterObject['kind']
 export type ObjectOf<Kind extends ObjectKind> = Extract<ClusterObject, { readonly kind: Kind }>
 
 /**
- * The state level that introduced each kind. A kind is written only when all managers support its
- * level. The kinds are listed in snapshot order, with referenced kinds first.
+ * The state level that introduced each kind of object. Objects of a kind are written only when all
+ * managers support that level. The kinds are listed in snapshot order, in which a kind comes before
+ * the kinds that refer to it.
  */
 export const levelOfKind: { readonly [Kind in ObjectKind]: number } = {
   cluster: 1,

@@ -29,13 +29,16 @@ export interface PortReport {
 /** The totals over all current and former tasks. */
 export interface PortTotals {
   readonly connections: number
-  /** The number of those connections that other nodes forwarded to this node. */
+  /**
+   * The number of connections that other nodes forwarded to this node. They are included in
+   * `connections`.
+   */
   readonly carried: number
   readonly bytesIn: number
   readonly bytesOut: number
   /**
-   * The part of the traffic that tasks on this node handled. Summing it over all nodes counts each
-   * byte once.
+   * The part of the traffic that was handled by tasks on this node. In the sum of this value over
+   * all nodes, each byte is counted only once.
    */
   readonly servedBytesIn: number
   readonly servedBytesOut: number
@@ -58,8 +61,8 @@ export interface BackendReport {
   readonly bytesOut: number
   readonly failures: number
   /**
-   * Counts, by reason, the connections for which the task saw a node's address instead of the
-   * client's address.
+   * The number of connections for which the task saw a node's address instead of the client's
+   * address, keyed by the reason.
    */
   readonly hidden?: Readonly<Record<string, number>>
   /** True if the task receives no new connections. */

@@ -1,8 +1,9 @@
 // Defines the label skep.schedule, a cron expression that runs a job automatically. A scheduled job
 // does not run when it is created, but `service update --force` runs it immediately.
 //
-// Runs never overlap. A run that is due while the previous run is active starts when that run
-// finishes. Runs that were missed while the cluster had no leader are made up by a single run.
+// Runs never overlap. If a run becomes due while the previous run is active, it starts when the
+// previous run finishes. If runs were missed while the cluster had no leader, the job runs only
+// once to catch up.
 
 import { type Cron, nextTime, parseCron } from '../base/cron.ts'
 import type { ZoneOffset } from '../base/time-zone.ts'
@@ -24,8 +25,8 @@ export function scheduleOf(labels: Labels): Cron | undefined {
 }
 
 /**
- * Returns the time of the job's next run. Returns undefined if there is no schedule or this leader
- * does not know its time zone.
+ * Returns the time of the job's next run. Returns undefined if there is no schedule, or if this
+ * leader does not know the schedule's time zone.
  */
 export function nextRunMs(
   labels: Labels,

@@ -4,9 +4,14 @@
 import type { ConfigId, SecretId } from '../base/id.ts'
 import type { Annotations, Meta } from './meta.ts'
 
-/** The secret label whose value `false` forbids storing the secret on a worker's disk. */
+/**
+ * If a secret has this label with the value `false`, the secret must not be stored on a worker's
+ * disk.
+ */
 export const offlineLabel = 'skep.offline'
-/** The cluster label whose value `false` forbids storing any secret on a worker's disk. */
+/**
+ * If the cluster has this label with the value `false`, no secret may be stored on a worker's disk.
+ */
 export const offlineSecretsLabel = 'skep.offline-secrets'
 /**
  * The label on each version of a stack's secret or config. Its value is the unversioned name that

@@ -1,6 +1,6 @@
-// A Service holds what the user wants to run and the cluster's status for it. The types mirror the
-// Docker Engine API (ServiceSpec, TaskSpec, ContainerSpec), so that any spec that Docker accepts
-// can be stored and returned unchanged, including fields that no runtime supports yet.
+// A Service holds what the user wants to run, and the service's status in the cluster. The types
+// mirror the Docker Engine API (ServiceSpec, TaskSpec, ContainerSpec). Any spec that Docker accepts
+// can therefore be stored and returned unchanged, including fields that no runtime supports yet.
 //
 // Fields that the user did not set are absent. core/object/defaults.ts defines their defaults.
 
@@ -167,8 +167,8 @@ export interface Ulimit {
 }
 
 /**
- * Security settings. They are stored unchanged, and the runtime either applies each setting or
- * rejects it by name.
+ * Security settings. They are stored unchanged. The runtime either applies a setting, or fails with
+ * an error that names the setting.
  */
 export interface Privileges {
   readonly credentialSpec?: Readonly<Record<string, string>>
@@ -261,8 +261,8 @@ export interface UpdateStatus {
   readonly completedAtMs?: number
   readonly message: string
   /**
-   * True if the update is paused for a dependency. It resumes automatically when the dependency is
-   * ready or is retried.
+   * True if the update is paused for a dependency. The update resumes automatically when the
+   * dependency is ready or is retried.
    */
   readonly isWaiting?: boolean
 }
@@ -307,9 +307,9 @@ export interface Service extends Meta<ServiceId> {
   /** The X-Registry-Auth header of the previous spec. */
   readonly previousRegistryAuth?: string
   /**
-   * Maps image names to the IDs ("sha256:...") that they had on the node where the service was
-   * created or updated. Other nodes use the ID when no registry has the image and the name is
-   * missing or refers to a different image.
+   * Maps each image name to the ID ("sha256:...") that the image had on the node where the service
+   * was created or updated. Another node uses the ID if no registry has the image, and the name is
+   * unknown on that node or refers to a different image there.
    */
   readonly imageIds?: Readonly<Record<string, string>>
 }

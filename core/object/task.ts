@@ -93,8 +93,8 @@ export interface Listening {
 }
 
 /**
- * For this long after it starts, a container may still open a second port, which would make its
- * default port ambiguous.
+ * For this long after a container starts, a second listening port is still taken into account. A
+ * second port makes the container's default port ambiguous.
  */
 export const listeningSettleMs = 60_000
 
@@ -122,7 +122,10 @@ export interface TaskReport {
   readonly status: TaskStatus
 }
 
-/** The restart history of a slot before this task. The restart policy is applied to it. */
+/**
+ * The history of the slot's restarts before this task was created. The restart policy is applied to
+ * this history.
+ */
 export interface RestartHistory {
   /** The number of restarts since the spec last changed. */
   readonly count: number
@@ -131,7 +134,10 @@ export interface RestartHistory {
    * delay.
    */
   readonly failures: number
-  /** The time of the first of these failures. Absent if an older leader counted them. */
+  /**
+   * The time of the first of these failures. Absent if the failures were counted by a leader from
+   * an older release.
+   */
   readonly failingSinceMs?: number
   /**
    * The times of the most recent restarts, up to `maxAttempts`. They are stored only if the policy
@@ -161,8 +167,9 @@ export function isWanted({ desiredState }: Pick<Task, 'desiredState'>): boolean 
 
 /**
  * Reports whether the task belongs to a new version that is still waiting for dependencies. Such a
- * task does not yet replace other tasks. An older leader ignores the hold and starts the task, so
- * the desired state is checked too.
+ * task does not yet replace other tasks. A leader from an older release ignores `hold` and starts
+ * the task, so `hold` alone does not prove that the task is waiting. The desired state is therefore
+ * checked too.
  */
 export function isHeldNewVersion(task: Pick<Task, 'hold' | 'desiredState'>): boolean {
   return task.hold?.isAgain === false && !mayRun(task)
@@ -206,8 +213,8 @@ export interface Task extends Meta<TaskId> {
   /** The earliest time at which a waiting task (desired state `ready`) may be started. */
   readonly startAtMs?: number
   /**
-   * True if the previous task could not even be prepared, so this task is not prepared before
-   * `startAtMs` either.
+   * True if the previous task already failed during preparation. In that case, the preparation of
+   * this task is also delayed until `startAtMs`.
    */
   readonly isHeldBack?: boolean
   /** Present while the task (desired state `ready`) is waiting for other services. */
@@ -243,7 +250,8 @@ type SlotOwner = Pick<Task, 'slot' | 'nodeId'> & Partial<Pick<Task, 'jobIteratio
 
 /**
  * Returns the slot number that the API shows. Swarm numbers job slots from 0, and Docker's CLI
- * waits for exactly those numbers. As a result, a job's first task is named after its node.
+ * waits for exactly those numbers. Task names use the node ID in place of slot 0, so a job's first
+ * task is named after its node.
  */
 export function shownSlot({ slot, jobIteration }: SlotOwner): number {
   return jobIteration === undefined ? slot : Math.max(0, slot - 1)

@@ -1,13 +1,14 @@
-// A Volume object records the nodes on which a named volume is stored. It is written in the same
-// log entry that assigns a task to a node, so that later tasks of that slot find the same data.
+// A Volume object records the nodes on which a named volume is stored. The object is written in the
+// same log entry that assigns a task to a node, so that later tasks of the same slot find the same
+// data.
 
 import type { NodeId, VolumeId } from '../base/id.ts'
 import type { Labels, Meta } from './meta.ts'
 import type { Mount, TaskSpec } from './service.ts'
 
 /**
- * The service label whose value `true` lets an old and a new task write to the same volumes during
- * an update.
+ * If this service label has the value `true`, an old and a new task may write to the same volumes
+ * during an update.
  */
 export const sharedVolumesLabel = 'skep.volume.shared'
 
@@ -17,8 +18,8 @@ export const unnamedPattern = /^[0-9a-f]{64}$/
 export interface VolumePlace {
   readonly nodeId: NodeId
   /**
-   * The names of the slots that write to the volume, such as "shop_pg.1". Names are used so that a
-   * redeployed stack finds its data.
+   * The names of the slots that write to the volume, such as "shop_pg.1". Unlike service IDs, these
+   * names stay the same when a stack is removed and deployed again, so the stack finds its data.
    */
   readonly slots: readonly string[]
   /**
@@ -27,13 +28,13 @@ export interface VolumePlace {
    */
   readonly isMade?: boolean
   /**
-   * True if no task has used the volume here, because it was created manually or predates the
-   * cluster.
+   * True if no task has used the volume on this node. Such a volume was created manually or before
+   * the cluster existed.
    */
   readonly isUnclaimed?: boolean
   /**
-   * The creation time that the node reported. It identifies the volume if its disk reappears on
-   * another node.
+   * The creation time that the node reported. This time identifies the volume if the volume's disk
+   * reappears on another node.
    */
   readonly createdAtMs?: number
 }
@@ -50,8 +51,8 @@ export interface Volume extends Meta<VolumeId> {
 }
 
 /**
- * Reports whether two locations hold the same volume. Two nodes never create a volume with the same
- * name at exactly the same time.
+ * Reports whether two locations hold the same volume, by comparing their creation times. This
+ * assumes that two nodes never create a volume with the same name at exactly the same time.
  */
 export function isSameDisk(
   { createdAtMs }: Pick<VolumePlace, 'createdAtMs'>,

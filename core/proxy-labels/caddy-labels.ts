@@ -25,8 +25,8 @@ interface MutableBlock {
 }
 
 /**
- * No supported directive is nested this deeply. The rest of a longer key is treated as one unknown
- * name.
+ * The maximum nesting depth, which no supported directive reaches. The rest of a longer label key
+ * is treated as one unknown name.
  */
 const depthMax = 8
 

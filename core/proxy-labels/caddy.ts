@@ -1,10 +1,10 @@
-// Converts Caddy labels into claims. As in caddy-docker-proxy, the blocks of all services for one
-// address are merged into one site, so one service's basicauth also protects the paths of the other
-// services.
+// Converts Caddy labels into claims (see claim.ts). As in caddy-docker-proxy, all blocks with the
+// same address are merged into one site, even if they belong to different services. One service's
+// basicauth therefore also protects the paths of the other services.
 //
-// Within a site, Caddy runs basicauth, then the handle with the longest path, then routes, then
-// reverse_proxy. Paths are case-insensitive. See "Directive order", "Path matchers" and "Addresses"
-// at caddyserver.com/docs/caddyfile.
+// Within a site, Caddy runs `basicauth`, then the `handle` block with the longest path, then
+// `route` blocks, then `reverse_proxy`. Paths are case-insensitive. See "Directive order", "Path
+// matchers" and "Addresses" at caddyserver.com/docs/caddyfile.
 
 import { equal } from '../base/equal.ts'
 import { CodedError } from '../base/error.ts'
@@ -178,8 +178,8 @@ function guarded<Kind extends Handling>(
 }
 
 /**
- * Reports whether the block is `tls internal`. Options for obtaining certificates are ignored,
- * because the cluster obtains them.
+ * Reports whether the block is `tls internal`. Options that control how Caddy obtains certificates
+ * are ignored, because the cluster obtains the certificates itself.
  */
 function readTls(tls: Block): boolean {
   allowOnly(tls, /^(dns|resolvers|issuer|ca|key_type|propagation_\w+)$/)
@@ -204,8 +204,8 @@ function readGuard(block: Block): { prefix: string; basicAuth: BasicAuth } {
 function takeMatcher({ name, words }: Block): { prefix: string; words: readonly string[] } {
   const [matcher = ''] = words
   if (!/^([/@]|\*$)/.test(matcher)) return { prefix: '/', words }
-  // Only ASCII paths are supported, because case-insensitive matching is not implemented for other
-  // scripts.
+  // Only ASCII paths are supported, because case-insensitive matching is not implemented for
+  // non-ASCII characters.
   if (!/^(\/[\w./~@:+-]*)?\*$/.test(matcher)) {
     throw refusal(
       `${name} has the matcher ${shown(matcher)}, but only matchers like /path/* are supported`,

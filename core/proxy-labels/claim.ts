@@ -1,9 +1,10 @@
-// A claim describes the requests for one host name and path that a Traefik router or Caddy
-// directive matches, and how they are handled. traefik.ts and caddy.ts turn labels into claims, and
-// foreign-routes.ts decides which claims become routes.
+// A claim describes the requests that a Traefik router or Caddy directive matches for one host name
+// and path. It also describes how those requests are handled. traefik.ts and caddy.ts turn labels
+// into claims, and foreign-routes.ts decides which claims become routes.
 //
-// Unsupported configuration also produces a claim, covering every request that it might match. This
-// prevents those requests from falling through to a less protected route.
+// Unsupported configuration also produces a claim, which covers every request that the
+// configuration might match. This prevents those requests from falling through to a less protected
+// route.
 
 import { CodedError } from '../base/error.ts'
 import { limits } from '../base/limits.ts'
@@ -15,7 +16,7 @@ import { parsePasswordHash } from '../object/password-hash.ts'
 export type Scheme = 'http' | 'https'
 
 export interface Match {
-  /** The host name. If absent, the claim matches any name. */
+  /** The host name. If absent, the claim matches any host name. */
   readonly name?: string
   /** The path prefix, in the format of `PlainPrefix.text`. */
   readonly prefix: string
@@ -25,13 +26,16 @@ export interface Claim extends Match {
   /** The name used in messages, such as "router shop" or "site shop.example". */
   readonly title: string
   /**
-   * The schemes that the claim matches. Empty if the proxy listened on a port other than 80 and
-   * 443.
+   * The schemes that the claim matches. Empty if Traefik or Caddy would listen on a port other than
+   * 80 and 443.
    */
   readonly schemes: readonly Scheme[]
-  /** If two claims match a request, the proxy chose the claim with the higher priority. */
+  /**
+   * If two claims match a request, Traefik or Caddy would choose the claim with the higher
+   * priority.
+   */
   readonly priority: number
-  /** True if a claim without a host name also applies to the names of other services. */
+  /** True if a claim without a host name also applies to the host names of other services. */
   readonly isGlobal?: boolean
   readonly handling: Handling
 }

@@ -1,10 +1,11 @@
-// Decides which claims from Traefik or Caddy labels become routes, and explains why each other
-// claim is not served.
+// Decides which claims from Traefik or Caddy labels become routes, and explains why the remaining
+// claims are not served.
 //
 // The main invariant is that no access restriction is lost. A request goes to the route with the
-// longest prefix, so it is enough to check each claim's own prefix. The route that would receive
-// those requests must not admit any client that the claim rejected. Otherwise that route is not
-// served either, and the next shorter route is checked.
+// longest matching prefix. It is therefore enough to check, for each claim, the route that would
+// receive the requests for the claim's own prefix. That route must not admit any client that the
+// claim rejects. If it does, the route is not served either, and the route with the next shorter
+// prefix is checked.
 
 import { equal } from '../base/equal.ts'
 import type { ServiceId } from '../base/id.ts'
@@ -52,8 +53,8 @@ export function mayNameHosts(labels: Labels): boolean {
 
 /**
  * Computes the routes from Traefik or Caddy labels. `services` must list all services with host
- * labels of any kind, oldest first. No resulting route has the same name and path as another route
- * or a `skep.host` route. Services without claims are omitted.
+ * labels of any kind, oldest first. Each resulting route has a host name and path that no other
+ * route uses, including the `skep.host` routes. Services without claims are omitted.
  */
 export function readForeignRoutes(
   proxy: HostLabels,
@@ -105,7 +106,8 @@ function settleAll(
   own: ReadonlyMap<string, readonly Routed[]>,
 ): readonly Routed[] {
   const byName = Map.groupBy(entries, ({ name }) => name)
-  // A claim without a host name applies either to all names or to the names of its own service.
+  // A claim without a host name applies either to all host names or only to the host names of its
+  // own service.
   const nameless = Map.groupBy(
     (byName.get(undefined) ?? []).filter(isGuarded),
     ({ isGlobal, service }) => (isGlobal ? 'all' : service),
@@ -115,7 +117,8 @@ function settleAll(
   const routes: Routed[] = []
   let nameCount = own.size
   const ownCount = [...own.values()].flat().length
-  // Wildcards are processed last, because they receive the requests for names that are not served.
+  // Wildcards are processed last. A wildcard receives the requests for host names that are not
+  // served, so those host names must be known first.
   for (const name of names.sort((a, b) => Number(a.startsWith('*')) - Number(b.startsWith('*')))) {
     const claims = byName.get(name) ?? []
     const others = [
@@ -152,8 +155,8 @@ function whyFull(counts: Record<'claims' | 'names' | 'routes', number>): string 
 }
 
 /**
- * Returns the routes of one host name. `others` are claims for other names, or no name, that match
- * some of its requests.
+ * Returns the routes of one host name. `others` holds the claims that match some requests for this
+ * host name, although they have a different host name or none.
  */
 function settle(site: {
   name: string
@@ -172,8 +175,8 @@ function settle(site: {
   }
   const all = [...claims, ...others]
   const prefixes = [...new Set(all.map(({ prefix }) => prefix))].sort((a, b) => b.length - a.length)
-  // Repeat until nothing changes, because dropping a route can redirect the requests of another
-  // prefix.
+  // Repeat until nothing changes. When a route is dropped, its requests go to another route, which
+  // must then be checked too.
   for (let count = -1; count !== candidates().length; ) {
     count = candidates().length
     for (const prefix of prefixes) {
@@ -182,8 +185,9 @@ function settle(site: {
     }
   }
   const left = candidates()
-  // The shortest path determines a name's certificate and nodes, so `skep.host` settings are copied
-  // to keep them in effect.
+  // The route with the shortest path determines a host name's certificate and nodes. That route may
+  // be one of these routes, so they copy the settings of the `skep.host` routes to keep those
+  // settings in effect.
   const [first] = ours.map(({ route }) => route).sort((a, b) => a.path.length - b.path.length)
   const shared = { name, https: first?.https ?? httpsOf(left), nodes: first?.nodes ?? [] }
   return [...Map.groupBy(left, ({ prefix }) => prefix).values()].flatMap((rivals) =>
@@ -192,8 +196,9 @@ function settle(site: {
 }
 
 /**
- * Given the claims on one path, drops candidate routes, longest first, until it finds a route that
- * keeps all access restrictions.
+ * Takes the claims on one path and finds a route that keeps all of their access restrictions.
+ * Candidate routes are checked in order of descending prefix length, and each candidate that fails
+ * the check is dropped.
  */
 function keepGuards(claims: readonly Entry[], name: string): void {
   let taken = 0
@@ -212,8 +217,8 @@ function isSecure({ schemes }: Claim): boolean {
 }
 
 /**
- * Returns a reason if a higher priority claim, such as a maintenance page, takes all of the entry's
- * requests. A password-protected entry is served anyway.
+ * Returns a reason not to serve the entry if a claim with a higher priority, such as a maintenance
+ * page, takes all of the entry's requests. A password-protected entry is served anyway.
  */
 function whyOutranked(entry: Candidate, rivals: readonly Candidate[]): string | undefined {
   const above = rivals.find(
@@ -228,8 +233,8 @@ function whyOutranked(entry: Candidate, rivals: readonly Candidate[]): string | 
 }
 
 /**
- * Returns a reason if another route owns the entry's path. `skep.host` routes take precedence, and
- * /x and /x/ count as the same path.
+ * Returns a reason not to serve the entry if another route owns the entry's path. `skep.host`
+ * routes take precedence, and /x and /x/ count as the same path.
  */
 function whyTaken(
   entry: Candidate,
@@ -251,7 +256,8 @@ const takenByOwn = `${hostLabel} already uses its name and path`
  */
 function wouldLose(claim: Entry, taker: Candidate): boolean {
   if (claim === taker || claim.schemes.length === 0) return false
-  // An HTTPS-only route just redirects HTTP requests. The reverse is not safe to assume, because an
+  // An HTTPS-only route only redirects HTTP requests, so it cannot expose the requests of an
+  // HTTP-only claim. An HTTP-only route is not assumed to be harmless to an HTTPS claim, because an
   // entry point may have redirected everything to HTTPS.
   if (!isSecure(claim) && !taker.schemes.includes('http')) return false
   const isFirst = claim.priority >= taker.priority
@@ -279,8 +285,8 @@ function titleOf(entry: Entry, seenFrom: Entry): string {
 }
 
 /**
- * Returns the HTTPS mode of a name. A name has one certificate, so HTTPS is enabled if any of its
- * paths uses HTTPS.
+ * Returns the HTTPS mode of a host name. All paths of a host name share one certificate, so HTTPS
+ * is enabled if any of the paths uses HTTPS.
  */
 function httpsOf(candidates: readonly Candidate[]): HttpsMode {
   if (!candidates.some(isSecure)) return { type: 'off' }
@@ -288,8 +294,8 @@ function httpsOf(candidates: readonly Candidate[]): HttpsMode {
 }
 
 /**
- * Merges the claims for one prefix into a route. The first claim wins, together with identical
- * claims for the other scheme.
+ * Merges the claims for one prefix into a route. The first claim wins. Claims that differ from it
+ * only in their scheme (HTTP or HTTPS) become part of the same route.
  */
 function merge(
   rivals: readonly Candidate[],
@@ -316,8 +322,8 @@ function merge(
 }
 
 /**
- * Returns the explanation for an unserved claim. `skep.host` routes are always served, so the text
- * warns if such a route exposes protected requests.
+ * Returns the explanation for a claim that is not served. A `skep.host` route is served even if it
+ * exposes requests that the claim protected. In that case, the explanation includes a warning.
  */
 function sentenceOf(entry: Entry, own: ReadonlyMap<string, readonly Routed[]>): string | undefined {
   const { title, name = '', prefix, why, service } = entry

@@ -51,8 +51,8 @@ export function sortTraefikLabels(labels: Labels): TraefikLabels | undefined {
     } else if (kind === 'routers' || kind === 'middlewares' || kind === 'services') {
       put(kind, name, [rest.join('.'), value])
     } else if (kind !== 'serverstransports') {
-      // Traefik also ignores all labels of such a service. The unknown label might be a misspelled
-      // access restriction.
+      // An unknown label might be a misspelled access restriction, so none of the service's routers
+      // are served. Traefik also ignores all labels of such a service.
       fault ??= refusal(`label traefik.${shown(key)} is not recognized`)
     }
   }

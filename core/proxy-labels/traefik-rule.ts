@@ -13,7 +13,7 @@ import { type Match, orRefusal, readName, readPrefix, refusal, shown } from './c
 
 export interface Rule {
   readonly matches: readonly Match[]
-  /** Present if `matches` only approximates the rule, with the reason. */
+  /** The reason why `matches` only approximates the rule. Absent if `matches` is exact. */
   readonly fault?: CodedError | undefined
 }
 

@@ -96,8 +96,8 @@ function claimsOfService(labels: TraefikLabels, middlewares: Middlewares): reado
  * is true if any router of the service uses TLS.
  */
 function onlyRedirects(router: Router, hasTls: boolean): boolean {
-  // A router with access control remains a claim, because its supposed redirect may have let
-  // requests through.
+  // A router with access control still produces a claim. Its redirect is only assumed, so the
+  // router may in fact have passed requests on to the service.
   if (!router.isRedirected || (router.basicAuth ?? router.fault) !== undefined) return false
   if (router.entryPoints.length > 0) return schemesOf(router).join() === 'http'
   return hasTls && !router.hasTls
@@ -175,8 +175,8 @@ function targetOf({
 }
 
 /**
- * Returns the v1 frontends. Labels without a segment are defaults for the named segments, and form
- * a frontend only if there are no named segments.
+ * Returns the v1 frontends. Labels without a segment provide the defaults for the named segments.
+ * These labels form their own frontend only if there are no named segments.
  */
 function frontendsOf({ segments }: TraefikLabels): readonly Router[] {
   const shared = segments.get('') ?? []
@@ -224,8 +224,9 @@ function frontendAuth(settings: Settings): Effects {
 }
 
 /**
- * Infers an entry point's scheme from its name, because labels do not include its port. Other
- * names, such as "internal" or "vpn", may imply restricted access.
+ * Infers an entry point's scheme from the entry point's name, because labels do not include the
+ * port. Unrecognized names, such as "internal" or "vpn", get no scheme because they may imply
+ * restricted access.
  */
 function schemeOfEntryPoint(name: string): Scheme | undefined {
   if (/^(http|web|web[-_]?insecure)$/i.test(name)) return 'http'
@@ -253,7 +254,8 @@ function claimsOfRouter(router: Router, fault: CodedError | undefined): readonly
   const matches = rule instanceof CodedError ? [] : rule.matches
   return (matches.length > 0 ? matches : [{ prefix: '/' }]).map((match): Claim => {
     const handling = handlingOf({ ...router, ...defined({ fault }) }, match)
-    // A protected router on an unknown entry point is assumed to cover both ports.
+    // A router with access control on an unknown entry point is assumed to cover both port 80 and
+    // port 443.
     const isUnsure = listened.length === 0 && handling.type === 'unserved' && handling.isGuarded
     const schemes =
       router.isRedirected && handling.type === 'served' ? (['https'] as const) : listened
@@ -295,8 +297,8 @@ function handlingOf(router: Router, match: Match): Handling {
 }
 
 /**
- * Reports whether the route's whole prefix is stripped. Throws if only a part of it, or more than
- * it, is stripped.
+ * Reports whether the route's whole prefix is stripped. Throws if the stripped prefix is shorter or
+ * longer than the route's prefix.
  */
 function stripsAll(stripped: readonly string[], prefix: string): boolean {
   const first = stripped

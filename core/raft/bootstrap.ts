@@ -47,9 +47,9 @@ export function joinState(epoch: Epoch): Restored {
 }
 
 /**
- * Starts a new epoch from this member's state (`agent recover`). Its whole log counts as committed,
- * it becomes the only member, and it rejects messages from the former members. Entries that only
- * the other members had are lost.
+ * Starts a new epoch from this member's state (`agent recover`). The member's whole log counts as
+ * committed. The member becomes the only member of the cluster, and rejects messages from the
+ * former members. Entries that only the other members had are lost.
  */
 export function recoverState(
   restored: Restored,

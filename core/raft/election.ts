@@ -50,9 +50,9 @@ function hasLiveLeader(state: RaftState): boolean {
 export function electionTimedOut(state: RaftState): void {
   if (!mayCampaign(state)) {
     resetElectionTimer(state)
-    // A learner that hears from no leader may have been removed without noticing. It cannot win an
-    // election, but it sends pre-votes to all members, because their responses would tell it that
-    // it was removed.
+    // A learner that hears from no leader may have been removed without noticing. A learner cannot
+    // win an election, but it still sends pre-votes to all members. If the learner was removed,
+    // their responses will say so.
     askPreVotes(state, () => true)
     return
   }

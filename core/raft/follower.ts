@@ -57,9 +57,10 @@ export function onCommit(state: RaftState, message: Commit): void {
 }
 
 /**
- * Advances the commit index, but only over entries that were matched with the leader since this
- * member started. The leader may rely on an acknowledgement from before a restart, and the disk may
- * have been restored from an older image since then.
+ * Advances the commit index, but only over entries that are known to match the leader's log since
+ * this member last started. The leader may be relying on an acknowledgement from before a restart.
+ * Since then, the disk may have been restored from an older image, so the local entries may differ
+ * from those that were acknowledged.
  */
 function learnCommit(state: RaftState, commit: number): void {
   commitTo(state, Math.min(commit, state.matched))
@@ -94,8 +95,8 @@ export function onAppend(state: RaftState, from: MemberId, message: Append): voi
 }
 
 /**
- * Appends the entries that the log lacks. Only a term conflict truncates the log, so a delayed,
- * shorter append removes nothing.
+ * Appends the entries that the log lacks. The log is truncated only if an entry has a conflicting
+ * term. A delayed append message with fewer entries therefore removes nothing.
  */
 function appendNew(state: RaftState, message: Append): void {
   for (const entry of message.entries) {

@@ -1,15 +1,17 @@
 // Decides which messages a member accepts. The sender must belong to the same epoch, must be in its
 // newest incarnation, and must not have been removed.
 //
-// On every start, a member increments a durable counter and draws a random nonce. Together they
-// identify an incarnation. Peers persist a member's newest incarnation before they act on its
-// messages. They accept a newer incarnation only if it lists the known incarnation among its
-// predecessors. Otherwise the member's disk was wiped, restored from an image or copied, and the
-// member must not vote because it may have lost earlier votes.
+// Whenever a member starts, it increments a durable counter and generates a random nonce. The
+// counter and the nonce together identify an incarnation. Peers persist a member's newest
+// incarnation before they act on the member's messages. A peer accepts a newer incarnation only if
+// that incarnation lists the known incarnation among its predecessors. Otherwise the member's disk
+// was wiped, restored from an image or copied, and the member must not vote because it may have
+// lost earlier votes.
 //
-// An image taken during the same incarnation passes that check, but contains less than the member
-// has acknowledged. The leader therefore broadcasts what each member has promised, and a new
-// incarnation must find at least that much on its disk.
+// A disk image that was taken during the known incarnation passes that check, but may lack entries
+// that the member acknowledged later. The leader therefore broadcasts each member's promise, which
+// is the term and log index that the member has acknowledged. A new incarnation must find at least
+// that term and index on its disk.
 
 import { appendNoop } from './leader.ts'
 import {
@@ -69,8 +71,9 @@ function isKnownIncarnation(state: RaftState, from: MemberId, message: Message):
   } else if (message.incarnation.counter > known.counter && message.type !== 'introduction') {
     refuseSender(state, from, message, 'unknown')
   } else {
-    // A diverging history means a copied, wiped or restored disk. A lower counter may only be a
-    // delayed message.
+    // If the sender does not descend from the known incarnation, its disk was copied, wiped or
+    // restored, so the sender is distrusted. A lower counter is no proof of this, because the
+    // message may just have been delayed.
     if (incarnation.counter >= known.counter) distrust(state, from)
     refuseSender(state, from, message, 'outdated')
   }

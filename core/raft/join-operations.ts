@@ -13,7 +13,8 @@ export function mergeOperations(
 ): readonly StorageOperation[] {
   const joined: StorageOperation[] = []
   /**
-   * The entries of the last operation in the result, as long as more entries can be merged into it.
+   * The entries of the last operation in the result, while that operation can still take more
+   * entries.
    */
   let open: Entry[] = []
   let openBytes = 0

@@ -134,11 +134,12 @@ function broadcastHeartbeat(state: RaftState): void {
       type: 'heartbeat',
       commit: Math.min(progress.match, state.commit),
       round: leader.round,
-      // The follower echoes this time. If no response is expected, a constant value makes the
-      // delta-encoded message smaller.
+      // The follower echoes this time in its response. If no response is expected, 0 is sent
+      // instead, because a value that does not change makes the delta-encoded message smaller.
       sentAtTicks: isQuiet ? 0 : state.now,
       electionTicks: state.electionTicks,
-      // The promises are omitted if the follower has acknowledged a round that contained them.
+      // The promises are omitted if the follower has acknowledged a heartbeat round that contained
+      // them.
       promises: progress.roundAcked >= leader.promisesRound ? {} : leader.promises,
       isQuiet,
     })
@@ -147,9 +148,9 @@ function broadcastHeartbeat(state: RaftState): void {
 }
 
 /**
- * Reports whether the follower may skip its response to this heartbeat, because it is up to date
- * and responded to the previous round. Heartbeat responses would otherwise be half of the traffic
- * of an idle cluster.
+ * Reports whether the follower may skip its response to this heartbeat. This is allowed if the
+ * follower is up to date and responded to the previous round. Without this rule, heartbeat
+ * responses would be half of the traffic of an idle cluster.
  */
 function mayBeQuiet(state: RaftState, progress: FollowerProgress): boolean {
   const { round, reads, promisesRound } = leaderOf(state)
@@ -216,8 +217,8 @@ export function onAppendRefusal(state: RaftState, from: MemberId, message: Appen
   } else {
     if (progress.next - 1 !== message.prevIndex) return
     const meet = lastAtMost(state.log, message.hintIndex, message.hintTerm)
-    // If the logs diverge before the leader's first entry, `next` points into the compacted range,
-    // which triggers a snapshot.
+    // If the logs diverge before the leader's first entry, `next` points to a compacted entry, and
+    // the follower is then sent a snapshot.
     const next = Math.min(message.prevIndex, Math.min(meet.index, message.hintIndex) + 1)
     becomeProbe(progress, next)
   }
@@ -241,8 +242,8 @@ export function onHeartbeatReply(state: RaftState, from: MemberId, message: Hear
     progress.isPaused = false
     if (progress.match < lastIndex(state.log)) sendAppends(state, progress)
   } else if (progress.state === 'replicate' && progress.match < lastIndex(state.log)) {
-    // The follower acknowledged nothing for a whole round, so an append may have been lost. An
-    // empty append detects the gap.
+    // The follower acknowledged nothing for a whole heartbeat round, so an append may have been
+    // lost. Send an empty append, which the follower rejects if it is missing entries.
     if (progress.match === progress.matchAtReply) sendAppend(state, progress, true)
     else sendAppends(state, progress)
   }
@@ -280,7 +281,7 @@ function sendCommit(state: RaftState): void {
 
 /**
  * Notifies the most recently removed member of its removal. If the message is lost, the member
- * finds out from its next pre-vote.
+ * finds out from the responses to its next pre-vote.
  */
 function notifyRemoved(state: RaftState): void {
   const { removed } = membershipAt(state, state.commit).membership

@@ -1,19 +1,19 @@
-// Defines all limits of the Raft implementation. The simulator chooses small random values so that
-// it reaches each limit.
+// Defines all limits of the Raft implementation. The simulator sets the limits to small random
+// values, so that simulated runs reach each limit.
 
 import { assert } from '../base/assert.ts'
 
 export interface RaftLimits {
   /**
-   * The maximum entries and bytes in one append message. An entry that exceeds the byte limit is
-   * sent in a message of its own.
+   * The maximum number of entries and of bytes in one append message. An entry that exceeds the
+   * byte limit is sent in a message of its own.
    */
   readonly messageEntriesMax: number
   readonly messageBytesMax: number
   /** The maximum number of unacknowledged append messages for one follower. */
   readonly inflightMessagesMax: number
   readonly inflightBytesMax: number
-  /** The maximum size of one proposal, and of all uncommitted entries together. */
+  /** The maximum size of one proposal, and the maximum total size of all uncommitted entries. */
   readonly entryBytesMax: number
   readonly uncommittedBytesMax: number
   /** The maximum number of reads that wait for confirmation by a quorum. */

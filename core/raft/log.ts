@@ -105,8 +105,8 @@ export function reset(log: RaftLog, base: { index: number; term: number }): void
 }
 
 /**
- * Returns the last position at or before `index` whose term is at most `term`. Two diverging logs
- * may still match at that position.
+ * Returns the last position at or before `index` whose term is at most `term`. This is the last
+ * position at which two diverging logs can still match.
  */
 export function lastAtMost(
   log: RaftLog,

@@ -34,13 +34,13 @@ export interface FollowerProgress {
   /** The time of the follower's last response, in the leader's ticks. */
   heardAt: number
   /**
-   * The time of the last heartbeat that required no response. The follower's inactivity is measured
-   * from this time at the earliest.
+   * The time of the last heartbeat that required no response. Inactivity of the follower before
+   * this time is not counted.
    */
   excusedAt: number
   /**
-   * Whether the follower has ever responded to this leader. Until it has, `heardAt` is the time at
-   * which tracking began.
+   * Whether the follower has ever responded to this leader. Until the first response, `heardAt` is
+   * the time at which tracking began.
    */
   hasAnswered: boolean
   /**
@@ -50,8 +50,8 @@ export interface FollowerProgress {
   roundAcked: number
   roundSent: number
   /**
-   * The value of `match` when the newest round was sent. A response with a shorter log shows that
-   * the follower lost data.
+   * The value of `match` when the newest heartbeat round was sent. If the response reports a
+   * shorter log, the follower has lost data.
    */
   matchAtRound: number
   /**

@@ -78,8 +78,8 @@ export function proposeMembership(state: RaftState, change: MembershipChange): v
   const next = changeMembership(membershipOf(state), change, {
     isReachable: (id) => isResponding(state, id),
     entriesBehind: (id) => {
-      // A learner that has acknowledged nothing may have an empty log, and a member with an empty
-      // log does not vote.
+      // A learner that has acknowledged nothing counts as infinitely far behind, so that it is not
+      // promoted. Its log may be empty, and a member with an empty log does not vote.
       const match = progress.get(id)?.match ?? 0
       return match === 0 ? Number.POSITIVE_INFINITY : lastIndex(state.log) - match
     },

@@ -177,8 +177,8 @@ function makeState(config: RaftConfig, restored: Restored): RaftState {
 }
 
 /**
- * Builds the in-memory log from the stored entries. They begin at index 1, directly after the
- * snapshot, or inside the snapshot's range.
+ * Builds the in-memory log from the stored entries. The stored entries may begin at index 1, or
+ * directly after the snapshot, or at an index that the snapshot covers.
  */
 function restoreLog(restored: Restored): RaftLog {
   const { hardState, snapshot, entries } = restored
@@ -201,8 +201,8 @@ function restoreLog(restored: Restored): RaftLog {
 
 /**
  * Reports whether the stored log ends before the snapshot or conflicts with it. A snapshot can be
- * ahead of the local log, because an entry is applied as soon as a quorum has stored it, even if
- * this member has not.
+ * ahead of the local log, because an entry is applied as soon as a quorum has stored it. This
+ * member may not have stored the entry by then.
  */
 function isLogStale({ snapshot, entries }: Restored): boolean {
   if (snapshot === undefined) return false
@@ -221,7 +221,8 @@ function readLog(state: RaftState, restored: Restored): void {
     const { membershipIndex: index, membership } = snapshot
     state.memberships.push({ index, membership })
   }
-  // This reads the in-memory log, because the stored entries may be stale and were then discarded.
+  // Read the in-memory log instead of the stored entries, because stale stored entries have already
+  // been discarded from the in-memory log.
   for (const entry of state.log.entries) {
     assert(
       entry.term <= state.term,
@@ -416,7 +417,8 @@ function complete(state: RaftState, operation: PendingOperation, isLast: boolean
   }
   if (state.role === 'stopped') return
   if (operation.selfVoteTerm !== undefined) countOwnVote(state, operation.selfVoteTerm)
-  // The leader commits once per disk sync, because every commit sends a message to each follower.
+  // The leader advances the commit index only once per disk sync, because every advance sends a
+  // message to each follower.
   if (state.leader !== undefined && isLast) maybeCommit(state)
   for (const from of operation.introduced) {
     const messages = state.deferred.get(from) ?? []
@@ -428,8 +430,8 @@ function complete(state: RaftState, operation: PendingOperation, isLast: boolean
 }
 
 /**
- * Reports whether a deferred message is still valid. It is invalid if this member has stopped or
- * has seen a newer incarnation of the sender.
+ * Reports whether a deferred message is still valid. The message is invalid if this member has
+ * stopped or has seen a newer incarnation of the sender.
  */
 function isStillSeen(state: RaftState, from: MemberId, message: Message): boolean {
   if (state.role === 'stopped') return false

@@ -55,8 +55,8 @@ export function confirmReads(state: RaftState): void {
 }
 
 /**
- * Returns the unsent heartbeat round that the pending reads need. Returns 0 if no read is pending
- * or a round is still in flight.
+ * Returns the number of the heartbeat round that must be sent to confirm the pending reads. Returns
+ * 0 if no read is pending or a round is still in flight.
  */
 export function roundOfNewestRead(state: RaftState): number {
   const leader = present(state.leader, 'the leader state')

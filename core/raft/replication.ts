@@ -30,8 +30,8 @@ export function sendAppends(state: RaftState, progress: FollowerProgress): void 
 }
 
 /**
- * Sends one append that starts at `next`. Returns false if the entries are compacted, and sends a
- * snapshot instead.
+ * Sends one append that starts at `next`. If the entries are compacted, sends a snapshot instead
+ * and returns false.
  */
 export function sendAppend(
   state: RaftState,

@@ -109,8 +109,8 @@ function sendChunk(state: RaftState, progress: FollowerProgress): void {
 }
 
 /**
- * Resends a chunk that is unacknowledged after an election timeout. Abandons the transfer if the
- * follower stays unreachable.
+ * Resends a chunk that has not been acknowledged within one election timeout. Abandons the transfer
+ * if the follower stays unreachable.
  */
 export function tickSnapshot(state: RaftState, progress: FollowerProgress): void {
   const { transfer } = progress

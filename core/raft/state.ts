@@ -34,14 +34,14 @@ export interface PendingOperation {
   readonly id: number
   readonly startedAt: number
   /**
-   * The index up to which the log is durable when this operation completes. A later truncation
-   * lowers it.
+   * The index up to which the log is durable when this operation completes. If the log is truncated
+   * before then, this index is lowered.
    */
   lastIndex: number
   /** The term in which this member voted for itself, if this operation persists that vote. */
   readonly selfVoteTerm: number | undefined
   readonly withheld: readonly Outgoing[]
-  /** The members whose new incarnation this operation persists. */
+  /** The members whose new incarnations are persisted by this operation. */
   readonly introduced: readonly MemberId[]
 }
 
@@ -55,8 +55,8 @@ export interface LeaderState {
   readonly firstIndex: number
   round: number
   /**
-   * The members' promises as sent in heartbeats, and the first round that carried this version of
-   * them.
+   * The members' promises as they are sent in heartbeats, and the first heartbeat round that
+   * carried the current promises.
    */
   promises: Promises
   promisesRound: number
@@ -260,8 +260,8 @@ export function truncateLog(state: RaftState, from: number): void {
 }
 
 /**
- * Stops counting the entries starting at `from` as durable, even for writes in flight, because they
- * are about to be overwritten.
+ * Stops counting the entries from `from` onward as durable, because these entries are about to be
+ * overwritten. This also applies to entries whose write is still in flight.
  */
 export function forgetDurable(state: RaftState, from: number): void {
   state.durableIndex = Math.min(state.durableIndex, from - 1)
@@ -319,7 +319,8 @@ export function isSameIncarnation(a: Incarnation, b: Incarnation): boolean {
 }
 
 /**
- * Reports whether an incarnation found less on its disk than an earlier incarnation had promised.
+ * Reports whether the member, when it started this incarnation, found less on its disk than an
+ * earlier incarnation had promised to keep.
  */
 export function isPromiseBroken(promised: Promised | undefined, start: Incarnation): boolean {
   if (promised === undefined || promised.counter >= start.counter) return false
@@ -331,8 +332,8 @@ export function isPromiseBroken(promised: Promised | undefined, start: Incarnati
 export function mergePromises(state: RaftState, others: Promises): void {
   for (const [id, promised] of Object.entries(others)) {
     const start = id === state.id ? state.incarnation : state.seen[id]
-    // A promise from an unknown incarnation is ignored, because it cannot be ordered against the
-    // known incarnation.
+    // A promise from an unknown incarnation is ignored, because there is no way to tell whether
+    // that incarnation came before or after the known incarnation.
     if (start === undefined || start.counter < promised.counter) continue
     const before = state.promises[id]
     if (before !== undefined && !isFurther(promised, before)) continue
@@ -470,9 +471,11 @@ export function refuse(state: RaftState, refusal: Omit<RaftRefusal, 'leaderId'>)
 }
 
 /**
- * Reports whether this member may campaign. It must be a voter in the current configuration or,
- * while that configuration is uncommitted, in the previous one. Otherwise an uncommitted removal
- * could block the cluster, because the member with the longest log must be able to become leader.
+ * Reports whether this member may campaign. The member must be a voter in the current
+ * configuration. While that configuration is uncommitted, being a voter in the previous
+ * configuration is also enough. A member whose removal is uncommitted may have the longest log, and
+ * may therefore be the only member that can win an election. If it could not campaign, the cluster
+ * would have no leader.
  */
 export function mayCampaign(state: RaftState): boolean {
   if (isVoter(membershipOf(state), state.id)) return true

@@ -1,12 +1,12 @@
 // Defines the interface of core/raft, which consists of the input events and the resulting updates.
 //
 // A member is a state machine without a clock, a disk or a socket. Each step takes one event and
-// returns what to write (`save`), what to send (`send`) and what to apply (`committed`). The
-// caller, called the host, performs these actions.
+// returns what to write (`save`), what to send (`send`) and what to apply (`committed`). The code
+// that calls Raft, known as the host, performs these actions.
 //
 // A promise (a vote or an acknowledgement) may be sent only after the write that it depends on is
-// durable. Raft withholds such messages and returns them in the update of the `persisted` event, so
-// the host cannot send them too early.
+// durable. Raft withholds such messages until the host reports the write with a `persisted` event.
+// The host therefore cannot send them too early.
 //
 //   host                                    raft
 //    |-- received, proposed, ticked ... -->  |
@@ -44,8 +44,8 @@ export interface Membership {
 }
 
 /**
- * One lineage of the cluster. `recoverState` starts a new epoch, and members reject messages from
- * other epochs.
+ * One branch of the cluster's history. `recoverState` starts a new epoch, and members reject
+ * messages from other epochs.
  */
 export interface Epoch {
   readonly counter: number
@@ -55,8 +55,8 @@ export interface Epoch {
 }
 
 /**
- * Identifies one start of a member. Two incarnations with the same counter show that a disk was
- * copied or restored.
+ * Identifies one run of a member, from startup until it stops. Two different incarnations with the
+ * same counter show that a disk was copied or restored.
  */
 export interface Incarnation {
   readonly counter: number
@@ -69,9 +69,10 @@ export type Incarnations = Readonly<Record<MemberId, Incarnation>>
 
 /**
  * The state that a member has promised to keep. In incarnation `counter` or earlier, the member
- * stored this term and acknowledged the log up to `index` to that term's leader. Terms never
- * decrease, and acknowledged entries are not truncated within the term. A later incarnation that
- * finds less on its disk was therefore restored from an older image.
+ * stored this term, and acknowledged the log up to `index` to that term's leader. Terms never
+ * decrease, and acknowledged entries are not truncated within the term. If a later incarnation
+ * finds a lower term or index on its disk, the disk must therefore have been restored from an older
+ * image.
  */
 export interface Promised {
   readonly counter: number
@@ -110,8 +111,8 @@ export interface HardState {
   readonly term: number
   readonly votedFor: MemberId | undefined
   /**
-   * A lower bound of the commit index. On restore, the host uses the maximum of this value and of
-   * every operation's `commit`.
+   * A lower bound of the commit index. When the host restores the state, it uses the highest of
+   * this value and the `commit` values of all stored operations.
    */
   readonly commit: number
   readonly epoch: Epoch
@@ -121,8 +122,8 @@ export interface HardState {
   /** The highest known incarnation of each peer. Messages from lower incarnations are rejected. */
   readonly seen: Incarnations
   /**
-   * The highest known promise of each peer. It may lag, because it is saved only when the hard
-   * state changes for another reason.
+   * The highest known promise of each peer. This record may be out of date, because it is saved
+   * only when the hard state changes for another reason.
    */
   readonly promises: Promises
 }
@@ -161,9 +162,10 @@ export interface Restored {
 }
 
 /**
- * One write to storage. The host performs operations in the order of their IDs, may sync several
- * together, and reports the last one of each group with `persisted`. The parts of an operation are
- * applied in the order chunk, install, hardState, entries, and must be atomic across a crash.
+ * One write to storage. The host performs operations in the order of their IDs. It may sync several
+ * operations together, and then reports only the last one with `persisted`. The parts of an
+ * operation are applied in this order: `chunk`, `install`, `hardState`, `entries`. After a crash,
+ * either all parts or none of them must be on disk.
  */
 export interface StorageOperation {
   readonly id: number
@@ -256,7 +258,7 @@ export interface AppendReply extends Header {
 }
 /**
  * Reports that the follower lacks the entry (prevIndex, prevTerm). The last entry that might match
- * is (hintIndex, hintTerm).
+ * the leader's log is (hintIndex, hintTerm).
  */
 export interface AppendRefusal extends Header {
   readonly type: 'appendRefusal'
@@ -264,7 +266,10 @@ export interface AppendRefusal extends Header {
   readonly hintIndex: number
   readonly hintTerm: number
 }
-/** Notifies a follower that the commit index has advanced. It has no response. */
+/**
+ * Notifies a follower that the commit index has advanced. The follower does not respond to this
+ * message.
+ */
 export interface Commit extends Header {
   readonly type: 'commit'
   readonly commit: number
@@ -273,16 +278,16 @@ export interface Heartbeat extends Header {
   readonly type: 'heartbeat'
   readonly commit: number
   /**
-   * Increases with every broadcast. A response confirms the reads that were requested before this
-   * round was sent.
+   * The number of the heartbeat round, which increases with every broadcast. A response confirms
+   * the reads that were requested before this round was sent.
    */
   readonly round: number
   readonly sentAtTicks: number
   /** The leader's election timeout, adapted to the round-trip time. */
   readonly electionTicks: number
   /**
-   * The promises of all members, as known to the leader. It is empty if the follower has already
-   * received them.
+   * The promises of all members, as known to the leader. The field is empty if the follower has
+   * already received these promises.
    */
   readonly promises: Promises
   /**
@@ -323,8 +328,8 @@ export interface TermNotice extends Header {
   readonly type: 'termNotice'
 }
 /**
- * Lists the sender's earlier incarnations, so that a peer can check that they include the
- * incarnation that it knows.
+ * Lists the sender's earlier incarnations, so that a peer can check that its last known incarnation
+ * of the sender is in the list.
  */
 export interface Introduction extends Header {
   readonly type: 'introduction'
@@ -394,7 +399,7 @@ export type RaftEvent =
       readonly snapshot: Snapshot
       readonly entriesKept?: number
     }
-  /** Reports that the transport lost or dropped messages to this member. */
+  /** Reports that the transport lost or dropped messages that were sent to `member`. */
   | { readonly type: 'unreachable'; readonly member: MemberId }
   | { readonly type: 'diskFull' }
   | { readonly type: 'diskFreed' }
@@ -506,13 +511,14 @@ export interface FollowerStatus {
 }
 
 /**
- * The Raft state machine. Only `step` changes its state, and the other members of this interface
- * read it.
+ * The Raft state machine. Only `step` changes the state. The other properties and methods only read
+ * the state.
  */
 export interface Raft {
   /**
    * Handles one event. For events other than `ticked`, `elapsedTicks` is the time since the last
-   * step, which keeps measurements accurate. Only `ticked` fires timers.
+   * step. Raft needs this value to measure time accurately between `ticked` events. Only `ticked`
+   * fires timers.
    */
   readonly step: (event: RaftEvent, elapsedTicks?: number) => RaftUpdate
   readonly id: MemberId

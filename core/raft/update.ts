@@ -57,8 +57,8 @@ function makeOperation(state: RaftState): RaftUpdate['save'] {
 }
 
 /**
- * Handles the withheld messages of a step that wrote nothing. They wait for the newest write in
- * flight, or are sent now if there is none.
+ * Handles the withheld messages of a step that wrote nothing. The messages wait for the newest
+ * write in flight, or are sent now if no write is in flight.
  */
 function releaseOrAttach(state: RaftState): void {
   const { withheld } = state.out

@@ -149,7 +149,10 @@ function matches(wanted: Partial<Platform>, has: Platform): boolean {
   )
 }
 
-/** Compares a task's reservation with the node that has the most of the missing resource. */
+/**
+ * Explains a shortage by comparing the task's reservation with the largest free amount of that
+ * resource on the excluded nodes.
+ */
 function explainShortage(out: readonly NodeUsage[], task: Task): string {
   const { nanoCpus = 0, memoryBytes = 0, generic = [] } = task.spec.resources?.reservations ?? {}
   const mostOf = (among: readonly NodeUsage[], amount: (usage: NodeUsage) => number) =>
@@ -170,7 +173,10 @@ function explainShortage(out: readonly NodeUsage[], task: Task): string {
   return `it reserves ${formatMemory(memoryBytes, Math.ceil)} of memory, but ${nodeName(byMemory.node)} has only ${formatMemory(byMemory.memoryBytesFree, Math.floor)} available. Reduce --reserve-memory or add a node`
 }
 
-/** The caller chooses the rounding, so that a small shortage does not show as two equal sizes. */
+/**
+ * The caller chooses the rounding direction, so that the needed size and the available size do not
+ * look equal when they differ only slightly.
+ */
 function formatMemory(bytes: number, round: (value: number) => number): string {
   if (bytes < 2 ** 30) return `${round(Math.max(0, bytes) / 2 ** 20)} MiB`
   return `${round((bytes * 10) / 2 ** 30) / 10} GiB`

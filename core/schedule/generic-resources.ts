@@ -1,6 +1,6 @@
-// Accounts for generic resources, which are the resources of a node other than CPUs and memory.
-// They are either counted (ssd=3) or named (gpu=GPU-a). A task reserves a number of units or one
-// named unit, and is informed which units it received.
+// Keeps track of generic resources, which are the resources of a node other than CPUs and memory. A
+// generic resource is either counted (ssd=3) or named (gpu=GPU-a). A task reserves a number of
+// units or one named unit, and is informed which units it received.
 
 import type { GenericResource } from '../object/node.ts'
 

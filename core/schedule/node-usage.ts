@@ -12,8 +12,8 @@ export interface NodeUsage {
   /** The tasks that are assigned to the node and have not exited. */
   readonly tasks: readonly Task[]
   /**
-   * The number of tasks of each service. `placed` overrides `counts` for services to which
-   * `withTask` has added tasks.
+   * The number of tasks of each service. If `withTask` has added tasks to a service, the current
+   * number is in `placed` instead of `counts`.
    */
   readonly counts: ReadonlyMap<ServiceId, number>
   readonly placed: ReadonlyMap<ServiceId, number>

@@ -36,7 +36,8 @@ interface Candidate {
   /** The number of the service's tasks on the node. */
   readonly own: number
   /**
-   * True if too many of the service's tasks have recently failed on the node, which ranks it last.
+   * True if too many of the service's tasks have recently failed on the node. Such a node is ranked
+   * last.
    */
   readonly isTroubled: boolean
 }
@@ -50,8 +51,8 @@ export function rankNodes(
   usages: ReadonlyMap<NodeId, NodeUsage>,
   { task, before }: { readonly task: Task; readonly before?: Ranking | undefined },
 ): Ranking {
-  // The failure counts are reused, because pending tasks may be ranked individually and each
-  // ranking would scan all tasks of the service.
+  // Reuse the failure counts of the previous ranking. Each pending task may need its own ranking,
+  // and counting the failures again would scan all tasks of the service every time.
   const isSameVersion =
     before?.task.serviceId === task.serviceId && before.task.specVersion === task.specVersion
   const troubled = isSameVersion ? before.troubled : failingNodes(view, task)
@@ -78,7 +79,8 @@ export function isAlike(a: Task, b: Task): boolean {
     b.nodeId === undefined &&
     mayRun(a) &&
     mayRun(b) &&
-    // The first task may create a volume, which then determines the node of the other tasks.
+    // Tasks with volumes cannot share a ranking. The first task may create a volume, and the
+    // location of that volume then determines the node of the other tasks.
     !hasVolumes(a.spec) &&
     (a.spec === b.spec || equal(a.spec, b.spec)) &&
     (a.ports === b.ports || equal(a.ports, b.ports))
@@ -118,7 +120,10 @@ export function takeBest(ranking: Ranking): NodeUsage | undefined {
   return candidate?.usage
 }
 
-/** Reinserts a node that has received a task at its new rank, if it can accept another task. */
+/**
+ * Reinserts a node into the ranking after the node has received a task. The node gets its new rank,
+ * or is left out if it cannot accept another task.
+ */
 export function putBack(ranking: Ranking, usage: NodeUsage): void {
   if (!isEligible(ranking.view, usage, ranking.task)) return
   const candidate = candidateOf(usage, ranking.task, ranking.troubled)
@@ -133,7 +138,7 @@ export function putBack(ranking: Ranking, usage: NodeUsage): void {
   ranking.candidates.splice(from, 0, candidate)
 }
 
-/** Reinserts a node that did not receive the task at the front of the ranking. */
+/** Puts a node back at the front of the ranking, because the node did not receive the task. */
 export function putFirst(ranking: Ranking, usage: NodeUsage): void {
   ranking.candidates.unshift(candidateOf(usage, ranking.task, ranking.troubled))
 }

@@ -1,8 +1,9 @@
 // Assigns pending tasks to nodes, or records why no node is suitable.
 //
-// Equivalent tasks share one ranking of the eligible nodes (ranking.ts), because with a thousand
-// nodes most of the work is filtering them. The best node receives a task and is reinserted at its
-// new rank. A node that cannot accept one of these tasks cannot accept the next either.
+// Equivalent tasks share one ranking of the eligible nodes (ranking.ts). This avoids filtering the
+// nodes again for each task, which would be most of the work with a thousand nodes. The best node
+// receives a task and is reinserted at its new rank. A node that cannot accept one of these tasks
+// cannot accept the next either, so that node is not checked again.
 
 import { createAddressBook } from '../allocate/addresses.ts'
 import { defined } from '../base/defined.ts'
@@ -37,8 +38,8 @@ export function scheduleTasks(draft: Draft): void {
     draft.all('node').map((node) => [node.id, usageOf(draft, node)]),
   )
   const nodes = internInputs([...usages.values()])
-  // The locations of volumes are not part of a node's usage, so they are added for tasks that use
-  // volumes.
+  // The locations of volumes are not part of a node's usage, so they are added to the scheduling
+  // inputs if any pending task uses volumes.
   const withVolumes = waiting.some(({ spec }) => hasVolumes(spec))
     ? internInputs([...draft.all('volume'), ...nodes])
     : nodes
@@ -93,8 +94,8 @@ export function scheduleTasks(draft: Draft): void {
 type SchedulingInputs = readonly (NodeUsage | Volume)[]
 
 /**
- * Remembers the unschedulable tasks and the inputs with which they were tried. They are skipped
- * until an input changes, because retrying thousands of pending tasks would be slow.
+ * Remembers the unschedulable tasks and the inputs with which they were tried. These tasks are
+ * skipped until an input changes, because retrying thousands of pending tasks would be slow.
  */
 const unschedulable = new WeakMap<Task, SchedulingInputs>()
 const worlds = new WeakMap<NodeUsage | Volume, SchedulingInputs>()
@@ -112,8 +113,9 @@ function internInputs(parts: SchedulingInputs): SchedulingInputs {
 }
 
 /**
- * Returns a task that should move to balance its service, because its node has at least two more of
- * the service's tasks than the best eligible node. Returns undefined if the service is balanced.
+ * Returns a task that should move to balance its service, or undefined if the service is balanced.
+ * A task should move if its node has at least two more of the service's tasks than the best
+ * eligible node.
  */
 export function findMisplaced(
   draft: Draft,
@@ -159,8 +161,9 @@ export function fitsAfterPredecessor(draft: Draft, nodeId: NodeId, task: Task): 
 }
 
 /**
- * Returns the future usage of nodes that run tasks whose replacements are already running. An
- * update temporarily needs capacity for both tasks.
+ * Returns the usage that nodes will have after their replaced tasks have stopped. This covers tasks
+ * whose replacements are already running, because an update temporarily needs capacity for both the
+ * old and the new task.
  */
 export function usagesAfterUpdate(draft: Draft): readonly NodeUsage[] {
   const newest = new Map<ServiceId, ReadonlyMap<string, number>>()

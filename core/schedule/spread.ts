@@ -21,8 +21,8 @@ export interface Spread {
     places: readonly Place[],
   ) => Place | undefined
   /**
-   * Returns how many more tasks the first node's branch has, or undefined if both nodes are in the
-   * same branch.
+   * Returns how many more tasks are in the branch of `node` than in the branch of `other`. Returns
+   * undefined if both nodes are in the same branch.
    */
   readonly lead: (node: Node, other: Node) => number | undefined
   /** Records that a task of the service was assigned to the node. */
@@ -30,8 +30,8 @@ export interface Spread {
 }
 
 /**
- * Returns undefined if there are no preferences. `counts` returns each node with its number of the
- * service's tasks.
+ * Returns undefined if there are no preferences. `counts` returns each node together with the
+ * number of the service's tasks on that node.
  */
 export function createSpread(
   placement: Placement | undefined,

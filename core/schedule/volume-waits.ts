@@ -101,9 +101,10 @@ function explainPlace(
 }
 
 /**
- * Returns the safe advice, followed by the command that abandons the volumes. The precondition and
- * the loss come before that command, so that truncating the text cannot remove them. The command
- * must not delete a volume of the same name on another node.
+ * Returns the advice that loses no data, followed by the command that abandons the volumes. The
+ * command's precondition and the warning about data loss come before the command, so that truncated
+ * text never shows the command without them. The command must not delete a volume of the same name
+ * on another node.
  */
 function explainRemedies(
   view: NodeLookup,
@@ -135,7 +136,10 @@ function explainRemedies(
 
 interface PlacedVolume {
   readonly name: string
-  /** The locations of the volume, starting with the slot's own. There is at least one. */
+  /**
+   * The locations of the volume, starting with the location that this slot uses. The list is never
+   * empty.
+   */
   readonly places: readonly VolumePlace[]
 }
 

@@ -57,13 +57,13 @@ function claimsOn(node: Node, task: Task): readonly Claimed[] {
     const others = hasTemplate(task.spec, 'Task') ? mountsOf(asId<TaskId>('another')) : mounts
     return mounts.flatMap((mount, at) => {
       const { source: name = '', readOnly = false } = mount
-      // The node will reject a name that is too long.
+      // Skip a name that is too long, because the node will reject it anyway.
       if (name.length > limits.volumeNameCharactersMax) return []
       if (!isNodeVolume(mount) || name !== others[at]?.source) return []
       return [{ name, ...(readOnly ? { isReadOnly: true } : {}) }]
     })
   } catch (error) {
-    // The node will reject the task with the same error.
+    // The error can be ignored here, because the node will reject the task with the same error.
     if (error instanceof CodedError) return []
     throw error
   }
@@ -138,8 +138,8 @@ const silenceMsMax = 60_000
 
 /**
  * Returns the new location of a volume whose machine has rejoined the cluster as a new node. A
- * matching disk identity is not sufficient, because cloned machines have separate disks with the
- * same identity.
+ * matching creation time (`isSameDisk`) is not sufficient proof, because cloned machines have
+ * separate copies of the volume with the same creation time.
  */
 export function successorOf(
   view: Pick<View, 'get'>,
@@ -197,14 +197,15 @@ export function claimVolumes(
     const isMade = place?.isMade === true
     const slot = volume.isReadOnly === true ? undefined : slotOf(task)
     putPlace(draft, { name: volume.name, nodeId: node.id, slot, isMade })
-    // An unused volume may have just been removed. Recreating it loses no task's data.
+    // A volume that no task has used may have just been removed, so the node is allowed to create
+    // it again. No task's data can be lost in this way.
     return [{ ...volume, isNew: !isMade || place.isUnclaimed === true }]
   })
 }
 
 /**
- * Moves the recorded volume locations back to the node of a task that remains alone in its slot.
- * This is needed if a replacement on another node claimed the volumes but never ran.
+ * Records the volumes as being on the task's node again, when the task is the only one left in its
+ * slot. This is needed if a replacement on another node claimed the volumes but never ran.
  */
 export function reclaimVolumes(draft: Draft, task: Task): void {
   const { nodeId, volumes = [] } = task
@@ -220,7 +221,9 @@ export function reclaimVolumes(draft: Draft, task: Task): void {
 interface Claim {
   readonly name: string
   readonly nodeId: NodeId
-  /** The slot that will write to this location and to no other. */
+  /**
+   * The slot that will write to the volume at this location, and no longer at any other location.
+   */
   readonly slot: string | undefined
   readonly isMade: boolean
 }

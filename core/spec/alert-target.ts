@@ -88,8 +88,8 @@ export function isJson(text: string): boolean {
 }
 
 /**
- * Returns a target's URL without the trailing newline that `echo` and editors add. Returns '' if
- * the secret is not text.
+ * Returns a target's URL without the trailing newline that is added by `echo` and by editors.
+ * Returns '' if the secret is not text.
  */
 export function urlOfTarget({ data }: Pick<SecretSpec, 'data'>): string {
   try {

@@ -75,8 +75,8 @@ const specJson: Codec<ClusterSpec> = object<ClusterSpec>({
 })
 
 /**
- * Returns a nested object field that is always present. If it is absent in the JSON, it is parsed
- * from {}.
+ * Returns a field for a nested object that is always present after parsing. If the JSON lacks the
+ * field, it is treated as {}.
  */
 function whole<V>(name: string, codec: Codec<V>) {
   return {
@@ -146,8 +146,9 @@ const sentJson = object<Sent>({
 
 /**
  * Merges the body of POST /swarm/update into the current spec. Labels and autolock are always
- * replaced, and other fields only if they are not zero. Throws `bad-request`. Throws `not-supported`
- * for a custom CA, because nodes are identified by their keys and no CA is involved.
+ * replaced. Other fields are replaced only if the new value is not zero. Throws `bad-request`.
+ * Throws `not-supported` for a custom CA, because nodes are identified by their keys and no CA is
+ * involved.
  */
 export function parseClusterSpec(body: unknown, inForce: ClusterSpec): ClusterSpec {
   return mergeSpec(parseAs(sentJson, body, { name: 'Spec' }), inForce)

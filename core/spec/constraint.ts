@@ -65,8 +65,8 @@ const labelsOf: Readonly<Record<string, (node: Node) => Labels>> = {
 }
 
 /**
- * Returns the reason why a constraint can never match any node, because its key is unknown or its
- * address is invalid. Swarm accepts such constraints and leaves the tasks pending forever.
+ * If a constraint can never match any node, returns the reason, which is an unknown key or an
+ * invalid address. Swarm accepts such constraints and leaves the tasks pending forever.
  */
 export function whyUnsatisfiable({ key, value }: Constraint): string | undefined {
   const folded = key.toLowerCase()
@@ -128,8 +128,8 @@ function labelPrefix(key: string): string | undefined {
 }
 
 /**
- * Reports whether the address equals the IP address, or is in the subnet, given by `value`. Returns
- * undefined if `value` is neither.
+ * Reports whether `address` matches `value`, which is an IP address or a subnet. Returns undefined
+ * if `value` is neither.
  */
 function isAddressIn(value: string, address: string): boolean | undefined {
   const ip = parseIp(address)

@@ -265,7 +265,7 @@ export const containerJson: Codec<ContainerSpec> = object<ContainerSpec>({
   capabilityDrop: unlessZero('CapabilityDrop', strings),
   ulimits: unlessZero('Ulimits', array(ulimitJson)),
   oomScoreAdj: unlessZero('OomScoreAdj', int64),
-  // The field has the same name as in a container's HostConfig. An explicit 0 is kept, because it
-  // removes the previous size.
+  // The field has the same name as in a container's HostConfig. An explicit 0 is kept, because an
+  // update uses 0 to remove a size that was set earlier.
   shmBytes: given('ShmSize', int({ min: 0, max: Number.MAX_SAFE_INTEGER })),
 })

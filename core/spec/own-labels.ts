@@ -122,7 +122,8 @@ function unknownLabel(label: string, known: readonly string[]): string {
   const [similar] = similarNames(label, known)
   const hint =
     similar === undefined ? `the known labels are ${known.join(', ')}` : `did you mean ${similar}?`
-  // `stack deploy` matches on "does not know this one", also in older releases.
+  // Do not change the words "does not know this one". `stack deploy` looks for them in the error
+  // message, and so do its older releases.
   return `labels that begin with ${ownPrefix} are options of the agent, and it does not know this one; ${hint}`
 }
 

@@ -155,9 +155,10 @@ function renewal({ domain, logIn, owner }: Asked): string {
 }
 
 /**
- * Reports whether an engine's error names neither the registry nor a fix. `image pull` rewrites
- * only these errors, because scripts rely on the others. The text must be matched because a started
- * pull reports failure in its progress stream, without a status code.
+ * Reports whether an engine's error message names neither the registry nor a fix. `image pull`
+ * rewrites only these messages, because scripts rely on the wording of the other messages. The
+ * error can be recognized only by its text. Once a pull has started, the engine reports a failure
+ * in the progress stream, without a status code.
  */
 export function lacksRemedy(failure: string): boolean {
   return /^(unauthorized|toomanyrequests)|no basic auth credentials$|no space left on device/.test(

@@ -17,7 +17,10 @@ export interface Referred {
   readonly network: (id: NetworkId) => Network | undefined
 }
 
-/** Throws for the first invalid reference, and lists all of them in `detail.problems`. */
+/**
+ * Throws an error for the first invalid reference. The error lists all invalid references in
+ * `detail.problems`.
+ */
 export function validateReferences(spec: ServiceSpec, referred: Referred): void {
   throwFirst(findProblems(spec, referred))
 }

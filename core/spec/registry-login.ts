@@ -41,7 +41,7 @@ export function readLogin(json: unknown): RegistryLogin | undefined {
     const value = fields[name]
     return typeof value === 'string' ? value : ''
   }
-  // "auth" is "user:password" in base64. Older clients padded it with NUL bytes.
+  // "auth" is "user:password" in base64. Older clients padded the value with NUL bytes.
   const plain = decodeText(decodeUrlBase64(text('auth')) ?? new Uint8Array())?.replace(/\0+$/, '')
   const [, user = '', password = ''] = /^([^:]*):(.*)$/s.exec(plain ?? '') ?? []
   const login = {

@@ -111,8 +111,8 @@ const endpointSpecJson: Codec<EndpointSpec> = object<EndpointSpec>({
 
 interface Wire extends Omit<ServiceSpec, 'hasOwnNetworks'> {
   /**
-   * The location of the networks before API 1.25. If the task template also lists networks, those
-   * take precedence.
+   * Clients listed the networks in this field before API 1.25. If the task template also lists
+   * networks, the task template takes precedence.
    */
   readonly networks?: readonly NetworkAttachmentSpec[]
 }
@@ -189,7 +189,7 @@ export function formatServiceStatus(status: ServiceStatus): unknown {
 
 /**
  * Formats the allocated ports and VIPs. Spec is empty if the service needs neither, because tools
- * use that to detect whether an endpoint exists.
+ * take an empty Spec to mean that the service has no endpoint.
  */
 function formatEndpoint({ spec, endpoint }: Service): unknown {
   const { mode = 'vip', ports = [] } = spec.endpoint ?? {}

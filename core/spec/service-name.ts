@@ -13,7 +13,10 @@ const things =
     ' ',
   )
 
-/** The number of plain names to try before a random number is appended. */
+/**
+ * The number of names without a number to try. If all of them are taken, a random number is
+ * appended.
+ */
 const triesMax = 8
 
 /** Returns a random name for which `isTaken` is false. */

@@ -121,8 +121,8 @@ const containerField: Field<ContainerSpec, never> = {
 }
 
 /**
- * Returns the Runtime field. Containers are the only runtime and are stored as absent; `written` is
- * the value to output in that case.
+ * Returns the codec for the Runtime field. The only supported runtime is "container", so the parsed
+ * spec does not store the field. `written` is the value that the field has in the JSON output.
  */
 function runtimeField(written: string | undefined): Field<string> {
   return {

@@ -126,7 +126,8 @@ function* checkTask(task: TaskSpec): Problems {
   yield* checkResources(task.resources?.reservations, `${template}.Resources.Reservations`)
   for (const { type, kind, value } of task.resources?.reservations?.generic ?? []) {
     const path = `${template}.Resources.Reservations.GenericResources`
-    // Swarm accepts such a value and then never finds a node for the task.
+    // Swarm accepts a value below 1 and then never finds a node for the task, so Skep rejects the
+    // value here.
     if (type === 'discrete' && value < 1) {
       yield invalid(path, `resource ${kind}: ${value} requested, but the minimum is 1`)
     }
@@ -156,7 +157,10 @@ function* checkResources(
   }
 }
 
-/** Formats a number like Go's %g, with a two-digit exponent below 1e-04 and from 1e+06. */
+/**
+ * Formats a number like Go's %g. Numbers below 1e-04 and numbers of 1e+06 or more are written with
+ * a two-digit exponent.
+ */
 function formatFloat(value: number): string {
   const [mantissa, power] = value.toExponential().split('e')
   const exponent = Number(power)
@@ -285,8 +289,8 @@ function* checkTemplates({ task, name, labels }: ServiceSpec): Problems {
 }
 
 /**
- * Checks the owner and mode of a secret or config file. Swarm also accepts user names, but its
- * tasks then never start.
+ * Checks the owner and mode of a secret or config file. Swarm also accepts a user name as the
+ * owner, but the tasks of such a service never start.
  */
 function* checkFile(
   file: FileTarget,
@@ -455,7 +459,7 @@ function* checkEndpoint(endpoint: EndpointSpec | undefined): Problems {
   }
 }
 
-/** Checks the limits that Swarm does not have. core/base/limits.ts gives their reasons. */
+/** Checks the limits that only Skep has. core/base/limits.ts gives the reason for each limit. */
 function* checkBounds(spec: ServiceSpec): Problems {
   const { container } = spec.task
   const mode = spec.mode

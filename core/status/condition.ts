@@ -36,8 +36,8 @@ export type ConditionKind =
   /** A certificate has expired, or expires within ten days and is not being renewed. */
   | 'certificate'
   /**
-   * A host name has another problem: no certificate can be obtained, or its requests do not reach a
-   * task.
+   * A host name has a problem other than an expiring certificate. Either no certificate can be
+   * obtained, or requests for the host name do not reach a task.
    */
   | 'host'
   /** `agent doctor` finds a problem on a node. */
@@ -71,9 +71,10 @@ export interface Condition extends Consequence {
   /** The advice in complete sentences. It ends with a colon if it introduces `command`. */
   readonly help?: string
   /**
-   * A suggested shell command, with names quoted as necessary. Users run it without further
-   * thought, so it must never lose data. A destructive command may appear only in the text, after
-   * the safe advice, its precondition and what it loses (see test/core/status/safe-advice.test.ts).
+   * A suggested shell command, with names quoted as necessary. Users may run the command without
+   * checking it, so it must never lose data. A destructive command may appear only in the text.
+   * That text must first give the safe advice, the precondition of the command and the data that
+   * would be lost (see test/core/status/safe-advice.test.ts).
    */
   readonly command?: string
 }
@@ -109,12 +110,12 @@ export interface StatusContext {
    */
   readonly utcOffsetMs?: number
   /**
-   * The time since which this manager has known no leader. It is absent while there is a leader.
+   * The time at which this manager stopped knowing a leader. It is absent while there is a leader.
    */
   readonly leaderlessSinceMs?: number
   /**
-   * The unreachable managers, each with the time since which it has been unreachable. The store
-   * does not show that a manager is locked.
+   * Maps each unreachable manager to the time at which it became unreachable. This cannot be read
+   * from the store, which does not show that a manager is locked.
    */
   readonly silentManagers?: ReadonlyMap<NodeId, number>
   /** Set if the view contains only the queried node (see own-view.ts). */
@@ -131,11 +132,13 @@ export type Isolation =
   /** The agent is not part of a cluster. */
   | { readonly type: 'outside'; readonly sinceMs: number }
 
-/** A condition as a finder returns it, before it is grouped under its cause. */
+/**
+ * A condition in the form that the `find` functions return, before it is grouped under its cause.
+ */
 export interface FoundCondition extends Condition {
   /**
-   * The IDs of possible causes. This condition becomes a consequence of the first cause that is
-   * also found.
+   * The IDs of the conditions that could cause this one. This condition is listed as a consequence
+   * of the first of them that currently exists.
    */
   readonly causeIds?: readonly string[]
   /** The message to use when this condition is listed as a consequence. */

@@ -1,6 +1,6 @@
-// Finds all problems of a cluster, in the sentences that `agent status`, `service ps`, the web UI
-// and alerts share. Each finder checks one area. A problem that is caused by another problem is
-// listed under its cause.
+// Finds all problems of a cluster and describes them. `agent status`, `service ps`, the web UI and
+// alerts all show these descriptions. Each `find` function checks one area. A problem that is
+// caused by another problem is listed under its cause.
 //
 // A condition is reported as soon as it begins. The delay before an alert is sent is decided in
 // core/alert.
@@ -37,8 +37,8 @@ const finders: readonly Finder[] = [
 ]
 
 /**
- * Returns the current conditions, in time proportional to the number of tasks. Some conditions
- * begin or end only because time passes, without any change to the view.
+ * Returns the current conditions. The running time is proportional to the number of tasks. Some
+ * conditions begin or end only because time passes, without any change to the view.
  */
 export function conditionsOf(view: View, circumstances: StatusContext): Conditions {
   const all = underCauses(finders.flatMap((find) => find(view, circumstances))).sort(byWeight)
@@ -79,7 +79,10 @@ function rootOf(found: FoundCondition, byId: ReadonlyMap<string, FoundCondition>
   return found
 }
 
-/** Many messages end with an error from another component, which has no final period. */
+/**
+ * Adds a final period where one is missing. Many messages end with an error text from another
+ * component, and such texts have no period.
+ */
 function punctuated<Row extends Consequence>(row: Row): Row {
   return { ...row, message: asSentence(row.message) }
 }
@@ -130,7 +133,8 @@ function byWeight(a: Condition, b: Condition): number {
 
 /**
  * Scores a condition together with its consequences. A threat to quorum outweighs any number of
- * affected services. A failed node breaks a tie between equal numbers of services.
+ * affected services. If two conditions affect the same number of services, a node failure scores
+ * higher.
  */
 function impactOf(condition: Condition): number {
   const all = [condition, ...condition.follows]
@@ -158,7 +162,8 @@ function findOldBackup(view: View, { nowMs }: StatusContext): readonly FoundCond
       sinceMs: atMs + backupDaysMax * dayMs,
       isUrgent: false,
       follows: [],
-      // The date keeps the command from overwriting the previous backup.
+      // The file name includes the date, so that the command does not overwrite the previous
+      // backup.
       command: `agent backup cluster-${formatDay(nowMs)}.backup`,
     },
   ]

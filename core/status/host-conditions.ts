@@ -20,7 +20,8 @@ export function findHostConditions(
   view: View,
   circumstances: StatusContext,
 ): readonly FoundCondition[] {
-  // A worker knows the labels of its tasks, but it has no certificate objects.
+  // A worker knows the host names from the labels of its tasks, but it has no certificate objects.
+  // It therefore cannot check the host names.
   if (circumstances.alone !== undefined) return []
   return [
     ...[...hostsOf(view).values()].flatMap((host) => ofCertificate(view, host, circumstances)),
@@ -68,8 +69,9 @@ function ofCertificate(
 
 /**
  * Returns the expiry warning for a certificate that is stored in a secret. An ACME certificate
- * needs no such warning, because it is either renewed or has its own error, and some are valid for
- * only six days.
+ * needs no such warning, because it is renewed automatically and a failed renewal is reported
+ * separately. Some ACME certificates are also valid for only six days, so they would always cause a
+ * warning.
  */
 function endingText({ source }: CertificateStatus, endMs: number): string | undefined {
   if (source !== 'secret') return undefined
@@ -77,8 +79,8 @@ function endingText({ source }: CertificateStatus, endMs: number): string | unde
 }
 
 /**
- * Returns one condition for each distinct error, because the host names of a service usually share
- * a port.
+ * Returns one condition for each distinct error. The host names of a service usually share a port,
+ * so one problem would otherwise be reported for each host name.
  */
 function ofRoutes(
   view: View,

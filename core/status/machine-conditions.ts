@@ -22,7 +22,8 @@ function common(node: Node, key: string) {
     subject: nodeName(node),
     nodeId: node.id,
     follows: [],
-    // A leader of an older version does not record these times.
+    // A leader that runs an older version does not record `troublesSinceMs`, so the time of the
+    // node's last update is the fallback.
     sinceMs: node.troublesSinceMs?.[key] ?? node.updatedAtMs,
   }
 }
@@ -51,7 +52,8 @@ function diskFull(node: Node): readonly FoundCondition[] {
 function unavailablePorts(view: View, node: Node): readonly FoundCondition[] {
   return (node.description?.deafPorts ?? []).flatMap((port) => {
     const service = view.named('service', port.service)
-    // A node that knows only its own tasks may not know the service, but it still reports the port.
+    // The port of an unknown service is normally skipped. A node without the cluster state may not
+    // know an existing service, so that node reports the port anyway.
     if (service === undefined && view.cluster() !== undefined) return []
     const title = `${nodeName(node)} cannot listen on port ${port.port}/${port.protocol} of ${port.service}`
     return {

@@ -14,8 +14,8 @@ export function findNodeConditions(
   const managers = nodes.filter(({ memberId }) => memberId !== undefined)
   const { leaderlessSinceMs, silentManagers } = circumstances
   const down = nodes.filter(isUnexpectedlyDown).map((node) => nodeDown(node, circumstances))
-  // Without a leader, nodes are not marked as down, so the remaining managers cannot be counted
-  // from the store.
+  // Only a leader marks nodes as down. Without a leader, the store therefore does not show how many
+  // managers remain.
   if (leaderlessSinceMs !== undefined) {
     return [...down, noLeader(managers, { ...circumstances, sinceMs: leaderlessSinceMs })]
   }
@@ -76,8 +76,8 @@ function nodeDown(node: Node, circumstances: StatusContext): FoundCondition {
 }
 
 /**
- * Returns a command that runs on the agent of the given node. A node chooses its own host name, so
- * a name with shell metacharacters is never used.
+ * Returns a command that runs on the agent of the given node. Each node chooses its own host name,
+ * so the name is not trusted. A host name with shell metacharacters is never put into the command.
  */
 export function commandOn(node: Node, words: string): Pick<FoundCondition, 'command'> {
   const isPlain = (host = ''): boolean => /^\w[\w.-]*$/.test(host)
@@ -114,8 +114,8 @@ function managersLeft(managerCount: number, lost: readonly Node[]): readonly Fou
   const last = oldestFirst.at(-1)
   const leftCount = managerCount - lost.length
   const spareCount = leftCount - quorumOf(managerCount)
-  // With fewer managers than a quorum there would be no leader, so some must have returned without
-  // being marked as ready yet.
+  // The cluster has a leader here, so it has a quorum. A count below the quorum therefore means
+  // that some managers have returned but are not marked as ready yet.
   if (last === undefined || spareCount < 0) return []
   if (spareCount > 0 && !lost.some(isUnexpectedlyDown)) return []
   const subject = `${leftCount} of ${managerCount} managers`

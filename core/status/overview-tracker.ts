@@ -42,13 +42,13 @@ interface ReportedConditions {
 }
 
 /**
- * The minimum interval between two computations of the conditions and of the notice about a missing
- * leader.
+ * The conditions and the notice about a missing leader are recomputed at most once in this
+ * interval.
  */
 const conditionsMs = 1_000
 /**
- * The maximum interval between two computations, which is needed because some conditions depend
- * only on the time.
+ * The conditions are recomputed at least once in this interval, because some of them depend only on
+ * the time.
  */
 const conditionsMsMax = 5_000
 

@@ -26,14 +26,16 @@ export interface Overview {
   readonly Services: readonly ServiceWithTasks[]
   /** The problems, ordered by urgency, then by impact, then by age. */
   readonly Conditions: readonly ConditionRow[]
-  /** The number of conditions beyond the first hundred. */
+  /**
+   * The number of conditions that were omitted, because `Conditions` holds only the first hundred.
+   */
   readonly MoreConditions: number
 }
 
 export interface ClusterRow {
   /**
-   * The label skep.name, or else the name of the oldest manager. With the scope `node`, this is the
-   * node's name.
+   * The value of the label skep.name, or else the name of the oldest manager. If `Scope` is `node`,
+   * this is the name of the node.
    */
   readonly Name: string
   /**
@@ -81,7 +83,7 @@ export interface NodeRow {
    * as conditions.
    */
   readonly Limits?: readonly { readonly Text: string; readonly Remedy: string }[]
-  /** The standard name of `Limits`. Older agents omit it. */
+  /** The same value as `Limits`, under the preferred field name. Older agents omit this field. */
   readonly Warnings?: NodeRow['Limits']
 }
 
@@ -177,7 +179,10 @@ export interface ConditionRow extends ConsequenceRow {
   readonly Urgent: boolean
   readonly Follows: readonly ConsequenceRow[]
   readonly Help?: string
-  /** The standard names of `Follows` and `Help`. Older agents omit them. */
+  /**
+   * The same values as `Follows` and `Help`, under the preferred field names. Older agents omit
+   * these fields.
+   */
   readonly Consequences?: readonly ConsequenceRow[]
   readonly Advice?: string
   readonly Command?: string
@@ -207,7 +212,10 @@ export interface OverviewChange {
   readonly Services?: readonly ServiceRow[]
   /** The tasks that are new or have changed, keyed by service ID. */
   readonly Tasks?: Readonly<Record<string, readonly PackedTask[]>>
-  /** The distinct errors and images of the tasks in this line. */
+  /**
+   * The error messages and image names that the tasks in this line refer to. Each text is listed
+   * once.
+   */
   readonly Texts?: readonly string[]
   /** The IDs of removed objects. Removing a service also removes its tasks. */
   readonly GoneNodes?: readonly string[]
@@ -222,8 +230,8 @@ export interface OverviewChange {
 }
 
 /**
- * A task as a tuple, because tasks make up most of the bytes. `rest` is omitted for a running,
- * up-to-date task without an error.
+ * A task, encoded as a tuple to save space, because tasks make up most of the stream. `rest` is
+ * omitted for a running, up-to-date task without an error.
  */
 export type PackedTask = readonly [
   id: string,

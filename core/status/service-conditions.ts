@@ -29,8 +29,8 @@ import {
 import { asSentence, formatCount } from './wording.ts'
 
 /**
- * The number of consecutive failures that is reported. Restarts are expected to handle one or two
- * failures.
+ * A task is reported after this many consecutive failures. Restarts are expected to handle one or
+ * two failures.
  */
 const failuresMin = 3
 const ownEnds: readonly TaskState[] = ['failed', 'rejected', 'complete']
@@ -58,8 +58,8 @@ export function findServiceConditions(
 }
 
 /**
- * Returns the slots that should currently be filled. For a job these belong to its current run, and
- * for a global service to its eligible nodes.
+ * Returns the slots that should currently have a task. For a job, these are the slots of its
+ * current run. For a global service, they are the slots on its eligible nodes.
  */
 export function presentSlots(view: View, service: Service): readonly TaskSlot[] {
   const { job, spec } = service
@@ -141,7 +141,8 @@ function failureIn({ tasks, active }: TaskSlot, nowMs: number): Failure | undefi
   if (count < failuresMin) return undefined
   if (state === 'running' && nowMs - runningSinceMs >= stableMs) return undefined
   const ended = tasks[tasks.indexOf(task) - 1]
-  // A task that was moved inherits the failure count of its slot, however old those failures are.
+  // A task that was moved inherits the failure count of its slot, even if those failures are old.
+  // The count is therefore ignored unless the previous task ended on its own.
   if (ended !== undefined && !ownEnds.includes(ended.status.state)) return undefined
   const isCovered = active.some((other) => other !== task && isUp(other))
   return { task, ended, count, sinceMs: failingSinceMs ?? task.createdAtMs, isCovered }
@@ -196,8 +197,9 @@ function waitIn({ active }: TaskSlot): string | undefined {
 }
 
 /**
- * Returns the reason why a task is waiting. A wait for a volume is explained again, because a
- * leader of an older version stores advice that starts with the command that abandons the data.
+ * Returns the reason why a task is waiting. If the task waits for a volume, the explanation is
+ * recomputed instead of read from the store. A leader that runs an older version stores unsafe
+ * advice, which starts with the command that abandons the data.
  */
 function currentWait(view: View, task: Task): string {
   const stored = waitOf(task) ?? ''

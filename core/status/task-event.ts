@@ -67,7 +67,7 @@ export interface TaskEventRecord
   readonly count: number
 }
 
-/** The same action in the same slot within this time counts as a repetition. */
+/** An action counts as a repetition if it occurs again in the same slot within this time. */
 const repeatMs = 10 * minuteMs
 
 /**
@@ -99,7 +99,8 @@ export class TaskHistory {
     const atMs = action === 'wait' ? after.updatedAtMs : after.status.atMs
     const key = keyOf({ serviceId, slot, action, ...defined({ nodeId }) })
     const last = this.#last.get(key)
-    // A start on another node is a new event, unless the slot is failing repeatedly.
+    // A task that starts on another node is not counted as a repetition, unless the slot is failing
+    // repeatedly.
     const isMove =
       action === 'start' && last?.nodeId !== nodeId && (after.restarts?.failures ?? 0) === 0
     const isAgain = last?.specVersion === specVersion && atMs - last.atMs < repeatMs && !isMove

@@ -83,7 +83,8 @@ export function adviceOf(wait: string): string {
 
 /** Formats the reason for waiting so that it can follow the name of a task. */
 export function formatWait(wait: string): string {
-  // The stored reason keeps the prefix "waits for", because older managers match on it.
+  // The stored reason must keep the prefix "waits for", because older managers look for that
+  // prefix. The wording is therefore changed only for display.
   return wait.startsWith('waits for ')
     ? wait.replace('waits', 'is waiting')
     : `is pending: ${adviceOf(wait)}`

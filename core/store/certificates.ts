@@ -1,5 +1,6 @@
-// Determines which certificate nodes serve for a host name, and whether they must respond to ACME
-// challenges for it. Dates are not checked here, because nodes serve whatever the store contains.
+// Determines the certificate that the nodes serve for a host name, and whether the nodes must
+// respond to ACME challenges for that host name. Validity dates are not checked here, because nodes
+// serve whatever the store contains.
 
 import { equal } from '../base/equal.ts'
 import type { Certificate, KeyedChain } from '../object/certificate.ts'
@@ -20,9 +21,9 @@ export interface ServedCertificate {
 }
 
 /**
- * Returns the certificate to serve for a name. Returns undefined if HTTPS is off or the first
+ * Returns the certificate to serve for a host name. Returns undefined if HTTPS is off or the first
  * certificate is not ready yet. The result depends only on `hostsOf` and on the `certificate`
- * objects of the name and of `wildcardOver(name)`.
+ * objects of the host name and of `wildcardOver(name)`.
  */
 export function certificateFor(view: View, name: string): ServedCertificate | undefined {
   const host = hostsOf(view).get(name)
@@ -52,8 +53,8 @@ export function servedOf({
 }
 
 /**
- * Returns the wildcard that covers a host name, unless sharing its key would send the key to nodes
- * that `skep.host.nodes` excludes.
+ * Returns the wildcard host that covers a host name. Returns undefined if using the wildcard
+ * certificate would send its key to nodes that `skep.host.nodes` excludes.
  */
 export function wildcardFor(view: View, host: Host): Host | undefined {
   const wildcard = hostsOf(view).get(wildcardOver(host.name))
@@ -64,8 +65,8 @@ export function wildcardFor(view: View, host: Host): Host | undefined {
 }
 
 /**
- * Reports whether the name's certificates come from an ACME server, so that nodes must respond to
- * its http-01 challenges.
+ * Reports whether the certificates for a host name come from an ACME server. If so, nodes must
+ * respond to that server's http-01 challenges.
  */
 export function isOrdered(view: Pick<View, 'get'>, name: string): boolean {
   return view.get('certificate', name)?.source === 'authority'

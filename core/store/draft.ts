@@ -15,14 +15,14 @@ export type Unstamped<T> = T extends ClusterObject
 
 export interface Draft extends View {
   /**
-   * The log index that this draft's entry will have. It becomes the version of every object that is
-   * written.
+   * The index that this draft will have in the Raft log. The index becomes the version of every
+   * object that the draft writes.
    */
   readonly index: number
   readonly nowMs: number
   /**
-   * Converts local times in schedules. The results are stored as absolute times, so that all
-   * managers agree.
+   * The time zone rules for converting the local times in schedules. The results are stored as
+   * absolute times, so that all managers agree.
    */
   readonly zoneOffset: ZoneOffset
   /**
@@ -36,8 +36,8 @@ export interface Draft extends View {
 }
 
 /**
- * Wraps a draft so that `onRead` is called whenever it is accessed. A result that was produced
- * before the first call does not depend on the stored state.
+ * Wraps a draft so that `onRead` is called whenever the draft is accessed. Any result that is
+ * produced before the first call of `onRead` is independent of the stored state.
  */
 export function watchReads(draft: Draft, onRead: () => void): Draft {
   // A Proxy is used so that no accessor can be overlooked.

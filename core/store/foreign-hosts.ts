@@ -15,8 +15,8 @@ const nothing: ForeignReadings = new Map()
 const answers = new WeakMap<object, { basis: readonly unknown[]; readings: ForeignReadings }>()
 
 /**
- * Returns the routes for the proxy that the cluster is configured to read. The same map is returned
- * until its inputs change.
+ * Returns the routes from Traefik or Caddy labels, depending on which of them the cluster is
+ * configured to read. The same map is returned until its inputs change.
  */
 export function foreignReadings(view: View): ForeignReadings {
   const proxy = view.cluster()?.hostLabels
@@ -54,8 +54,9 @@ export function webPortOf(ports: readonly PortConfig[]): number | undefined {
 }
 
 /**
- * Returns the reason why proxy labels cannot be enabled now, if any. Enabling them would bypass a
- * running proxy and its access control.
+ * Returns the reason why Traefik or Caddy labels cannot be enabled now, if any. If a reverse proxy
+ * is still running, enabling the labels would let requests bypass that proxy and its access
+ * control.
  */
 export function hostLabelsObstacle(view: View): string | undefined {
   for (const { spec, endpoint } of view.all('service')) {

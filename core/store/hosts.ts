@@ -1,6 +1,7 @@
-// Derives the cluster's host names and their routes from service labels, which are the only place
-// where they are stored. The store tracks which services have such labels and when they change
-// (layer.ts), so repeated queries are served from a cache regardless of the number of services.
+// Derives the cluster's host names and their routes from service labels. Host names are not stored
+// anywhere else. The store tracks which services have such labels and when those services change
+// (layer.ts). Repeated queries can therefore be served from a cache, regardless of the number of
+// services.
 
 import type { ServiceId } from '../base/id.ts'
 import { changedKeys } from '../base/maps.ts'
@@ -43,8 +44,8 @@ export function routesOfService(
 
 const noHosts: Hosts = new Map()
 /**
- * Caches results by the topmost token of `turnOfHosts`, so a draft that changes no host name reuses
- * the result of the layers below.
+ * A cache of results, keyed by the topmost token of `turnOfHosts`. A draft that changes no host
+ * name has no token of its own, so it reuses the result of the layers below.
  */
 const answers = new WeakMap<object, { readonly basis: readonly object[]; readonly hosts: Hosts }>()
 
@@ -84,8 +85,8 @@ function collectHosts(view: View): Hosts {
 }
 
 /**
- * Caches hosts by their first route, so that a host with unchanged routes and services keeps its
- * object identity.
+ * A cache of hosts, keyed by their first route. It lets a host with unchanged routes and services
+ * keep its object identity.
  */
 const madeHosts = new WeakMap<HostRoute, Host>()
 
@@ -101,9 +102,9 @@ function hostOf(name: string, all: readonly ServiceRoute[]): Host {
 }
 
 /**
- * Returns the names whose certificates or sites may have changed, given two results of `hostsOf`
- * and the certificates that changed between them. Returns undefined if a wildcard changed, because
- * any name may then be affected.
+ * Returns the host names whose certificates or sites may have changed. The inputs are two results
+ * of `hostsOf` and the certificates that changed between those results. Returns undefined if a
+ * wildcard changed, because any host name may then be affected.
  */
 export function touchedNames(
   hosts: { readonly before: Hosts; readonly after: Hosts },
@@ -125,8 +126,8 @@ function compare(a: string, b: string): number {
 }
 
 /**
- * Returns the constraints that a node must satisfy to serve the name and hold its key. They come
- * from the route with the shortest path.
+ * Returns the constraints that a node must satisfy to serve the host name and hold its private key.
+ * The constraints come from the route with the shortest path.
  */
 export function nodesOfHost({ routes }: Host): readonly string[] {
   return routes.at(-1)?.route.nodes ?? []
@@ -152,8 +153,8 @@ export function findTakenRoute(
 
 /**
  * Resolves `secret:NAME` to the secret with that name, or to the most recently deployed version of
- * a stack's secret. That is not always the newest version, because deploying earlier content again
- * reuses the version that has it.
+ * a stack's secret. The most recently deployed version is not always the newest one. If earlier
+ * content is deployed again, the old version with that content is reused.
  */
 export function hostSecret(view: View, name: string): Secret | undefined {
   return view

@@ -110,7 +110,10 @@ export class Layer {
     tableIn(this.#marks, kind).set(id, { index, object: undefined })
   }
 
-  /** Deletes this layer's entry for the ID, so that lower layers show through. */
+  /**
+   * Deletes this layer's entry for the ID, so that the object in a lower layer becomes visible
+   * again.
+   */
   forget(kind: ObjectKind, id: string): void {
     this.#unindex(this.mark(kind, id)?.object)
     this.#marks.get(kind)?.delete(id)

@@ -1,7 +1,7 @@
 // The state level is the version of the managers' stored data. A manager that does not know a kind
-// of object would drop it from its next snapshot, and as leader it would drop it for all managers.
-// New data is therefore written only when all managers support it, and older agents cannot become
-// managers afterwards.
+// of object would drop such objects from its next snapshot. If that manager were the leader, all
+// managers would lose the objects. New data is therefore written only when all managers support it,
+// and older agents cannot become managers afterwards.
 //
 //   node.description.stateLevel   the highest level that the node's agent supports
 //   cluster.stateLevel            the level in use, which rises with the first write that needs it
@@ -24,9 +24,9 @@ export function levelInUse(view: Pick<View, 'cluster'>): number {
 }
 
 /**
- * Raises the cluster to this level as part of the draft. Writing an object does this automatically,
- * so call it only for a new field that must not be lost. Throws `failed-precondition` with the
- * managers that must be upgraded first.
+ * Raises the cluster to this level as part of the draft. Writing an object raises the level
+ * automatically, so call this function only for a new field that must not be lost. Throws a
+ * `failed-precondition` error that names the managers that must be upgraded first.
  */
 export function requireLevel(draft: Draft, level: number): void {
   if (level <= 1 || level <= levelInUse(draft)) return
@@ -40,8 +40,8 @@ export function requireLevel(draft: Draft, level: number): void {
 }
 
 /**
- * Reports whether all managers support the level. Controllers check this first, because no client
- * would see their errors.
+ * Reports whether all managers support the level. A controller checks this before it writes,
+ * because no client would see the error from a rejected write.
  */
 export function allManagersSupport(view: Pick<View, 'all'>, level: number): boolean {
   return managersBehind(view, level).length === 0

@@ -243,13 +243,14 @@ export function findNode(view: View, reference: string): Node {
   if (exact !== undefined) return exact
   const nodes = view.all('node')
   const hostnameOf = (node: Node): string | undefined => node.description?.hostname
-  // A machine that left and rejoined is listed twice, and its hostname refers to the current node.
-  // A node that is merely down is not skipped, so that another node cannot take over its name.
+  // A machine that left and rejoined is listed as two nodes with one hostname, so nodes that have
+  // left are skipped. A node that is merely down is not skipped, so that another node cannot take
+  // over its hostname.
   const isThere = nodes.some((node) => hostnameOf(node) === reference && !hasLeft(node))
   const meant = isThere ? nodes.filter((node) => !hasLeft(node)) : nodes
   const found = find({ kind: 'node', reference }, meant, hostnameOf)
-  // A node chooses its own hostname, so a hostname must not be able to hijack a prefix of another
-  // node's ID.
+  // A node chooses its own hostname, so it could impersonate another node by choosing a prefix of
+  // that node's ID. Such a reference is rejected as ambiguous.
   const isMeant = ({ id }: Node): boolean => id !== found.id && id.startsWith(reference)
   if (reference.length < typedCharactersMin || !nodes.some(isMeant)) return found
   const text = `node ${reference} is ambiguous: it is both a hostname and a prefix of another node's ID`
@@ -257,8 +258,8 @@ export function findNode(view: View, reference: string): Node {
 }
 
 /**
- * Shorter references are not checked against ID prefixes, because they would match many IDs by
- * chance.
+ * A hostname that is shorter than this is not compared with node IDs, because it would match the
+ * start of many IDs by chance.
  */
 const typedCharactersMin = 4
 
@@ -315,7 +316,10 @@ function find<Item extends { readonly id: string }>(
   return only
 }
 
-/** The task counts in a service's `ServiceStatus`, which lists include for `status=true`. */
+/**
+ * The task counts in a service's `ServiceStatus`. Service lists include them if the request has
+ * `status=true`.
+ */
 export interface ServiceCounts {
   readonly running: number
   readonly desired: number

@@ -100,7 +100,8 @@ function expander(task: TemplateTask, node: TemplateHost): Expand {
   return (text) => {
     if (!text.includes('{{')) return text
     context ??= contextOf(task, node, '*template.Context')
-    // Volume names are written to the Raft log, which does not accept lone surrogates.
+    // Lone surrogates are replaced, because volume names are written to the Raft log, which does
+    // not accept lone surrogates.
     return run(text, context, functions).toWellFormed()
   }
 }
@@ -191,8 +192,8 @@ export interface PayloadSources {
 }
 
 /**
- * Throws if a secret or config has an invalid template or an unknown template driver. Swarm accepts
- * such objects, and every task that uses them then fails.
+ * Throws if a secret or config has an invalid template or an unknown template driver. Swarm has no
+ * such check, so in Swarm every task that uses such an object fails.
  */
 export function checkTemplating({
   templating,

@@ -123,9 +123,9 @@ const asciiPatterns: TokenPatterns = [
 ]
 
 /**
- * Returns the token patterns for a template. Names may contain any Unicode letter, but compiling
- * those patterns takes longer than the rest of a list command, so they are used only for non-ASCII
- * templates.
+ * Returns the token patterns for a template. Names in a template may contain any Unicode letter,
+ * but compiling the Unicode patterns takes longer than the rest of a command such as `service ls`.
+ * The Unicode patterns are therefore used only for non-ASCII templates.
  */
 function patternsFor(text: string): TokenPatterns {
   if (!/[^\0-\x7f]/.test(text)) return asciiPatterns

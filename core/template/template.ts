@@ -58,7 +58,7 @@ interface Run {
   readonly output: string[]
   /** The number of nodes and range iterations executed so far. */
   steps: number
-  /** The defined templates that are running, the innermost last. */
+  /** The names of the templates that are currently being executed, with the innermost last. */
   readonly calls: string[]
   variables: [name: string, value: unknown][]
 }
@@ -74,8 +74,8 @@ function runNodes(run: Run, nodes: readonly TemplateNode[], dot: unknown): Signa
 }
 
 /**
- * The step limit. It is far more than any list needs, and makes a runaway template fail before it
- * exhausts memory.
+ * The step limit. It is far more than the output of any list command needs, and it makes a runaway
+ * template fail before memory is exhausted.
  */
 const stepsMax = 1_000_000
 /**

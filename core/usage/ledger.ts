@@ -15,7 +15,7 @@ import {
   type TaskReading,
 } from './reading.ts'
 
-/** Holds the increase of each counter and the peak of each level. */
+/** Holds the increase of each counter and the peak of each gauge. */
 export interface Collected {
   readonly node: Amounts
   readonly services: ReadonlyMap<string, Amounts>
@@ -27,7 +27,7 @@ export interface SlotTotals {
   readonly totals: Amounts
 }
 
-/** Holds the counters since this agent began measuring, and the current levels. */
+/** Holds the counters since this agent began measuring, and the current values of the gauges. */
 export interface TotalsReport {
   readonly capacity: Capacity
   readonly node: Amounts
@@ -35,15 +35,15 @@ export interface TotalsReport {
 }
 
 /**
- * How long a slot without a container is kept, so that its next task continues the totals and a
- * scrape sees the last values.
+ * How long a slot without a container is kept. The delay lets the slot's next task add to the same
+ * totals, and lets Prometheus scrape the last values.
  */
 const slotKeptMs = 10 * 60_000
 
 export class Ledger {
   /**
-   * The last known value of each counter, which is kept because a file may be temporarily
-   * unreadable.
+   * The last known value of each counter. The values are kept because the kernel file with a
+   * counter may be temporarily unreadable.
    */
   readonly #containers = new Map<string, Amounts>()
   /** The slots, least recently updated first. */
@@ -114,8 +114,8 @@ export class Ledger {
 }
 
 /**
- * Returns the increase of each counter. The first reading of a container that this agent did not
- * start is only a baseline, because it covers an unknown period.
+ * Returns the increase of each counter. If this agent did not start a container, the container's
+ * first reading covers an unknown period. That reading is therefore used only as a baseline.
  */
 function grownSince(last: Amounts, now: Pick<TaskReading, 'amounts' | 'isFresh'>): Amounts {
   return amountsBy((measure) => {
@@ -126,7 +126,7 @@ function grownSince(last: Amounts, now: Pick<TaskReading, 'amounts' | 'isFresh'>
   })
 }
 
-/** Returns `amounts`, with each level raised to its value in `seen` if that is higher. */
+/** Returns `amounts`, with each gauge raised to its value in `seen` if that value is higher. */
 function withHighest(amounts: Amounts, seen: Amounts): Amounts {
   return amountsBy((measure) => {
     const level = isLevel(measure) ? seen[measure] : undefined

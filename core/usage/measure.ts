@@ -1,5 +1,5 @@
 // Defines the eight measured quantities and their 16-bit encoding. The encoding is logarithmic, so
-// its error is at most 0.025% for a byte and for a terabyte alike.
+// its error is at most 0.025%, whether the value is one byte or one terabyte.
 //
 //   code   0        1    2 ... 65535
 //          absent   0    unit / 16 * e^((code - 2) / 2000): up to 10^13 units
@@ -18,7 +18,7 @@ export const counterMeasures = [
 ] as const
 /** The gauges, which measure the bytes in use at one moment. */
 export const levels = ['Memory', 'Disk'] as const
-/** All measures, in the order in which nodes of every version send them. */
+/** All measures. Nodes of every version send them in this order. */
 export const measures = [...counterMeasures, ...levels] as const
 
 export type Measure = (typeof measures)[number]

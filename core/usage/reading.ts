@@ -4,7 +4,7 @@
 import type { TaskId } from '../base/id.ts'
 import { type Amounts, amountsBy, isLevel } from './measure.ts'
 
-/** Holds the kernel's cumulative counters and the current levels. */
+/** Holds the kernel's cumulative counters and the current values of the gauges. */
 export interface Counted {
   /** The time of the reading on the monotonic clock. */
   readonly atMs: number
@@ -21,8 +21,8 @@ export interface TaskReading extends Counted {
   readonly service: string
   readonly slot: number
   /**
-   * True if this agent started the container, so that all of its initial usage occurred after the
-   * previous reading.
+   * True if this agent started the container. All usage in the container's first reading then
+   * occurred after the node's previous reading.
    */
   readonly isFresh: boolean
 }
@@ -48,8 +48,8 @@ export interface UsageReport {
 }
 
 /**
- * Computes the usage between two readings. A task that appears only in the later reading has levels
- * but no rates.
+ * Computes the usage between two readings. A task that appears only in the later reading has gauge
+ * values but no rates.
  */
 export function reportBetween(before: Reading, now: Reading): UsageReport {
   const earlier = new Map(before.tasks.map((task) => [containerKey(task), task]))
@@ -69,8 +69,8 @@ export function containerKey({ id, pid }: Pick<TaskReading, 'id' | 'pid'>): stri
 }
 
 /**
- * Returns the increase of a counter, but at least 0. A sum over interfaces or disks decreases when
- * one of them is removed.
+ * Returns the increase of a counter, or 0 if the counter has decreased. A decrease is possible
+ * because a sum over interfaces or disks drops when one of them is removed.
  */
 export function growth(before: number | undefined, now: number | undefined): number | undefined {
   return before === undefined || now === undefined ? undefined : Math.max(0, now - before)

@@ -27,8 +27,8 @@ const dayMinutes = dayPoints * minutesPerDayPoint
 const lateMsMax = 5_000
 
 /**
- * The codes of each recorded measure: first the hour, then the day, each starting with the oldest
- * point.
+ * The encoded values of each recorded measure. The points of the last hour come first, followed by
+ * the points of the last day. Both parts start with their oldest point.
  */
 export type Codes = Readonly<Partial<Record<Measure, Uint16Array>>>
 
@@ -36,20 +36,20 @@ export type Codes = Readonly<Partial<Record<Measure, Uint16Array>>>
 export interface Excerpt {
   /** The time since this ring began recording. */
   readonly ageMs: number
-  /** The number of minutes that the day's newest, incomplete point covers. */
+  /** The number of minutes covered by the newest five-minute point, which is still incomplete. */
   readonly newestMinutes: number
   readonly codes: Codes
 }
 
 export interface RecordedMinutes extends Collected {
   /**
-   * The end of these minutes on a monotonic clock. Any time between the previous record and these
-   * minutes is a gap.
+   * The time at which the recorded minutes end, on a monotonic clock. Any time between the previous
+   * record and the start of these minutes is a gap.
    */
   readonly atMs: number
   /**
-   * Normally 1. If the agent was delayed, the counter increases are spread evenly over this many
-   * minutes.
+   * The number of minutes that this record covers, which is normally 1. If the agent was delayed,
+   * the counter increases are spread evenly over this many minutes.
    */
   readonly minutes: number
 }
@@ -102,7 +102,10 @@ export class Ring {
     }
   }
 
-  /** Returns the track of a service, or undefined if all tracks belong to running services. */
+  /**
+   * Returns the time series of a service, and creates it if necessary. Returns undefined if the
+   * limit is reached and every existing series belongs to a running service.
+   */
   #trackFor(name: string): Track | undefined {
     const known = this.#services.get(name)
     if (known === undefined && this.#services.size >= limits.historyServicesMax) {
@@ -126,8 +129,8 @@ class Track {
   /** All measures share one array, because separate arrays would need a third more memory. */
   #codes = new Uint16Array(0)
   /**
-   * True for a service, whose gaps mean no usage. A gap for a node means only that no measurement
-   * was taken.
+   * True for a service, where a gap means that there was no usage. For a node, a gap means only
+   * that no measurement was taken.
    */
   readonly #isHoleIdle: boolean
 

@@ -29,7 +29,10 @@ export interface Trend {
 
 type Values = readonly (number | undefined)[]
 
-/** Merges excerpts into one history. `cpus` limits the CPU series, and is given for a node. */
+/**
+ * Merges excerpts into one history. For the history of a node, `cpus` is the upper limit of the CPU
+ * values.
+ */
 export function historyOf(
   excerpts: readonly Excerpt[],
   {

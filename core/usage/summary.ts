@@ -1,5 +1,5 @@
-// Combines the usage reports of nodes with the cluster state. A report is trusted only for the node
-// itself and for the tasks assigned to it, and each task is counted once.
+// Combines the usage reports of nodes with the cluster state. A node's report is trusted only for
+// that node and for the tasks that are assigned to that node. Each task is counted once.
 
 import { defined } from '../base/defined.ts'
 import type { NodeId, TaskId } from '../base/id.ts'
@@ -52,7 +52,8 @@ export function snapshotOf(
       Cpus: cpus,
       MemoryTotal: memoryBytes,
       ...defined({ DiskTotal: diskBytes }),
-      // An older node does not limit the value, and its encoding can round it up.
+      // The CPU usage is limited again here, because older nodes do not limit it and because the
+      // encoding can round it up.
       ...shown(withCpuAtMost(report.node, cpus)),
       Tasks: tasks.length - countBefore,
     }

@@ -43,8 +43,8 @@ export interface UsageSnapshot {
   /** The interval between lines with `follow=true`. */
   readonly EveryMs: number
   /**
-   * Set if the responding node is not an unlocked manager, and therefore reports only its own
-   * usage.
+   * Set if the responding node reports only its own usage. This applies to every node except an
+   * unlocked manager.
    */
   readonly IsAlone?: true
   /** The nodes that responded, sorted by name. Every other node of the cluster is in `Missed`. */

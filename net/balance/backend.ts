@@ -1,14 +1,17 @@
-// The backends of one published port, their counters, and the choice among them:
+// Holds the backends of one published port with their counters, and chooses a backend for each
+// connection:
 //
 //   in the table -> not tried yet -> not backing off -> on this node, if preferred -> fewest connections, with ties
 //                                                                                     in rotation, or client affinity
 //
-// A backend that has just failed has no connections and would always be chosen first. It therefore backs off for 1 s,
-// growing to 10 s, unless it is the only one. A backend that accepts connections and then breaks them is avoided too,
-// but never more than half of all backends, because a client can provoke breaks with the data that it sends.
+// A backend that has just failed has no connections, so it would always be chosen first. It is
+// therefore skipped for a back-off period that grows from 1 s to 10 s, unless it is the only
+// backend. A backend that accepts connections and then breaks them is avoided too. At most half of
+// all backends are avoided for that reason, because a client could send data that makes every
+// backend break its connection.
 //
-// Client affinity uses rendezvous hashing. Every node makes the same choice without coordination, and a task that
-// joins or leaves moves only its own share of the clients.
+// Client affinity uses rendezvous hashing. Every node makes the same choice without coordination.
+// When a task is added or removed, only that task's share of the clients moves.
 
 import type { NodeId, TaskId } from '../../core/base/id.ts'
 import { defaultIngressPolicy, type IngressPolicy } from '../../core/object/ingress-policy.ts'
@@ -26,7 +29,10 @@ export interface LocalBackend {
   readonly port: number
 }
 
-/** Only the node that runs the task knows the container's address. */
+/**
+ * A task on another node. It has no container address, because only the node that runs the task
+ * knows that address.
+ */
 export interface RemoteBackend {
   readonly taskId: TaskId
   readonly nodeId: NodeId
@@ -39,7 +45,9 @@ export interface ClientFlow {
   readonly activeAtMs: () => number
   /** Reports whether the client sent the most recent data, and so may still be waiting for a response. */
   readonly isAwaited: () => boolean
-  /** Closes the flow gracefully. The caller repeats this until the flow has ended. */
+  /**
+   * Closes the flow gracefully. The caller calls this function repeatedly until the flow has ended.
+   */
   readonly end: () => void
   /** Resets the flow immediately. */
   readonly destroy: () => void
@@ -54,7 +62,10 @@ export interface TaskBackend {
   readonly flows: Set<ClientFlow>
   /** Counts the connections in which the task did not see the client's address. */
   readonly hidden: Map<HiddenReason, number>
-  /** Attempts in progress, which count as connections in the choice. Only `TaskConnector` changes this. */
+  /**
+   * The number of connection attempts in progress. They count as connections when a backend is
+   * chosen. Only `TaskConnector` changes this field.
+   */
   connecting: number
   /** True while the backend may receive new connections. */
   isChosen: boolean
@@ -63,7 +74,10 @@ export interface TaskBackend {
   carriedCount: number
   bytesIn: number
   bytesOut: number
-  /** Connections that the task did not accept, or broke before its first response. */
+  /**
+   * The number of connections that the task did not accept, or that the task closed or reset before
+   * its first response.
+   */
   failures: number
   failuresInRow: number
   backoffUntilMs: number
@@ -80,7 +94,10 @@ export class FlowMeter {
   protected readonly nowMs: () => number
   #activeAtMs: number
   #isAwaited = false
-  /** True once the task has responded or has gone. A break is counted only before that. */
+  /**
+   * True once the task has responded or has closed the connection. The connection can count as
+   * broken only while this is false.
+   */
   #isJudged = false
 
   constructor(backend: TaskBackend, nowMs: () => number) {
@@ -89,7 +106,7 @@ export class FlowMeter {
     this.#activeAtMs = nowMs()
   }
 
-  /** True until either side has sent a byte or the task has gone. */
+  /** True until either side has sent a byte or the task has closed the connection. */
   get isSilent(): boolean {
     return !this.#isAwaited && !this.#isJudged
   }
@@ -120,8 +137,9 @@ export class FlowMeter {
   }
 
   /**
-   * Records that the task has closed or reset the connection. This is a break if the client is still waiting for its
-   * first response. A client that has already half-closed may not expect a response.
+   * Records that the task has closed or reset the connection. The connection counts as broken if
+   * the client is still waiting for its first response. A client that has already half-closed might
+   * not expect a response.
    */
   noteTaskGone(hasClientEnded: boolean): void {
     if (this.#isAwaited && !this.#isJudged && !hasClientEnded) noteBreak(this.backend, this.nowMs())
@@ -131,7 +149,10 @@ export class FlowMeter {
 
 const backoffMsMin = 1_000
 const backoffMsMax = 10_000
-/** This many consecutive breaks are unlikely to be caused by a single bad request. */
+/**
+ * A backend is avoided after this many consecutive broken connections, because a single bad request
+ * is unlikely to cause that many.
+ */
 const breaksInRowMin = 3
 
 export class BackendPool {
@@ -142,7 +163,10 @@ export class BackendPool {
   /** The totals of the backends that have been removed. */
   #past: PortTotals = noTotals
 
-  /** Replaces the backends that may be chosen. The others remain as long as they are in use. */
+  /**
+   * Replaces the backends that may be chosen. A backend that is no longer listed stays in the pool
+   * as long as it is in use.
+   */
   set(
     addresses: readonly BackendAddress[],
     policy: Pick<IngressPolicy, 'prefer' | 'affinity'> = defaultIngressPolicy,
@@ -176,7 +200,10 @@ export class BackendPool {
     return [...this.#backends.values()]
   }
 
-  /** Chooses a backend outside `tried` for a new connection from the client's address. Returns undefined if none is left. */
+  /**
+   * Chooses a backend that is not in `tried` for a new connection. `client` is the client's
+   * address. Returns undefined if no backend is left.
+   */
   pick(nowMs: number, tried: ReadonlySet<TaskBackend>, client = ''): TaskBackend | undefined {
     const candidates = healthiest(
       this.all().filter((backend) => backend.isChosen && !tried.has(backend)),

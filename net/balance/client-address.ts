@@ -9,17 +9,13 @@
 // gateway, which is this node. An nftables rule marks the packets that belong to a transparent
 // socket, and a policy route delivers the marked packets locally instead of forwarding them:
 //
-//   client 203.0.113.7 ==> [port] ... [last hop] ==from 203.0.113.7==> container
-//                                        ^                               |
-//                                        +--- its answers, by its gateway +
-//
 //   nft   iifname BRIDGE  socket transparent 1  meta mark set mark | BIT
 //   rule  iif BRIDGE  fwmark BIT/BIT  lookup 21323        table 21323: local default dev lo
 //
-// This cannot work if the replies would bypass the gateway, which happens for a client on loopback
-// or in one of the container's subnets. Such a connection uses the node's own address and is
-// counted with the reason. The rules are removed on shutdown, and are found again by name after a
-// crash.
+// This method cannot work if the replies bypass the gateway. They do so for a client on loopback or
+// in one of the container's subnets. Such a connection uses the node's own address, and a counter
+// records the reason. The rules are removed on shutdown. After a crash, the agent finds the
+// remaining rules by name.
 
 import {
   type Cidr,
@@ -59,8 +55,8 @@ export interface ClientAddresses {
   readonly setTargets: (targets: readonly string[]) => void
   readonly sourceFor: (client: string, target: string) => SourceChoice
   /**
-   * Records that a task responded to the node's address but not to the client's. Client addresses
-   * are then not used for that task for a minute.
+   * Records that a task responded to a connection from the node's address, but not to one from the
+   * client's address. Client addresses are then not used for that task for a minute.
    */
   readonly noteNoReturnRoute: (target: string) => void
   /**
@@ -76,8 +72,8 @@ const tableName = 'skep-ingress'
 /** The number of the routing table, chosen so that other programs are unlikely to use it. */
 const routeTable = 21_323
 /**
- * This priority precedes the catch-all rules of VPNs. That is safe, because our rule matches only
- * our own bridge and mark.
+ * This priority places our rule before the catch-all rules of VPNs. That does not affect a VPN,
+ * because our rule matches only our own bridge and mark.
  */
 const rulePriority = 1_000
 /** A bit that Kubernetes, Calico, Cilium, Tailscale and WireGuard leave alone by default. */
@@ -161,8 +157,8 @@ class TransparentAddresses {
         const link = ip && links.find(({ subnet }) => containsIp(subnet, ip))
         return link === undefined || link.isLoopback ? [] : [{ target, bridge: link.name }]
       })
-      // A task that has left the table may still be sending responses, so its bridge keeps its
-      // rules.
+      // A task that has been removed from the ingress table may still be sending responses, so the
+      // rules for its bridge are kept.
       const kept = (this.#bridges ?? []).filter((name) => links.some((link) => link.name === name))
       const bridges = [...new Set([...kept, ...behind.map(({ bridge }) => bridge)])].sort()
       if (bridges.join() !== this.#bridges?.join()) this.#setRules(bridges)
@@ -256,8 +252,8 @@ function readLinkSubnets(): readonly LinkSubnet[] {
   const netlink = new Netlink()
   try {
     const addresses = netlink.addresses()
-    // Only links with an address are queried, because every container adds a link and most of those
-    // have no address.
+    // Only links with an address are queried. This saves many queries, because every container adds
+    // a link and most of those links have no address.
     const indexes = new Set(
       addresses.filter(({ scope }) => scope !== 'link').map(({ index }) => index),
     )

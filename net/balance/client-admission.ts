@@ -1,4 +1,4 @@
-// Decides which clients a published TCP port accepts. It limits the total number of connections,
+// Decides whether a published TCP port accepts a client. It limits the total number of connections,
 // the number per client address, and the use of file descriptors. When the port is full, a new
 // client causes unused connections to be closed.
 
@@ -8,8 +8,8 @@ import type { ClientFlow } from './backend.ts'
 import type { PortOptions } from './published-port.ts'
 
 /**
- * When the port is full, a connection is closed if no data has been sent on it for this long since
- * it was opened.
+ * When the port is full, connections that have been open for this long without carrying any data
+ * are closed.
  */
 const silentMsMax = 10_000
 

@@ -1,9 +1,12 @@
-// One published UDP port. A client's address and port identify its flow. All datagrams of a flow go to the backend that
-// received the first one, until the flow has been idle for a minute. A flow with a single datagram expires after 10 s,
-// because DNS clients use a new port for each query. When there are too many flows, the longest idle one is evicted.
+// Serves one published UDP port. A client's address and port identify its flow. All datagrams of a
+// flow go to the backend that received the first one, until the flow has been idle for a minute. A
+// flow with a single datagram expires after 10 s, because DNS clients use a new port for each
+// query. When there are too many flows, the flow that has been idle for the longest time is
+// evicted.
 //
-// Each flow to a task on this node has its own connected socket, so the kernel tells the responses apart and reports
-// a closed port. A flow to a task on another node uses the tunnel (mesh/tunnel-datagrams.ts) or the multiplexer.
+// Each flow to a task on this node has its own connected socket. The kernel can therefore assign
+// each response to its flow, and can report a closed port. A flow to a task on another node uses
+// the tunnel (mesh/tunnel-datagrams.ts) or the multiplexer.
 
 import { assert } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
@@ -90,7 +93,7 @@ export class UdpPort implements ProtocolPort {
   wake(isDraining: (backend: TaskBackend) => boolean): void {
     for (const backend of this.pool.all()) {
       if (backend.isChosen || isDraining(backend)) continue
-      // This includes the flows that other nodes carry here.
+      // This includes the flows that other nodes forward to this node.
       for (const flow of [...backend.flows]) flow.destroy()
     }
   }
@@ -112,9 +115,9 @@ export class UdpPort implements ProtocolPort {
   }
 
   /**
-   * Carries the datagrams of another node's client to a task on this node, until the returned pipe is closed. If
-   * `isPolled` is true, the events may be called in callbacks of the poller. Throws with the errno if the task is
-   * unreachable.
+   * Forwards the datagrams of another node's client to a task on this node, until the returned pipe
+   * is closed. If `isPolled` is true, the event handlers may be called from callbacks of the
+   * poller. Throws with the errno if the task is unreachable.
    */
   carry(
     backend: TaskBackend,
@@ -183,7 +186,8 @@ export class UdpPort implements ProtocolPort {
         const copy = Buffer.from(data)
         poller.again(() => this.#receive(copy, { key, address: host, port, answer }))
       },
-      // An error concerns one client's datagram, not the port.
+      // Errors are ignored, because each error concerns only one client's datagram and not the
+      // whole port.
       onFailed: () => undefined,
     })
     return socket
@@ -304,7 +308,10 @@ export interface PolledDatagramsPlan {
   readonly tools: RelayTools
   /** The socket takes ownership of this descriptor. */
   readonly fd: number
-  /** `index` locates the sender's address in `tools.datagrams`. The address and the data are valid until this returns. */
+  /**
+   * `index` locates the sender's address in `tools.datagrams`. The address and the data are valid
+   * only during the call.
+   */
   readonly onMessage: (data: Uint8Array, index: number) => void
   /** Reports that the peer's port is closed or unreachable. The owner should then close the socket. */
   readonly onFailed: () => void

@@ -23,7 +23,10 @@ import type { Pipe, RelayTools } from './relay-tools.ts'
 
 const allEvents = EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET
 const endEvents = EPOLLRDHUP | EPOLLHUP | EPOLLERR
-/** One direction moves this much, which takes about 0.2 ms, before other descriptors are served. */
+/**
+ * After this many bytes have been moved in one direction, which takes about 0.2 ms, other
+ * descriptors are served.
+ */
 const turnBytesMax = 512 * 1024
 /** After several consecutive reads of this size, a direction uses splice until its reads become small again. */
 const largeReadBytes = 16 * 1024
@@ -38,7 +41,7 @@ class Direction {
   pipe: Pipe | undefined
   piped = 0
   largeReads = 0
-  /** The bytes moved during the current turn. */
+  /** The number of bytes moved since the poller last started to serve this direction. */
   movedBytes = 0
   /** The receiver is full. Epoll reports when it becomes writable. */
   isBlocked = false
@@ -108,7 +111,8 @@ export class FastRelay extends FlowMeter implements ClientFlow, PolledDescriptor
     const isClient = fd === this.#up.from
     const out = isClient ? this.#up : this.#down
     const into = isClient ? this.#down : this.#up
-    // A side that has half-closed is no longer read, so only this event reveals its reset.
+    // The relay no longer reads from a side that has half-closed. If that side then resets the
+    // connection, only this event shows it.
     if ((events & EPOLLERR) !== 0 && out.hasEnded) return this.#close(true)
     if ((events & endEvents) !== 0) out.isEnding = true
     if ((events & EPOLLOUT) !== 0 && into.isBlocked) {
@@ -118,7 +122,7 @@ export class FastRelay extends FlowMeter implements ClientFlow, PolledDescriptor
     if ((events & (EPOLLIN | endEvents)) !== 0 && !out.isBlocked) this.#pump(out)
   }
 
-  /** Moves data until none is left, the receiver is full, or the turn is over. */
+  /** Moves data until none is left, the receiver is full, or `turnBytesMax` is reached. */
   #pump(direction: Direction): void {
     direction.movedBytes = 0
     while (direction.movedBytes < turnBytesMax && this.#isOpen) {

@@ -2,8 +2,9 @@
 //
 // A table maps each port to its tasks. The table is always replaced as a whole, and rows that are
 // the same object as before are skipped. A removed port stops listening immediately, but its
-// connections continue. A task is drained before it stops: it gets no new connections, and the
-// ingress waits for the existing ones, so that a rolling update loses no request.
+// connections continue. A task is drained before it stops, so that a rolling update loses no
+// request. A draining task gets no new connections, and the ingress waits for its existing
+// connections to close.
 //
 // Host names have their own table (web/hosts.ts). They need ports 80 and 443, even if no service
 // publishes those ports.
@@ -65,10 +66,10 @@ export interface Ingress {
   /** Replaces the table of host names. */
   readonly setHosts: (table: HostTable) => void
   /**
-   * Removes a task from the table immediately and permanently. Resolves when all of its connections
-   * have closed, and closes those that have been idle for 2 s. It resolves no later than
-   * `deadlineMs` (Unix time). TCP connections that are still busy at the deadline stay open until
-   * the task stops.
+   * Removes a task from the table immediately and permanently, and closes each of its connections
+   * that has been idle for 2 s. Resolves when all connections of the task have closed, or at
+   * `deadlineMs` (Unix time) at the latest. TCP connections that are still busy at the deadline
+   * stay open until the task stops.
    */
   readonly drain: (taskId: TaskId, deadlineMs: number) => Promise<void>
   /**
@@ -80,8 +81,8 @@ export interface Ingress {
   readonly hostStats: () => readonly HostStats[]
   /**
    * Relays a client connection from another node to a task on this node, and calls `onConnected`
-   * when the task has accepted it. Rejects with `unavailable`, without reading from the client, if
-   * the task accepts no connections here.
+   * when the task has accepted the connection. If the task accepts no connections on this node,
+   * rejects with `unavailable` without reading from the client.
    */
   readonly carry: (to: MeshTarget, client: Duplex, onConnected: () => void) => Promise<void>
   /** Like `carry`, for a stream of a tunnel. The result is sent to the other node. */
@@ -144,8 +145,8 @@ export function createIngress(
     ...defined({ markBit }),
   })
   const limits = { ...defaultLimits, ...options.limits }
-  // The limit is read now, because no descriptor may be free to read it when the first client
-  // arrives.
+  // The limit on open files is read now. Reading it needs a descriptor, and none may be free when
+  // the first client arrives.
   const descriptors = new Descriptors()
   return new NodeIngress({ ...options, clients, limits, descriptors }).port()
 }
@@ -160,7 +161,10 @@ class NodeIngress {
   readonly #entries = new Map<number, Entry>()
   /** Ports that were removed from the table but still have open connections. */
   readonly #leaving = new Set<ProtocolPort>()
-  /** Tasks that were drained. A table that was computed earlier may still list them. */
+  /**
+   * The tasks that were drained. They are remembered because a table that was computed before the
+   * drain may still list them.
+   */
   readonly #drained = new Set<TaskId>()
   readonly #closing = new AbortController()
   /**
@@ -383,8 +387,8 @@ class NodeIngress {
   }
 
   /**
-   * Closes the UDP flows of a task. UDP has no close, so clients would otherwise keep sending to
-   * the stopped task.
+   * Closes the UDP flows of a task. UDP clients cannot detect that a task has stopped, so their
+   * datagrams would otherwise keep going to that task.
    */
   #endDatagrams(taskId: TaskId): void {
     for (const { port, row } of this.#entries.values()) {

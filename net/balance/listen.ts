@@ -1,4 +1,5 @@
-// Listening on a published TCP or UDP port: both IP versions, retries, and error messages for users.
+// Opens the listening socket of a published TCP or UDP port for both IP versions. It retries after
+// a failure and explains the failure to the user.
 
 import { formatIp, parseIp } from '../../core/base/address.ts'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
@@ -64,7 +65,7 @@ function isWithoutIpv6(error: unknown): boolean {
   return ['EAFNOSUPPORT', 'EADDRNOTAVAIL', 'EINVAL', 'EPROTONOSUPPORT'].includes(errnoNameOf(error))
 }
 
-/** This advice is removed from the message if host names need the port. */
+/** This advice is removed from the message if the port is needed to serve host names. */
 export const otherPortAdvice = ', or publish another port'
 
 /** Explains why listening on a port has failed, and how to fix it. */

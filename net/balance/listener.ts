@@ -1,5 +1,6 @@
-// The listening socket of a published TCP port. It accepts clients in the poller, pauses while the process has no free
-// descriptors, and can be lent to the web thread, which then accepts in its place.
+// The listening socket of a published TCP port. It accepts clients in the poller, and pauses while
+// the process has no free descriptors. The socket can be lent to the web thread, which then accepts
+// the clients instead.
 
 import { CodedError, hasCode } from '../../core/base/error.ts'
 import { EAGAIN } from '../linux/constants.ts'
@@ -107,7 +108,10 @@ export class TcpListener {
     }
   }
 
-  /** Leaves the poller for a while, because epoll would keep reporting clients that cannot be accepted. */
+  /**
+   * Removes the socket from the poller for a while, because epoll would keep reporting clients that
+   * cannot be accepted.
+   */
   #pause(listener: number): void {
     if (this.#paused !== undefined) return
     this.#options.tools.poller.remove(listener)

@@ -1,5 +1,6 @@
-// Local delivery is the last hop, from this node to a container on it, over TCP or UDP. Packets carry the client's own
-// source address where that is possible; client-address.ts decides when it is.
+// Local delivery is the last hop of a TCP or UDP connection, from this node to one of its
+// containers. Packets carry the client's own source address where possible. client-address.ts
+// decides whether that is possible.
 
 import { hasCode } from '../../core/base/error.ts'
 import { EAGAIN } from '../linux/constants.ts'
@@ -63,7 +64,8 @@ export function dialSocket(
     calls.close(fd)
     return settle('refused')
   }
-  // On a busy node the timer can fire before the poller has reported a connection that is already established.
+  // The timer checks the socket's state instead of assuming a timeout. On a busy node, the timer
+  // can fire before the poller has reported an established connection.
   const timer = setTimeout(() => stopWaiting(calls.dialState(fd)), dial.timeoutMs)
 }
 

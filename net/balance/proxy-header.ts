@@ -1,5 +1,6 @@
-// Reads the PROXY header from a load balancer's connection. The bytes are peeked at until the header is complete, and
-// then only the header is consumed, so the client's own data stays in the socket for the relay.
+// Reads the PROXY header from a load balancer's connection. The code peeks at the socket until the
+// header is complete, and then consumes only the header. The client's own data therefore stays in
+// the socket for the relay.
 
 import { reasonOf } from '../../core/base/error.ts'
 import { EAGAIN } from '../linux/constants.ts'
@@ -24,7 +25,8 @@ export function readProxyHeader(
   { fd, timeoutMs }: { readonly fd: number; readonly timeoutMs: number },
   settle: (result: HeaderResult) => void,
 ): void {
-  // The poller's current batch may still contain an end event for a closed descriptor with the same number.
+  // Reading starts after the poller's current batch of events. That batch may still contain an end
+  // event for a closed descriptor that had the same number.
   poller.soon(() => {
     const finish = (result: HeaderResult): void => {
       clearTimeout(timer)

@@ -1,5 +1,5 @@
-// One published TCP port. It admits a client, asks the connector for a task, and starts the relay that fits the
-// connection which it gets.
+// Serves one published TCP port. It admits a client, asks the connector for a connection to a task,
+// and starts the matching type of relay.
 //
 //   accept --> admit --> [read the PROXY header] --> connect --> socket                fast-relay.ts
 //                                                           |--> tunnel stream         mesh/tunnel-relay.ts
@@ -35,7 +35,10 @@ const headerMs = 5_000
 const exhausted =
   'no file descriptors are free, so new clients must wait until others disconnect; raise the limit on open files (LimitNOFILE in the systemd unit)'
 
-/** Receives a duplicate of the listening descriptor, accepts on it, and eventually closes it. */
+/**
+ * A function that receives a duplicate of the listening descriptor, accepts clients on it, and
+ * eventually closes it.
+ */
 type Borrower = (fd: number) => void
 
 /** An admitted client that has no relay yet. */
@@ -53,7 +56,10 @@ export class TcpPort implements ProtocolPort {
   readonly #options: PortOptions
   readonly #closing = new AbortController()
   readonly #admission: ClientAdmission
-  /** The relays of this port's own clients, without those that other nodes carry here. */
+  /**
+   * The relays of the clients that connected to this port directly. Clients that other nodes
+   * forward to this node are not included.
+   */
   readonly #relays = new Set<FastRelay | TunnelRelay | StreamRelay>()
   #listener: TcpListener | undefined
   #borrower: Borrower | undefined
@@ -96,7 +102,8 @@ export class TcpPort implements ProtocolPort {
 
   expire(nowMs: number): void {
     this.connector.expire(nowMs)
-    // An earlier attempt to lend the listener may have failed for lack of a descriptor.
+    // The listener is lent again, because an earlier attempt may have failed when no descriptor was
+    // free.
     if (this.#borrower !== undefined) this.lend(this.#borrower)
   }
 
@@ -105,7 +112,10 @@ export class TcpPort implements ProtocolPort {
     this.connector.wake()
   }
 
-  /** Leaves accepting to the borrower as soon as the port listens. With undefined, the port accepts by itself again. */
+  /**
+   * Lets the borrower accept the clients as soon as the port is listening. If `borrower` is
+   * undefined, the port accepts its clients itself again.
+   */
   lend(borrower: Borrower | undefined): void {
     this.#borrower = borrower
     if (borrower === undefined) return this.#listener?.reclaim()
@@ -120,7 +130,10 @@ export class TcpPort implements ProtocolPort {
     return true
   }
 
-  /** Stops listening immediately. Established connections continue, and held clients are reset. */
+  /**
+   * Stops listening immediately. Established connections continue, and clients that are waiting for
+   * a backend are reset.
+   */
   close(): void {
     this.#closing.abort()
     this.#listener?.close()
@@ -165,7 +178,8 @@ export class TcpPort implements ProtocolPort {
         pair === undefined
           ? balancer
           : { ...balancer, client: pair.source, destination: pair.destination }
-      // Health checks often reset right after the header, and must not be held. Epoll always reports a reset.
+      // Health checks often reset the connection right after the header, and must not then keep
+      // waiting for a backend. No events are requested, because epoll always reports a reset.
       const isWatched = tools.poller.add(fd, EPOLLET, { onReady: () => pending.cancel() })
       const pending = this.connector.connect(arrival, (upstream) => {
         if (isWatched) tools.poller.remove(fd)
@@ -190,7 +204,8 @@ export class TcpPort implements ProtocolPort {
       case 'socket': {
         const task = upstream.fd
         const plan = { tools, client: fd, task, backend, clientAddress, nowMs, onClosed }
-        // The first bytes of a connection always fit into the kernel's send buffer.
+        // The result needs no check, because the first bytes of a connection always fit into the
+        // kernel's send buffer.
         if (head !== undefined) tools.calls.send(task, head)
         return this.#remember(new FastRelay(plan)).start()
       }

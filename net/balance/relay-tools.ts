@@ -1,7 +1,9 @@
-// The poller, system calls and buffers that all published ports and tunnels of the main thread share.
+// The poller, system calls and buffers that all published ports and tunnels of the main thread
+// share.
 //
-// Node does not know about the poller's callbacks. A promise that is resolved in one of them, or a Node stream that is
-// used there, makes no progress until Node's next own event, so such work needs `setImmediate` or `poller.again`.
+// Node does not know about the poller's callbacks. If such a callback resolves a promise or uses a
+// Node stream, that work makes no progress until Node handles its next event. Such work must
+// therefore be scheduled with `setImmediate` or `poller.again`.
 
 import { hasCode } from '../../core/base/error.ts'
 import { Poller } from '../linux/sockets/poller.ts'
@@ -9,7 +11,10 @@ import { ReceiveBatch, receiveBatchBytes } from '../linux/sockets/receive-batch.
 import { SocketCalls } from '../linux/sockets/socket-calls.ts'
 import { Memory } from '../native/memory.ts'
 
-/** Empty pipes that are kept for reuse. A stream holds a pipe only while its receiver is full. */
+/**
+ * The maximum number of empty pipes that are kept for reuse. A stream holds a pipe only while its
+ * receiver is full.
+ */
 const sparePipesMax = 32
 
 export interface Pipe {

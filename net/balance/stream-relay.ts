@@ -31,7 +31,8 @@ export class StreamRelay extends FlowMeter implements ClientFlow {
   constructor({ client, upstream, backend, nowMs }: StreamRelayPlan) {
     super(backend, nowMs)
     this.#sides = [client, upstream]
-    // These listeners come first, because those of `#forward` destroy the client.
+    // These listeners must be registered first. They check `client.destroyed`, and the listeners of
+    // `#forward` destroy the client.
     upstream.once('end', () => this.noteTaskGone(client.destroyed || client.readableEnded))
     upstream.once('error', () => this.noteTaskGone(client.destroyed))
     this.#forward(client, upstream, true)
@@ -49,7 +50,8 @@ export class StreamRelay extends FlowMeter implements ClientFlow {
       this.#endedAtMs = nowMs
       for (const side of this.#sides) side.end()
     } else if (nowMs - this.#endedAtMs >= endMs) {
-      // Connection pools often do not notice the end of a connection until they use it again.
+      // The peers have not closed their sides in time, so the sockets are destroyed. A connection
+      // pool often does not notice that a connection has ended until it uses that connection again.
       for (const side of this.#sides) side.destroy()
     }
   }

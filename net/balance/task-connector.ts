@@ -1,13 +1,16 @@
-// The task connector owns the backends of one TCP port or one upstream of host names. `connect` is the only code that
-// chooses a backend, dials it, retries, and holds a client while no backend answers.
+// The task connector owns the backends of one TCP port, or of one upstream that serves host names.
+// `connect` is the only code that chooses a backend, dials it and retries. While no backend
+// answers, `connect` holds the client, which means that the client's connection stays open and
+// waits.
 //
 //   connect --> pick --> task on this node       a socket, from the client's address if possible, else from the node's
 //                ^  |--> task on another node    a stream of the tunnel, or of the multiplexer if there is no tunnel
 //                |  '--> no backend is left      hold the client; give up 10 s after it arrived
 //                '------ refused or timed out
 //
-// Nothing is read from the client before a backend has answered, so a failed attempt loses no data. The first attempt
-// is synchronous, and a task on this node usually answers before `connect` returns.
+// Nothing is read from the client before a backend has answered, so a failed attempt loses no data.
+// The first attempt is synchronous, and a task on this node usually answers before `connect`
+// returns.
 
 import type { Duplex } from 'node:stream'
 import { assert } from '../../core/base/assert.ts'
@@ -35,13 +38,25 @@ import type { PortOptions } from './published-port.ts'
 import { relayTools } from './relay-tools.ts'
 import { adoptSocket, StreamRelay } from './stream-relay.ts'
 
-/** How often a held client retries the backends that have failed. They may be about to listen. */
+/**
+ * The interval at which the failed backends are retried for a waiting client. A backend that has
+ * failed may be about to start listening.
+ */
 const retryMs = 250
-/** A container on the same machine answers within a millisecond, unless its accept queue is full. */
+/**
+ * The timeout for connecting to a container on this node. Such a container answers within a
+ * millisecond, unless its accept queue is full.
+ */
 const answerMs = 500
-/** One dropped SYN is no proof of a missing return route, so the client's address gets a second try. */
+/**
+ * The number of attempts to connect from the client's address. One dropped SYN does not prove that
+ * the return route is missing, so there is a second attempt.
+ */
 const clientAddressTries = 2
-/** An abort reason that avoids creating an error with a stack trace for each held client. */
+/**
+ * An explicit abort reason. Without it, each abort of a waiting client would create an error with a
+ * stack trace.
+ */
 const woken = 'woken'
 const noBackends: ReadonlySet<TaskBackend> = new Set()
 
@@ -51,7 +66,10 @@ export interface ConnectRequest {
   readonly client: ClientAddress
   /** This task is chosen only if there is no other. */
   readonly avoided?: TaskId | undefined
-  /** Only this backend is dialed, and only once. The client's own node chooses and retries. */
+  /**
+   * If set, only this backend is dialed, and only once. The node that accepted the client is
+   * responsible for choosing a backend and for retrying.
+   */
   readonly only?: TaskBackend
 }
 
@@ -65,7 +83,10 @@ export type Upstream = { readonly backend: TaskBackend } & (
 type Settle = (upstream: Upstream | undefined) => void
 
 export interface PendingConnect {
-  /** Stops holding and retrying. An attempt that is in progress still settles with its connection. */
+  /**
+   * Stops waiting for a backend and stops retrying. If an attempt is already in progress and
+   * succeeds, `settle` still receives its connection.
+   */
   readonly cancel: () => void
 }
 
@@ -74,11 +95,14 @@ class Search implements PendingConnect {
   readonly request: ConnectRequest
   readonly settle: Settle
   readonly giveUpAtMs: number
-  /** The backends that have failed since the client was last held. */
+  /** The backends that have failed since the client last waited for a retry. */
   failed: Set<TaskBackend> | undefined
-  /** Present while the client is held. */
+  /** Present while the client is waiting for a backend. */
   hold: AbortController | undefined
-  /** Set after a timeout, because a tunnel can be dead for some seconds before it is closed. */
+  /**
+   * If true, further attempts do not use tunnels. It is set after a timeout, because a tunnel can
+   * be dead for some seconds before it is closed.
+   */
   avoidsTunnels = false
   isCanceled = false
 
@@ -90,7 +114,8 @@ class Search implements PendingConnect {
 
   cancel(): void {
     this.isCanceled = true
-    // The hold ends through a promise, which would not run in a callback of the poller.
+    // The abort is deferred because it resolves a promise, and promises make no progress in a
+    // callback of the poller.
     if (this.hold !== undefined) setImmediate(() => this.hold?.abort(woken))
   }
 }
@@ -100,7 +125,10 @@ interface HiddenDial {
   readonly to: SocketAddress
   readonly timeoutMs: number
   readonly reason: HiddenReason
-  /** The task did not answer the client's address. If it answers now, it has no return route. */
+  /**
+   * Set if the task did not answer a dial from the client's address. If the task answers this dial,
+   * it has no return route to the client.
+   */
   readonly isAfterSilence?: true
 }
 
@@ -109,7 +137,10 @@ export class TaskConnector {
   /** Undefined means that the defaults apply. */
   policy: IngressPolicy | undefined
   readonly #options: ConnectorOptions
-  /** Each held client has its own controller, because the listeners of a shared signal have quadratic cost. */
+  /**
+   * Each waiting client has its own AbortController, because the cost of a shared signal grows
+   * quadratically with the number of its listeners.
+   */
   readonly #held = new Set<AbortController>()
   #isClosed = false
 
@@ -163,7 +194,8 @@ export class TaskConnector {
     }
     await new Promise<void>((resolve, reject) => {
       this.connect({ client: from, only: backend }, (upstream) => {
-        // If this is a callback of the poller, the immediate also runs the ticks that the streams have queued.
+        // This code may run in a callback of the poller. `setImmediate` then also makes Node run
+        // the `nextTick` callbacks that the streams have queued.
         try {
           join(upstream)
           setImmediate(resolve)
@@ -185,7 +217,7 @@ export class TaskConnector {
     const abandon = (): void => {
       isWanted = false
     }
-    // Before the outcome has been sent, any frame means that the client has gone.
+    // If any frame arrives before the outcome has been sent, the client has disconnected.
     tunnel.use(id, { onFrame: abandon, onLost: abandon })
     this.connect({ client: from, only: backend }, (upstream) => {
       if (upstream === undefined) {
@@ -233,19 +265,20 @@ export class TaskConnector {
     for (const backend of this.pool.all()) {
       for (const flow of [...backend.flows]) {
         if (nowMs - flow.activeAtMs() < idleMs) continue
-        // A task that never responds would otherwise have the fewest connections and be chosen first.
+        // The connection counts as broken. Otherwise a task that never responds would have the
+        // fewest connections and be chosen first.
         if (flow.isAwaited()) noteBreak(backend, nowMs)
         flow.destroy()
       }
     }
   }
 
-  /** Lets the held clients try again. Call this after every change to the pool. */
+  /** Lets the waiting clients try again. Call this after every change to the pool. */
   wake(): void {
     for (const hold of this.#held) hold.abort(woken)
   }
 
-  /** Stops holding clients. Established connections continue. */
+  /** Stops letting clients wait for a backend. Established connections continue. */
   close(): void {
     this.#isClosed = true
     this.wake()
@@ -298,7 +331,8 @@ export class TaskConnector {
     if ('address' in place) return this.#dialLocal(search, backend, place, clientAddressTries)
     const tunnel = this.#options.mesh.tunnelTo?.(place.nodeId)
     const { address, port } = search.request.client
-    // A PROXY header can name an impossible source such as 0.0.0.0, for which the other node would close the whole tunnel.
+    // A PROXY header can name an impossible source address such as 0.0.0.0. The other node would
+    // close the whole tunnel if it received such an address, so the address is checked here.
     const isPossible = readClient(address, port) !== undefined
     if (tunnel?.isUsable === true && isPossible && !search.avoidsTunnels) {
       this.#dialTunnel(search, backend, place, tunnel)
@@ -334,8 +368,9 @@ export class TaskConnector {
   }
 
   /**
-   * Dials from the client's address if possible. The return route may be missing although it should exist, for example
-   * in a container that has its own routes. A task that stays silent is therefore dialed from the node's address too.
+   * Dials from the client's address if possible. The return route may be missing unexpectedly, for
+   * example in a container that has its own routes. If the task does not answer, it is therefore
+   * dialed from the node's address too.
    */
   #dialLocal(search: Search, backend: TaskBackend, place: LocalBackend, tries: number): void {
     const client = search.request.client.address
@@ -379,7 +414,8 @@ export class TaskConnector {
     tunnel: IngressTunnel,
   ): void {
     const timer = setTimeout(() => {
-      // Dropping comes first: sending can break the tunnel, and `onLost` would then continue the search as well.
+      // The stream is dropped before the reset is sent. Sending can break the tunnel, which would
+      // call `onLost` and start a second attempt in addition to the one below.
       tunnel.drop(id)
       tunnel.send(frame.reset, id)
       // The backend is not excluded from the search, because the tunnel may be at fault.
@@ -400,7 +436,8 @@ export class TaskConnector {
           tunnel.drop(id)
           this.#fail(search, backend)
         },
-        // A lost tunnel says nothing about the task, so the same attempt continues on the multiplexer.
+        // The loss of a tunnel does not mean that the task has failed, so the same attempt
+        // continues on the multiplexer.
         onLost: () => {
           clearTimeout(timer)
           this.#dialMultiplexer(search, backend, place)
@@ -411,7 +448,8 @@ export class TaskConnector {
 
   #dialMultiplexer(search: Search, backend: TaskBackend, place: RemoteBackend): void {
     const { client } = search.request
-    // The multiplexer uses promises, which would not run in a callback of the poller.
+    // The dial is deferred because the multiplexer uses promises, and promises make no progress in
+    // a callback of the poller.
     setImmediate(() => {
       this.#options.mesh.connect(place, { client, timeoutMs: this.#connectTimeoutMs }).then(
         (stream) => this.#succeed(search, { type: 'stream', backend, stream }),

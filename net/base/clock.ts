@@ -5,13 +5,13 @@ export interface Timers {
   /** Calls the callback after the delay, and returns a function that cancels the timer. */
   readonly after: (ms: number, callback: () => void) => () => void
   /**
-   * Calls the callback at the end of this turn of the event loop, so that all messages for a peer
-   * are sent in one record. If this function is absent, messages are sent immediately.
+   * Calls the callback at the end of this event loop iteration, so that all messages for a peer are
+   * sent in one record. If this function is absent, messages are sent immediately.
    */
   readonly soon?: (callback: () => void) => void
 }
 
 export interface SteadyClock extends Timers {
-  /** Returns monotonic time, which changes to the system date do not affect. */
+  /** Returns monotonic time, which is not affected by changes to the system date. */
   readonly steadyMs: () => number
 }

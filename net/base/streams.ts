@@ -1,5 +1,6 @@
-// Reads byte streams into a buffer, into a string or line by line. A function that stops before the end of its source
-// ends the iteration, which destroys a Node stream.
+// Reads byte streams into a buffer, into a string or line by line. If a function stops reading
+// early and its source is a Node stream, that stream is destroyed, because the iteration over it
+// ends.
 
 /** A limit on the size of the input, and the error to throw when the input exceeds it. */
 export interface SizeLimit {

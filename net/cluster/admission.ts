@@ -1,6 +1,6 @@
 // Admission control limits how many unauthenticated connections may be in a handshake, and how many
-// handshakes are computed per second. A client costs one socket until it sends data, and then four
-// elliptic-curve multiplications.
+// handshakes are computed per second. A client that has sent no data costs only one socket. Once it
+// sends data, its handshake costs four elliptic-curve multiplications.
 //
 // At the connection limit, the source with the most pending handshakes loses its oldest connection.
 // A thousand idle connections from one source therefore cannot lock out a client from another
@@ -10,9 +10,9 @@
 //   IPv6    A source is a /64 network, because one host can own a whole /64. Sources are first
 //           grouped by /48 network, which is what one customer usually gets.
 //
-// A token bucket limits the handshakes in one iteration of the event loop. Without it, many nodes
-// that reconnect together would delay the leader's heartbeats, cause an election, and then all
-// reconnect again.
+// A token bucket limits the handshakes in one iteration of the event loop. Without this limit, many
+// nodes that reconnect together would delay the leader's heartbeats and cause an election. All
+// nodes would then reconnect again.
 
 import { formatCidr, type Ip, parseIp, subnetOf } from '../../core/base/address.ts'
 import { CodedError } from '../../core/base/error.ts'

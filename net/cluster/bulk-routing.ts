@@ -43,8 +43,8 @@ export interface BulkRouting {
 }
 
 /**
- * A message counts as large if it and the messages already queued exceed this size, which is one
- * record.
+ * A message counts as large if its size plus the size of the already queued messages exceeds this
+ * value, which is the size of one record.
  */
 export const bulkRoutingBytesMin = recordTargetBytes
 

@@ -1,6 +1,6 @@
 // One connection to a peer, which consists of a multiplexer and the handlers for incoming traffic.
-// A kind without a handler gets the error `unimplemented`. Each handler lists the roles that may
-// call it.
+// A message kind that has no handler gets the error `unimplemented`. Each handler lists the roles
+// that may call it.
 
 import type { Socket } from 'node:net'
 import { CodedError } from '../../core/base/error.ts'
@@ -51,8 +51,8 @@ export interface MessageHandler {
 export interface RequestHandler {
   readonly from: readonly PeerRole[]
   /**
-   * Returns the reply or a promise of the reply. A synchronous reply needs no timer, which matters
-   * for heartbeats.
+   * Returns the reply or a promise of the reply. A synchronous reply avoids the cost of a timer,
+   * which matters for heartbeats.
    */
   readonly handle: (peer: MemberPeer, body: unknown, served: RequestContext) => unknown
 }
@@ -151,7 +151,8 @@ export function createConnection(options: ConnectionOptions): Connection {
 
 /**
  * Returns the record size for a connection. Records are small if urgent messages may have to wait
- * behind them. A newcomer only waits for the member table, so it gets the largest size.
+ * behind them. A newcomer has no urgent messages and only waits for the member table, so it gets
+ * the largest size.
  */
 function recordBytesOf(proof: PeerProof): number {
   if (proof.type === 'guest') return recordBytesMax
@@ -170,8 +171,8 @@ function messageDispatcher(options: ConnectionOptions, peer: FindPeer): MuxHandl
       handler?.handle(member, body)
     } catch (error) {
       if (!(error instanceof CodedError)) return options.onFault(error)
-      // Each kind is logged once, and the number of kinds is limited, so that a peer cannot fill
-      // the log.
+      // Each message kind is logged once, and the number of logged kinds is limited, so that a peer
+      // cannot fill the log.
       if (refusedKinds.has(kind) || refusedKinds.size > 64) return
       refusedKinds.add(kind)
       const { code, message: reason } = error

@@ -8,8 +8,8 @@ import { type Connection, closeGraceMs } from './connection.ts'
 
 const checkMs = 2_000
 /**
- * The number of checks without a received record before a ping is sent, and before the connection
- * is closed.
+ * A ping is sent after this many checks without a received record. The next constant is the number
+ * of such checks after which the connection is closed.
  */
 const silentChecksToPing = 2
 const silentChecksMax = 6
@@ -31,7 +31,7 @@ interface Watch {
   silentChecks: number
   messagesMoved: number
   idleChecks: number
-  /** The time at which the peer's key for this connection was found to be superseded. */
+  /** The time at which this node noticed that the peer had replaced the key of this connection. */
   supersededAtMs: number | undefined
 }
 

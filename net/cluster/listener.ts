@@ -21,8 +21,8 @@ export interface ListenerOptions {
   readonly identity: () => Identity
   readonly trust: TrustPolicy
   /**
-   * Returns the role that a token's secret grants. Throws `no-leader` if the secret cannot be checked
-   * now. Any other error means that it is invalid.
+   * Returns the role that a token's secret grants. Throws `no-leader` if the secret cannot be
+   * checked now. Any other error means that the secret is invalid.
    */
   readonly admitGuest: (secret: string, host: string) => CertificateRole | Promise<CertificateRole>
   readonly clock: SteadyClock
@@ -43,8 +43,8 @@ export interface Listener {
 }
 
 /**
- * The delay before an invalid token is rejected. It limits log output; the 129-bit secret cannot be
- * guessed anyway.
+ * The delay before an invalid token is rejected. Its purpose is to limit log output. It is not
+ * needed against guessing, because the secret has 129 bits.
  */
 const wrongTokenDelayMs = 1_000
 /** The maximum number of log records per minute about rejected connections. */
@@ -183,8 +183,8 @@ function explain(error: NodeJS.ErrnoException, address: Address): string {
 }
 
 /**
- * Names the process that holds the port and suggests a remedy. It is usually Docker Swarm, which
- * has the same default port.
+ * Names the process that holds the port and suggests a remedy. That process is usually Docker
+ * Swarm, which has the same default port.
  */
 function explainPortInUse({ host, port }: Address): string {
   const holder = findPortHolder(port)

@@ -25,7 +25,8 @@ export interface CallReply {
 
 export interface CallOptions {
   /**
-   * The addresses are dialed at short intervals, and the request goes to the first that responds.
+   * The addresses are dialed at short intervals, and the request goes to the first address that
+   * responds.
    */
   readonly addresses: readonly Address[]
   /** The newcomer's key pair. */
@@ -46,7 +47,7 @@ export interface CallContext {
 
 const noHandlers = { messages: {}, requests: {}, streams: {}, guests: {} }
 
-/** Sends the request. Rejects with the manager's error, with unavailable or with timeout. */
+/** Sends the request. Rejects with the manager's error, with `unavailable` or with `timeout`. */
 export async function callAsNewcomer(call: CallOptions, context: CallContext): Promise<CallReply> {
   const { addresses, keys, token, timeoutMs } = call
   const { clock } = context

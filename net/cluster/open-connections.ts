@@ -106,8 +106,8 @@ export class OpenConnections {
       ),
     )
     const opened = mux.opened().then(() => connection)
-    // The member table may have changed since the handshake checked it, and `recheck` did not know
-    // this connection then.
+    // The member table may have changed since the handshake. `recheck` would have missed this
+    // connection, which was not registered yet, so the connection is checked now.
     if (options.isSingleUse !== true) this.#recheck(connection)
     mux.start()
     opened.then(cancel, cancel)

@@ -11,7 +11,7 @@ import { type Connection, closeGraceMs } from './connection.ts'
 
 /** Two connections that open within this time are treated as simultaneous dials. */
 const crossingMs = 10_000
-/** The number of a peer's earlier incarnations that are remembered. */
+/** The maximum number of earlier incarnations (runs of the peer's agent) that are remembered. */
 const formerIncarnationsMax = 8
 
 export class PeerConnections {
@@ -47,8 +47,8 @@ export class PeerConnections {
   }
 
   /**
-   * Makes the connection the current one of its class. If an existing connection wins, closes the
-   * new connection and returns false.
+   * Makes the connection the current one of its class. If an existing connection takes precedence,
+   * closes the new connection and returns false.
    */
   add(connection: Connection, ownId: () => NodeId): boolean {
     const { connectionClass, mux, proof } = connection
@@ -87,8 +87,8 @@ export class PeerConnections {
   #isPreferred(connection: Connection, old: Connection, ownId: () => NodeId): boolean {
     if (!old.mux.isUsable) return true
     if (old.isDialer === connection.isDialer) return true
-    // A node does not dial while it has a connection, so a much later dial means that the peer has
-    // lost the old connection.
+    // A node does not dial while it has a connection. If the new connection opened much later than
+    // the old one, the peer must therefore have lost the old one.
     if (connection.openedAtMs - old.openedAtMs > crossingMs) return true
     return connection.isDialer === ownId() < this.#nodeId
   }

@@ -116,8 +116,8 @@ export class PeerDialer {
 
   /**
    * Returns a connection of the class, and dials if there is none. Rejects immediately during the
-   * backoff after a failure. If both nodes dial simultaneously, the new connection may already be
-   * closing, so this method waits for the peer's connection.
+   * backoff after a failure. If both nodes dial simultaneously, the connection that this node
+   * dialed may already be closing. This method then waits for the connection that the peer dialed.
    */
   async connect(connectionClass: ConnectionClass): Promise<Connection> {
     for (let tries = closingTries; ; tries--) {

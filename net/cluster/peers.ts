@@ -132,9 +132,9 @@ export interface Peers {
   /** Sends one request as a newcomer that authenticates with a join token. */
   readonly call: (options: CallOptions) => Promise<CallReply>
   /**
-   * Reports whether a stream to the node can be opened. This requires an open bulk connection, or a
-   * known address of a node that did not dial this node. A node that did dial can be asked to open
-   * the stream itself.
+   * Reports whether a stream to the node can be opened. This is true if a bulk connection is open.
+   * It is also true if the node's address is known and that node did not dial the control
+   * connection. A node that dialed the control connection can be asked to open the stream itself.
    */
   readonly isStreamable: (nodeId: NodeId) => boolean
   /** Returns the peer if a control connection to it is open. */
@@ -471,7 +471,7 @@ class PeerTable implements Peers {
 
   /**
    * Makes a newly opened connection the peer's current connection of its class, unless an existing
-   * connection wins.
+   * connection takes precedence.
    */
   #opened(connection: Connection): void {
     const { proof, connectionClass, mux } = connection

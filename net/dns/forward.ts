@@ -196,8 +196,8 @@ function openOwnDatagramFd(host: string): number {
 }
 
 /**
- * The key can include the container, because a resolver that is unreachable from one namespace may
- * respond in another.
+ * Returns the key of a resolver. If the resolver is queried from a container's namespace, the key
+ * includes the container. A resolver that is unreachable from one namespace may respond in another.
  */
 function keyOf({ host, port, openDatagramFd }: Resolver, asker: string): string {
   return `${host} ${port} ${openDatagramFd === undefined ? '' : asker}`
@@ -345,7 +345,7 @@ class ForwardedQuery {
 
   /**
    * Schedules `act` for the end of the query. The returned function runs `act` early, and returns
-   * false if it has already run.
+   * false if `act` has already run.
    */
   #onceAtEnd(act: () => void): () => boolean {
     const end = (): boolean => {

@@ -55,7 +55,10 @@ export const dnsLimits = {
 const headerBytes = 12
 /** Pointers have 14 bits. */
 const pointerMax = 0x3fff
-/** A name has at most this many labels, and no label needs more than one pointer. */
+/**
+ * The maximum number of compression pointers in a name. A name has at most this many labels, and no
+ * label needs more than one pointer.
+ */
 const pointersPerName = 127
 
 export interface Question {

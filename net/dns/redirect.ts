@@ -1,18 +1,20 @@
 // Builds the nftables operations that redirect a container's DNS queries to the agent's sockets in
-// the container's namespace. Those sockets use other ports, so port 53 stays free for a container
-// that is itself a name server.
+// the container's namespace. Those sockets do not use port 53, so that port stays free for a
+// container that is itself a name server.
 //
 //   to 127.0.0.11, 127.0.0.53 or a gateway of its networks, port 53
 //     --dnat--> 127.0.0.53, the port of our socket
 //
-// Docker also redirects 127.0.0.11 to a port of its own, but our rule runs first. Gateways are
-// redirected because Docker's resolver queries them, and because a resolv.conf may list them. The
-// agent's own queries to Docker's resolver carry a mark that exempts them.
+// Docker also redirects 127.0.0.11 to a port of its own, but our rule runs first. Queries to
+// gateways are redirected too, because Docker's resolver queries the gateways and because a
+// resolv.conf may list them. The agent's own queries to Docker's resolver carry a mark that exempts
+// them.
 //
-// Packets from a gateway bypass conntrack to avoid a race. A client sends its A and AAAA queries
-// from the same port, and the redirect may be installed between the two. Conntrack would then
-// change the port of the gateway's first response, because the second query has taken its entry.
-// The container would wait 2.5 to 5 s before it retried.
+// Packets from a gateway bypass conntrack to avoid the following race. A client sends its A and
+// AAAA queries from the same port, and the redirect may be installed between the two queries. The
+// second query then takes the conntrack entry of the first, so conntrack would change the port of
+// the gateway's response to the first query. The container would miss that response and wait 2.5 to
+// 5 s before it retried.
 
 import type { NftExpression } from '../linux/netlink/nft-expression.ts'
 import {

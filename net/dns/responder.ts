@@ -5,8 +5,8 @@
 //                  --> foreign   forward; NXDOMAIN if the container is only on internal networks
 //
 // Some clients append their search domains to short names, so that "web" becomes
-// "web.corp.example". If no external resolver knows the long name, the responder answers it as
-// "web".
+// "web.corp.example". If no external resolver knows the long name, the responder returns the
+// records of "web".
 //
 // If the VIP map is not installed in time, the response contains the tasks' own addresses, which
 // work without the map. That response expires after a second.
@@ -31,8 +31,8 @@ import {
 import { answerQuestion, type ZoneAnswer, type ZoneView } from './zone.ts'
 
 /**
- * How long a response waits for the VIP map. Some clients time out after one second, so only half
- * of that is used.
+ * How long a response waits for the VIP map. Some clients time out after one second, so the wait is
+ * only half a second.
  */
 export const vipWaitMs = 500
 
@@ -82,8 +82,8 @@ export function createResponder(options: DnsResponderOptions): DnsResponder {
   const { asker, log } = options
 
   /**
-   * Forwards the query. If that fails or the name does not exist, answers the question `inside`
-   * instead, if there is one.
+   * Forwards the query. If forwarding fails or the name does not exist, and `inside` is given, that
+   * question is answered from the zone instead.
    */
   async function forward(asked: ParsedQuery, inside: Question | undefined): Promise<Uint8Array> {
     try {
@@ -118,7 +118,8 @@ function zoneAnswer(
   question: Question,
   change: Partial<ZoneView> = {},
 ): ZoneAnswer {
-  // The zone returns more records than can fit, so that the response is marked as truncated.
+  // The limit is deliberately higher than the number of records that fit. If there are too many
+  // records, the response then overflows and is marked as truncated.
   const recordsMax = Math.ceil(bytesMax / recordBytesMin)
   return answerQuestion({ ...asker.view(), ...change }, question, { random, recordsMax })
 }

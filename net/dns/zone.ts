@@ -1,4 +1,4 @@
-// Computes the names that a container can resolve from the state of its networks.
+// Uses the state of a container's networks to compute the DNS names that the container can resolve.
 //
 //   web            the service's VIPs, or in dnsrr mode the addresses of its serving tasks
 //   tasks.web      the addresses of the service's serving tasks
@@ -8,13 +8,13 @@
 //   web.uber-net   any of these names followed by a network name, for containers on several networks
 //   5.1.0.10.in-addr.arpa    web.1.<id>.uber-net
 //
-// With the label skep.dns=all, "web" and "tasks.web" resolve like "all.web", because a VIP reaches
-// only healthy tasks.
+// With the label skep.dns=all, "web" and "tasks.web" resolve like "all.web". The VIP is not used in
+// that case, because it reaches only healthy tasks.
 //
 // A name that exists on several of the container's networks resolves to the addresses on all of
-// them. A standalone container (docker run) can have any name, so a service or task with the same
-// name hides it. Unknown names are forwarded to other resolvers, except for reverse lookups of the
-// networks' own addresses, which are private.
+// them. A standalone container (docker run) can choose any name, so a service or task with the same
+// name takes precedence. Unknown names are forwarded to other resolvers. Reverse lookups of the
+// networks' own addresses are not forwarded, because those addresses are private.
 //
 // Each index of a network is built on first use, and is cached until its input changes.
 
@@ -81,9 +81,9 @@ interface Target {
 }
 
 /**
- * Answers one question with at most `recordsMax` records. The list starts at a random record, which
- * spreads the clients that use only the first address. Only the types A, AAAA, PTR and ANY have
- * records.
+ * Answers one question with at most `recordsMax` records. The list starts at a random record, so
+ * that clients that use only the first address are spread over all addresses. Only the types A,
+ * AAAA, PTR and ANY have records.
  */
 export function answerQuestion(
   view: ZoneView,
@@ -197,7 +197,7 @@ function answerReverse(view: ZoneView, question: Question, address: Ip): ZoneAns
 
 // Indexes. All names in them are in lower case.
 
-/** Indexes the services by name and by alias. */
+/** Maps each service name and alias to its services. */
 const servicesByName = memoized((services: NetworkState['services']) =>
   byNames(services.values(), namesOfService),
 )
@@ -205,7 +205,7 @@ const namesOfService = memoized(({ name, aliases }: OverlayService) =>
   foldedNames([name, ...aliases]),
 )
 
-/** Indexes the endpoints by each of their names. */
+/** Maps each endpoint name to its endpoints. */
 const endpointsByName = memoized((endpoints: NetworkState['endpoints']) =>
   byNames(endpoints.values(), namesOfEndpoint),
 )

@@ -66,8 +66,9 @@ function loadProgram(instructions: Buffer): number {
 
 /**
  * Runs `act` with all signals blocked. The BPF verifier fails with EAGAIN if a signal is pending
- * (do_check in kernel/bpf/verifier.c). The signal may come from an exiting child, or from the
- * profiler, which interrupts every attempt on a slow machine.
+ * (do_check in kernel/bpf/verifier.c). The signal may come from an exiting child process or from
+ * the profiler. On a slow machine, the profiler would interrupt every attempt, so retrying would
+ * not help.
  */
 function withoutSignals<T>(act: () => T): T {
   const [all, before] = [Buffer.alloc(sigsetBytes, 0xff), Buffer.alloc(sigsetBytes)]

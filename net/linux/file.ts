@@ -27,7 +27,8 @@ const F_UNLCK = 2
  * Sets an extended attribute of an open file or directory. Throws with the errno (ENOTSUP, EPERM).
  */
 export function setAttribute(fd: number, name: string, value: Uint8Array): void {
-  // An empty buffer has no address.
+  // An empty buffer has no memory address to pass to the kernel, so a one-byte buffer is used
+  // instead.
   const bytes = value.length === 0 ? Buffer.alloc(1) : Buffer.from(value)
   checked(
     `attribute ${name} of descriptor ${fd}`,

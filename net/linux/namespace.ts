@@ -4,8 +4,8 @@
 //
 // A namespace is a property of the thread, and the sockets and devices that `act` creates stay in
 // that namespace. `act` must be synchronous, because the thread leaves the namespace as soon as
-// `act` returns. Node creates its own sockets lazily, so create the descriptor in `act` and then
-// pass it to Node.
+// `act` returns. Node creates its own sockets lazily, so they could be created after the thread has
+// left. Create the descriptor in `act` instead, and then pass it to Node.
 
 import { assert } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'

@@ -1,7 +1,7 @@
-// Starts programs with posix_spawn(3). Node's own spawn forks this process, which takes 3 ms at 70
-// MB and 30 ms at 500 MB. Node does not track the children that are started here, so this is only
-// for Skep's own small helper programs, which communicate through the descriptors that they
-// inherit.
+// Starts programs with posix_spawn(3). Node's own spawn forks this process, which takes 3 ms if the
+// process uses 70 MB and 30 ms if it uses 500 MB. Node does not track the child processes that are
+// started here. Use this file only for Skep's own small helper programs, which communicate through
+// the descriptors that they inherit.
 
 import { addressOf, checked, closeFd, cString, errno, libc, systemError } from '../native/ffi.ts'
 import { AF_UNIX, EACCES, EINVAL, O_CLOEXEC, SOCK_CLOEXEC, SOCK_STREAM } from './constants.ts'
@@ -15,8 +15,8 @@ const F_DUPFD_CLOEXEC = 1030
 const pidfdOpen = 434n
 const pidfdGetFd = 438n
 /**
- * Descriptors are first duplicated to this number or higher, so that assigning the child's
- * descriptors overwrites none of them.
+ * The descriptors for the child are first duplicated to this number or higher. Assigning them to 0,
+ * 1, 2 and so on then cannot overwrite a descriptor that is still needed.
  */
 const copiesFrom = 64
 /** posix_spawn_file_actions_t has 80 bytes in glibc. */
@@ -77,7 +77,8 @@ export function openProgramFile(name: string): { readonly path: string; readonly
   const { memfd_create: create } = libc()
   let fd = create(cString(name), MFD_CLOEXEC | MFD_EXEC)
   const failure = fd < 0 ? errno() : 0
-  // With vm.memfd_noexec=2, programs can be executed only from a file system.
+  // With vm.memfd_noexec=2, a memfd cannot be executed, so the program is stored in a tmpfs
+  // instead.
   if (failure === EACCES) {
     const directory = raise(openTmpfs())
     return { path: `/proc/self/fd/${directory}/${name}`, fd: directory }
@@ -89,8 +90,9 @@ export function openProgramFile(name: string): { readonly path: string; readonly
 }
 
 /**
- * Moves a descriptor above the range that the child inherits, because that range is overwritten
- * before the kernel opens the executable.
+ * Moves a descriptor above the descriptor numbers that the child inherits. Those numbers are
+ * reassigned before the kernel opens the executable, so a descriptor among them would be
+ * overwritten.
  */
 function raise(fd: number): number {
   try {

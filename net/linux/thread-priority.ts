@@ -1,6 +1,7 @@
-// Adjusts thread priorities so that latency-critical threads run first. Otherwise, on a single CPU,
-// the main loop would get only a sixth of the time while V8 compiles on four threads and an image
-// is unpacked, and its heartbeats would be late.
+// Adjusts thread priorities so that latency-critical threads run first. This matters on a single
+// CPU, for example while V8 compiles on four threads and another thread unpacks an image. With
+// equal priorities, the main loop would then get only a sixth of the CPU time, and its heartbeats
+// would be late.
 //
 // Source: sched(7), "Resetting scheduling policy for child processes". On Linux, each thread has
 // its own nice value.

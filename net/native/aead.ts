@@ -88,7 +88,8 @@ export class Opener {
    * or the key has been freed, and the bytes at `at` are then meaningless.
    */
   open(nonce: number, at: number, length: number, tag: number): boolean {
-    if (this.#isFreed) return false // OpenSSL would crash the process.
+    // OpenSSL would crash the process if it were given a freed context.
+    if (this.#isFreed) return false
     const list = this.#syscalls
     const callees = this.#callees
     const context = this.#at
@@ -131,7 +132,8 @@ export class MessageCipher {
     const context = this.#sealing
     const tag = to.subarray(plain.length) as Buffer
     calls.EVP_CipherInit_ex(context, null, null, key as Buffer, nonce as Buffer, 1)
-    // OpenSSL would treat an empty update as the end of the message.
+    // An empty plaintext is skipped, because OpenSSL would treat an empty update as the end of the
+    // message.
     if (plain.length > 0) {
       const [from, into] = [plain as Buffer, to as Buffer]
       calls.EVP_EncryptUpdate(context, into, this.#length, from, plain.length)

@@ -83,9 +83,9 @@ const signatures = {
 } as const
 
 /**
- * The functions that are called for every packet, including those of OpenSSL, which Node exports.
- * Sizes are plain numbers, which are cheaper than bigints and always fit into 31 bits. The table is
- * loaded separately, because only some threads need it.
+ * The functions that are called for every packet. They include the OpenSSL functions that Node
+ * exports. Sizes are plain numbers, because numbers are cheaper than bigints and all sizes fit into
+ * 31 bits. The table is loaded separately, because only some threads need it.
  */
 const fastSignatures = {
   read: { arguments: ['int32', 'pointer', 'int32'], return: 'int32' },
@@ -218,9 +218,9 @@ export function bindFunctions<const Table extends FunctionDefinitions>(
 }
 
 /**
- * Returns a C function pointer for `act`, which is valid on this thread for the thread's lifetime.
- * `act` must not throw. If `act` uses the syscall batch, its C caller must not run in that batch,
- * because a batch is not reentrant.
+ * Returns a C function pointer for `act`. The pointer is valid only on this thread, for the
+ * thread's lifetime. `act` must not throw. The syscall batch is not reentrant. If `act` uses the
+ * batch, the C function that calls `act` must therefore not run in the batch.
  */
 export function registerCallback<const Signature extends FunctionSignature>(
   signature: Signature,
@@ -254,8 +254,8 @@ export function loadCode(code: Uint8Array): bigint {
  * descriptor must stay open for the lifetime of the thread, but it does not keep the process alive.
  * Throws `unavailable`.
  *
- * Node does not know about these callbacks. Promises and ticks that they trigger wait until Node's
- * next own event, so use setImmediate for such work.
+ * Node does not know about these callbacks. If a callback resolves a promise or calls `nextTick`,
+ * that work waits until Node handles its next event. Use setImmediate for such work.
  */
 export function watchPermanently(fd: number, onReadable: () => void): Watch {
   const { ffi } = open()
@@ -274,7 +274,8 @@ export function watchPermanently(fd: number, onReadable: () => void): Watch {
   }
   watch.start()
   functions.uv_unref(handle)
-  // Node runs the loop once more during exit, when calling into JavaScript would crash the process.
+  // Watching stops on exit. Node runs the event loop once more during exit, and a call into
+  // JavaScript at that point would crash the process.
   process.once('exit', watch.stop)
   return watch
 }

@@ -1,7 +1,7 @@
 // Triggers garbage collection on request. V8 exposes its collector only to contexts that are
-// created while --expose-gc is set. Starting with that flag would invalidate all code caches,
-// including those of Node's own modules, and make a command 25% slower. Each thread therefore sets
-// the flag on first use, only long enough to create one empty context.
+// created while --expose-gc is set. Starting Node with that flag would invalidate all code caches,
+// including those of Node's own modules, and make a CLI command 25% slower. Each thread therefore
+// sets the flag on first use, creates one empty context, and clears the flag again.
 
 let collect: NodeJS.GCFunction | undefined = globalThis.gc
 

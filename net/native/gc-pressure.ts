@@ -1,10 +1,11 @@
 // Triggers cheap minor collections to free the short-lived buffers that Node allocates for each
 // socket read.
 //
-// V8 sees these buffers as small objects, so it does not collect the young generation for them.
-// When their external memory reaches 64 MB, it collects the whole heap, which at 100 MB/s costs
-// more than moving the data. Code that moves much data therefore reports its byte counts here, and
-// a minor collection, which takes a millisecond, runs after every 24 MB.
+// V8 sees these buffers as small objects, so they do not trigger a collection of the young
+// generation. When their external memory reaches 64 MB, V8 collects the whole heap instead. At 100
+// MB/s, those collections cost more than moving the data. Code that moves a lot of data therefore
+// reports its byte counts here. After every 24 MB, this file runs a minor collection, which takes a
+// millisecond.
 
 import { collectGarbage } from './garbage.ts'
 

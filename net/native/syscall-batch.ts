@@ -6,9 +6,10 @@
 //
 //   call:  function | six arguments | result         a null function ends the table
 //
-// The machine code is entered through twalk(3), which calls a given function for each node of a
-// tree. The table poses as the tree's only node. twalk has two arguments and no result, so node:ffi
-// calls it in 25 to 70 ns. The code needs executable memory, which V8 requires anyway.
+// The machine code is called through twalk(3), which calls a given function for each node of a
+// tree. The table is passed as the tree's only node. twalk has only two arguments and no result, so
+// node:ffi can call it in 25 to 70 ns. The machine code needs executable memory, which V8 requires
+// anyway.
 
 import { assert } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
@@ -37,8 +38,8 @@ export const batchCode: Readonly<Record<string, string>> = {
 }
 
 /**
- * The batch of one thread. It is shared, so code that adds calls must also run them before other
- * code uses the batch.
+ * The batch of one thread. All code on the thread shares this batch, so code that adds calls must
+ * run them before other code uses the batch.
  */
 export class SyscallBatch {
   /** The addresses of the functions that can be added. */

@@ -1,8 +1,10 @@
-// A client connection to a Unix socket that uses libuv's pipe handle directly, as node:net does internally. Loading
-// node:net and its streams and running them for the first time takes about a fifth of the time of `agent node ls`.
+// A client connection to a Unix socket. It uses libuv's pipe handle directly, as node:net does
+// internally. This avoids loading node:net and its streams and running them for the first time,
+// which takes about a fifth of the time of `agent node ls`.
 //
-// The handle comes from private bindings (DEP0111; see README.md). Callers use node:net if `missingBindings` reports any.
-// The code follows lib/net.js and lib/internal/stream_base_commons.js of Node 26.
+// The handle comes from private bindings (DEP0111; see README.md). If `missingBindings` reports a
+// missing binding, callers use node:net instead. The code follows lib/net.js and
+// lib/internal/stream_base_commons.js of Node 26.
 
 import { getSystemErrorName } from 'node:util'
 
@@ -209,7 +211,10 @@ export class UnixClient implements ByteConnection {
     if (this.#isClosed || (this.#unsent === undefined && this.#writing === 0)) this.#onDrained?.()
   }
 
-  /** Closes the connection on failure, with an error like that of node:net. Reports whether it is still open. */
+  /**
+   * If `errno` indicates a failure, closes the connection with an error like that of node:net.
+   * Reports whether the connection is still open.
+   */
   #succeeded(syscall: 'connect' | 'read' | 'write', errno: number): boolean {
     if (errno !== 0 && !this.#isClosed) {
       const code = getSystemErrorName(errno)

@@ -1,8 +1,9 @@
 // Detects which TCP flows of the containers are bulk transfers. For a peer that is reached by UDP,
 // bulk flows use an additional TCP connection, which is cheaper per byte and handles packet loss
-// much better. Other flows stay on UDP, so they do not wait behind bulk data. A flow switches as a
-// whole to avoid reordering, and switches back when it becomes quiet. Detection counts bytes
-// instead of frame sizes, because a transfer on a lossy path has small frames.
+// much better. Other flows stay on UDP, so they do not wait behind bulk data. To avoid reordering,
+// all frames of a bulk flow move to the TCP connection. The flow moves back to UDP when it becomes
+// quiet. Detection uses the total number of bytes and not the size of the frames, because a bulk
+// transfer on a lossy path has small frames.
 //
 // A hash of the addresses and ports selects a flow's slot in a table. If two flows collide, the
 // bulk flow keeps the slot and the other flow uses UDP.

@@ -10,20 +10,21 @@
 import type { TcpInfo } from '../linux/sockets/socket.ts'
 
 /**
- * Above this round-trip time, the path leaves the local area, and cubic would need seconds to
- * recover from a loss.
+ * A round-trip time above this value means that the path is not local. On such a path, cubic would
+ * need seconds to recover from a loss.
  */
 const longMs = 3
 /** A sample counts as lossy if more than this fraction of its segments was lost. */
 const lossyShare = 1 / 1_000
 /**
- * Fewer segments give no reliable measure of loss or round-trip time, because both ends may have
- * been busy.
+ * The minimum number of segments in a sample. With fewer segments, loss and round-trip time cannot
+ * be measured reliably, because both ends may have been busy.
  */
 const segmentsMin = 100
 /**
- * A fast start overflows a queue once, which can affect two samples at this interval. Only a lossy
- * path produces three lossy samples in a row.
+ * The minimum interval between samples. A transfer that starts quickly overflows a queue once, and
+ * that loss can affect two samples. Three lossy samples in a row therefore show that the path
+ * itself is lossy.
  */
 const sampleMsMin = 200
 const lossySamplesMax = 3

@@ -31,7 +31,10 @@ import {
   readMac,
 } from './ethernet.ts'
 
-/** The owner number of this node. The caller assigns the numbers of other nodes. */
+/**
+ * The number that stands for this node as the owner of an endpoint. The caller assigns the numbers
+ * of other nodes.
+ */
 export const ownNode = 0
 
 export interface TableEndpoint {
@@ -122,7 +125,8 @@ export class ForwardingTable {
     const endpoint = number === undefined ? undefined : this.#byMac.get(number)
     if (endpoint === undefined) return
     this.#byMac.delete(endpoint.mac)
-    // An IP address may have been reassigned to another MAC address in the meantime.
+    // An IP address may have been reassigned to another endpoint in the meantime, so its entry is
+    // deleted only if it still refers to this endpoint.
     for (const ip of endpoint.ip4) if (this.#byIp4.get(ip) === endpoint) this.#byIp4.delete(ip)
     for (const ip of endpoint.ip6) if (this.#byIp6.get(ip) === endpoint) this.#byIp6.delete(ip)
     const left = (this.#counts.get(endpoint.owner) ?? 1) - 1
@@ -234,8 +238,8 @@ export class ForwardingTable {
   }
 
   /**
-   * Decides whether to reply to an address query. Local containers reply for themselves over the
-   * bridge.
+   * Decides whether to reply to an ARP or neighbor discovery request. A request for a local
+   * container gets no reply here, because that container replies itself over the bridge.
    */
   #answerFor(endpoint: TableEndpoint | undefined, source: TableEndpoint): ForwardingVerdict {
     if (endpoint === undefined) return 'unknown-destination'

@@ -57,9 +57,9 @@ export function readGsoShape(view: DataView, at: number, length: number): GsoSha
 }
 
 /**
- * Returns the length of the slice that starts at `offset`, given `room` bytes of space. TCP can be
- * split anywhere, so its slices fill the space, which gives equal-sized datagrams that can be sent
- * in one batch. UDP is split only at packet boundaries.
+ * Returns the length of the slice that starts at `offset`, given `room` bytes of space. TCP data
+ * can be split anywhere, so each TCP slice fills the space. The datagrams then have equal sizes and
+ * can be sent in one batch. UDP data is split only at packet boundaries.
  */
 export function sliceLength(plan: {
   readonly shape: GsoShape

@@ -1,5 +1,5 @@
-// Carries handshake messages between the main thread, which creates and processes them, and the
-// network. They travel as UDP datagrams, over TCP connections or through a relay.
+// Carries handshake messages between the network and the main thread, which creates and processes
+// them. The messages travel as UDP datagrams, over TCP connections or through a relay.
 
 import { steadyMs } from '../linux/clock.ts'
 import { decodeDualStackAddress } from '../linux/sockets/socket-address.ts'
@@ -49,8 +49,8 @@ export class HandshakeTransport {
 
   /**
    * Passes a handshake message to the main thread, or returns false if the message is dropped. To
-   * protect the main thread from floods, hellos are rate-limited and a welcome must match a sent
-   * hello.
+   * protect the main thread from floods, hello messages are rate-limited, and a welcome message
+   * must match a hello that this node has sent.
    */
   receive(bytes: Uint8Array, origin: Origin): boolean {
     if (bytes.length !== handshakeBytes) return false

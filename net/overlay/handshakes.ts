@@ -33,12 +33,12 @@ const payloadBytes = 5
 const hasAesFlag = 1
 /**
  * The resolution of a hello's timestamp. It is shorter than the minimum interval between two hellos
- * to one node.
+ * to one node, so consecutive hellos have different timestamps.
  */
 const clockMs = 500
 /**
- * The minimum interval between responses to hellos that may be replays. It is shorter than
- * `attemptMs`.
+ * The minimum interval between responses to hellos that may be replays. It is shorter than the
+ * retry interval `attemptMs`, so a real peer's retry still gets a response.
  */
 const oldHelloMs = 800
 /** The maximum number of hellos that await a response. Each takes about 300 bytes. */
@@ -49,7 +49,10 @@ const attemptMsMax = 8_000
 
 export interface HandshakesOptions {
   readonly ownTag: number
-  /** Called for every handshake, because nodes rotate their keys. */
+  /**
+   * Returns this node's static keys. It is called for every handshake, because nodes rotate their
+   * keys.
+   */
   readonly keys: () => KeyPair
   readonly hasAes: boolean
   readonly steadyMs: () => number
@@ -69,7 +72,7 @@ interface Pending {
   readonly sentMs: number
 }
 
-/** The last hello from a peer that received a response. */
+/** The most recent hello from a peer to which this node has responded. */
 interface Answered {
   readonly hello: Uint8Array
   readonly welcome: Uint8Array
@@ -206,7 +209,8 @@ export class Handshakes {
     const index = viewOf(bytes).getUint32(4, true)
     const waiting = this.#pending.get(index)
     if (waiting === undefined || !this.#byId.has(waiting.peer)) return
-    // A forged response aborts only this attempt, and a retry follows soon.
+    // The attempt is removed before the response is authenticated. A forged response can therefore
+    // abort this attempt, but a retry follows soon.
     this.#pending.delete(index)
     const { noise, peer } = waiting
     const welcome = readPayload(noise.read(bytes.slice(headerBytes)))
@@ -279,7 +283,10 @@ function expire(pending: Map<number, Pending>, nowMs: number): void {
   }
 }
 
-/** Returns a 32-bit timestamp. It is never 0, because older agents send 0. */
+/**
+ * Returns a 32-bit timestamp. It is never 0, because older agents send 0 to mean that there is no
+ * timestamp.
+ */
 function clockOf(nowMs: number): number {
   return 1 + (Math.floor(nowMs / clockMs) % (2 ** 32 - 1))
 }

@@ -2,12 +2,13 @@
 // sender is authenticated, and an attacker can forge both the source address and the node tag of a
 // datagram.
 //
-// Each second has a fixed budget of responses, and no sender may take more than remain. A flooding
-// sender thus gets 200 of 400 responses, and each further sender gets at most half of the rest.
+// Each second has a fixed budget of responses. A sender is refused once it has used as many
+// responses as remain in the budget. A flooding sender thus gets 200 of 400 responses, and each
+// further sender gets at most half of the rest.
 //
 // An attacker who keeps changing source addresses can exhaust the UDP budget. TCP connections and
-// relays therefore have separate budgets, because their source cannot be forged. A node that gets
-// no response over UDP tries those paths next (path-manager.ts).
+// relays have separate budgets, which this attack cannot exhaust because their source cannot be
+// forged. A node that gets no response over UDP tries TCP and relays next (path-manager.ts).
 
 import type { HandshakeRoute } from './plane-messages.ts'
 

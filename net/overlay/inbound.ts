@@ -73,8 +73,8 @@ export interface InboundOptions {
   >
   readonly networks: ReadonlyMap<number, AttachedNetwork>
   /**
-   * Called for every authenticated group. `isNewest` is true if its counter is the highest received
-   * so far.
+   * Called for every authenticated group. `isNewest` is true if the group's counter is the highest
+   * received so far.
    */
   readonly onAuthenticated: (group: {
     readonly peer: OverlayPeer
@@ -266,8 +266,8 @@ export class Inbound {
   }
 
   /**
-   * Handles a relayed slice that arrived over TCP. It is copied first, because slices are
-   * reassembled in the UDP socket's memory.
+   * Handles a relayed slice that arrived over TCP. The slice is first copied into the UDP socket's
+   * memory, because slices can be reassembled only there.
    */
   #takeCopied(peer: OverlayPeer, opened: OpenedDatagram): void {
     const { memory } = this.#options

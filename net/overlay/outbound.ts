@@ -26,12 +26,15 @@ import {
   writeKind,
 } from './wire.ts'
 
-/** The headroom before a frame, which fits the longest header. */
+/** The free space that is reserved before a frame. It is large enough for the longest header. */
 export const frameRoomBytes = 64
 /** The maximum size of the frame headers that are copied into each slice. */
 const copyBytesMax = 256
 
-/** The largest group that a relay can forward over any path. It assumes the minimum MTU. */
+/**
+ * The size of the largest group that a relay can forward over any path. The calculation assumes the
+ * minimum MTU.
+ */
 const relayedBytesMax = piecesMax * strideOf(pathMtuMin, 6) - groupTagBytes
 
 /**

@@ -44,7 +44,10 @@ const framesPerTurn = 32
 const shortFrameBytes = 2_048
 /** The maximum number of batches read from the UDP socket before the TAP devices are served. */
 const receivesPerTurn = 4
-/** The longest time that the thread sleeps. The process cannot exit while the thread is blocked. */
+/**
+ * The longest time that the thread sleeps. The sleep is limited because the process cannot exit
+ * while the thread is blocked.
+ */
 const sleepMsMax = 1_000
 /**
  * While a congested connection pauses all traffic, the thread rechecks the congestion at this
@@ -151,8 +154,9 @@ export class PacketEngine {
   }
 
   /**
-   * Runs one iteration. It is a separate function because V8 optimizes an endless loop late, and
-   * again after every deoptimization.
+   * Runs one iteration of the event loop. This is a separate function because V8 is slow to
+   * optimize a function that contains an endless loop, both at startup and after every
+   * deoptimization.
    */
   #takeTurn(): void {
     const paths = this.#paths
@@ -220,9 +224,10 @@ export class PacketEngine {
   }
 
   /**
-   * Reads frames from a TAP device. A single short frame is often latency-sensitive, so it is sent
-   * before the next read. Usually no frame follows it, so this method then returns to epoll, unless
-   * the previous iteration also had frames.
+   * Reads frames from a TAP device. If the first frame is short, it is often latency-sensitive, so
+   * it is sent before the next read. Usually no other frame follows a short one, so this method
+   * then stops reading. It continues only if the previous event loop iteration also read frames
+   * (`isBurst`).
    */
   #readTap(network: AttachedNetwork, isBurst: boolean): void {
     const address = this.#memory.locate(this.#frameAt - vnetBytes)
@@ -320,8 +325,8 @@ export class PacketEngine {
       try {
         this.#execute(command)
       } catch (error) {
-        // A failed command, for example on an invalid TAP descriptor, must not stop the other
-        // networks.
+        // A command can fail, for example because a TAP descriptor is invalid. Such a failure must
+        // not stop the other networks.
         if (!(error instanceof CodedError)) throw error
         this.#log('error', 'overlay.refused', { what: command.type, reason: error.message })
       }

@@ -96,8 +96,8 @@ export function shorterMtu(mtu: number): number {
 }
 
 /**
- * Returns the number of pieces per group for a loss rate between 0 and 1. One lost piece loses its
- * whole group, so groups get smaller as loss increases.
+ * Returns the number of datagrams (pieces) per group for a loss rate between 0 and 1. If one piece
+ * is lost, its whole group is lost, so groups get smaller as loss increases.
  */
 export function groupPiecesAt(loss: number): number {
   if (loss <= 0.002) return piecesMax
@@ -106,8 +106,8 @@ export function groupPiecesAt(loss: number): number {
 }
 
 /**
- * Updates the moving average of the loss rate with a sample in which `received` of `sent` pieces
- * arrived.
+ * Updates the moving average of the loss rate with a new sample. In the sample, `sent` datagrams
+ * were sent and `received` of them arrived.
  */
 export function nextLoss(
   loss: number,
@@ -115,7 +115,7 @@ export function nextLoss(
 ): number {
   if (sent <= 0) return loss
   const seen = Math.min(1, Math.max(0, 1 - received / sent))
-  // A sample with few pieces gets a small weight.
+  // A sample with few datagrams gets a small weight.
   const weight = Math.min(0.5, sent / 2_000)
   return loss * (1 - weight) + seen * weight
 }

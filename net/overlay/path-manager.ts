@@ -33,12 +33,15 @@ import { countersOf } from './tally.ts'
 import { TcpLinks } from './tcp-links.ts'
 
 /**
- * The retry interval for opening a bulk connection, and the idle time after which that connection
- * is no longer used.
+ * `bulkTryMs` is the retry interval for opening a bulk connection. `bulkIdleMs` is the idle time
+ * after which the connection is no longer used.
  */
 const bulkTryMs = 1_000
 const bulkIdleMs = 10_000
-/** Receiving more than this many UDP pieces between two ticks also counts as bulk traffic. */
+/**
+ * A peer's traffic also counts as bulk traffic if more than this many UDP datagrams arrive from the
+ * peer between two calls of `tick`.
+ */
 const bulkPieces = 1_000
 const relaysTried = 3
 /**
@@ -103,8 +106,8 @@ export class PathManager {
     this.links = new TcpLinks({
       epoll: options.epoll,
       inbound: options.inbound,
-      // The ping identifies this node to the peer, which does not know who dialed until it receives
-      // authenticated data.
+      // The peer does not know which node has connected until it receives authenticated data, so
+      // this node sends a ping to identify itself.
       onOpened: ({ peer }, nowMs) => {
         if (peer !== undefined) this.#pingPath(peer, this.#stateOf(peer), { kind: 'tcp', nowMs })
       },
@@ -158,8 +161,8 @@ export class PathManager {
   }
 
   /**
-   * Sends a hello through managers that may be able to reach the peer. If there is no session with
-   * a manager yet, requests one.
+   * Sends a hello through managers that may be able to reach the peer. If this node has no session
+   * with such a manager yet, it requests a handshake with that manager.
    */
   #sendThroughRelays(peer: OverlayPeer, bytes: Uint8Array): void {
     let tried = 0
@@ -173,7 +176,8 @@ export class PathManager {
   }
 
   /**
-   * Updates the paths after a handshake has completed. `route` is the route of its last message.
+   * Updates the paths after a handshake has completed. `route` is the route of the last handshake
+   * message.
    */
   onSession(peer: OverlayPeer, route: HandshakeRoute | undefined, nowMs: number): void {
     const state = this.#stateOf(peer)
@@ -206,8 +210,8 @@ export class PathManager {
   // Received traffic
 
   /**
-   * Updates the paths after an authenticated group has arrived. `isNewest` is true if its counter
-   * is the highest received so far.
+   * Updates the paths after an authenticated group has arrived. `isNewest` is true if the group's
+   * counter is the highest received so far.
    */
   onAuthenticated(
     group: {
@@ -278,8 +282,8 @@ export class PathManager {
   }
 
   /**
-   * Rate-limits extra pings. It ignores the scheduled pings, because both sides would otherwise
-   * ping at the same time.
+   * Reports whether the rate limit allows an extra ping. Scheduled pings do not count toward the
+   * limit, because both sides would otherwise ping at the same time.
    */
   #mayPing(peer: OverlayPeer, nowMs: number): boolean {
     const state = this.#stateOf(peer)
@@ -306,7 +310,10 @@ export class PathManager {
 
   // TCP connections
 
-  /** Assigns a connection to the peer after authenticated data from the peer has arrived on it. */
+  /**
+   * Assigns a connection to the peer after the connection has delivered authenticated data from
+   * that peer.
+   */
   #bind(peer: OverlayPeer, link: PeerLink, nowMs: number): void {
     link.peer = peer
     link.receivedMs = nowMs
@@ -380,8 +387,8 @@ export class PathManager {
     this.#choosePath(peer, state)
     this.#chooseBulk(peer, state, nowMs)
     state.link?.chooseCongestionControl(nowMs)
-    // The receiver of bulk traffic also dials, because the sender may be unable to reach a node
-    // behind a NAT.
+    // The receiver of bulk traffic also tries to open the TCP connection, because the sender may be
+    // unable to connect if the receiver is behind a NAT.
     const isFlooded = peer.receivedPieces - state.receivedAtTick > bulkPieces
     state.receivedAtTick = peer.receivedPieces
     if (isFlooded && state.link === undefined) this.openBulk(peer, nowMs)
@@ -401,7 +408,8 @@ export class PathManager {
       const dueMs = nextPingMs(path, use)
       if (dueMs > nowMs) {
         this.#wake(Math.max(dueMs, nowMs))
-        // The thread wakes within a second, so that it notices new traffic and pings more often.
+        // The thread wakes within a second, so that it can notice new traffic and then ping the
+        // path more often.
         if (path.kind === current) this.#wake(nowMs + 1_000)
         continue
       }
@@ -460,7 +468,8 @@ export class PathManager {
     state.paths[kind] = ponged(state.paths[kind], nowMs)
     if (!wasUp && kind === 'udp') this.#probes.probeMtuAt(peer, nowMs)
     if (!wasUp) this.wakeAtMs = nowMs
-    // A better path is used immediately. A failed path is abandoned in `tick`.
+    // A better path is used immediately. The switch away from a failed path happens later, in
+    // `tick`.
     const isAny = choosePath(Object.values(state.paths)) !== undefined
     if (isAny && (peer.current !== undefined || peer.path === undefined)) {
       this.#choosePath(peer, state)
@@ -481,8 +490,8 @@ export class PathManager {
       })
     }
     if (peer.path === undefined) {
-      // No path responds, so a new handshake tries all paths, including TCP and relays from the
-      // first attempt.
+      // No path responds. Raising the count makes the next handshake use TCP and relays from its
+      // first attempt, in addition to UDP.
       state.handshakesSent = Math.max(state.handshakesSent, 2)
       peer.current = undefined
     }

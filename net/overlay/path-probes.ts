@@ -20,7 +20,10 @@ const pingsMax = 4_096
 const pongMsMax = 5_000
 /** The delays between MTU probes. The last delay repeats. */
 const mtuProbeMs = [2_000, 10_000, 600_000] as const
-/** If this many consecutive long pieces are lost, the path MTU is assumed to have decreased. */
+/**
+ * If this many consecutive long datagrams are lost, the path MTU is assumed to have decreased. A
+ * datagram is long if it needs more than the minimum MTU.
+ */
 const lostLongMax = 3
 
 interface Ping {
@@ -37,7 +40,7 @@ interface Ping {
 interface UdpProbes {
   /** The counts in the last pong, which are the baseline for the next loss sample. */
   counts: PieceCounts | undefined
-  /** The number of long pieces sent since a long piece last arrived. */
+  /** The number of long datagrams that have been sent since the last one that arrived. */
   lostLong: number
   mtuProbeAtMs: number
   mtuProbes: number
@@ -162,7 +165,7 @@ export class PathProbes {
     if (counts.receivedLong !== before.receivedLong) probes.lostLong = 0
     else probes.lostLong += (counts.sentLong - before.sentLong) >>> 0
     if (probes.lostLong < lostLongMax || peer.pathMtu === pathMtuMin) return
-    // Pings arrive but long pieces do not, so the path MTU has decreased.
+    // Pings arrive but long datagrams do not, so the path MTU has decreased.
     this.#setPathMtu(peer, pathMtuMin)
     probes.lostLong = 0
     probes.mtuProbeAtMs = nowMs
@@ -190,8 +193,9 @@ export class PathProbes {
   probeMtu(peer: OverlayPeer, nowMs: number): number | undefined {
     const probes = this.#probesOf(peer)
     if (nowMs < probes.mtuProbeAtMs) return undefined
-    // Probes use a copy of the address, so that a local "message too long" error does not lower the
-    // peer's path MTU.
+    // A probe may fail locally with "message too long". `shortenMtu` recognizes a peer by the
+    // offset of its address, so probes use a copy of the address to avoid lowering the peer's path
+    // MTU.
     const address = this.#addresses.copy(peer.addressAt)
     for (const mtu of pathMtus) {
       if (mtu <= peer.pathMtu) continue

@@ -15,8 +15,8 @@ import { keepsCurrentSession } from './session-choice.ts'
 const peersMax = 4_096
 const addressBytes = 32
 /**
- * The number of sessions kept per peer. Old sessions decrypt packets in flight, and new sessions
- * wait for confirmation.
+ * The number of sessions kept per peer. Old sessions are kept to decrypt packets that are still in
+ * flight, and new sessions are kept until the peer confirms them.
  */
 const sessionsMax = 4
 
@@ -29,7 +29,10 @@ export interface PeerTableOptions {
 }
 
 export class PeerTable {
-  /** The peers, indexed by their owner number in the forwarding tables. Index 0 is this node. */
+  /**
+   * The peers, indexed by the number that identifies them as endpoint owners in the forwarding
+   * tables. Index 0 is this node.
+   */
   readonly byIndex: (OverlayPeer | undefined)[] = [undefined]
   /** All sessions, keyed by their local index. */
   readonly sessions = new Map<
@@ -152,7 +155,7 @@ export class PeerTable {
     this.sessions.set(session.localIndex, { session, peer })
     this.#trimSessions(peer, session)
     // The hello may have been a replay, so the responder uses a session only after the initiator
-    // has sent data with it.
+    // has sent data in that session.
     if (!session.isConfirmed) return
     this.confirm(peer, session, nowMs)
     paths().onSession(peer, made.route, nowMs)
@@ -167,8 +170,8 @@ export class PeerTable {
   }
 
   /**
-   * Records that the peer has this session's keys, and encrypts with them from now on unless the
-   * current session is preferred.
+   * Records that the peer has this session's keys. This node encrypts with those keys from now on,
+   * unless the current session is preferred.
    */
   confirm(peer: OverlayPeer, session: OverlaySession, nowMs: number): void {
     session.isConfirmed = true

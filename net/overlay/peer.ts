@@ -20,7 +20,7 @@ export type Path =
   | { readonly type: 'relay'; readonly via: OverlayPeer }
 
 export class OverlayPeer {
-  /** The peer's owner number in the forwarding tables. */
+  /** The number that identifies the peer as an endpoint owner in the forwarding tables. */
   readonly index: number
   readonly id: string
   /** The hash of the node ID that identifies the peer on the wire. */
@@ -40,13 +40,15 @@ export class OverlayPeer {
   /** The offset of the peer's UDP socket address in the thread's memory. */
   readonly addressAt: number
   pathMtu = pathMtuMin
-  /** The number of encrypted bytes in each piece. */
+  /** The number of encrypted bytes in each datagram (piece) of a group. */
   stride = strideOf(pathMtuMin, 6)
   groupPieces = piecesMax
-  /** The total numbers of pieces sent and received over UDP, which are used to compute loss. */
+  /**
+   * The total numbers of UDP datagrams sent and received. They are used to compute the loss rate.
+   */
   sentPieces = 0
   receivedPieces = 0
-  /** The numbers of long pieces, which need more than the minimum MTU. */
+  /** The same counts for long datagrams, which need more than the minimum MTU. */
   sentLong = 0
   receivedLong = 0
   loss = 0

@@ -1,8 +1,8 @@
 // Reassembles encrypted groups from the datagrams (pieces) into which they were split.
 //
-// A slot holds one group while its pieces arrive in any order. Few slots are needed, because groups
-// arrive one after another and a slot that stays incomplete has lost a piece. When no slot is free,
-// the oldest is reused.
+// A slot holds one group while its pieces arrive in any order. Groups arrive one after another, so
+// few slots are needed. A group that stays incomplete has lost a piece, so the oldest slot is
+// reused when no slot is free.
 
 import type { Memory } from '../native/memory.ts'
 import type { OverlaySession } from './session.ts'

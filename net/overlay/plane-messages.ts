@@ -6,7 +6,7 @@ import type { OverlayNode } from '../../core/dispatch/overlay.ts'
 import type { PlaneEndpoints, PlaneNetwork, PlaneStats } from './plane.ts'
 import type { SessionKeys } from './session.ts'
 
-/** The route on which a handshake message arrived, which its response also takes. */
+/** The route on which a handshake message arrived. The response is sent over the same route. */
 export type HandshakeRoute =
   | { readonly type: 'udp'; readonly host: string; readonly port: number }
   | { readonly type: 'tcp'; readonly link: number; readonly host?: string }

@@ -24,7 +24,10 @@ export interface PlaneNetwork {
   readonly guarded: readonly string[]
 }
 
-/** A MAC address, the node that hosts it, and the IP addresses that it may use. */
+/**
+ * An endpoint, which consists of a MAC address, the node that hosts the endpoint, and the IP
+ * addresses that the endpoint may use.
+ */
 export interface PlaneEndpoint {
   readonly mac: string
   readonly addresses: readonly string[]
@@ -73,7 +76,7 @@ export interface PeerStats extends Counters {
 export interface PlaneStats {
   readonly peers: readonly PeerStats[]
   readonly networks: readonly (Counters & { readonly vni: number })[]
-  /** The number of dropped datagrams that could not be attributed to a peer, for each reason. */
+  /** The number of dropped datagrams whose peer is unknown, grouped by the reason for the drop. */
   readonly dropped: Readonly<Record<string, number>>
 }
 

@@ -41,7 +41,10 @@ export interface SendBatchOptions {
 }
 
 export class SendBatch {
-  /** Whether the socket's queue is full. No groups are accepted until `flush` succeeds. */
+  /**
+   * Whether the socket's queue is full. While this is true, no groups are accepted. A successful
+   * `flush` resets it.
+   */
   isBlocked = false
   readonly #options: SendBatchOptions
   readonly #bufferAt: number

@@ -1,7 +1,7 @@
 // Chooses which of two sessions with a peer is used for encryption. Normally the newer session
 // wins. If both nodes start a handshake at the same time, they must agree on one of the two
-// sessions, because a node learns about paths only from traffic on its current session. Both
-// therefore choose the session that the node with the smaller ID initiated.
+// sessions, because a node learns about paths only from traffic on its current session. In that
+// case, both nodes choose the session that was initiated by the node with the smaller ID.
 
 /** The properties of a session that affect the choice. */
 export interface SessionCandidate {
@@ -14,8 +14,8 @@ export const crossingMs = 3_000
 
 /**
  * Reports whether the current session (`rival`) should be kept although the peer has just used
- * `session`. If the peer still uses `session` after `crossingMs`, it may have restarted and have no
- * other session, so this node switches.
+ * `session`. A peer that still uses `session` after `crossingMs` may have restarted and lost its
+ * other sessions. This node then switches to `session`.
  */
 export function keepsCurrentSession(
   session: SessionCandidate,

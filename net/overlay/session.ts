@@ -1,5 +1,5 @@
-// A session holds the keys for both directions that result from one handshake with a peer. It
-// encrypts each group with a unique counter, and tracks received counters to detect replays.
+// A session holds the sending key and the receiving key from one handshake with a peer. It encrypts
+// each group with a unique counter, and tracks received counters to detect replays.
 
 import { type CipherName, Opener, Sealer } from '../native/aead.ts'
 import type { Memory } from '../native/memory.ts'
@@ -23,8 +23,8 @@ export interface SessionKeys {
 }
 
 /**
- * Groups sent over TCP use a separate counter range that starts here, because they may arrive much
- * later than UDP datagrams that were encrypted after them.
+ * Groups sent over TCP use a separate counter range that starts here. They may arrive long after
+ * newer UDP datagrams, so a shared replay window would reject them as too old.
  */
 const linkCounter = 2 ** 48
 
@@ -81,7 +81,10 @@ export class OverlaySession {
     return this.count >= groupsMax
   }
 
-  /** Returns the replay window for the counter's range, which is either UDP or TCP. */
+  /**
+   * Returns the replay window for this counter. The UDP and TCP counter ranges have separate
+   * windows.
+   */
   windowOf(counter: number): ReplayWindow {
     return counter >= linkCounter ? this.#linkWindow : this.#window
   }

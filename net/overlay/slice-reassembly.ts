@@ -1,5 +1,6 @@
-// Reassembles GSO frames from slices. The slices stay in their receive buffers until the frame is
-// complete or no more input is available, and are then written to the TAP device with one call.
+// Reassembles large (GSO) frames from slices. The slices stay in their receive buffers until the
+// frame is complete or no more input is available. They are then written to the TAP device with one
+// system call.
 
 import type { Memory } from '../native/memory.ts'
 import { syscallBatch } from '../native/syscall-batch.ts'
@@ -62,9 +63,9 @@ export class SliceReassembly {
   }
 
   /**
-   * Adds a slice, and takes ownership of its slot if it has one. If the slice does not continue the
-   * collected slices, they are written first. Returns false if the slice is inconsistent and was
-   * dropped.
+   * Adds a slice, and takes ownership of `slot` if it is given. If the slice does not directly
+   * follow the collected slices, those are written to the TAP device first. Returns false if the
+   * slice is inconsistent and was dropped.
    */
   add(slice: Slice, slot: GroupSlot | undefined): boolean {
     if (!this.continues(slice)) {
@@ -96,8 +97,8 @@ export class SliceReassembly {
       first.vnetAt + vnetBytes + shape.headerLength,
     )
     if (first.offset === 0) {
-      // The first slice's data includes the frame's header. It is skipped here, because the copy of
-      // the header is written instead.
+      // The first slice's data includes the frame's header. Those bytes are skipped here, because a
+      // separate copy of the header is written instead.
       const iovecAt = this.#iovecsAt + 16
       this.#memory.setPointer(iovecAt, first.at + shape.headerLength)
       this.#memory.setSize(iovecAt + 8, first.length - shape.headerLength)

@@ -5,8 +5,8 @@
 //   | length 4 | header 16 | encrypted ... |   | length 4 | ...
 //
 // Units are encrypted directly into the send queue. The queue is short, and the data plane stops
-// reading frames above its high-water mark, so that data waits in the sending container's socket
-// instead of in another buffer.
+// reading frames while the queue is above its high-water mark. Data therefore waits in the sending
+// container's socket instead of in another buffer.
 
 import { EAGAIN, MSG_DONTWAIT, MSG_NOSIGNAL } from '../linux/constants.ts'
 import { tcpInfoOf } from '../linux/sockets/socket.ts'
@@ -46,7 +46,10 @@ export class TcpLink<Peer> {
   isBlocked = false
   /** The time at which the queue rose above its high-water mark. */
   congestedSinceMs: number | undefined
-  /** The path samples, or undefined once the connection has switched to bbr. */
+  /**
+   * The measurements of the network path, or undefined once the connection has switched to BBR
+   * congestion control.
+   */
   #samples: PathSample | undefined = noSamples
   readonly #syscalls = syscallBatch()
   readonly #outAt: number
@@ -142,7 +145,10 @@ export class TcpLink<Peer> {
     return true
   }
 
-  /** Samples the path and switches to bbr if necessary. The caller invokes it periodically. */
+  /**
+   * Measures the network path and switches to BBR congestion control if necessary. This method must
+   * be called periodically.
+   */
   chooseCongestionControl(nowMs: number): void {
     if (this.#samples === undefined || this.isOpening || this.isBroken) return
     const info = tcpInfoOf(this.fd)

@@ -11,8 +11,8 @@ import { TcpLink } from './tcp-link.ts'
 import { tcpGreeting } from './wire.ts'
 
 /**
- * The maximum number of accepted connections that have not authenticated yet, and the time that
- * they have to do so.
+ * The maximum number of accepted connections that are not authenticated yet, and the time limit for
+ * their authentication.
  */
 const unidentifiedMax = 64
 const unidentifiedMsMax = 10_000

@@ -9,18 +9,12 @@
 //    +------+------+-------+------------+----------------------+---------
 //      1      1      2       4            8, little-endian
 //
-//    frame   1 | vni 3 | vnet header 10 | Ethernet frame
-//    slice   2 | vni 3 | id 2 | header length 2 | offset 4 | total 4 | vnet header 10
-//              | header, if offset > 0 | bytes of the frame from offset on
-//    relay   3 | zeros 3 | node 6, to or from | 0 to a relay, 1 from it, 2 bytes | datagram, whole
-//    ping    4 | zeros 3 | token 4 | pieces sent 4 | long ones among them 4 | filling
-//    pong    5 | zeros 3 | token 4 | both counts of the ping 8 | the same of what was received 8
-//
 // Data is encrypted in groups of up to 16 datagrams, called pieces. Each piece carries `stride`
 // encrypted bytes, except that the last may be shorter. The high four bits of `piece` are the
 // piece's index, and the low four bits are the number of pieces minus one. Grouping spreads the
-// cost of encryption over many datagrams, but one lost piece loses the whole group. The header,
-// except for the index and `receiver`, forms the nonce, so changing it makes decryption fail.
+// cost of encryption over many datagrams, but if one piece is lost, the whole group is lost. The
+// nonce is the header without the piece's index and `receiver`, so changing any other header field
+// makes decryption fail.
 //
 // `receiver` is the index that the receiving node assigned to the session. `counter` never repeats
 // within a session.
@@ -36,8 +30,9 @@
 //   pong    5 | zeros 3 | token 4 | both counts of the ping 8 | the same counts of received pieces 8
 //
 // The vnet header (linux/virtio_net.h) allows 64 KB frames to be sent unsegmented and without
-// checksums. A slice is a part of such a frame with a copy of its headers, so it can be delivered
-// even if other slices are lost. Both ends must be little-endian (x86-64, arm64).
+// checksums. A slice is a part of such a frame. Each slice carries a copy of the frame's headers,
+// so it can be delivered even if other slices are lost. Both nodes must be little-endian (x86-64,
+// arm64).
 
 export const wireVersion = 1
 
@@ -63,8 +58,8 @@ export const nodeTagBytes = 6
 
 export const piecesMax = 16
 /**
- * The maximum encrypted size of a group with several pieces, which is also the size of a reassembly
- * slot.
+ * The maximum encrypted size of a group that spans several datagrams. A reassembly slot has the
+ * same size.
  */
 export const groupBytesMax = 24 * 1024
 /**
@@ -112,8 +107,8 @@ export function readCounter(view: DataView, at: number): number {
 }
 
 /**
- * Writes the 12-byte nonce of a group, which is its header without the piece index and the
- * receiver.
+ * Writes the 12-byte nonce of a group. The nonce is the group's header without the piece index and
+ * the `receiver` field.
  */
 export function writeNonce(view: DataView, headerAt: number, nonce: Int32Array): void {
   nonce[0] = view.getInt32(headerAt, true) & ~0xf000

@@ -1,12 +1,15 @@
-// A node's certificate is signed by the cluster and proves that a key belongs to the node. It admits a node that is not
-// yet in the reader's member table. Only that table shows whether the node has since been removed.
+// A node's certificate is signed by the cluster and proves that a key belongs to the node. With a
+// certificate, a peer can accept a node that is not yet in the peer's member table. Only the member
+// table shows whether the node has since been removed.
 //
 //   certificate  [ body, signature, 64 ]    MessagePack
 //   body         { version, clusterId, nodeId, role, key, generation, tableIndex, issuedAtMs }
 //   signed       "skep certificate\n" + body, with the cluster's Ed25519 key
 //
-// Certificates do not expire, so a node whose clock is wrong by years can still join. When the cluster rotates its
-// key, the old key signs the new one (a succession). A node that was offline follows that chain from the key it knows.
+// Certificates do not expire, so a node whose clock is wrong by years can still join. When the
+// cluster rotates its key, the old key signs the new one. This signature is called a succession. A
+// node that was offline finds the new key by following the chain of successions from the key that
+// it knows.
 
 import { concatBytes } from '../../core/base/bytes.ts'
 import { CodedError } from '../../core/base/error.ts'
@@ -26,7 +29,10 @@ export interface Certificate {
   readonly key: Uint8Array
   /** Increases with each new key of the node. A higher generation replaces all lower ones. */
   readonly generation: number
-  /** The log index at which the certificate was issued. It shows whether a member table is older. */
+  /**
+   * The Raft log index at which the certificate was issued. It shows whether a member table is
+   * older than the certificate.
+   */
   readonly tableIndex: number
   /** Milliseconds since 1970 on the signer's clock. The value is displayed but never compared. */
   readonly issuedAtMs: number
@@ -122,8 +128,9 @@ export function signSuccession(clusterKey: Uint8Array, nextKey: Uint8Array): Suc
 }
 
 /**
- * Returns the newest key that the chain leads to from a known key, or the known key if it has signed no link.
- * Links that precede the known key are ignored.
+ * Follows the chain of successions from the known key, and returns the newest key that it reaches.
+ * Returns the known key if that key has signed no succession. Successions that precede the known
+ * key are ignored.
  */
 export function followSuccessions(known: Uint8Array, chain: readonly Succession[]): Uint8Array {
   let key = known

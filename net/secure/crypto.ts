@@ -68,8 +68,8 @@ export function makeRandomBytes(count: number): Uint8Array {
 }
 
 /**
- * Nonces are generated in batches. Requesting 24 random bytes takes 15 us, which is as long as
- * requesting 4 KiB and longer than encrypting a record.
+ * Nonces are generated in batches. Requesting the 24 random bytes of one nonce takes 15 us, which
+ * is longer than encrypting a record. Requesting 4 KiB takes no longer than that.
  */
 const noncesAtOnce = 160
 let nonces: Uint8Array = new Uint8Array(0)
@@ -86,15 +86,16 @@ function freshNonce(): Uint8Array {
 }
 
 /**
- * Encrypts data at rest with XSalsa20-Poly1305 and prepends a random nonce. The result is a NaCl
- * secretbox, but working in place with OpenSSL's Poly1305 halves the time. That matters because
- * everything that a manager stores is encrypted here.
+ * Encrypts data at rest with XSalsa20-Poly1305 and prepends a random nonce. The result has the
+ * format of a NaCl secretbox. Encrypting in place and using OpenSSL's Poly1305 takes half as long
+ * as tweetnacl's secretbox. The speed matters because everything that a manager stores is encrypted
+ * here.
  */
 export function seal(key: Uint8Array, plain: Uint8Array): Uint8Array {
   assert(key.length === keyBytes, 'an encryption key has 32 bytes')
   const nonce = freshNonce()
-  // The first 32 bytes of the key stream are the MAC key. They are written where the nonce and the
-  // MAC are stored afterwards.
+  // The first 32 bytes of the key stream are the MAC key. They are stored temporarily in the
+  // output, and are then overwritten by the nonce and the MAC.
   const at = sealOverheadBytes - keyBytes
   const sealed = new Uint8Array(sealOverheadBytes + plain.length)
   sealed.set(plain, sealOverheadBytes)
@@ -175,8 +176,8 @@ type Curve = 'ed25519' | 'x25519'
 type Part = 'private' | 'public'
 
 /**
- * Caches imported keys by their byte arrays, which are never modified. The node's and the cluster's
- * keys are used constantly.
+ * Caches imported keys, because the node's and the cluster's keys are used constantly. The cache
+ * key is the byte array, which is safe because these arrays are never modified.
  */
 const imported = new WeakMap<Uint8Array, { readonly kind: string; readonly key: KeyObject }>()
 

@@ -82,7 +82,10 @@ export type PeerProof =
       readonly role: PeerRole
       readonly incarnation: string
       readonly lane: ConnectionClass
-      /** The newest cluster key, found by following the peer's chain of successions. */
+      /**
+       * The newest cluster key, found by following the chain of key rotations (successions) that
+       * the peer has sent.
+       */
       readonly clusterKey: Uint8Array
       readonly successions: readonly Succession[]
     }
@@ -324,9 +327,9 @@ async function checkInitiator(
 }
 
 /**
- * Checks the signature, the cluster ID and the member table, in that order so that the error names
- * the real cause. Only an initiator is rejected with `not-a-member`, which makes it check whether
- * it was removed.
+ * Checks the signature, the cluster ID and the member table. This order makes the error name the
+ * real cause. The code `not-a-member` is used only to reject an initiator, which then checks
+ * whether it was removed from the cluster.
  */
 function checkMember(
   introduction: Introduction,
@@ -348,8 +351,8 @@ function checkMember(
     )
   }
   const role = trust.roleOf(certificate)
-  // A replaced cluster key cannot certify newcomers, because anyone who has stolen that key could
-  // claim any node ID.
+  // A newcomer is rejected if its certificate was signed with an old cluster key, because anyone
+  // who has stolen that key could claim any node ID.
   const current = [newest, known[0] ?? newest]
   const isNewByOldKey =
     role === 'newcomer' && known.length > 1 && !isSignedBy(introduction.certificate, current)

@@ -70,7 +70,10 @@ export interface NoiseResult {
 
 /** One handshake. After an error it cannot be used again, and its connection must be closed. */
 export interface Noise {
-  /** Returns the next outgoing message with this payload. Calling it out of turn is a bug. */
+  /**
+   * Returns the next outgoing message with this payload. It is a bug to call this function when the
+   * peer should send next.
+   */
   readonly write: (payload: Uint8Array) => Uint8Array
   /**
    * Returns the payload of the peer's next message. Throws `bad-request` if the message is invalid.

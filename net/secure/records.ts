@@ -145,8 +145,8 @@ export interface RecordOptions {
 }
 
 /**
- * Returns a function that encrypts consecutive records into complete units. If `room` is given, the
- * unit is written at its start.
+ * Returns a function that encrypts consecutive records into complete units. If the buffer `room` is
+ * given, the unit is written at the start of that buffer.
  */
 export function createRecordSealer(
   key: Uint8Array,

@@ -50,8 +50,8 @@ export interface HandshakeOptions {
 
 export interface AcceptOptions extends HandshakeOptions {
   /**
-   * Called after the first message has arrived. The expensive part of the handshake waits until it
-   * resolves.
+   * Called after the first message has arrived. The expensive part of the handshake waits until the
+   * returned promise resolves.
    */
   readonly admit?: () => Promise<void>
   /**
@@ -222,8 +222,8 @@ export class SecureStream {
   }
 
   /**
-   * Encrypts and sends one record. `onSent` is called when the kernel has accepted it, which may be
-   * immediately, later or never.
+   * Encrypts and sends one record. `onSent` is called when the kernel has accepted the record. That
+   * may happen immediately, later or never.
    */
   send(plain: Uint8Array, onSent: () => void): void {
     if (this.#isClosing || plain.length === 0) return
@@ -274,8 +274,8 @@ interface UnitListener {
 /** Reads a Duplex as a sequence of units, first on demand and later through a listener. */
 class UnitSocket {
   /**
-   * Whether this is a TCP socket. Its buffers are private, whereas both ends of an in-memory pipe
-   * share theirs.
+   * Whether this is a TCP socket. A TCP socket does not share its buffers with the peer, whereas
+   * the two ends of an in-memory pipe use the same buffers.
    */
   readonly isOwn: boolean
   readonly #socket: Duplex
@@ -351,7 +351,7 @@ class UnitSocket {
     })
   }
 
-  /** Like `write`, but bypasses Node's stream when its buffer is empty. */
+  /** Like `write`, but bypasses Node's stream layer when the stream's write buffer is empty. */
   writeSmall(bytes: Uint8Array, onSent: () => void): void {
     const socket = this.#socket
     const sentBytes = !this.#isEnded && isTcp(socket) ? writeAtOnce(socket, bytes) : 0

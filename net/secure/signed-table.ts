@@ -102,7 +102,10 @@ export interface TableChange {
   readonly signature: Uint8Array
 }
 
-/** Encodes the table and signs it with the cluster's private key. The chain leads to that key. */
+/**
+ * Encodes the table and signs it with the cluster's private key. The chain of successions must end
+ * at that key.
+ */
 export function encodeTable(
   table: MemberTable,
   clusterKey: Uint8Array,

@@ -47,8 +47,8 @@ const keyTypes = ['rsa', 'rsa-pss', 'ec', 'ed25519']
 const hostName = /^[\w*.-]{1,253}$/
 
 /**
- * Parses a PEM chain that starts with the site's certificate. Throws `invalid-argument` with a
- * message that has no subject ("has no certificate"), so the caller must prepend one.
+ * Parses a PEM chain that starts with the site's certificate. Throws `invalid-argument` with an
+ * incomplete sentence such as "has no certificate". The caller must prepend the name of the input.
  */
 export function readChain(text: string): Chain {
   return chainOf(certificatesIn(text))
@@ -62,8 +62,8 @@ export function fitsKey(site: { readonly chain: string; readonly key: string }):
 
 /**
  * Parses certificates and one private key in any order. The certificate that matches the key
- * becomes the site's certificate. Throws `invalid-argument` with a message that has no subject, so
- * the caller must prepend one.
+ * becomes the site's certificate. Throws `invalid-argument` with an incomplete sentence, to which
+ * the caller must prepend the name of the input.
  */
 export function readKeyedChain(text: string): KeyedChain {
   const certificates = certificatesIn(text)

@@ -2,10 +2,14 @@
 // of the cluster's internal CA, and certificates signed by that root (RFC 5280). Keys are ECDSA
 // P-256 in PEM format. x509-chain.ts parses certificates.
 //
-// A site's subject is empty, because clients check only the alternative names. A common name also
-// cannot hold a long name or, at Let's Encrypt, an IP address. The certificates meet these client
-// requirements: the serverAuth purpose and a lifetime of at most 398 days (Apple), key IDs that
-// lead to the root (Go and OpenSSL's strict mode), and unique serial numbers (Firefox).
+// The subject of a site's certificate is empty, because clients check only the subject alternative
+// names. Besides, the subject's common name cannot hold a long host name, and Let's Encrypt does
+// not accept an IP address there.
+//
+// The certificates meet these client requirements:
+// - Apple requires the serverAuth purpose and a lifetime of at most 398 days.
+// - Go and OpenSSL's strict mode require key IDs that lead to the root.
+// - Firefox requires unique serial numbers.
 
 import { parseIp } from '../../core/base/address.ts'
 import { assert, present } from '../../core/base/assert.ts'
@@ -28,8 +32,8 @@ export interface Validity {
 }
 
 /**
- * A root is valid from 1970 to 9999, because users install it manually and the machine that creates
- * it may have the wrong date.
+ * A root certificate is valid from 1970 to 9999. Users would have to replace an expired root
+ * manually, and the machine that creates the root may have the wrong date.
  */
 const forever: Validity = { notBeforeMs: 0, notAfterMs: 253_402_300_799_000 }
 const keyIdBytes = 20

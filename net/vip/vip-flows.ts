@@ -29,7 +29,8 @@ export function flowsToDelete(before: VipPlan, next: VipPlan): readonly FlowFilt
       }
     }
   }
-  // A flow that reached the VIP before its map existed would otherwise stay untranslated.
+  // The flows to a new VIP are deleted. A flow that began before the VIP's NAT rule existed would
+  // otherwise stay untranslated.
   for (const row of next.values()) {
     if (!before.has(row.vip)) {
       filters.push({ originalDestination: row.vip, replySource: row.vip })
@@ -39,9 +40,10 @@ export function flowsToDelete(before: VipPlan, next: VipPlan): readonly FlowFilt
 }
 
 /**
- * Returns filters for the flows that an earlier agent left in a container's namespace and that
- * contradict the plan. These are flows to a VIP that do not lead to one of its tasks, and
- * translated flows to an address in the container's subnets that is no longer a VIP.
+ * Returns filters for the conntrack flows that an earlier run of the agent left in a container's
+ * namespace and that contradict the VIP plan. There are two kinds:
+ * - flows to a VIP that do not lead to one of the VIP's tasks
+ * - translated flows to an address that is in the container's subnets but is no longer a VIP
  */
 export function strayFlows(
   flows: readonly ConntrackFlow[],

@@ -15,7 +15,10 @@ import { type VipPlan, type VipRow, vipDifference } from './vip.ts'
 
 const vipTable = 'skep'
 
-/** This priority precedes Docker's rules (dstnat, -100), so that these rules take effect. */
+/**
+ * This priority is earlier than that of Docker's NAT rules (dstnat, -100), so Skep's rules are
+ * applied first.
+ */
 const natPriority = -105
 
 const families = { 4: 'ip', 6: 'ip6' } as const
@@ -33,9 +36,9 @@ interface Sets {
 }
 
 /**
- * Returns the operations that change a namespace from the plans `before` to the plans `next`. If
- * `before` is undefined, the current state is unknown and the tables are recreated. The result is
- * empty if nothing has changed.
+ * Returns the operations that change a namespace's rules from the VIP plans in `before` to those in
+ * `next`. If `before` is undefined, the current state is unknown and the tables are recreated. The
+ * result is empty if nothing has changed.
  */
 export function vipBatch(
   before: readonly VipPlan[] | undefined,
@@ -89,8 +92,8 @@ function makeNat(version: 4 | 6): readonly NftOperation[] {
   return [
     { type: 'add-set', ...sets.vips },
     { type: 'add-set', ...sets.backends },
-    // The output hook sees the container's own packets, and prerouting sees packets that it
-    // forwards for others.
+    // The output hook sees the container's own packets. The prerouting hook sees the packets that
+    // the container forwards for others.
     ...(['output', 'prerouting'] as const).flatMap((hook): NftOperation[] => [
       {
         type: 'add-chain',
@@ -104,8 +107,8 @@ function makeNat(version: 4 | 6): readonly NftOperation[] {
 }
 
 /**
- * Builds the rules that reject packets which are still addressed to a VIP after NAT, because the
- * VIP has no task.
+ * Builds the rules that reject packets to a VIP that has no task. Such packets are still addressed
+ * to the VIP after NAT.
  */
 function makeRefusal(): readonly NftOperation[] {
   const refusals = ([4, 6] as const).flatMap((version) => {
@@ -143,7 +146,10 @@ function makeRefusal(): readonly NftOperation[] {
   ]
 }
 
-/** The rows are only those that have changed, but the sizes cover all rows. */
+/**
+ * Builds the operations for one IP version. `from` and `to` hold only the rows that have changed,
+ * but `sizes` holds the task counts of all rows.
+ */
 function change(
   version: 4 | 6,
   { from, to }: Readonly<Record<'from' | 'to', readonly VipRow[]>>,
@@ -179,8 +185,8 @@ function change(
 }
 
 /**
- * Returns the distinct task counts of the plan's VIPs for each IP version. Each count needs its own
- * chain.
+ * Returns, for each IP version, the distinct numbers of tasks that the VIPs have. Each number needs
+ * its own nftables chain.
  */
 const sizesOf = memoized((plan: VipPlan) => {
   const sizes = { 4: new Set<number>(), 6: new Set<number>() }

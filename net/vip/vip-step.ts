@@ -1,5 +1,6 @@
-// Computes the step from the current VIP plans of a container's networks to the next plans. The
-// result is cached, so that all containers on the same networks share one computation.
+// Computes the changes (a "step") that update a container's VIP translation from the current VIP
+// plans of its networks to the next plans. The result is cached, so that all containers on the same
+// networks share one computation.
 
 import { memoized } from '../../core/base/maps.ts'
 import type { FlowFilter } from '../linux/netlink/conntrack.ts'

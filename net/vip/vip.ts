@@ -7,9 +7,9 @@
 //   still addressed to 10.0.1.2 afterwards: no task is serving, so reject immediately
 //
 // A task that stops serving gets no new flows. Its TCP connections continue as long as the task
-// exists. Its other flows cannot be closed, so they are deleted immediately and their next packet
-// picks another task. When the task is gone, all of its flows are deleted, so that a TCP client
-// gets a reset instead of hanging.
+// exists. Flows of other protocols, such as UDP, have no way to close. They are therefore deleted
+// immediately, and their next packet goes to another task. When the task is gone, all of its flows
+// are deleted, so that a TCP client gets a reset instead of hanging.
 
 import { formatIp, parseIp } from '../../core/base/address.ts'
 import type { ServiceId } from '../../core/base/id.ts'
@@ -37,8 +37,8 @@ export type VipPlan = ReadonlyMap<string, VipRow>
 export const noVips: VipPlan = new Map()
 
 /**
- * The VIP plan of one network and the state from which it was computed. All containers on a node
- * share it.
+ * The VIP plan of one network and the state from which the plan was computed. All containers on a
+ * node share this object.
  */
 export interface NetworkVips {
   readonly state: NetworkState
@@ -46,9 +46,10 @@ export interface NetworkVips {
 }
 
 /**
- * Computes the VIP plan of a network. Only services that have changed since `before`, or whose
- * tasks have changed, are recomputed. Other rows remain the same objects, and backends keep their
- * indexes. The VIP of a removed service stays and rejects traffic until its last task is gone.
+ * Computes the VIP plan of a network. A service's row is recomputed only if the service or its
+ * tasks have changed since `before`. Other rows remain the same objects, and backends keep their
+ * indexes. The VIP of a removed service stays and rejects traffic until the service's last task is
+ * gone.
  */
 export function planVips(state: NetworkState, before?: NetworkVips): NetworkVips {
   const had = before?.plan ?? noVips
@@ -174,7 +175,7 @@ function leftOf(row: VipRow, groups: ReadonlyMap<ServiceId, Group>): VipRow | un
 
 /**
  * Orders the wanted addresses so that existing ones keep their index. Gaps are filled with new
- * addresses first, and then from the end of the list.
+ * addresses first. Any remaining gaps are filled by moving addresses from the end of the list.
  */
 function placed(places: readonly string[], wanted: readonly string[]): readonly string[] {
   const want = new Set(wanted)

@@ -1,14 +1,17 @@
 // Checks the user name and password in a request's Authorization header (HTTP Basic authentication,
 // RFC 7617).
 //
-// Hashing a password can take seconds, so a separate thread hashes them one at a time and exits
-// when idle. Its queue is short, and clients with fewer failed attempts go first, so attackers
-// mostly delay each other. Results are cached per client. With a shared cache, an attacker who gets
-// "busy" immediately for unknown passwords and "right" immediately for another client's password
-// could test thousands per second.
+// Hashing a password can take seconds, so a separate thread hashes passwords one at a time and
+// exits when idle. Its queue is short, and clients with fewer failed attempts go first, so
+// attackers mostly delay each other.
 //
-// An unknown user name is checked against the hash of an existing user, so that timing does not
-// reveal which users exist.
+// Results are cached per client, because a shared cache would let an attacker guess passwords
+// without waiting for the hash. While the queue is full, a wrong guess would get "busy"
+// immediately, and a password that another client has used would get "right" immediately. The
+// attacker could then test thousands of passwords per second.
+//
+// If the user name is unknown, the password is checked against the hash of an existing user, so
+// that timing does not reveal which users exist.
 
 import { isUtf8 } from 'node:buffer'
 import type { Worker } from 'node:worker_threads'
@@ -79,9 +82,9 @@ export class PasswordChecker {
   }
 
   /**
-   * Calls `onVerdict` once. The call is synchronous if the result is cached or the queue is full,
-   * and otherwise comes from Node's event loop. `client` is an address without a port. This method
-   * may be called from callbacks that Node does not know about.
+   * Checks the password and calls `onVerdict` once. The call is synchronous if the result is cached
+   * or the queue is full, and otherwise comes from Node's event loop. `client` is an address
+   * without a port. This method may be called from callbacks that run outside Node's event loop.
    */
   check(
     auth: BasicAuth,
@@ -133,8 +136,8 @@ export class PasswordChecker {
   }
 
   /**
-   * Returns the htpasswd line to check. The last line for a name wins, as in Traefik. An unknown
-   * name always maps to the same existing user.
+   * Returns the htpasswd line to check. If several lines have the same user name, the last one is
+   * used, as in Traefik. An unknown user name always maps to the same existing user.
    */
   #lineFor({ users }: BasicAuth, name: string): { line: string; isUser: boolean } {
     const start = `${name}:`
@@ -160,8 +163,8 @@ export class PasswordChecker {
   }
 
   /**
-   * Sorts the waiting checks by the number of failed and already queued attempts of their client,
-   * and then by arrival.
+   * Sorts the waiting checks by priority. A check goes first if its client has fewer attempts that
+   * have failed or are already queued. Ties are broken by the order of arrival.
    */
   #inPriorityOrder(): readonly Check[] {
     const counts = new Map<string, number>()

@@ -9,8 +9,8 @@
 export type ClientHello =
   | { readonly type: 'more' | 'not-tls' }
   /**
-   * The name is absent if the hello has none or is malformed. OpenSSL reports a malformed hello
-   * later.
+   * The server name is absent if the hello has none or is malformed. OpenSSL reports a malformed
+   * hello later.
    */
   | { readonly type: 'hello'; readonly name?: string }
 

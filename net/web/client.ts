@@ -31,15 +31,15 @@ import type { StreamTools } from './stream-tools.ts'
 import type { TaskLinks } from './task-links.ts'
 import type { TlsSession } from './tls-session.ts'
 
-/** The services of the web thread that a client uses. */
+/** The functions and state of the web thread that a client connection uses. */
 export interface ClientHost extends ExchangeHost {
   readonly tools: StreamTools
   readonly links: TaskLinks
   readonly descriptors: Descriptors
   readonly sites: () => Sites
   /**
-   * Reports whether a service also publishes the port, and receives the clients that request other
-   * host names.
+   * Reports whether a service also publishes the port. Such a service receives the clients that
+   * request other host names.
    */
   readonly isShared: (scheme: Scheme) => boolean
   readonly budget: HeadBudget
@@ -74,8 +74,8 @@ interface ClientIdentity {
 
 const challengePath = /^\/\.well-known\/acme-challenge\/([\w-]{1,256})$/
 /**
- * The client's timeout is this much longer than the task's, so that the client still gets an error
- * response.
+ * The client connection's idle timeout is this much longer than the task's. The task therefore
+ * times out first, and the client can still be sent an error response.
  */
 const graceMs = 2_000
 /**
@@ -151,8 +151,8 @@ export class WebClient {
   }
 
   /**
-   * Extra idle time while a link to a task is being dialed or used, because the link has its own
-   * timeouts.
+   * The extra idle time that the client is allowed while a connection to a task is being opened or
+   * used. That connection has its own timeouts.
    */
   get #heldMs(): number {
     return this.#linkCount > 0 ? headMsMax : 0
@@ -215,7 +215,8 @@ export class WebClient {
     const onVerdict = exchange.awaitVerdict((verdict) => {
       if (verdict !== 'right')
         return exchange.answer(verdict === 'busy' ? busy : askForPassword(basicAuth.realm))
-      // Only one Authorization header has been checked, so the task must not receive any others.
+      // Only one Authorization header has been checked. Any other Authorization headers are
+      // unverified, so the task must not receive them.
       const fields = withoutFields(head.fields, (one) => one === 'authorization')
       if (!basicAuth.isRemoved) fields.push('Authorization', authorization ?? '')
       this.#forward(exchange, { ...head, fields }, { ...found, visit, name })
@@ -235,7 +236,8 @@ export class WebClient {
   ): void {
     const { upstream, pair, origin } = visit
     if (!this.#count(visit)) return exchange.answer(tooManyConnections(upstream))
-    // HTTP/2 does not support protocol upgrades, so such a request uses HTTP/1.1.
+    // HTTP/2 does not support protocol upgrades, so an upgrade request is sent to the task over
+    // HTTP/1.1.
     const protocol =
       route.protocol === 'h2c' && head.upgrade !== undefined ? 'http' : route.protocol
     const serverName = protocol === 'https' && parseIp(name) === undefined ? name : ''
@@ -263,8 +265,8 @@ export class WebClient {
   }
 
   /**
-   * Drops unused pools and checks the limit. A load balancer may request any number of names over
-   * one long-lived connection.
+   * Drops unused pools and reports whether another pool may be created. The limit is needed because
+   * a load balancer may request any number of host names over one long-lived connection.
    */
   #hasRoomForPool(): boolean {
     for (const [key, pool] of this.#pools) if (pool.isEmpty) this.#pools.delete(key)
@@ -272,8 +274,8 @@ export class WebClient {
   }
 
   /**
-   * Determines the client's address for an upstream. A PROXY header counts only if the upstream
-   * trusts its sender.
+   * Determines the client's address for an upstream. A PROXY header is used only if the upstream
+   * trusts the sender of the header.
    */
   #identityFor(upstream: Upstream): ClientIdentity {
     if (this.#visit?.upstream === upstream) return this.#visit
@@ -308,7 +310,10 @@ export class WebClient {
     return true
   }
 
-  /** Reserves descriptors for links. The client's own reservation already covers its first link. */
+  /**
+   * Reserves file descriptors for links to tasks. The reservation for the client connection already
+   * includes the first link.
+   */
   readonly #places = {
     take: (): boolean => {
       if (this.#linkCount > 0 && !this.#host.descriptors.take()) return false
@@ -334,8 +339,8 @@ export class WebClient {
 }
 
 /**
- * Reports whether the client used HTTPS. A trusted load balancer may have terminated TLS, and a
- * redirect would then loop forever.
+ * Reports whether the client used HTTPS. This includes requests for which a trusted load balancer
+ * has terminated TLS, because redirecting those to HTTPS would loop forever.
  */
 function isSecure(head: RequestHead, origin: Origin): boolean {
   if (origin.scheme === 'https') return true
@@ -343,8 +348,8 @@ function isSecure(head: RequestHead, origin: Origin): boolean {
 }
 
 /**
- * Builds a redirect to HTTPS. It has a max-age, because browsers would otherwise cache it even
- * after HTTPS is disabled.
+ * Builds a redirect to HTTPS. The response has a max-age, because browsers would otherwise keep
+ * using the cached redirect even after HTTPS is disabled.
  */
 function redirect(name: string, target: string): LocalResponse {
   const place = `https://${name.includes(':') ? `[${name}]` : name}${target === '*' ? '' : target}`

@@ -1,18 +1,19 @@
-// The interfaces of the web thread's HTTP connections, which are the same for all HTTP versions,
-// and of the byte stream beneath them.
+// Defines the interfaces of the web thread's HTTP connections and of the byte stream beneath them.
+// The interfaces are the same for all HTTP versions.
 
 import type { RequestHead, RequestSink, ResponseSink } from './message.ts'
 
 /**
- * A bidirectional byte stream over a socket, with or without TLS. It never calls its user from
- * within one of the user's calls.
+ * A bidirectional byte stream over a socket, with or without TLS. Its user is the object that
+ * receives its events. The stream never delivers an event while one of the user's calls to the
+ * stream is in progress.
  */
 export interface ByteStream {
   /** Sets the receiver of the stream's events. */
   readonly use: (user: ByteStreamUser) => void
   /**
-   * Copies and sends the bytes. Small writes in one turn are combined. If this returns false, the
-   * stream is full and `onDrain` follows.
+   * Copies and sends the bytes. Small writes in one event loop iteration are combined. If this
+   * returns false, the stream is full, and `onDrain` is called when it has room again.
    */
   readonly write: (bytes: Uint8Array) => boolean
   /** Like `write`, for latin1 text. */
@@ -29,9 +30,9 @@ export interface ByteStream {
   readonly close: () => void
   /** Closes the stream immediately, so that the peer sees a reset. The user gets no more events. */
   readonly reset: () => void
-  /** Runs `act` after all ready descriptors of this turn have been served. */
+  /** Runs `act` after all ready descriptors of this event loop iteration have been served. */
   readonly soon: (act: () => void) => void
-  /** Returns the monotonic time at the start of this turn. */
+  /** Returns the monotonic time at the start of this event loop iteration. */
   readonly nowMs: () => number
 }
 
@@ -47,7 +48,7 @@ export interface ByteStreamUser {
 
 /**
  * An HTTP connection with a client. It receives the events of its byte stream and is responsible
- * for closing it.
+ * for closing that stream.
  */
 export interface ClientConnection {
   /** True if no request is in progress or partly received. */
@@ -61,8 +62,8 @@ export interface ClientConnection {
 }
 
 /**
- * An HTTP connection to a task on behalf of one client connection. It closes its byte stream when
- * it can no longer be used.
+ * An HTTP connection to a task on behalf of one client connection. When the connection can no
+ * longer be used, it closes its byte stream.
  */
 export interface TaskConnection {
   /** True if the connection can accept another request now. */

@@ -27,7 +27,7 @@ import {
 } from './message.ts'
 import type { TaskLink } from './task-links.ts'
 
-/** The services of the web thread that an exchange uses. */
+/** The functions and state of the web thread that an exchange uses. */
 export interface ExchangeHost {
   readonly soon: (act: () => void) => void
   /** Counts the status of each final response. */
@@ -35,16 +35,16 @@ export interface ExchangeHost {
 }
 
 const idempotent: ReadonlySet<string> = new Set(['GET', 'HEAD', 'OPTIONS', 'PUT', 'DELETE'])
-/** The estimated memory use of an exchange, not counting its head. */
+/** The estimated memory use of an exchange, not counting the request head. */
 const exchangeBytes = 1_024
 /**
- * Request bodies up to this size are kept for a retry. Most gRPC calls are smaller, and would
- * otherwise fail if they crossed a task's GOAWAY.
+ * Request bodies up to this size are kept for a retry. Most gRPC calls are smaller than this.
+ * Without a retry, a call would fail if it was sent just as the task sent a GOAWAY.
  */
 const copiedBytesMax = 16 * 1024
 
 export class Exchange implements RequestSink, LinkUser {
-  /** The name is empty until the request has been routed. */
+  /** The name of the service, which is empty until the request has been routed. */
   serviceName = ''
   avoided: TaskId | undefined
   readonly isFragile: boolean
@@ -60,7 +60,7 @@ export class Exchange implements RequestSink, LinkUser {
   #pool: LinkPool | undefined
   #link: TaskLink | undefined
   #request: RequestSink | undefined
-  /** The request body that has arrived while the request is held. */
+  /** The part of the request body that has arrived while the request waits for a link to a task. */
   #body: ByteQueue | undefined
   /**
    * A copy of the body that was sent to an HTTP/2 task, for a retry. It is `lost` once the copy
@@ -72,7 +72,10 @@ export class Exchange implements RequestSink, LinkUser {
   #trailers: Fields | undefined
   #hasInterim = false
 
-  /** If the head exceeds the budget, the exchange responds with 503 and is over immediately. */
+  /**
+   * If the request head exceeds the memory budget, the exchange responds with 503 and ends
+   * immediately.
+   */
   constructor(
     { host, budget }: { readonly host: ExchangeHost; readonly budget: HeadBudget },
     head: RequestHead,
@@ -91,8 +94,9 @@ export class Exchange implements RequestSink, LinkUser {
   }
 
   /**
-   * Returns a callback for the password verdict. The callback releases `act` if the request
-   * finishes first, so that its memory is freed.
+   * Returns a callback that passes the result of the password check to `act`. If the request
+   * finishes first, the reference to `act` is dropped, so that a pending check does not keep `act`
+   * in memory.
    */
   awaitVerdict(act: (verdict: Verdict) => void): (verdict: Verdict) => void {
     this.#onVerdict = act
@@ -188,8 +192,8 @@ export class Exchange implements RequestSink, LinkUser {
   }
 
   onEnd(trailers: Fields | undefined): void {
-    // The exchange stays active, because an HTTP/2 task may still be reading the request and must
-    // learn if it is aborted.
+    // The exchange stays active after the response has ended. An HTTP/2 task may still be reading
+    // the request, and must be told if the client aborts the request.
     this.#response.end(trailers)
   }
 
@@ -245,7 +249,7 @@ export class Exchange implements RequestSink, LinkUser {
   }
 
   #dropCopy(): void {
-    // Dropping the bytes returns their block for reuse.
+    // Dropping the bytes returns their memory block to the pool for reuse.
     if (typeof this.#copy === 'object') this.#copy.drop(this.#copy.size)
     this.#copy = 'lost'
   }

@@ -1,6 +1,6 @@
 // Determines the protocol and the requested host name from a client's first bytes. The bytes are
-// only peeked at, so that a client for an unknown name can be passed unchanged to the service that
-// publishes the port.
+// only peeked at and stay in the socket. If the host name is unknown, the connection can therefore
+// be passed unchanged to the service that publishes the port.
 
 import { hasCode } from '../../core/base/error.ts'
 import { type ProxyHeader, parseProxyHeader } from '../balance/proxy-protocol.ts'

@@ -1,4 +1,4 @@
-// Adds the headers that describe the client to a task: X-Forwarded-For, -Proto, -Host, -Port,
+// Adds the headers that tell a task about the client: X-Forwarded-For, -Proto, -Host, -Port,
 // -Prefix and X-Real-IP. Such headers from the client are dropped, unless the client is a load
 // balancer that the service trusts.
 

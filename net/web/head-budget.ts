@@ -1,6 +1,6 @@
 // Limits the memory for the heads and trailers of requests that are waiting for a response. Each
-// HTTP/2 connection can have a hundred of them. All connections share one budget. Each connection
-// also has a small allowance of its own, so that one client cannot lock out the others.
+// HTTP/2 connection can have a hundred such requests. All connections share one budget. Each
+// connection also has a small allowance of its own, so that one client cannot lock out the others.
 
 import type { Fields } from './message.ts'
 
@@ -19,8 +19,8 @@ export class HeadBudget {
   }
 
   /**
-   * Charges the bytes and returns false if the budget is exceeded. The caller must give them back
-   * in either case.
+   * Charges the bytes to the budget, and returns false if the budget is exceeded. The caller must
+   * release the bytes later, whatever the result.
    */
   take(bytes: number): boolean {
     this.#bytes += bytes

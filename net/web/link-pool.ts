@@ -7,7 +7,8 @@ import type { LinkRequest, TaskLink, TaskLinks } from './task-links.ts'
 
 export interface LinkUser {
   /**
-   * True if the request cannot be retried, which matters if the task has just closed an idle link.
+   * True if the request cannot be retried. Such a request would fail if it was sent on an idle link
+   * that the task has just closed.
    */
   readonly isFragile: boolean
   /**
@@ -62,8 +63,8 @@ export class LinkPool {
   }
 
   /**
-   * Queues a request, whose `onLink` is called later unless it leaves first. Returns false if no
-   * descriptor is free for a link.
+   * Queues a request. Its `onLink` is called later, unless the request is removed from the queue
+   * first. Returns false if no descriptor is free for a link.
    */
   wait(user: LinkUser): boolean {
     if (this.#dialing.size < this.#needed(this.#waiting.length + 1) && !this.#dial(user))
@@ -120,7 +121,8 @@ export class LinkPool {
   #hand(link: TaskLink | undefined): void {
     const waiting = this.#waiting
     while (link?.connection.hasRoom === true && waiting.length > 0) waiting.shift()?.onLink(link)
-    // Each remaining request without a dial in progress either starts a new dial or fails.
+    // Some waiting requests may have no connection attempt in progress. Each of those either starts
+    // a new attempt or fails.
     for (
       let [user] = waiting;
       this.#dialing.size < this.#needed(waiting.length);

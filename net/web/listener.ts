@@ -42,8 +42,8 @@ interface PendingClient extends LoopHandler {
 }
 
 /**
- * Each new client may need a TLS handshake. This many take about 5 ms, after which other
- * descriptors are served.
+ * The maximum number of clients accepted before other descriptors are served. Each new client may
+ * need a TLS handshake, and this many handshakes take about 5 ms.
  */
 const acceptsPerTurn = 16
 /** TLS records that contain a fatal alert (RFC 8446, 6). */
@@ -127,8 +127,8 @@ export class Listener {
     const { loop } = this.#options.host.tools
     this.#watch()
     for (const newcomer of this.#newcomers) {
-      // A silent client may be waiting for the other service on this port, whose protocol could
-      // have the server speak first.
+      // A silent client is handed to the service that publishes this port, because that service may
+      // use a protocol in which the server speaks first.
       if (nowMs - newcomer.atMs >= headMsMax) this.#handOffOrClose(newcomer)
     }
     for (const client of this.#clients) loop.attempt(() => client.expire(nowMs))
@@ -147,8 +147,8 @@ export class Listener {
       const fd = loop.calls.accept(socket.fd)
       if (fd === -EAGAIN) return
       if (fd < 0 && exhaustedResults.has(fd)) {
-        // The listener leaves epoll, which would otherwise keep reporting clients that cannot be
-        // accepted.
+        // The listening socket is removed from epoll, because epoll would otherwise keep reporting
+        // clients that cannot be accepted.
         socket.isWatched = false
         return loop.remove(socket.fd)
       }
@@ -261,8 +261,8 @@ export class Listener {
 }
 
 /**
- * Rejects a client that uses the wrong protocol, usually because it has confused the HTTP and HTTPS
- * ports.
+ * Rejects a client that uses the wrong protocol. Usually such a client has confused the HTTP and
+ * HTTPS ports.
  */
 function refuse({ stream }: WebClient, scheme: Scheme): void {
   const text = `bad request: this port serves ${scheme.toUpperCase()}; use ${scheme}://...`

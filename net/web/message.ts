@@ -15,7 +15,10 @@
  */
 export type Fields = readonly string[]
 
-/** The length of a body that is delimited by chunks, DATA frames or the end of the connection. */
+/**
+ * The value of `length` for a body that is delimited by chunks, DATA frames or the end of the
+ * connection.
+ */
 export const unknownLength = -1
 
 export interface RequestHead {
@@ -25,8 +28,8 @@ export interface RequestHead {
   /** The value of Host or :authority, including the port if one was given. */
   readonly authority: string
   /**
-   * The fields except Host, Content-Length, Transfer-Encoding, TE, Connection and those that
-   * Connection lists. Cookies are joined into one field.
+   * The header fields, except Host, Content-Length, Transfer-Encoding, TE, Connection and the
+   * fields named in Connection. Cookies are joined into one field.
    */
   readonly fields: Fields
   /** The length of the body in bytes, or unknownLength. `end` is called even if the length is 0. */
@@ -46,8 +49,9 @@ export interface ResponseHead {
   /** The reason phrase, which may be empty. */
   readonly reason: string
   /**
-   * The fields except Transfer-Encoding, Connection and those that Connection lists. One
-   * Content-Length is kept, because responses to HEAD need it too.
+   * The header fields, except Transfer-Encoding, Connection and the fields named in Connection. One
+   * Content-Length field is kept here, because a response to HEAD needs it even though there is no
+   * body.
    */
   readonly fields: Fields
   /**
@@ -69,7 +73,10 @@ export interface MessageSink {
    */
   readonly data: (bytes: Uint8Array) => boolean
   readonly end: (trailers?: Fields) => void
-  /** Signals that the caller, whose `data` had returned false, can accept data again. */
+  /**
+   * Signals that the caller can accept data again, after the caller's `data` method had returned
+   * false.
+   */
   readonly resume: () => void
   /**
    * Signals that the caller has failed. The receiver must not let this look like a normal end of

@@ -86,8 +86,8 @@ export class Sites {
   }
 
   /**
-   * Finds the site for a name that `nameOf` has normalized. A wildcard matches exactly one label,
-   * as in certificates.
+   * Finds the site for a host name that `nameOf` has normalized. A wildcard matches exactly one
+   * label, as in certificates.
    */
   find(name: string): Site | undefined {
     const own = this.#sites.get(name)
@@ -96,8 +96,9 @@ export class Sites {
   }
 
   /**
-   * Finds the site for a TLS client without SNI by the local IP address. If only one site is named
-   * by an IP address, it always matches, because NAT may have changed the address.
+   * Finds the site for a TLS client that sent no SNI, using the local IP address of the connection.
+   * If only one site has an IP address as its name, that site always matches, because NAT may have
+   * changed the address.
    */
   findUnnamed(localAddress: string): Site | undefined {
     const sites = this.#ofAddresses
@@ -128,9 +129,9 @@ export function nameOf(authority: string): string {
 }
 
 /**
- * Returns the route for a request target, or undefined if none matches. Returns 'ambiguous' if some
- * servers could interpret the path so that it escapes its route or bypasses another route's
- * password.
+ * Returns the route for a request target, or undefined if none matches. Returns 'ambiguous' if the
+ * path is unsafe to forward. That is the case if some servers could interpret the path as lying
+ * outside its route, or in a way that bypasses another route's password.
  */
 export function findRoute(site: Site, target: string): Routed | 'ambiguous' | undefined {
   const { routes } = site
@@ -185,9 +186,12 @@ function hidesDots(path: string): boolean {
 }
 
 /**
- * Reports whether another interpretation of the path matches a route with a different password.
- * Servers may decode slashes, treat backslashes as slashes, merge slashes, drop ";parameters"
- * before or after decoding, treat the text after "//" as a host, or ignore case.
+ * Reports whether another interpretation of the path matches a route with a different password. A
+ * server may:
+ * - decode slashes, treat backslashes as slashes, or merge slashes
+ * - drop ";parameters" before or after decoding
+ * - treat the text after "//" as a host
+ * - ignore case
  */
 function isAmbiguous(routes: readonly Route[], found: Route, path: string): boolean {
   if (!/[%\\;A-Z]|\/\//.test(path) && routes.every((one) => !/[%A-Z]/.test(one.path))) return false

@@ -28,8 +28,9 @@ const readsPerTurn = 4
 const smallBytesMax = 4_096
 const lingerMsMax = 5_000
 /**
- * Limits the data that TLS sends automatically after the handshake. It rejects every renegotiation,
- * even if the peer never reads the alerts.
+ * Limits the data that OpenSSL sends automatically after the handshake. OpenSSL responds to every
+ * renegotiation attempt with an alert, so these alerts would accumulate if the peer never reads
+ * them.
  */
 const repliedBytesMax = 16_384
 
@@ -38,13 +39,13 @@ export interface SocketStreamOptions {
   /** The stream takes ownership of this descriptor. */
   readonly fd: number
   /**
-   * A task's socket is read to the end even after a failure, because the task may have responded
-   * first.
+   * A task's socket is read to the end even after a failure, because the task may have sent a
+   * response before the failure.
    */
   readonly peer: 'client' | 'task'
   /**
    * True for a socket pair to the main thread. Each write wakes that thread, so the small writes of
-   * a turn are sent together.
+   * one event loop iteration are sent together.
    */
   readonly isPair?: boolean
   /** Called when the TLS handshake has completed, before any data is delivered. */
@@ -91,7 +92,7 @@ export class SocketStream implements ByteStream, LoopHandler {
   #isDrainOwed = false
   #repliedBytes = 0
 
-  /** The caller must register the stream with the loop for its descriptor. */
+  /** The caller must register the stream with the event loop as the handler of its descriptor. */
   constructor(options: SocketStreamOptions) {
     this.#options = options
     this.#tools = options.tools
@@ -142,7 +143,7 @@ export class SocketStream implements ByteStream, LoopHandler {
     return this.#hasRoom()
   }
 
-  /** Sends what this stream has staged. */
+  /** Sends the data that this stream has written to the shared staging buffer. */
   flush(): void {
     const tools = this.#tools
     if (tools.writer !== this) return
@@ -242,7 +243,7 @@ export class SocketStream implements ByteStream, LoopHandler {
     const { loop, received, plain } = this.#tools
     const tls = this.#tls
     // A close_notify that arrived with the last data is reported in a separate step, because the
-    // user may have paused.
+    // user may have paused the stream while handling that data.
     if (tls?.state === 'ended' && this.#state === 'open') return this.#noteEnd()
     const count = loop.calls.readTo(this.#fd, received.at, readBytesMax)
     // A short read has emptied the socket, but the end of the stream may still have to be read.
@@ -258,8 +259,8 @@ export class SocketStream implements ByteStream, LoopHandler {
     this.receivedBytes += count
     if (tls === undefined) return this.#user.onData(received.bytes.subarray(0, count))
     const wasShaking = tls.state === 'handshake'
-    // Staged data is flushed now, so that it stays behind the earlier writes that are waiting for
-    // the handshake.
+    // Flushing during the handshake appends the staged data to the earlier writes that are waiting
+    // for the handshake. This keeps the data in order.
     if (wasShaking) this.flush()
     const plainCount = tls.open(received.at, count, plain.at)
     const replied = this.#sendSealed()
@@ -364,8 +365,8 @@ export class SocketStream implements ByteStream, LoopHandler {
   }
 
   /**
-   * Marks the stream as failed. The user is notified in a later turn, because one of its calls may
-   * be in progress.
+   * Marks the stream as failed. The user is notified in a later event loop iteration, because a
+   * call from the user may still be in progress.
    */
   noteFailure(): void {
     if (this.#isFailing) return

@@ -51,7 +51,7 @@ export class StreamTools {
 
   /**
    * Flushes the previous writer and assigns the staging buffer to this writer. The buffer is
-   * flushed by the end of the turn.
+   * flushed by the end of the event loop iteration.
    */
   stageFor(writer: NonNullable<StreamTools['writer']>): void {
     this.writer?.flush()

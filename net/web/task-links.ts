@@ -1,6 +1,7 @@
-// Tracks the web thread's links, which are the connections to tasks that the main thread dials for
-// it. It requests each link and reports its traffic and its end (net/balance/web/web-messages.ts).
-// A link serves only one client connection.
+// Tracks the web thread's links, which are its connections to tasks. The main thread opens each
+// link on request. This module sends those requests, and reports the traffic and the closing of
+// each link to the main thread (net/balance/web/web-messages.ts). A link serves only one client
+// connection.
 
 import type { TaskId } from '../../core/base/id.ts'
 import type { TaskProtocol } from '../../core/object/host-route.ts'
@@ -43,7 +44,10 @@ interface OpenLink {
   readonly idleTimeoutMs: number
 }
 
-/** A link without requests is closed after this time, because it uses resources in the task. */
+/**
+ * A link without requests is closed after this time, because an open connection uses resources in
+ * the task.
+ */
 const unusedMsMax = 60_000
 
 export class TaskLinks {

@@ -33,7 +33,10 @@ import {
  */
 const protocols = new Uint8Array(new ArrayBuffer(21))
 protocols.set(Buffer.from('\x02h2\x08http/1.1\x08http/1.0', 'latin1'))
-/** Without a password, OpenSSL would prompt on the terminal for an encrypted key. */
+/**
+ * An empty password. If no password were passed, OpenSSL would prompt for one on the terminal when
+ * it reads an encrypted key.
+ */
 const noPassword = cString('')
 
 export class TlsContexts {
@@ -72,8 +75,9 @@ export class TlsContexts {
   }
 
   /**
-   * Frees the contexts of all other chains. Open connections keep their context until they close.
-   * Rejected certificates are forgotten too, so that a corrected key is tried again.
+   * Frees the context of every certificate chain that is not in `chains`. Open connections keep
+   * their context until they close. Rejected certificates are forgotten too, so that a corrected
+   * key is tried again.
    */
   keep(chains: ReadonlySet<string>): void {
     for (const [chain, context] of this.#servers) {

@@ -1,6 +1,6 @@
 // One OpenSSL TLS connection that reads from and writes to memory. The caller does the I/O, so one
-// system call can carry many records. All sessions of a thread share two memory BIOs, which must be
-// empty before another session uses them.
+// system call can carry many records. All sessions of a thread share two memory buffers (BIOs), the
+// inbox and the outbox. Both must be empty before another session uses them.
 //
 //   open:  records --> inbox --SSL_read--> plaintext       TLS replies wait in the outbox for takeOutput
 //   seal:  plaintext --SSL_write--> outbox --> takeOutput
@@ -63,8 +63,8 @@ export class TlsSession {
   readonly #sslAt: number
 
   /**
-   * The session is a client if `serverName` is given, and '' then means no SNI. Throws
-   * `unavailable`.
+   * The session is a client if `serverName` is given. An empty `serverName` means that no SNI is
+   * sent. Throws `unavailable`.
    */
   constructor(engine: TlsEngine, context: bigint, serverName?: string) {
     const { calls, inbox, outbox } = engine
@@ -157,8 +157,8 @@ export class TlsSession {
 
   #break(): void {
     this.state = 'broken'
-    // An error that stayed in the thread's queue would be mistaken for a failure of the next
-    // session.
+    // The thread's OpenSSL error queue is cleared, because a leftover error would be mistaken for a
+    // failure of the next session.
     this.#engine.calls.ERR_clear_error()
   }
 }

@@ -1,6 +1,6 @@
-// The event loop of the web thread, which waits directly in epoll. Node's loop would cost a second
-// system call per turn, and cannot let a thread exit while one of these descriptors is registered
-// with it.
+// The event loop of the web thread. It waits directly in epoll instead of using Node's event loop,
+// for two reasons. Node's loop would cost a second system call per iteration. Also, a thread cannot
+// exit while one of these descriptors is registered with Node's loop.
 //
 //   wait --> onReady of each ready descriptor --> actions deferred by `soon` --> wait
 
@@ -11,7 +11,7 @@ import { SocketCalls } from '../linux/sockets/socket-calls.ts'
 import { hasErrno } from '../native/ffi.ts'
 
 export interface LoopHandler extends PolledDescriptor {
-  /** Called if `onReady` throws. That is a bug, and it should close only this descriptor. */
+  /** Called if `onReady` throws, which is a bug. The handler should close only this descriptor. */
   readonly onFault?: () => void
 }
 
@@ -19,13 +19,13 @@ type Act = () => void
 
 export class WebLoop {
   readonly calls = new SocketCalls()
-  /** The monotonic time at the start of this turn. */
+  /** The monotonic time at the start of this loop iteration. */
   nowMs = steadyMs()
   readonly #epoll = new Epoll()
   readonly #onFault: (error: unknown) => void
   /** The handlers, indexed by descriptor. */
   readonly #served: (LoopHandler | undefined)[] = []
-  /** The turn in which each descriptor was added, indexed by descriptor. */
+  /** The loop iteration in which each descriptor was added, indexed by descriptor. */
   readonly #addedIn: number[] = []
   #turns = 0
   #soon: Act[] = []
@@ -61,30 +61,33 @@ export class WebLoop {
   }
 
   /**
-   * Stops watching a descriptor. Call this before handing it over, or before closing it while a
-   * duplicate keeps the socket open.
+   * Stops watching a descriptor. Call this before handing the descriptor over. Also call this
+   * before closing the descriptor if a duplicate keeps the socket open.
    */
   remove(fd: number): void {
     this.#served[fd] = undefined
     this.#epoll.remove(fd)
   }
 
-  /** Runs `act` at the end of this turn, or of the next turn if none is in progress. */
+  /**
+   * Runs `act` at the end of this loop iteration, or at the end of the next iteration if none is in
+   * progress.
+   */
   soon(act: Act): void {
     this.#soon.push(act)
   }
 
   /**
-   * Calls the handler's `onReady` once in the next turn, without event flags and after the ready
-   * descriptors.
+   * Calls the handler's `onReady` once in the next loop iteration, without event flags. The call
+   * happens after the ready descriptors have been served.
    */
   again(fd: number, served: LoopHandler): void {
     this.#again.set(fd, served)
   }
 
   /**
-   * Runs one turn. It waits up to `timeoutMs` for events, but does not wait if deferred work is
-   * pending.
+   * Runs one loop iteration. It waits up to `timeoutMs` for events, but does not wait if deferred
+   * work is pending.
    */
   turn(timeoutMs: number): void {
     const again = this.#again.size > 0 ? this.#again : undefined
@@ -95,8 +98,8 @@ export class WebLoop {
     this.nowMs = steadyMs()
     for (let index = 0; index < count; index++) {
       const fd = epoll.fdAt(index)
-      // If the descriptor was added during this turn, the events belong to an earlier socket with
-      // the same number.
+      // If the descriptor was added during this iteration, the events belong to an earlier socket
+      // with the same number.
       if (this.#addedIn[fd] !== turn) this.#serve(fd, epoll.eventsAt(index))
     }
     if (again !== undefined) {

@@ -3,8 +3,8 @@
 //
 //   listener --> client --> exchange --> link pool --> task links --> main thread
 //
-// Node's own event loop runs once a second. It runs more often during a password check, which
-// depends on it.
+// Node's own event loop runs once a second. It runs more often during a password check, because the
+// result of the check arrives through that loop.
 
 import { unreachable } from '../../core/base/assert.ts'
 import { reasonOf } from '../../core/base/error.ts'
@@ -59,8 +59,8 @@ export class WebServer {
   #sweepAtMs = 0
   #faults = 0
   /**
-   * Startup and clients leave garbage, which V8 would not collect while the thread allocates
-   * nothing.
+   * True if a garbage collection is due. Startup and serving clients both leave garbage, and V8
+   * does not collect it while the idle thread allocates nothing.
    */
   #hasGarbage = true
   #busyAtMs = -Infinity
@@ -115,8 +115,8 @@ export class WebServer {
   }
 
   /**
-   * Collects garbage after a long idle period. Doing so between clients would make V8 discard the
-   * optimized code for their object shapes.
+   * Collects garbage after a long idle period. A collection in a short pause between clients would
+   * make V8 discard the code that it has optimized for the shapes of the client objects.
    */
   #collectWhenQuiet(isBusy: boolean): void {
     const { nowMs } = this.#loop
@@ -194,8 +194,8 @@ export class WebServer {
     this.#checkCount += 1
     if (this.#passwords !== undefined)
       return this.#passwords.check(auth, authorization, client, onKnown)
-    // The module is loaded for the first password, because node:crypto takes 2.6 MB in each thread
-    // that loads it.
+    // The module is loaded only when the first password must be checked. It imports node:crypto,
+    // which takes 2.6 MB in each thread that loads it.
     import('./basic-auth.ts').then(
       ({ PasswordChecker }) => {
         this.#passwords ??= new PasswordChecker((error) => this.#noteFault(error))
@@ -217,7 +217,7 @@ export class WebServer {
     this.#report({ type: 'log', record: { level, event, fields } })
   }
 
-  /** Sends all reports of this turn in one message. */
+  /** Sends all reports of this event loop iteration in one message. */
   #post(): void {
     if (this.#reports.length === 0) return
     this.#options.post(this.#reports)

@@ -10,15 +10,15 @@ import { CodedError } from '../../core/base/error.ts'
 import { asId, idLength, isId } from '../../core/base/id.ts'
 import { sanitizeText } from '../../core/base/text.ts'
 
-/** Validates a value and returns it with its type. Errors call the value `name`. */
+/** Validates a value and returns it with its type. Error messages refer to the value as `name`. */
 export type Schema<T> = (value: unknown, name: string) => T
 
 /** A schema that has its own name, so that it can be called with a whole message. */
 export type Reader<T> = (value: unknown) => T
 
 /**
- * One schema for every key of `T`. The compiler rejects a shape that omits a key, even an optional one, and a shape
- * that disagrees with `T` about which keys are optional.
+ * One schema for every key of `T`. The compiler rejects a shape that omits a key, even an optional
+ * one. It also rejects a shape that disagrees with `T` about which keys are optional.
  */
 export type Shape<T> = { readonly [K in keyof T]-?: Schema<T[K]> } & {
   readonly [K in keyof T as object extends Pick<T, K> ? K : never]-?: OptionalMark
@@ -35,8 +35,8 @@ export type Fields = Readonly<Record<string, unknown>>
 const timeMsMax = 8.64e15
 
 /**
- * A record with the fields of the shape. The result has its keys in the order of the shape, and omits those whose
- * schema returns undefined.
+ * Returns a schema for a record with the fields of the shape. The validated record has its keys in
+ * the order of the shape, and omits any key whose schema returns undefined.
  */
 export function struct<T>(name: string, shape: Shape<T>): Reader<T> {
   const rows = Object.entries<Schema<unknown>>(shape)
@@ -78,7 +78,10 @@ export function withDefault<T>(schema: Schema<T>, fallback: T): Schema<T> {
   return (value, name) => (value === undefined ? fallback : schema(value, name))
 }
 
-/** A list of at most `max` items. Errors call an item `itemName`, or else by the name of the list. */
+/**
+ * A list of at most `max` items. Error messages refer to an item as `itemName`, which defaults to
+ * the name of the list.
+ */
 export function list<T>(item: Schema<T>, max: number, itemName?: string): Schema<readonly T[]> {
   return (value, name) => {
     if (!Array.isArray(value)) throw wrongType(name, 'a list', value)
@@ -89,7 +92,10 @@ export function list<T>(item: Schema<T>, max: number, itemName?: string): Schema
   }
 }
 
-/** Passes a validated value to `convert`, which may transform it or throw. Refining a reader gives a reader. */
+/**
+ * Passes a validated value to `convert`, which may transform the value or throw. If the argument is
+ * a `Reader`, the result is also a `Reader`.
+ */
 export function refine<Arguments extends readonly unknown[], T, U>(
   schema: (...input: Arguments) => T,
   convert: (value: T) => U,
@@ -196,8 +202,9 @@ function wrongType(name: string, expected: string, value: unknown): CodedError {
   return invalid(name, `must be ${expected}, is ${actual}`)
 }
 
-// The functions below read one field at a time. They exist for raft-messages.ts, which is on the path of every write
-// and builds its results as object literals. Use `struct` for other messages.
+// The functions below read one field at a time. They exist for raft-messages.ts, which runs for
+// every write to the cluster and therefore builds its results directly as object literals. Use
+// `struct` for other messages.
 
 export function readText(fields: Fields, name: string, charactersMax: number): string {
   return text(charactersMax)(fields[name], name)

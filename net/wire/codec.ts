@@ -42,16 +42,16 @@ const viewer = new Unpackr({ ...plainValues, copyBuffers: false })
  * other than plain data is a bug.
  */
 export function encode(value: unknown): Uint8Array {
-  // The result is copied, because the scratch buffer is reused and a short message must not keep it
-  // alive.
+  // The result is copied, because the scratch buffer is reused. A view would also keep the whole
+  // buffer in memory for the sake of a short message.
   return new Uint8Array(encodeView(value))
 }
 
 /** Like `encode`, but returns a view of the scratch buffer, which the next call overwrites. */
 export function encodeView(value: unknown): Uint8Array {
   const packed = (checkPlain(value, 0) ? skipper : packr).pack(value, RESET_BUFFER_MODE)
-  // All packers share this buffer. It must be a Buffer, because msgpackr writes long strings with a
-  // Buffer method.
+  // All packers share this buffer. It must be a Node `Buffer`, because msgpackr writes long strings
+  // with a method of that class.
   if (packed.buffer.byteLength > scratchBytesMax)
     packr.useBuffer(Buffer.allocUnsafeSlow(scratchBytes))
   return packed
@@ -70,8 +70,9 @@ export function decode(bytes: Uint8Array, limits: DecodeLimits = decodeLimits): 
 }
 
 /**
- * Like `decode`, but returns byte strings as views of the message. Use it for many short-lived byte
- * strings, because a retained view keeps the whole message in memory.
+ * Like `decode`, but returns byte strings as views of the message instead of copies. Use it when
+ * there are many byte strings and all of them are short-lived. A view that is kept holds the whole
+ * message in memory.
  */
 export function decodeViews(bytes: Uint8Array, limits: DecodeLimits): unknown {
   validate(bytes, limits)

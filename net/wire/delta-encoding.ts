@@ -4,8 +4,9 @@
 //
 //   delta   slot u8, then runs of   offset u16 BE | length u8 | bytes        (frame type `echo`)
 //
-// A delta replaces the message that it is based on, and a full message replaces the oldest slot.
-// The connection preserves order, so both ends stay in sync without acknowledgements.
+// A message that is sent as a delta replaces the remembered message on which it is based. A message
+// that is sent in full replaces the message in the oldest slot. The connection preserves order, so
+// both ends stay in sync without acknowledgements.
 
 import { CodedError } from '../../core/base/error.ts'
 
@@ -17,8 +18,8 @@ const slotsMax = 8
 const rememberedBytesMax = 512
 const runHeaderBytes = 3
 /**
- * Runs that are separated by at most this many unchanged bytes are merged, which is cheaper than
- * another run header.
+ * Two runs of changed bytes are merged if at most this many unchanged bytes separate them. Sending
+ * those bytes is cheaper than sending another run header.
  */
 const bridgeBytes = 2
 

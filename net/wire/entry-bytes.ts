@@ -1,7 +1,8 @@
 // Caches the MessagePack encoding of Raft log entries, so that each entry is encoded only once in
 // the cluster. A leader needs the same bytes for its disk and for each follower, and a follower can
-// store the bytes that it received. The cache holds the last few runs of entries, keyed by object
-// identity, which is safe because entries are immutable.
+// store the bytes that it received. The cache holds the last few runs, which are sequences of
+// consecutive entries. They are keyed by object identity, which is safe because entries are
+// immutable.
 //
 //   leader     save --> encode and cache --> append to each follower --> cache hit
 //   follower   append --> decode and cache --> save --> cache hit
@@ -10,7 +11,10 @@ import type { Entry } from '../../core/raft/types.ts'
 import { encode } from './codec.ts'
 import { itemsOfEncoded, listOfEncoded } from './encoded.ts'
 
-/** An agent announces this feature if it accepts an append whose entries are one byte string. */
+/**
+ * An agent announces this feature if it accepts a Raft append message whose entries are encoded as
+ * one byte string.
+ */
 export const entryBytesFeature = 'entry-bytes'
 
 /** Consecutive entries and their concatenated encodings. */
@@ -20,8 +24,8 @@ interface Run {
 }
 
 /**
- * The cache can be small, because a run is needed again within one round trip to a follower or not
- * at all.
+ * The cache can be small, because a run of entries is either reused within one round trip to a
+ * follower or never reused.
  */
 const runsMax = 32
 const runsBytesMax = 256 * 1024

@@ -104,8 +104,9 @@ export function createFrameParser(bytesMax: number): FrameParser {
 }
 
 /**
- * Returns a buffer for at least `needed` of `total` bytes. It grows by doubling, so a large
- * announced length alone allocates little.
+ * Returns a buffer that holds at least `needed` bytes of a frame of `total` bytes. The buffer grows
+ * by doubling as data arrives, so a peer cannot cause a large allocation just by announcing a large
+ * length.
  */
 function grown(
   body: Uint8Array | undefined,

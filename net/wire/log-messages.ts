@@ -35,7 +35,10 @@ export interface LogSelection {
   /** Milliseconds since 1970. */
   readonly sinceMs?: number
   readonly untilMs?: number
-  /** A later start time for individual tasks. The first release ignores it and uses `sinceMs`. */
+  /**
+   * A later start time for individual tasks. Agents of Skep's first release ignore this field and
+   * use `sinceMs`.
+   */
   readonly sinceMsByTask?: Readonly<Record<string, number>>
   /** The number of most recent lines for each task. If absent, all lines are sent. */
   readonly tail?: number
@@ -57,10 +60,13 @@ export interface LogLine {
 }
 
 const tasksMax = 20_000
-/** The most data in one entry. Longer lines are split. */
+/** The maximum size of the data in one entry. Longer lines are split. */
 const pieceBytesMax = 256 * 1024
 const detailsBytesMax = 64 * 1024
-/** A frame is closed when it reaches this size, which is the capacity of one record of the channel. */
+/**
+ * No more entries are added to a frame once it reaches this size, which is the capacity of one
+ * encrypted record.
+ */
 export const logBundleBytes = 16 * 1024
 /** The approximate size of an entry without its data. */
 const entryBytes = 64

@@ -11,8 +11,8 @@ import { viewBytesMin } from './mux-stream.ts'
  */
 const messagesMax = 8
 /**
- * Smaller parts are rejected, because their overhead exceeds their data. A valid sender's parts
- * have at least 57 bytes.
+ * The minimum size of a message part. Smaller parts are rejected, because their overhead exceeds
+ * their data. A correct sender never produces parts of less than 57 bytes.
  */
 const partBytesMin = 32
 

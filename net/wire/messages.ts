@@ -1,8 +1,8 @@
-// The multiplexer's own messages: the hello, errors, and the envelope around every message between nodes. The
-// modules that handle messages define their kinds.
+// Defines the multiplexer's own messages: the hello, errors, and the envelope around every message
+// between nodes. The individual message kinds are defined by the modules that handle them.
 //
-// Two agents can communicate if their ranges of protocol versions overlap, and they use the highest common version.
-// An optional feature is used only if both agents announce it.
+// Two agents can communicate if their ranges of protocol versions overlap, and they use the highest
+// common version. An optional feature is used only if both agents announce it.
 
 import { CodedError, type ErrorCode, errorCodes } from '../../core/base/error.ts'
 import { count, list, optional, readFields, refine, struct, text } from './check.ts'
@@ -13,8 +13,9 @@ import type { DecodeLimits } from './validation.ts'
 export const protocolVersions = { min: 1, max: 1 } as const
 
 /**
- * Announces that the processor has AES instructions. With them AES costs a quarter as much as ChaCha20, and without
- * them four times as much. Records are encrypted with AES if both agents announce the feature.
+ * Announces that the processor has AES instructions. With these instructions, AES costs a quarter
+ * as much as ChaCha20. Without them, AES costs four times as much as ChaCha20. Records are
+ * encrypted with AES if both agents announce the feature.
  */
 export const aesFeature = 'aes'
 
@@ -81,7 +82,10 @@ export function agree(ours: Hello, peer: Hello): Agreement {
   return { version, features, peer }
 }
 
-/** Encodes the code and the message of an error, and its detail if that is small plain data. */
+/**
+ * Encodes the code and the message of an error. The error's detail is included only if it is small
+ * and consists of plain data.
+ */
 export function encodeError(error: CodedError): Uint8Array {
   const { code, message, detail } = error
   const text = message.slice(0, errorTextMax).toWellFormed()

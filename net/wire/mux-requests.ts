@@ -130,8 +130,8 @@ export class MuxRequests {
   serve(id: number, bytes: Uint8Array): void {
     const { kind, body, timeoutMs } = decodeEnvelope(bytes, decodeLimits)
     const { requestsMax, sender, timers } = this.#options
-    // Unsent replies count toward the limit, so a peer that never reads cannot make them
-    // accumulate.
+    // Unsent replies count toward the limit. Otherwise they could accumulate without bound if the
+    // peer never reads them.
     if (this.#served.size + sender.waitingCount >= requestsMax * 2) {
       throw protocolError('has too many open requests')
     }

@@ -57,7 +57,7 @@ interface OutgoingMessage {
 
 /** No frame is added to a record that has less free space than this. */
 const roomBytesMin = 64
-/** The size limit of a small request or reply. An urgent message also fits within it. */
+/** The size limit of a small request or reply. Urgent messages never exceed this size either. */
 const smallBytesMax = recordTargetBytes / 4
 const controlFramesMax = 8_192
 const nothing = new Uint8Array(0)
@@ -178,7 +178,7 @@ export class MuxSender {
     this.pump()
   }
 
-  /** Schedules a credit frame for a stream. */
+  /** Schedules a frame that grants flow-control credit for a stream. */
   addCredit(stream: MuxStream): void {
     this.#creditDue.add(stream)
     this.pump()
@@ -190,8 +190,8 @@ export class MuxSender {
   }
 
   /**
-   * Queues a `leave` frame after the pending requests and replies, to announce that no new ones
-   * will follow.
+   * Queues a `leave` frame after the pending requests and replies, to announce that this side will
+   * start nothing new.
    */
   leave(): void {
     this.#isLeaveDue = true
@@ -300,7 +300,8 @@ export class MuxSender {
       this.#isLeaveDue = false
       add(makeFrame('leave', 0, nothing))
     }
-    // A cipher change alone is not worth a record, so it waits for other frames.
+    // No record is sent if it would contain only the frame that switches to AES. That frame waits
+    // until there are other frames to send.
     return frames.every(({ type }) => type === 'aes') ? undefined : encodeRecord(frames)
   }
 

@@ -1,8 +1,8 @@
 // One bidirectional byte stream of a multiplexer, with credit-based flow control. Credit is the
-// number of bytes that the receiver is willing to buffer. It starts at the window size and is
-// replenished as the reader consumes data, so a stalled reader blocks the writer and memory stays
-// bounded. If the reader has consumed everything when it grants credit, the window may be limiting
-// throughput, so the window grows.
+// number of bytes that the receiver is willing to buffer. The credit starts at the window size and
+// is replenished as the reader consumes data. A stalled reader therefore blocks the writer, and
+// memory stays bounded. The window grows if the reader has already consumed all data when new
+// credit is granted, because the window may then be limiting throughput.
 //
 //   write -> [unsent] --credit, frames--> peer --> [received] -> read
 //                ^                                      |
@@ -276,8 +276,8 @@ export class MuxStream {
       this.#received[this.#received.length - 1] = tail.buffer.subarray(0, tail.used)
       return
     }
-    // A single small chunk gets an exact buffer. A larger buffer is allocated only when several
-    // chunks accumulate.
+    // A single small chunk gets a buffer of exactly its size. A larger buffer is allocated only
+    // when several chunks accumulate.
     const isSeveral = tail !== undefined || this.#received.length > 0
     const buffer = new Uint8Array(isSeveral ? pieceBytes : payload.length)
     buffer.set(payload)

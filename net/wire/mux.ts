@@ -65,8 +65,8 @@ export interface MuxHandlers {
   /** Handles a one-way message. The handler must catch and log its own CodedErrors. */
   readonly onMessage: (kind: string, body: unknown) => void
   /**
-   * Called when a message that is larger than one record starts to arrive. Such a message delays
-   * other traffic.
+   * Called when the first part of a message that spans several records arrives. Such a message
+   * delays other traffic.
    */
   readonly onLargeMessage?: () => void
   /** Returns the reply or a promise of the reply. A thrown CodedError is sent to the requester. */
@@ -98,8 +98,8 @@ export interface MuxOptions {
 }
 
 /**
- * The record size for bulk connections. It is slightly more than half of a 64 KiB socket read, so
- * that one read fits into two records with space for credit frames.
+ * The record size for bulk connections. It is slightly more than half of 64 KiB, so that the data
+ * of one 64 KiB socket read fits into two records, with space left for credit frames.
  */
 export const bulkRecordBytes = 33 * 1024
 const closeGraceMs = 5_000
@@ -167,8 +167,8 @@ export class Mux {
         ),
     })
     const parts = new MessageParts(hello.messageBytesMax)
-    // Until the peer's hello arrives, its limits are assumed to equal the local limits, because it
-    // runs the same program.
+    // Until the peer's hello arrives, the peer's limits are assumed to equal the local limits,
+    // because both nodes run the same program.
     const peersLimits = (): Hello => this.#agreement?.peer ?? hello
     const takeId = (): number => this.#takeId()
     this.#sender = sender
@@ -271,8 +271,8 @@ export class Mux {
   /**
    * Sends a request and waits for the reply. Rejects with the peer's CodedError, with `timeout`
    * after `timeoutMs`, or with `resource-exhausted` if too many requests are open. Rejects with
-   * `unavailable` if the connection is closing, or if it closes before the reply arrives, in which
-   * case the request may have been executed.
+   * `unavailable` if the connection is closing, or if it closes before the reply arrives. In the
+   * second case, the peer may have executed the request.
    */
   request(kind: string, body: unknown, options: MuxRequestOptions): Promise<unknown> {
     const refusal = this.#refusal()

@@ -21,7 +21,10 @@ import {
 
 const textMax = 256
 const sentenceMax = 1_024
-/** The limit for reasons why a task cannot see its clients' addresses. Five reasons exist today. */
+/**
+ * A report lists the reasons why tasks cannot see their clients' addresses. This is the maximum
+ * number of such reasons. Five exist today.
+ */
 const reasonsMax = 32
 
 const hiddenCount = count()

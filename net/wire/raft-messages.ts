@@ -1,7 +1,7 @@
-// Validates incoming Raft messages and defines how each type is sent. Every field is checked first,
-// because Raft asserts its invariants and a bug in a peer must not crash this node. Votes and
-// heartbeats are sent as urgent messages. For messages that only report a state, the newest
-// replaces any that are still queued.
+// Validates incoming Raft messages and defines how each type is sent. Every field is checked before
+// Raft sees it, because an invalid value from a faulty peer could fail one of Raft's assertions and
+// crash this node. Votes and heartbeats are sent as urgent messages. If a message only reports a
+// state, it replaces any older message of its kind that is still queued.
 
 import type { NodeId } from '../../core/base/id.ts'
 import type {
@@ -71,8 +71,8 @@ const table: {
     }),
     send: urgent(),
   },
-  // A commit message may be delayed, because the next append also carries the commit index and the
-  // leader responds to waiting clients itself.
+  // A commit message may be delayed. The next append also carries the commit index, and waiting
+  // clients are not affected because the leader responds to them directly.
   commit: {
     read: (f) => ({ commit: count(f, 'commit') }),
     send: { replaces: 'raft.commit', mayWaitMs: commitMayWaitMs },

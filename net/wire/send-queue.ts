@@ -11,8 +11,8 @@ import { encodeEnvelope } from './messages.ts'
 
 export interface SendOptions {
   /**
-   * Sends the message ahead of others. Use it only for small, infrequent messages. It is ignored
-   * above 4 KiB.
+   * Sends the message ahead of others. Use this option only for small, infrequent messages. It is
+   * ignored for messages larger than 4 KiB.
    */
   readonly isUrgent?: boolean
   /**
@@ -48,8 +48,8 @@ interface Entry {
 }
 
 /**
- * The numbers of messages that were dropped because the queue was full, and that were replaced by
- * newer messages.
+ * Counts the messages that were dropped because the queue was full, and the messages that were
+ * replaced by newer ones.
  */
 export interface SendQueueCounts {
   readonly dropped: number

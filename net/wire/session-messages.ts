@@ -1,8 +1,10 @@
-// The messages of a worker's session with the managers. Any machine that once had a join token can be a worker, so
-// every field is validated here before core sees it. core/command/node-restriction.ts decides what a node may change.
+// The messages of a worker's session with the managers. Any machine that once had a join token can
+// be a worker, so every field is validated here before the code in core/ sees it.
+// core/command/node-restriction.ts decides what a node may change.
 //
-// A value that no agent would send is rejected. A value that an honest agent may have found on its machine, such as
-// an engine's message or an address, is truncated, cleaned or omitted.
+// A value that no correct agent would send is rejected. Other values come from the agent's machine,
+// such as an address or a message from the container engine, and can be invalid even if the agent
+// is correct. Such a value is truncated, cleaned or omitted instead.
 //
 //   worker                                     manager
 //     | -- session.open: description, tasks --> |   request; the response is the welcome
@@ -84,7 +86,10 @@ export interface SessionOpen {
   readonly reports: readonly TaskReport[]
   /** The node's named volumes. Absent if the agent is older or has not listed them yet. */
   readonly volumes?: NodeVolumes
-  /** The cluster key that signed the node's certificate. If it is old, the node gets a new certificate. */
+  /**
+   * The cluster key that signed the node's certificate. If this key has been replaced, the node
+   * gets a new certificate.
+   */
   readonly trustedKey?: Uint8Array
   /** The index of the node's member table. */
   readonly tableIndex: number
@@ -124,7 +129,10 @@ export interface SessionWelcome {
   /** The signed member table. Empty if the node already has it. */
   readonly table: Uint8Array
   readonly epoch: Epoch
-  /** A node rotates its keys before they reach this age. If absent, it keeps them. */
+  /**
+   * A node rotates its keys before they reach this age. If this field is absent, the node does not
+   * rotate its keys.
+   */
   readonly keyMsMax?: number
   /** The certificate for the manager key in `SessionOpen`. */
   readonly managerCertificate?: Uint8Array
@@ -138,7 +146,10 @@ export interface HeartbeatReply {
   readonly seq: number
   /** See `SessionWelcome`. */
   readonly isQuorate: boolean
-  /** The heartbeat's delay after its slot (core/dispatch/heartbeat-slot.ts). Older managers omit it. */
+  /**
+   * How long after its scheduled time the heartbeat arrived (core/dispatch/heartbeat-slot.ts).
+   * Older managers omit this field.
+   */
   readonly lateMs?: number | undefined
 }
 
@@ -154,7 +165,10 @@ export interface RelayedHeartbeats {
   readonly beats: readonly { readonly nodeId: NodeId; readonly session: string }[]
 }
 
-/** The leader's response has one seq for each heartbeat, in order. It is -1 for an unknown session. */
+/**
+ * The leader's response has one sequence number for each heartbeat, in order. The number is -1 for
+ * an unknown session.
+ */
 export interface RelayedHeartbeatReplies extends Omit<HeartbeatReply, 'seq'> {
   readonly seqs: readonly number[]
 }
@@ -162,7 +176,10 @@ export interface RelayedHeartbeatReplies extends Omit<HeartbeatReply, 'seq'> {
 /** The limit for short names, such as the random IDs of sessions and incarnations. */
 const nameMax = 64
 const textMax = 256
-/** The limit for one of our messages, which may include a path or an error from the kernel. */
+/**
+ * The length limit for a message that Skep itself produces. Such a message may include a path or an
+ * error from the kernel.
+ */
 const sentenceMax = 1_024
 /** The limit for an engine's message about a container that cannot start. */
 const longTextMax = 8 * 1024
@@ -172,12 +189,18 @@ const itemsMax = 1_000
 const labelKeyMax = 1_024
 /** More addresses than this would not make a node easier to reach. */
 const hostsMax = 16
-/** Every manager stores each node's description, which is usually a few kB. */
+/**
+ * The size limit of a node's description, which every manager must store. A description usually has
+ * a few kB.
+ */
 const descriptionBytesMax = 256 * 1024
 const pidMax = 2 ** 31 - 1
-/** The limit is high so that a router can join. The managers store only the widest routes. */
+/**
+ * The limit is high so that a router with a large routing table can join the cluster. The managers
+ * store only the routes with the shortest prefixes.
+ */
 const routesMax = 50_000
-/** Each release adds at most one state level. */
+/** Each release adds at most one state level (core/store/level.ts), so this limit is generous. */
 const levelMax = 10_000
 /** The most heartbeats that a gateway relays in one message. */
 export const heartbeatsMax = 20_000
@@ -265,7 +288,10 @@ const nodeDescription = struct<NodeDescription>('description', {
   network: optional(nodeNetwork),
 })
 
-/** The network does not count towards the limit, because the managers store only a few of its routes. */
+/**
+ * Checks the size of a node's description. The `network` field does not count toward the limit,
+ * because the managers store only a few of the routes in it.
+ */
 function checkSize(description: NodeDescription): NodeDescription {
   const { network: _, ...counted } = description
   const sizeBytes = estimateSize(counted)
@@ -274,7 +300,10 @@ function checkSize(description: NodeDescription): NodeDescription {
   throw new CodedError('bad-request', message)
 }
 
-/** A container with a malformed ID is omitted, because an engine would treat the ID as another container's name. */
+/**
+ * A container with a malformed ID is omitted, because the container engine would treat the ID as a
+ * name, which might match another container.
+ */
 const container = refine(
   struct<ContainerStatus>('container', {
     id: text(textMax),

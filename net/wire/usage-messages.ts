@@ -1,5 +1,6 @@
-// A manager's requests for a node's metrics, and the responses, each of which is one frame of a stream. Every field
-// is validated and bounded, so that one faulty node cannot corrupt the metrics of all the others.
+// Defines a manager's requests for a node's metrics, and the node's responses. Each response is one
+// frame of a stream. Every field is validated and bounded, so that one faulty node cannot corrupt
+// the metrics of all the others.
 //
 // Consecutive usage reports are sent as differences, to save traffic on metered links:
 //
@@ -41,11 +42,14 @@ import {
 export type UsageRequest =
   | { readonly type: 'usage'; readonly isMetered: boolean }
   | { readonly type: 'totals' }
-  /** Without a service, this asks for the history of the node. */
+  /** If `service` is absent, this requests the history of the node itself. */
   | { readonly type: 'history'; readonly service?: string }
   | { readonly type: 'trends' }
 
-/** This is twice the size of the totals of the most slots that a node may report. */
+/**
+ * The size limit of a frame. It is twice the size of a totals report that covers the maximum number
+ * of slots.
+ */
 export const usageFrameBytesMax = 2 * 1024 * 1024
 const nameMax = 256
 /** The limit keeps sums over all nodes finite. */
@@ -112,7 +116,8 @@ export function createUsageReader(): (message: unknown) => UsageReport {
   let codes = new Uint16Array(0)
   return (message) => {
     const sent = readUsage(message)
-    // The first report must have both fields, so their absence is then passed to the schemas, which reject it.
+    // The first report must contain `capacity` and `ids`. If one of them is missing, its schema is
+    // called with undefined in order to throw the error.
     capacity = sent.capacity ?? capacity ?? capacitySchema(undefined)
     if (ids === undefined || sent.ids !== undefined) {
       ids = sent.ids ?? taskIds(undefined, 'ids')

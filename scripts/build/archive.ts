@@ -25,15 +25,15 @@ import { must } from './node-binary.ts'
 
 const home = '/opt/skep'
 const loader = `${home}/ld.so`
-// This level is 10% smaller than the fastest level and takes 5 s of CPU time. Another 5% would take
-// a minute.
+// This compression level takes 5 s of CPU time, and its output is 10% smaller than that of the
+// fastest level. Saving another 5% would take a minute.
 const level = 9
 const threads = 2
 
 /**
  * Packs the executable with its libraries. For a foreign architecture, `emulator` is the command
- * line that runs the executable on this machine, and its last argument is the library directory of
- * that architecture.
+ * line that runs the executable on this machine. The last argument of that command line is the
+ * library directory of the foreign architecture.
  */
 export async function packArchive(plan: {
   readonly agentPath: string
@@ -60,8 +60,8 @@ export async function packArchive(plan: {
     [constants.ZSTD_c_compressionLevel]: level,
     [constants.ZSTD_c_nbWorkers]: threads,
   }
-  // The file is compressed in one call, because the zstd stream of this Node version does not
-  // support threads.
+  // The file is compressed in one call instead of as a stream, because the zstd stream of this Node
+  // version cannot use multiple threads.
   writeFileSync(output, zstdCompressSync(readFileSync(tar), { params }))
   const megabytes = (statSync(output).size / 1e6).toFixed(1)
   console.log(`build: ${output}, ${megabytes} MB, with ${libraries.length} libraries`)

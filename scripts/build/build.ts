@@ -118,9 +118,9 @@ async function makeExecutable(plan: {
   keepWrites(elf)
   writeFileSync(partial, elf)
   rmSync(plan.output, { force: true })
-  // The file is copied instead of renamed, because the page cache keeps a newly written file in
-  // large chunks. A whole chunk would count as resident memory of every process that touches one
-  // byte of it.
+  // The file is copied instead of renamed, to reduce the agent's resident memory. The page cache
+  // keeps the file that this script has just written in large chunks. If a process touches one byte
+  // of such a chunk, the whole chunk counts as resident memory of that process.
   await must('cp', [partial, plan.output])
 }
 

@@ -30,7 +30,10 @@ export interface Bundle {
 export interface Program {
   readonly name: string
   readonly path: string
-  /** The daemon has no code cache, which would take 0.6 MB and save only about 20 ms. */
+  /**
+   * Whether the program gets a V8 code cache. The daemon has none, because its cache would take 0.6
+   * MB and save only about 20 ms.
+   */
   readonly hasCache: boolean
 }
 
@@ -135,7 +138,8 @@ const buildOptions: BuildOptions = {
     'msgpackr-extract', // This native add-on of msgpackr is optional.
     '*/run-daemon.ts', // The daemon is a separate program, which agent/executable.ts loads.
   ],
-  // The executable has no source directory, and net/base/assets.ts does not use import.meta there.
+  // The warning about an empty import.meta is harmless. The executable has no source directory, so
+  // net/base/assets.ts does not use import.meta when it runs in the executable.
   logOverride: { 'empty-import-meta': 'silent' },
   logLevel: 'warning',
 }

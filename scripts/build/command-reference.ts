@@ -22,7 +22,10 @@ interface Entry {
   readonly path: string
 }
 
-/** Maps a command to another command under which the flags that they share are described. */
+/**
+ * Maps a command to another command that has some of the same flags. The shared flags are described
+ * only under the other command.
+ */
 const flagSources: Readonly<Record<string, string>> = {
   'agent init': 'agent daemon',
   'agent join': 'agent init',

@@ -3,8 +3,8 @@
 // init` or `agent join` starts it.
 //
 // Upgrading the package restarts the agent while the containers keep running. Removing the package
-// stops the containers but keeps the state, so the node returns after the next installation.
-// Purging the package deletes all state except volumes.
+// stops the containers but keeps the state, so the node rejoins its cluster when the package is
+// installed again. Purging the package deletes all state except volumes.
 
 import { copyFileSync, mkdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -30,8 +30,8 @@ const completions = {
 /** `agent init` writes this script on machines without systemd (agent/daemon/init-script.ts). */
 const initScript = '/etc/init.d/skep'
 /**
- * `agent init` writes this unit when it is given daemon flags, and creates the link with `systemctl
- * enable` (agent/daemon/service-unit.ts).
+ * `agent init` writes this systemd unit if the command is given daemon flags. It creates the
+ * symbolic link below with `systemctl enable` (agent/daemon/service-unit.ts).
  */
 const ownUnit = '/etc/systemd/system/skep.service'
 const unitLink = '/etc/systemd/system/multi-user.target.wants/skep.service'

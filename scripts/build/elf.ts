@@ -96,9 +96,9 @@ const canWrite = 2
 const arm64 = 183
 
 /**
- * Returns the read-only segments that start on the last page of a writable segment when pages are
- * large. The kernel would map such a segment over the writable page, and the first write to the end
- * of .bss would crash the program.
+ * Returns the read-only segments that would start on the last page of a writable segment on a
+ * system with a large page size. The kernel would map such a segment over the writable page, and
+ * the first write to the end of .bss would crash the program.
  */
 export function hiddenWrites({ elf, segments }: Image): readonly Segment[] {
   const pageBytes = (elf.readUInt16LE(18) === arm64 ? 64 : 4) * 1024

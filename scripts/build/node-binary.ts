@@ -1,11 +1,11 @@
-// Prepares the Node binary on which the executable is based: the pinned version for either
-// architecture, stripped.
+// Prepares the Node binary on which the executable is based. This is the pinned Node version for
+// the target architecture, without symbols.
 //
 // The binary for this machine's architecture is in node_modules. The binary for the other
 // architecture is fetched with npm and checked against the lock file. Symbols make up a fifth of
-// the file. They and the dependency on libatomic are removed before the agent's code is added,
-// because the ELF note that holds the code is appended last. The result is cached under a name
-// derived from its source.
+// the file. The symbols and the dependency on libatomic are removed before the agent's code is
+// added, because the ELF note that holds the code must be appended last. The result is cached under
+// a name derived from the original binary.
 
 import { createHash } from 'node:crypto'
 import {
@@ -34,7 +34,10 @@ const root = join(import.meta.dirname, '../..')
 const cache = join(root, 'node_modules/.cache/skep')
 const timeoutMs = 10 * 60_000
 
-/** GNU strip supports only one architecture, so Debian has a separate package for each. */
+/**
+ * Each build of GNU strip supports only one architecture, so Debian has a separate package for each
+ * architecture.
+ */
 const strips: Readonly<Record<Architecture, { program: string; debianPackage: string }>> = {
   x64: { program: 'x86_64-linux-gnu-strip', debianPackage: 'binutils-x86-64-linux-gnu' },
   arm64: { program: 'aarch64-linux-gnu-strip', debianPackage: 'binutils-aarch64-linux-gnu' },

@@ -42,8 +42,8 @@ export const machines: Readonly<Record<'x64' | 'arm64', Machine>> = {
 }
 
 /**
- * Edits the executable in place. Throws if its layout is unexpected, and the buffer must then be
- * discarded.
+ * Edits the executable in place. Throws if the executable has an unexpected layout. The buffer must
+ * be discarded after such an error.
  */
 export function removeLibatomic(elf: Buffer, arch: keyof typeof machines): void {
   const image = new Image(elf)
@@ -119,8 +119,8 @@ function appendCode(image: Image, code: Buffer): number {
 }
 
 /**
- * Points all relocations for symbols of these versions at the address, and returns the number of
- * relocations.
+ * Redirects every relocation for a symbol with one of these versions to the given address. Returns
+ * the number of changed relocations.
  */
 function redirect(
   image: Image,

@@ -1,6 +1,6 @@
-// The steps of the cluster demo, which uses five machines on two subnets, three of them managers.
-// The leader is killed and a worker loses power while clients keep requesting the page without
-// errors.
+// The steps of the cluster demo. It uses five machines on two subnets, and three of the machines
+// are managers. The leader is killed and a worker loses power while clients keep requesting the
+// page without errors.
 
 import { nameStep, visitStep } from './host-steps.ts'
 import { count, expect, expectCount, type Line, type Story } from './step.ts'

@@ -1,6 +1,6 @@
-// The steps about domains that both demos share. One label makes the service available under a
-// domain name over HTTPS. The name is private, so the cluster's internal CA signs the certificate.
-// curl is given the node's address directly, because the name is not in DNS.
+// The demo steps for domain names, which both demos use. One label makes the service available
+// under a domain name over HTTPS. The name is private, so the cluster's internal CA signs the
+// certificate. curl is given the node's address directly, because the name is not in DNS.
 
 import type { Stage } from './stage.ts'
 import { expect, expectCount, type Step } from './step.ts'

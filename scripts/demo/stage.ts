@@ -145,8 +145,8 @@ export class Stage {
 function envOf(host: Host): NodeJS.ProcessEnv {
   const systemPath = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
   return {
-    // The demo looks for programs in this process's PATH, which includes the programs that the
-    // tests unpack.
+    // This process's PATH is appended, because the demo detects programs there. It includes the
+    // programs that were unpacked for the tests.
     PATH: `${join(host.directory, 'bin')}:${systemPath}:${process.env['PATH']}`,
     HOME: join(host.directory, 'home'),
     LANG: 'C.UTF-8',

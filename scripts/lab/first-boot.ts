@@ -1,6 +1,6 @@
 // Usage: first-boot.ts DIRECTORY ROOT KIND. Creates a virtual machine from a root directory, boots
-// it, runs the setup command of its kind, and saves its disk and memory in DIRECTORY.
-// scripts/lab/machines.ts calls this script while it holds a lock.
+// it, and runs the setup command for KIND. It then saves the machine's disk and memory in
+// DIRECTORY. scripts/lab/machines.ts holds a lock while it runs this script.
 
 import { existsSync, mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -20,7 +20,7 @@ const timeoutMs = 10 * 60_000
 const [directory = '', root = '', name = ''] = process.argv.slice(2)
 const kindName = name as MachineName
 const kind: MachineKind = machineKinds[kindName]
-// Another process may have built it during the wait for the lock.
+// Another process may have built the machine while this process was waiting for the lock.
 if (!existsSync(directory)) await build()
 
 async function build(): Promise<void> {

@@ -4,10 +4,10 @@
 //   const parts = await machineParts('debian')                         // minutes, once
 //   const machine = await startMachine(lab, { number: 1, parts })      // test/support/machines/machine.ts: seconds
 //
-// A kind starts as the root directory of a Debian release (root-directory.ts) with a kernel. The
-// directory is converted to a disk (machine-disk.sh), which is booted once to run `setup`. The disk
-// and memory are then cached next to the root directories and expire with them. Every machine of
-// that kind resumes from this snapshot.
+// Each kind of machine is built from the root directory of a Debian release (root-directory.ts) and
+// a kernel. The directory is converted to a disk (machine-disk.sh), which is booted once to run
+// `setup`. The disk and memory are then cached next to the root directories and expire with them.
+// Every machine of that kind resumes from this snapshot.
 
 import { createHash } from 'node:crypto'
 import { existsSync, readFileSync, utimesSync } from 'node:fs'
@@ -153,11 +153,14 @@ const timeoutMs = 15 * 60_000
 
 /**
  * The machines are fully emulated, because few CI runners have KVM. They are about ten times slower
- * than the host, like a single-board computer. Each has one CPU, because with two, qemu may execute
- * code that the other CPU is modifying, and Linux crashes ("Oops: int3"). A snapshot can be
- * restored only on the same virtual hardware. The CPU models are those of small computers: an x86
- * CPU without AVX and AES, and the CPU of a Raspberry Pi 5. The features of newer CPUs are slow to
- * emulate.
+ * than the host, like a single-board computer. A snapshot can be restored only on the same virtual
+ * hardware.
+ *
+ * Each machine has only one CPU. With two CPUs, qemu may execute code on one CPU while the other is
+ * modifying that code, and Linux then crashes ("Oops: int3").
+ *
+ * The features of newer CPUs are slow to emulate, so the CPU models are those of small computers:
+ * an x86 CPU without AVX and AES, and the CPU of a Raspberry Pi 5.
  */
 const processors: Readonly<Record<Architecture, readonly string[]>> = {
   x64: ['qemu-system-x86_64', '-machine', 'pc', '-accel', 'tcg', '-cpu', 'Nehalem'],
@@ -220,6 +223,7 @@ export async function machineParts(
     }
   }
   const now = new Date()
-  utimesSync(path, now, now) // prepareDirectory reads this as the time of last use.
+  // prepareDirectory treats the modification time as the time of last use.
+  utimesSync(path, now, now)
   return partsIn(path, name)
 }

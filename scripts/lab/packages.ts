@@ -22,8 +22,8 @@ const ownDirectory = join(cacheDirectory, 'programs')
 export const newerPrograms = join(ownDirectory, 'newer')
 
 /**
- * The packages that are unpacked into the cache instead of installed, each with the packages whose
- * programs it runs.
+ * The packages that are unpacked into the cache instead of installed. Each is mapped to the other
+ * packages that it needs at run time.
  */
 const unpacked: Readonly<Record<string, readonly string[]>> = {
   'docker.io': ['containerd', 'runc', 'tini'],
@@ -84,7 +84,7 @@ export const testNeeds: readonly Need[] = [
   // Image archives can also be compressed with xz and bzip2.
   { program: 'xz', debianPackage: 'xz-utils' },
   { program: 'bzip2', debianPackage: 'bzip2' },
-  // Tests use nft to list the rules that Skep creates without it.
+  // Skep creates its nftables rules without nft, but tests use nft to list those rules.
   { program: 'nft', debianPackage: 'nftables' },
   // Tests open a page in Chromium through every node.
   { program: 'chromium', debianPackage: 'chromium' },
@@ -118,8 +118,8 @@ export const testNeeds: readonly Need[] = [
     : []),
 ]
 
-// The test images are built from /bin/busybox, and Debian's other busybox package is not statically
-// linked.
+// The test images are built from /bin/busybox, which must be statically linked. Debian's other
+// busybox package is dynamically linked.
 const staticBusybox = 'busybox-static'
 const timeoutMs = 20 * 60_000
 

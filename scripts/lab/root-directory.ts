@@ -39,8 +39,8 @@ const rootDirectories = join(cacheDirectory, 'root-folders')
 const buildScript = join(import.meta.dirname, 'root-directory.sh')
 const buildTimeoutMs = 20 * 60_000
 /**
- * This is twice the size of the largest root directory, because one directory may be built from a
- * copy of another.
+ * The free disk space that a build requires. It is twice the size of the largest root directory,
+ * because one directory may be built from a copy of another.
  */
 const freeBytesMin = 3e9
 const ageMsMax = 14 * 24 * 3_600_000
@@ -83,7 +83,8 @@ export async function rootDirectory(
     }
   }
   const now = new Date()
-  utimesSync(path, now, now) // prepareDirectory reads this as the time of last use.
+  // prepareDirectory treats the modification time as the time of last use.
+  utimesSync(path, now, now)
   return path
 }
 

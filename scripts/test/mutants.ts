@@ -1,12 +1,12 @@
-// Applies each bug of test/sim/mutants.ts to a copy of the source tree, and checks that the
-// simulator detects it.
+// Applies each deliberate bug (mutant) of test/sim/mutants.ts to a copy of the source tree, and
+// checks that the simulator detects the bug.
 //
 //   node scripts/test/mutants.ts [--only NAME,NAME] [--seeds N] [--first SEED]
 //
-// A mutant counts as killed only if the unmodified tree passes the same seed. The output shows the
-// seed, the number of seeds tried and the violated invariant. A mutant that survives all seeds is
-// run against the text scenarios. The script exits with 1 if a mutant survives both and is not
-// marked as harmless.
+// A mutant counts as detected ("killed") only if it fails with a seed that the unmodified tree
+// passes. The output shows the seed, the number of seeds tried and the violated invariant. A mutant
+// that survives all seeds is run against the text scenarios. The script exits with 1 if a mutant
+// survives both the seeds and the scenarios, unless the mutant is marked as harmless.
 
 import { spawnSync } from 'node:child_process'
 import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'

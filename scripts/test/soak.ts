@@ -2,7 +2,7 @@
 // `node scripts/test/soak.ts --seconds 3600`.
 //
 // The time is divided evenly. Each file of test/soak reads its share from SOAK_SECONDS and runs for
-// that long. If it finds a failure, it prints how to reproduce the failure and exits with 1. The
+// that long. A file that finds a failure prints how to reproduce the failure and exits with 1. The
 // simulator prints the seed that failed.
 
 import { existsSync, readdirSync } from 'node:fs'

@@ -19,7 +19,10 @@ export interface Phase {
   readonly program?: string
   /** A file that fails is run once more, alone, after all other files. */
   readonly isRetried?: boolean
-  /** The files share this many processes. By default, each file has its own process. */
+  /**
+   * The number of processes among which the files are divided. By default, each file has its own
+   * process.
+   */
   readonly batches?: number
   /** Checks that are not test files. They belong to the short suite. */
   readonly tools?: readonly Tool[]
@@ -54,7 +57,9 @@ export const phases: Readonly<Record<string, Phase>> = {
     concurrency: 2,
     timeoutMs: 10 * minuteMs,
     needsRoot: false,
-    batches: 4, // This is more than two cores, because some tests wait for a socket or a child.
+    // There are more batches than the two CPU cores, because some tests spend time waiting for a
+    // socket or a child process.
+    batches: 4,
   },
   sim: { paths: ['test/sim'], concurrency: 2, timeoutMs: 5 * minuteMs, needsRoot: false },
   build: {
@@ -71,7 +76,8 @@ export const phases: Readonly<Record<string, Phase>> = {
     needsRoot: true,
     isRetried: true,
   },
-  // `make soak` runs these tests, in which links and machines fail for minutes.
+  // `make soak` runs these tests, which simulate network and machine failures that last for
+  // minutes.
   long: { paths: ['test/long'], concurrency: 1, timeoutMs: 15 * minuteMs, needsRoot: true },
   // `make machines` selects the kinds of machine with MACHINES. The e2e phase runs only one kind.
   machines: {

@@ -2,16 +2,18 @@
 //
 //   node scripts/test/test.ts [--suite short|rest] [--list] [NAME...]
 //
-// Without a name, it runs the phases of `make test-full`. With --list, it only prints what would run.
+// Without a NAME, the script runs the phases of `make test-full`. With --list, it only prints what
+// would run.
 //
-// Each test file is a program that prints TAP. Unit tests are so small that starting a process costs
-// more than running them, so they share a few processes (test-batch.ts). A file that does not finish
-// in its batch is run alone.
+// Each test file is a program that prints TAP. Unit tests are so small that starting a process
+// costs more than running them, so they share a few processes (test-batch.ts). A file that does not
+// finish in its batch is run alone.
 //
-// A file fails if one of its tests fails, or if it crashes, times out or exits before its plan is
-// complete. An end-to-end file that fails is run once more at the end, alone. It counts as failed even
-// if it then passes, because a flaky test is a bug. With CI=true the second run decides, the log still
-// names the file, and a skipped test counts as a failure.
+// A file fails if one of its tests fails, or if the file crashes, times out or exits before its TAP
+// plan is complete. An end-to-end file that fails is run once more at the end, alone. It counts as
+// failed even if it then passes, because a flaky test is a bug. With CI=true, the second run
+// decides the result instead, but the log still names the flaky file. Also with CI=true, a skipped
+// test counts as a failure.
 //
 // The runner prints one line for each file and the output of each failed file. The log ends with a
 // summary of the failures and with the totals on their own line.
@@ -326,7 +328,8 @@ async function runSteps(steps: readonly Step[]): Promise<void> {
   const lacking = await installNeeds(steps)
   const outcomes: Outcome[] = []
   for (const step of steps) {
-    // Build before the files start, so that two of them never build at the same time.
+    // The agent is built before the test files start, so that two test files never build it at the
+    // same time.
     if (step.phase.needsRoot && process.getuid?.() === 0)
       process.env['AGENT_BIN'] ||= await freshAgent()
     outcomes.push(await runStep(step))

@@ -283,8 +283,8 @@ const nameRestrictions: readonly NameRestriction[] = [
     doors: [clock, 'net/linux/clock.ts', 'agent/ui/follow.ts'],
   },
   {
-    // Code that owns a socket or process may set its timeout directly. Code that drives state
-    // machines, keeps state or connects components must use an injected Clock, so that tests
+    // Code that owns a socket or process may use timers directly for its timeouts. Code that drives
+    // state machines, keeps state or connects components must use an injected Clock, so that tests
     // control the time.
     pattern: /(?<![.\w])set(Timeout|Interval|Immediate)\b/,
     what: 'a timer',
@@ -332,15 +332,17 @@ const nameRestrictions: readonly NameRestriction[] = [
       // The initial files of a volume are synced before the volume is marked as populated.
       'agent/containers/runtime/volume-fill.ts',
       'agent/daemon/log-file.ts',
-      // These files write on the user's request: output files, the service definition, and a copy
-      // of the agent in a location from which the service may start it.
+      // These files write data at the user's request: output files, the definition of the system
+      // service, and a copy of the agent executable. The copy is placed where the system service is
+      // allowed to run it.
       ...['agent/cli/process-io.ts', 'agent/daemon/service-unit.ts', 'agent/local/selinux.ts'],
       'agent/daemon/init-script.ts',
     ],
   },
   {
-    // A launcher resolves paths as root of the host. The first file opens container paths,
-    // including symbolic links, and the other files open host paths.
+    // A launcher resolves paths with the privileges of the host's root user, so only a few files
+    // may make it do so. The first file opens container paths, including symbolic links, and the
+    // other files open host paths.
     pattern: /\.callPath\b/,
     what: 'path resolution in a launcher',
     doors: ['inside-program', 'own-program', 'host-program', 'launch', 'log-program'].map(
@@ -352,7 +354,8 @@ const nameRestrictions: readonly NameRestriction[] = [
 /** Restrictions on external facilities that are recognized in string literals. */
 const textRestrictions: readonly NameRestriction[] = [
   {
-    // Below its root directory, a container controls where a path resolves to.
+    // Access to a container's root directory is restricted, because the container controls where
+    // the paths inside that directory lead.
     pattern: /\/proc\/(self\/fd\/)?\$\{[^}]*\}\/(root|cwd)\b/,
     what: "access to a container's root",
     // The second file only reads the current directory of one of Skep's launchers.

@@ -1,5 +1,5 @@
-// Holds the stdin pipes of containers that a client has attached to before they start. It also
-// tracks the clients that are still reading a container's output.
+// Holds a container's stdin pipe when a client attaches before the container has started. This file
+// also tracks the clients that are still reading a container's output.
 
 import { closeSync } from 'node:fs'
 import type { Socket } from 'node:net'

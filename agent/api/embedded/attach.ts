@@ -22,8 +22,8 @@ export async function attachContainer(call: EngineRequestContext): Promise<void>
   const isStarted = state.status === 'running'
   const hasInput = isOn(call, 'stdin') && config.hasInput
   const pipe = hasInput && !config.isTty && !isStarted ? attachments.hold(config.id) : undefined
-  // Suspend log rotation before responding, because the client then starts the container, which may
-  // write a lot immediately.
+  // Suspend log rotation before responding. After the response, the client starts the container. If
+  // the container writes a lot immediately, rotation could remove output before it has been read.
   const directory = call.parts.runtime.containers.directoryOf(config.id)
   const releaseLog = isStarted ? () => undefined : holdLog(directory)
   const stream = hijack(call, { isFramed: !config.isTty })
@@ -42,7 +42,9 @@ async function copyOutput(
     readonly id: string
     readonly isStarted: boolean
     readonly hasInput: boolean
-    /** Allows log rotation to resume. It is called once reading has begun. */
+    /**
+     * Allows log rotation to resume. This function is called after reading of the log has begun.
+     */
     readonly releaseLog: () => void
   },
 ): Promise<void> {

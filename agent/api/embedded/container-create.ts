@@ -1,7 +1,7 @@
 // Converts the body of POST /containers/create to a container config.
-// agent/containers/create-json.ts does the reverse. An option that the built-in runtime does not
-// support is rejected with an error that names it, because users would otherwise discover only in
-// production that the option has no effect.
+// agent/containers/create-json.ts does the reverse. If the built-in runtime does not support an
+// option, the request fails with an error that names the option. If the option were ignored, users
+// would discover only in production that it has no effect.
 
 import { isIP } from 'node:net'
 import { hostname } from 'node:os'
@@ -176,8 +176,8 @@ export function readLimits(host: JsonRecord): ContainerLimits {
 }
 
 /**
- * Chooses the log driver. Attached clients read the output from the log (see attach.ts), so an
- * attached container with the driver `none` still gets a small log.
+ * Chooses the log driver. Attached clients read the output from the log (see attach.ts). A
+ * container with an attached client therefore gets a small log even if its driver is `none`.
  */
 function logDriverOf(body: JsonRecord, log: JsonRecord): NonNullable<TaskSpec['logDriver']> {
   const isHeard = body['AttachStdout'] === true || body['AttachStderr'] === true
@@ -226,8 +226,8 @@ function privilegesOf(options: readonly string[]): Privileges {
 
 function appArmorOf(options: readonly string[]): string | undefined {
   const name = options.findLast((each) => /^apparmor[:=]/.test(each))?.slice('apparmor='.length)
-  // The profile name must not contain whitespace, because the kernel reads the name up to the end
-  // of the line.
+  // Reject whitespace in the profile name. The kernel reads the name only up to the end of the
+  // line, so a line break would cut the name short.
   if (name === undefined || /^[^\s]+$/.test(name)) return name
   throw new CodedError(
     'bad-request',
@@ -369,8 +369,8 @@ function networkOf(
     throw new CodedError('bad-request', words)
   }
   const mac = ownPlaces.map((place) => text(place['MacAddress'])).find((each) => each !== '') ?? ''
-  // Unless the client chose a MAC address, the runtime allocates the whole endpoint on the default
-  // bridge.
+  // If the client did not choose a MAC address, no endpoint is listed. The runtime then allocates
+  // the whole endpoint on the default bridge.
   const ownPlace = mac === '' ? [] : [{ addresses: [], mac }]
   return { network: 'own', endpoints: endpoints.length > 0 ? endpoints : ownPlace }
 }

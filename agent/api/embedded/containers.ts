@@ -80,8 +80,8 @@ export async function createContainer(call: EngineRequestContext): Promise<void>
 }
 
 /**
- * Returns warnings about unsupported endpoint settings. They are not errors, because the first
- * release accepted these settings and existing setups must keep working.
+ * Returns warnings about unsupported endpoint settings. These settings do not cause errors, because
+ * Skep's first release accepted them and existing setups must keep working.
  */
 function endpointWarnings(networking: unknown): readonly string[] {
   const endpoints = Object.values(record(record(networking)['EndpointsConfig']))
@@ -92,8 +92,8 @@ function endpointWarnings(networking: unknown): readonly string[] {
 }
 
 /**
- * Returns Docker's warning for an image of another platform. Such an image can still run if the
- * kernel has an emulator registered.
+ * Returns Docker's warning for an image that was built for another platform. Such an image can
+ * still run if an emulator is registered with the kernel.
  */
 function foreignWarning(image: ImagePlatform): readonly string[] {
   if (isOwnPlatform(image)) return []
@@ -124,8 +124,8 @@ export async function startContainer(call: EngineRequestContext): Promise<void> 
   const input = attachments.take(config.id)
   try {
     const wanted = restarts.want(config.id, true)
-    // Wait for both operations, so that stdin stays open during the start even if saving the
-    // desired state fails.
+    // The `finally` block closes stdin. Wait until both operations have settled, so that a failure
+    // to save the desired state does not close stdin while the container is still starting.
     const started = runtime.containers.start(config.id, input === undefined ? {} : { input })
     await Promise.allSettled([wanted, started])
     await Promise.all([wanted, started])
@@ -141,7 +141,8 @@ export async function stopContainer(call: EngineRequestContext): Promise<void> {
   const { config, state } = requireContainer(call, param(call))
   const isIdle = state.status !== 'running' && !restarts.isWaiting(config.id)
   await restarts.want(config.id, false)
-  // Stop even a container that looks idle, because its restart policy may be starting it right now.
+  // Stop the container even if it does not appear to be running, because its restart policy may be
+  // starting it right now.
   await stop(call, config.id)
   if (isIdle) return notModified(call)
   sendNothing(call, 204)
@@ -303,8 +304,8 @@ export async function waitContainer(call: EngineRequestContext): Promise<void> {
   }
   if (next === undefined || call.signal.aborted) return
   const end = next.state
-  // Omit the error of a failed start. The start request reports that error, and the CLI would print
-  // it twice.
+  // If the container failed to start, omit the error. The start request already reports that error,
+  // so the CLI would print it twice.
   const hasRun = end.startedAtMs !== undefined
   const error = end.error === undefined || !hasRun ? null : { Message: end.error }
   call.response.end(`${JSON.stringify({ StatusCode: end.exitCode, Error: error })}\n`)

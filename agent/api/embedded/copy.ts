@@ -77,8 +77,9 @@ export async function exportFiles(call: EngineRequestContext): Promise<void> {
 
 /**
  * Returns the name of the archive's top-level entry, in latin1. The name is the last component of
- * the requested path, even if that is a symbolic link, and clients replace it with the destination
- * name. "x/." means the contents of x rather than x itself. The root directory has an empty name.
+ * the requested path, even if that component is a symbolic link. Clients replace this name with the
+ * destination name. The path "x/." means the contents of x rather than x itself. The root directory
+ * has an empty name.
  */
 function archiveName(path: string): string {
   if (/(^|\/)\.$/.test(path)) return '.'
@@ -196,7 +197,8 @@ function open(
   const directory = view.enter()
   try {
     const parts = partsOf(Buffer.from(path).toString('latin1'))
-    // A trailing slash means that a final symbolic link is followed.
+    // If the path has a trailing slash and its last component is a symbolic link, the link is
+    // followed.
     const name = path.endsWith('/') || parts.at(-1) === '..' ? '' : (parts.pop() ?? '')
     directory.go(parts, missing)
     if (name !== '' && isVirtualFileSystem(directory)) missing()

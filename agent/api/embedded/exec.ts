@@ -1,6 +1,7 @@
 // Implements `docker exec`, which runs an additional process in a container. A client creates an
-// exec instance and then starts it, which connects the client to the process's input and output.
-// The instance can still be inspected for a while after the process exits (executions.ts).
+// exec instance and then starts it. Starting the instance connects the client to the process's
+// input and output. The instance can still be inspected for a while after the process exits
+// (executions.ts).
 
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'

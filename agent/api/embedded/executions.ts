@@ -23,8 +23,8 @@ export interface Executions {
 }
 
 /**
- * The oldest instances are dropped beyond this limit, because external health checks create one
- * every few seconds.
+ * Above this limit, the oldest exec instances are dropped. A limit is needed because external
+ * health checks create an instance every few seconds.
  */
 const execsMax = 1_000
 

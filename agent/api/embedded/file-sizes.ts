@@ -1,5 +1,6 @@
-// Computes the disk usage of a directory tree. A container may change the tree during the walk, so
-// each directory is opened relative to its parent and symbolic links are never followed.
+// Computes the disk usage of a directory tree. A container may change the tree during the walk, and
+// could redirect the walk out of the tree. To prevent that, each directory is opened relative to
+// its parent, and symbolic links are never followed.
 
 import { constants, type Dirent } from 'node:fs'
 import { lstat, open, readdir } from 'node:fs/promises'
@@ -7,15 +8,16 @@ import { lstat, open, readdir } from 'node:fs/promises'
 const blockBytes = 512
 const directoryFlags = constants.O_RDONLY | constants.O_DIRECTORY
 /**
- * Each level holds a file descriptor open, so deeper files are not counted. Real trees have about
- * twenty levels.
+ * Files below this depth are not counted. The depth is limited because each directory level holds a
+ * file descriptor open. Real trees have about twenty levels.
  */
 const depthMax = 200
 
 /** Returns the bytes used under `path`. Files that disappear during the walk count as zero. */
 export async function bytesUnder(path: string, depth = 0): Promise<number> {
   if (depth > depthMax) return 0
-  // The top-level path belongs to the host, so it may be a symbolic link.
+  // The top-level path is controlled by the host and not by a container, so a symbolic link there
+  // is safe to follow.
   const flags = depth === 0 ? directoryFlags : directoryFlags | constants.O_NOFOLLOW
   const directory = await open(path, flags).catch(() => undefined)
   if (directory === undefined) return 0

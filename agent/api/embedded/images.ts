@@ -40,8 +40,8 @@ export async function logIn(call: EngineRequestContext): Promise<void> {
 }
 
 /**
- * GET /distribution/{name}/json resolves an image name to the digest that a service is then pinned
- * to.
+ * GET /distribution/{name}/json resolves an image name to a digest. Clients use the digest to pin a
+ * service's image.
  */
 export async function lookUpImage(call: EngineRequestContext): Promise<void> {
   const image = await call.parts.images.look(param(call), { signal: call.signal, ...authOf(call) })
@@ -281,7 +281,7 @@ function expressionOf(pattern: string): RegExp {
   throw new CodedError('bad-request', `invalid filter 'reference=${pattern}': not a valid pattern`)
 }
 
-/** Parses a duration before now ("24h"), an RFC 3339 time, or a Unix time in seconds. */
+/** Parses a duration ("24h" means 24 hours ago), an RFC 3339 time, or a Unix time in seconds. */
 function timeOf(value: string, { parts }: EngineRequestContext): number {
   if (/^\d+(\.\d+)?$/.test(value)) return Number(value) * 1000
   return parseTime(value) ?? parts.clock.nowMs() - parseDuration(value) / 1_000_000

@@ -1,5 +1,5 @@
-// Converts a request to create a local network into the runtime's network description. An option
-// that would have no effect is rejected with an error that names it.
+// Converts a request to create a local network into the runtime's network description. If an option
+// would have no effect, the request fails with an error that names the option.
 
 import {
   firstIp,

@@ -27,7 +27,7 @@ interface RestartPolicy {
 interface Attempt {
   count: number
   delayMs: number
-  /** Cancels the pending restart. It is set only during the restart delay. */
+  /** Cancels the pending restart. This field is set only during the restart delay. */
   cancel: (() => void) | undefined
 }
 
@@ -57,7 +57,10 @@ interface Options {
   readonly log: Log
 }
 
-/** Restarts containers according to their policies. It is inactive until `start` is called. */
+/**
+ * Restarts containers according to their policies. An instance does nothing until `start` is
+ * called.
+ */
 export class ContainerRestarts {
   readonly #options: Options
   readonly #containers: Containers
@@ -75,14 +78,14 @@ export class ContainerRestarts {
       const { id } = container.config
       const isWanted = this.#containers.isWanted(id)
       if (container.state.status === 'running' || isWanted === undefined) continue
-      // As in Docker, `always` differs from `unless-stopped` in that the container starts with the
-      // engine even if the user stopped it.
+      // As in Docker, a container with the policy `always` starts when the engine starts, even if
+      // the user had stopped the container. A container with `unless-stopped` does not.
       if (!isWanted && this.#policyOf(id).name === 'always') this.#saveWanted(id, true)
       this.#schedule(container)
     }
     this.#stopListening = this.#containers.listen(({ type, container }) => {
-      // A container that failed to start is not handled here, because the caller of the start gets
-      // the error.
+      // A container that failed to start is not handled here. The code that tried to start the
+      // container receives the error.
       if (type === 'ended' && container.state.startedAtMs !== undefined) this.#schedule(container)
       if (type === 'removed') this.#cancel(container.config.id)
     })

@@ -58,8 +58,9 @@ const loadInstead = 'use a machine with Docker, and transfer the image with save
 type Shared = { readonly parts: EngineParts }
 
 /**
- * The routes in matching order. Inspect routes accept slashes in names, because `docker inspect`
- * tries a name on every object type.
+ * The routes, in the order in which they are matched. `docker inspect` tries the same name on every
+ * object type, and image names can contain slashes. The inspect routes therefore accept slashes in
+ * names.
  */
 export const engineRoutes: readonly Route<Shared>[] = [
   { method: 'GET', path: '/_ping', handle: ping },

@@ -75,9 +75,9 @@ function canUpgrade({ method = 'GET', url = '/' }: IncomingMessage): boolean {
 }
 
 /**
- * Creates an ordinary HTTP response for an upgrade request, which is used unless takeOver
+ * Creates an ordinary HTTP response for an upgrade request. This response is used unless `hijack`
  * (raw-stream.ts) grants the upgrade. If an earlier response on the connection is still pending,
- * closes the connection and returns undefined.
+ * this function closes the connection and returns undefined.
  */
 function answerOn(socket: Duplex, request: IncomingMessage): ServerResponse | undefined {
   const response = new ServerResponse(request)

@@ -1,7 +1,7 @@
-// Runs an HTTP server on a unix socket or a TCP port, and isolates it from misbehaving clients. An
-// error affects only the request or connection on which it occurs. This includes upgraded
-// connections, which Node's server no longer manages, and connections that the kernel fails to
-// accept.
+// Runs an HTTP server on a unix socket or a TCP port, and protects the server from misbehaving
+// clients. An error affects only the request or connection on which it occurs. This rule also holds
+// for upgraded connections, which Node's server no longer manages, and for connections that the
+// kernel fails to accept.
 
 import {
   createServer,
@@ -32,12 +32,13 @@ export interface HttpListenerOptions {
   readonly settings: ServerOptions
   readonly connectionsMax?: number
   /**
-   * Handles a request. It may reject only with a failed assertion, which terminates the process.
+   * Handles a request. The promise may reject only because of a failed assertion, which terminates
+   * the process.
    */
   readonly answer: (request: IncomingMessage, response: ServerResponse) => Promise<void>
   /**
-   * Handles an upgrade request under the same rule as `answer`. `head` contains the bytes received
-   * after the headers.
+   * Handles an upgrade request. As with `answer`, only a failed assertion may reject the promise.
+   * `head` contains the bytes received after the headers.
    */
   readonly upgrade: (
     request: IncomingMessage,
@@ -49,8 +50,9 @@ export interface HttpListenerOptions {
 }
 
 /**
- * The minimum interval between warnings about failed accepts. Every accept fails while descriptors
- * or memory are exhausted.
+ * The minimum interval between warnings about connections that could not be accepted. While
+ * descriptors or memory are exhausted, every connection fails, and the warnings would flood the
+ * log.
  */
 const warnIntervalMs = 60_000
 
@@ -60,8 +62,8 @@ export function createHttpListener(options: HttpListenerOptions): HttpListener {
   const server = createServer(settings)
   if (connectionsMax !== undefined) server.maxConnections = connectionsMax
   const answer = (request: IncomingMessage, response: ServerResponse): void => {
-    // The connection can fail at any time. Handlers that need to know detect the failure on their
-    // own streams.
+    // The connection can fail at any time. The error is not passed on, because a handler that needs
+    // to know about it listens on its own streams.
     response.on('error', () => response.destroy())
     void options.answer(request, response)
   }

@@ -125,8 +125,9 @@ export function readBody(
   { request }: Pick<RequestContext, 'request'>,
   bytesMax = bodyBytesMax,
 ): Promise<Buffer> {
-  // A short body arrives together with the headers and can be returned without waiting. The length
-  // is checked too, because Node buffers the body before it sets `request.complete`.
+  // A short body arrives together with the headers and can be returned without waiting. Node
+  // buffers the body before it sets `request.complete`, so the body also counts as complete if the
+  // buffered length equals Content-Length.
   const isHere =
     request.complete || request.readableLength === Number(request.headers['content-length'])
   if (isHere && request.readableLength <= bytesMax) {

@@ -1,6 +1,6 @@
 // Dispatches a request to its route handler and converts errors to responses. The agent's server
-// (../server.ts) and the built-in engine (../embedded/server.ts) both use this file, and each
-// describes its own behavior in an HttpApi.
+// (../server.ts) and the built-in engine (../embedded/server.ts) both use this file. Each of the
+// two servers describes its own behavior in an HttpApi.
 
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
@@ -42,7 +42,10 @@ export interface HttpExchange {
   readonly socket?: Duplex
 }
 
-/** Handles one request. It rejects only with a failed assertion, which terminates the process. */
+/**
+ * Handles one request. The promise rejects only because of a failed assertion, which terminates the
+ * process.
+ */
 export async function answerRequest<Shared extends object>(
   api: HttpApi<Shared>,
   exchange: HttpExchange,
@@ -64,9 +67,9 @@ export async function answerRequest<Shared extends object>(
 }
 
 /**
- * Implements RequestContext. This is a class because V8 allocates the getters of an object literal
- * in the old generation, where they would keep each request and its buffers alive until the next
- * full garbage collection.
+ * Implements RequestContext. A class is used instead of an object literal to save memory. V8
+ * allocates the getters of an object literal in the old generation of the heap. From there, the
+ * getters would keep each request and its buffers alive until the next full garbage collection.
  */
 class Call implements RequestContext {
   readonly request: IncomingMessage

@@ -1,6 +1,7 @@
 // Handles the container routes that need more than forwarding to the engine. The engine does not
-// know cluster networks, so a create request is rewritten to use the local helper network and the
-// address that the cluster has allocated. The rest of the request is forwarded unchanged.
+// know cluster networks. A create request is therefore rewritten to use the local helper network
+// (the bridge that carries the cluster network) and the address that the cluster has allocated. The
+// rest of the request is forwarded unchanged.
 //
 //   {"NetworkMode": "uber-net"}  ->  {"NetworkMode": ID, "EndpointsConfig": {ID: {address}}}
 
@@ -56,7 +57,8 @@ export async function listContainers(call: ClusterRequestContext): Promise<void>
     'filters',
     JSON.stringify(Object.fromEntries(others.map(([name, all]) => [name, [...all]]))),
   )
-  // Apply the limit after filtering. As in Docker, a limit also includes stopped containers.
+  // Apply the limit after filtering. As in Docker, a request with a limit also lists stopped
+  // containers.
   const limit = Number(query.get('limit') ?? 0)
   if (limit > 0) query.set('all', '1')
   query.delete('limit')

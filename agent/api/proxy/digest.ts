@@ -1,5 +1,6 @@
 // Pins an image tag to its current digest, so that all nodes run the same image. From API 1.30 on,
-// clients do this themselves through GET /distribution. The agent does it for older clients.
+// clients pin the tag themselves through GET /distribution. The agent pins the tag only for older
+// clients.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { record } from '../../../core/base/loose-json.ts'

@@ -1,5 +1,5 @@
-// Lists and prunes the engine's networks. Bridges that the agent created to carry cluster networks
-// have a label, and must be hidden from clients.
+// Lists and prunes the engine's networks. The agent creates bridges that carry cluster networks.
+// These bridges are marked with a label and must be hidden from clients.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { record, text, texts } from '../../../core/base/loose-json.ts'
@@ -23,9 +23,9 @@ export interface EngineNetwork {
 const pruneTimeoutMs = 60_000
 
 /**
- * Lists the engine's networks that match the filters, or nothing if there is no engine. Networks of
- * the engine's own Swarm mode are omitted, so that a stack of the same name deployed with Skep does
- * not use them. Throws `unavailable`.
+ * Lists the engine's networks that match the filters. The list is empty if there is no engine.
+ * Networks that belong to the engine's own Swarm mode are omitted. Otherwise a Skep stack would use
+ * the networks of a Swarm stack with the same name. Throws `unavailable`.
  */
 export async function engineNetworks(
   call: ClusterRequestContext,

@@ -1,13 +1,14 @@
-// The API's client for a container engine, which speaks HTTP on a unix socket. It caches the engine's versions until
-// the engine fails or reports another version.
+// The HTTP client with which the API reaches a container engine on a unix socket. The client caches
+// the engine's versions until the engine fails or reports another version.
 //
-// This file uses node:http, whereas the executor uses undici (agent/containers/docker/docker-client.ts). Requests could
-// not pass through undici unchanged: it rejects `Expect`, closes a connection that responds with 100 Continue, and
-// writes the headers of an upgrade itself. The agent's own requests use node:http too, because the server needs it
-// anyway and undici would add 2 to 3 MB on nodes without Docker.
+// This file uses node:http, whereas the executor uses undici
+// (agent/containers/docker/docker-client.ts). undici cannot forward requests unchanged: it rejects
+// `Expect`, closes a connection that responds with 100 Continue, and writes the headers of an
+// upgrade itself. The agent's own requests use node:http too. The API server loads node:http
+// anyway, and undici would add 2 to 3 MB on nodes without Docker.
 //
-// Each request opens its own connection. That costs about 50 us on a unix socket, and no connection can be stale after
-// the engine restarts.
+// Each request opens its own connection. Opening one takes about 50 microseconds on a unix socket.
+// In return, no stale connection remains after the engine restarts.
 
 import { type ClientRequest, type IncomingMessage, request } from 'node:http'
 import type { Duplex } from 'node:stream'
@@ -39,13 +40,13 @@ export interface EngineProxyRequest {
   readonly method: string
   /** The path includes the version prefix and the query. */
   readonly path: string
-  /** Names and values alternate. */
+  /** The headers as a flat list in which names and values alternate. */
   readonly headers: readonly string[]
 }
 
 /** The client on whose behalf a request is sent. A route passes its request context. */
 export interface EngineCaller {
-  /** The client's API version. Without it, the path gets no version prefix. */
+  /** The client's API version. If this field is absent, the path gets no version prefix. */
   readonly version?: string
   readonly signal?: AbortSignal
 }
@@ -67,7 +68,10 @@ export interface EngineJsonRequest {
 /** The default timeout of the agent's own requests. A healthy engine responds within a few milliseconds. */
 export const engineTimeoutMs = 5_000
 
-/** The limit for a buffered response. The /info of a large engine has about 10 kB. */
+/**
+ * The size limit of a buffered response. For comparison, the /info response of a large engine is
+ * about 10 kB.
+ */
 const answerBytesMax = 8 * 1024 * 1024
 const answerLimit: SizeLimit = {
   sizeMax: answerBytesMax,
@@ -75,7 +79,10 @@ const answerLimit: SizeLimit = {
     new CodedError('too-large', `the container engine's response exceeds ${answerBytesMax} bytes`),
 }
 
-/** The agent of another node, which offers the same API but has no local socket. */
+/**
+ * The agent of another node. That agent offers the same API as an engine, but is not reached
+ * through a local socket.
+ */
 export interface RemoteEngine {
   readonly name: string
   readonly connect: (signal: AbortSignal) => Promise<Duplex>
@@ -85,7 +92,7 @@ export class EngineProxy {
   readonly #target: string | RemoteEngine | undefined
   #known: EngineFacts | undefined
   #asking: Promise<EngineFacts | undefined> | undefined
-  /** The reason why the last request for the facts failed. */
+  /** The error from the last failed attempt to fetch the engine's versions. */
   #failure: unknown
 
   /** The target is a socket path, another node, or undefined if this node has no engine. */
@@ -108,19 +115,25 @@ export class EngineProxy {
     return new CodedError('unavailable', message, { cause })
   }
 
-  /** Returns the cached facts without sending a request. */
+  /** Returns the engine's cached versions without sending a request. */
   known(): EngineFacts | undefined {
     return this.#known
   }
 
-  /** Returns the facts, and fetches them if necessary. Returns undefined if the engine does not respond. */
+  /**
+   * Returns the engine's versions, and fetches them if necessary. Returns undefined if the engine
+   * does not respond.
+   */
   async facts(): Promise<EngineFacts | undefined> {
     if (this.#known !== undefined || this.#target === undefined) return this.#known
     this.#asking ??= this.#ask()
     return this.#asking
   }
 
-  /** Returns the facts, or throws `unavailable` with the reason why they could not be fetched. */
+  /**
+   * Returns the engine's versions, or throws `unavailable` with the reason why they could not be
+   * fetched.
+   */
   async requireFacts(): Promise<EngineFacts> {
     const facts = await this.facts()
     if (facts !== undefined) return facts
@@ -133,7 +146,7 @@ export class EngineProxy {
     return pathForEngine(url, facts && { min: facts.minApiVersion, max: facts.apiVersion })
   }
 
-  /** Drops the cached facts if a response has reported a different API version. */
+  /** Drops the cached versions if a response has reported a different API version. */
   noteVersion(apiVersion: string | undefined): void {
     if (apiVersion !== undefined && this.#known?.apiVersion !== apiVersion) this.#known = undefined
   }
@@ -166,8 +179,9 @@ export class EngineProxy {
   }
 
   /**
-   * Sends a request in the engine's API version that is nearest to the caller's, and returns the response, whatever its
-   * status. Throws `unavailable`, `timeout` or `too-large`.
+   * Sends a request and returns the response, whatever its status. The request uses the caller's
+   * API version, or the nearest version that the engine supports. Throws `unavailable`, `timeout`
+   * or `too-large`.
    */
   async json(caller: EngineCaller, options: EngineJsonRequest): Promise<EngineAnswer> {
     const { method = 'GET', filters = '', timeoutMs = engineTimeoutMs } = options
@@ -252,7 +266,8 @@ export function readAnswer(
   return new Promise((resolve, reject) => {
     let isBegun = false
     call.on('error', reject)
-    // After an unsolicited 101, the request closes without a response or an error.
+    // If the engine sends status 101 although no upgrade was requested, the request closes without
+    // a response or an error.
     call.on('close', () => isBegun || reject(noAnswer()))
     call.on('response', (answer) => {
       isBegun = true

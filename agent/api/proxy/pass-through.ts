@@ -54,11 +54,12 @@ export async function passThrough(
   let answered: IncomingMessage | undefined
   const unanswered = (error: Error): void => {
     if (answered === undefined) reject(engine.unreachable(error))
-    // Once the response has begun, request errors are ignored, because an engine that does not need
-    // the rest of the body closes that direction.
+    // After the response has begun, errors in sending the request are ignored. An engine that does
+    // not need the rest of the request body stops reading, which causes such an error.
   }
   call.on('error', unanswered)
-  // After an unsolicited 101, the request closes without a response or an error.
+  // If the engine sends status 101 although no upgrade was requested, the request closes without a
+  // response or an error.
   call.on('close', () => unanswered(noAnswer()))
   call.on('continue', () => {
     if (!response.headersSent) response.writeContinue()
@@ -73,7 +74,8 @@ export async function passThrough(
     answered = answer
     engine.noteVersion(headerText(answer.headers['api-version']))
     if (isUnframed(answer)) {
-      // Relay raw bytes until the connection closes, as attach without an upgrade requires.
+      // Relay raw bytes until the connection closes. An attach request without an upgrade expects
+      // this format.
       response.useChunkedEncodingByDefault = false
       response.shouldKeepAlive = false
     }
@@ -115,11 +117,12 @@ export interface RelayedResponse {
 }
 
 /**
- * Forwards a request with a body that has already been read and possibly changed. The response must
- * be short, because it is buffered and passed to `before` before the client receives it.
+ * Forwards a request whose body has already been read and possibly changed. The response must be
+ * short, because it is buffered. The `before` callback receives the response before the client
+ * does.
  *
- * Throws `unavailable` if the engine is unreachable, and rethrows errors of `before`. In both cases,
- * nothing has been sent to the client.
+ * Throws `unavailable` if the engine is unreachable, and rethrows errors from the `before`
+ * callback. In both cases, nothing has been sent to the client.
  */
 export async function passBody(
   engine: EngineProxy,

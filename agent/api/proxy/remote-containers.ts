@@ -1,7 +1,7 @@
 // Routes requests for a task's container to the node where the container runs, so that a manager's
-// socket works for the whole cluster. This covers inspect, logs, top, stats, attach, exec and cp.
-// Requests such as stop or remove are not routed, because the service controls the container's
-// lifecycle.
+// socket works for the whole cluster. The routed requests are inspect, logs, top, stats, attach,
+// exec and cp. Requests such as stop or remove are not routed, because the service controls the
+// container's lifecycle.
 //
 //   /containers/web.1.f3k9.../exec -> a local container?      -> the local engine
 //                                  -> a task on another node? -> that node's agent
@@ -85,8 +85,8 @@ function keep(map: Map<string, unknown>, countMax: number): void {
 }
 
 /**
- * Returns the other node that runs this container as a task. Returns undefined if there is none or
- * this node is not a manager.
+ * If the container belongs to a task on another node, returns that node. Returns undefined
+ * otherwise, or if this node is not a manager.
  */
 function nodeOf(backend: ControlApi, reference: string): NodeId | undefined {
   const { isManager, state, nodeId } = backend.state()
@@ -111,9 +111,9 @@ function checkNode(backend: ControlApi, nodeId: NodeId): void {
 }
 
 /**
- * Finds a task by its container's name, ID or unique ID prefix. Managers assign the names, but
- * nodes report the IDs, so two nodes could report the same ID. In that case the function throws
- * `conflict`.
+ * Finds a task by its container's name, ID or unique ID prefix. Container names are assigned by the
+ * managers and are unique. Container IDs are reported by the nodes, so two nodes could report the
+ * same ID. In that case the function throws `conflict`.
  */
 export function taskOfContainer(view: View, reference: string): Task | undefined {
   const similar: Task[] = []

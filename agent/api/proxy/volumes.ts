@@ -1,9 +1,10 @@
 // Handles the removal and pruning of the engine's volumes. The node is notified of each volume that
-// the user removes, because tasks that used the volume would otherwise wait for it to come back.
+// the user removes. Otherwise, tasks that used the volume would wait for the volume to come back.
 //
 // Up to API 1.41, `POST /volumes/prune` removes all unused volumes. From 1.42 on, it removes only
-// anonymous volumes unless `all` is set. A newer client promises its user the newer behavior, so
-// with an older engine the agent selects the volumes itself:
+// anonymous volumes unless `all` is set. A newer client tells its user that only anonymous volumes
+// will be removed, but an older engine would remove named volumes too. In that case, the agent
+// selects the volumes itself:
 //
 //   client 1.41, any engine      all volumes   forwarded
 //   client 1.42, engine >= 1.42  anonymous     forwarded
@@ -32,7 +33,7 @@ const sparingVersion = '1.42'
  */
 export const volumeTimeoutMs = 600_000
 
-/** The label that engines from API 1.42 on give to anonymous volumes. */
+/** From API 1.42 on, engines put this label on anonymous volumes. */
 const unnamedLabel = 'com.docker.volume.anonymous'
 
 /** A parsed request to prune volumes. */
@@ -96,8 +97,8 @@ export async function pruneVolumes(call: ClusterRequestContext): Promise<void> {
   const ask: Ask = (request) => engine.json(call, { timeoutMs: volumeTimeoutMs, ...request })
   const given = call.query.get('filters') ?? ''
   if (!isOlder(facts.apiVersion, sparingVersion) || isOlder(call.version, sparingVersion)) {
-    // The request always carries an API version, because engines differ in what an unversioned
-    // prune removes.
+    // The request always carries an API version. Without a version, different engines would remove
+    // different sets of volumes.
     return relayPruned(call, await ask({ method: 'POST', path: '/volumes/prune', filters: given }))
   }
   const filters = parseFilters(given)

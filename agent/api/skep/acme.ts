@@ -1,6 +1,6 @@
 // Serves GET and POST /skep/acme, which configure the ACME server that issues certificates for
-// public names, and warns when its terms of service are accepted. The key of an external account
-// binding can be set but is never returned.
+// public host names. This file also warns the user when the cluster accepts that server's terms of
+// service. The key of an external account binding can be set but is never returned.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { record } from '../../../core/base/loose-json.ts'
@@ -65,7 +65,10 @@ export async function submitWithTerms(
   return { ...answer, warnings: [...answer.warnings, warning] }
 }
 
-/** Returns the ACME directory URL if the cluster has an account there or is about to create one. */
+/**
+ * Returns the directory URL of the ACME server if the cluster has an account on that server or is
+ * about to create one.
+ */
 function authorityInUse(view: View): string | undefined {
   const cluster = view.cluster()
   const isInUse =

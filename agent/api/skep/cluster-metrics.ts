@@ -22,7 +22,8 @@ import type { ControlApi } from '../backend.ts'
 import { createViewSource } from './overview-source.ts'
 
 /**
- * This lies between the 5 s that nodes have to respond and Prometheus's default timeout of 10 s.
+ * The time limit for collecting usage counters. It is longer than the 5 s in which nodes must
+ * respond, and shorter than Prometheus's default timeout of 10 s.
  */
 const countersMsMax = 8_000
 
@@ -72,8 +73,8 @@ export function clusterMetrics(view: View, facts: ClusterFacts): readonly Metric
 type NodeLabel = (id: string) => string
 
 /**
- * Returns a function that labels nodes by host name. Duplicate names get the node ID appended,
- * because a duplicate series invalidates the scrape.
+ * Returns a function that gives each node a label with its host name. If nodes share a host name,
+ * the node ID is appended, because a duplicate series makes the whole scrape invalid.
  */
 function nodeLabels(view: View): NodeLabel {
   const labels = new Map<string, string>()
@@ -214,8 +215,8 @@ function serviceMetrics(view: View, labelOf: NodeLabel): readonly Metric[] {
     labels: { service: service.spec.name },
     row: countTasks(view, service),
   }))
-  // Only global services get a node label, because the next task of a replicated slot may run on
-  // another node.
+  // Only global services get a node label. In a replicated service, a slot's next task may run on
+  // another node, and a changed label would start a new series.
   const slots = services.flatMap((service) =>
     newestTasks(view, service).map((row) => ({
       labels: {
@@ -253,8 +254,8 @@ function slotMetrics({ slots }: ClusterCounters, labelOf: NodeLabel): readonly M
 function certificateMetrics(view: View, nowMs: number): readonly Metric[] {
   const samples = [...hostsOf(view).keys()].flatMap((host) => {
     const { served, source } = certificateStatus(view, host, nowMs)
-    // A temporary certificate is omitted, because it has a long validity although browsers do not
-    // trust it.
+    // A temporary certificate is omitted. Browsers do not trust such a certificate, so its distant
+    // expiry date would be misleading.
     if (served === undefined || served.isStandIn) return []
     return [{ labels: { host, source }, value: Math.floor(served.endMs / 1000) }]
   })

@@ -125,7 +125,7 @@ async function askAny(
 function resultOf(answer: EngineAnswer): JsonRecord {
   if (answer.status < 400) return record(answer.json)
   const refusal = engineErrorOf(answer, `status ${answer.status}`)
-  // These routes report a node's 403 as a failure of its engine.
+  // If a node responds with 403, these routes report the error as a failure of that node's engine.
   throw refusal.code === 'forbidden' ? new CodedError('engine', refusal.message) : refusal
 }
 
@@ -291,7 +291,8 @@ export async function createClusterVolume(call: ClusterRequestContext): Promise<
   const member = all.find(({ isOwn }) => isChosen || isOwn)
   if (member === undefined) throw new CodedError('unavailable', 'this node is not in the cluster')
   const question = { method: 'POST', path: '/volumes/create', body } as const
-  // This uses the longer default timeout, because the engine may have to locate a volume driver.
+  // This request uses the default timeout, which is longer, because the engine may have to locate a
+  // volume driver.
   const made = await ask(call, member, question)
   if (member.id !== undefined) await awaitPlace(call, member.id, made)
   sendJson(call, 201, { ...made, ...factsOf(view, member, made) })
@@ -303,8 +304,8 @@ export async function createClusterVolume(call: ClusterRequestContext): Promise<
 const placeTimeoutMs = 5_000
 
 /**
- * Waits until the managers have recorded the volume's location, so that a service created next can
- * find it.
+ * Waits until the managers have recorded the volume's location, so that a service that is created
+ * immediately afterwards can find the volume.
  */
 async function awaitPlace(
   { api: { backend }, signal }: ClusterRequestContext,
@@ -325,8 +326,8 @@ async function awaitPlace(
   try {
     if (levelInUse(view) < levelOfKind.volume) await backend.submit({ type: 'volumes.track' })
   } catch (error) {
-    // The volume was still created, and the managers will discover it when the first service uses a
-    // volume.
+    // Ignore the error, because the volume has been created anyway. The managers will discover the
+    // volume as soon as any service uses a volume.
     if (error instanceof CodedError) return
     throw error
   }
@@ -342,9 +343,9 @@ async function awaitPlace(
 }
 
 /**
- * Handles DELETE /skep/volumes/{name} on all nodes. With `force`, it also abandons copies on
- * unreachable nodes and missing disks, so their tasks start with an empty volume. If `force` is
- * needed but not set, it throws before removing anything.
+ * Handles DELETE /skep/volumes/{name} on all nodes. With `force`, copies on unreachable nodes and
+ * missing disks are abandoned too, so the tasks that used those copies start with an empty volume.
+ * If `force` is needed but not set, the function throws before removing anything.
  */
 export async function removeClusterVolume(call: ClusterRequestContext): Promise<void> {
   const name = param(call)
@@ -362,8 +363,9 @@ export async function removeClusterVolume(call: ClusterRequestContext): Promise<
     return status === 200
   })
   const here = all.filter((member) => answers.get(member) === true)
-  // The scheduler records a place before the first task creates the volume. If the node responds and
-  // has never reported the volume, no data has been lost.
+  // The scheduler records a volume's location before the first task creates the volume. If the node
+  // responds and has never reported the volume, the volume was never created there, so no data has
+  // been lost.
   const isOnlyPlanned = (member: Member): boolean =>
     answers.has(member) && !places.some(({ nodeId, isMade }) => nodeId === member.id && isMade)
   const lost = [...all, ...removed]
@@ -414,7 +416,8 @@ function rejectIfUnavailable(
       reason === undefined
         ? 'previously had this volume, but it is missing there now (check that the disk is mounted)'
         : `has this volume but is unreachable (${reason})`
-    // Without --node, a forced removal would also delete the copies on the other nodes.
+    // If other nodes have a copy, the suggested command includes --node. Without that flag, a
+    // forced removal would delete those copies too.
     const help =
       here.length === 0
         ? 'if the data is permanently lost, run "agent volume rm -f" to start its tasks WITHOUT THE EXISTING DATA'
@@ -456,8 +459,8 @@ export async function pruneClusterVolumes(call: ClusterRequestContext): Promise<
 }
 
 /**
- * Returns the volumes that belong to slots of existing services. A service needs them again after
- * it was drained or scaled down.
+ * Returns the volumes that belong to slots of existing services. Such a volume may be unused after
+ * a drain or a scale-down, but the service will need it again.
  */
 function keptVolumes(view: View | undefined, { id }: Member): ReadonlySet<string> {
   if (view === undefined) return new Set()

@@ -20,8 +20,8 @@ import type { View } from '../../../core/store/view.ts'
 export type HostJson = ReturnType<typeof formatHost>
 
 /**
- * Formats one host name. Lists set `hasChain` to false, because a thousand certificate chains would
- * be too large.
+ * Formats one host name. Callers that format a list set `hasChain` to false, because a response
+ * with a thousand certificate chains would be too large.
  */
 export function formatHost(
   view: View,
@@ -45,8 +45,8 @@ export function hasProblem({ Certificate, Routes }: HostJson): boolean {
 }
 
 /**
- * Returns an internationalized name as it is spelled in any label of its services, converted to
- * lower case.
+ * Returns the Unicode spelling of an internationalized host name, in lower case. The spelling is
+ * taken from the labels of the services that use the host name.
  */
 function writtenName({ name, routes }: Host): string {
   if (!name.includes('xn--')) return name
@@ -55,8 +55,8 @@ function writtenName({ name, routes }: Host): string {
     .flatMap((value) => value.split(/[\s,:/`"'()]+/))
   const written = words.find((word) => /\P{ASCII}/u.test(word) && parseHostName(word) === name)
   const lowered = written?.toLowerCase().replace(/\.$/, '')
-  // Lowercasing can turn a sigma into a final sigma, which changes the name. The original spelling
-  // is kept in that case.
+  // Conversion to lower case can turn the Greek letter sigma into its word-final form, which gives
+  // a different host name. The original spelling is kept in that case.
   return (parseHostName(lowered ?? '') === name ? lowered : written) ?? name
 }
 

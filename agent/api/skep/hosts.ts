@@ -1,5 +1,5 @@
 // Serves /skep/hosts and /skep/host-ca. A host name is accepted in any spelling that is valid in a
-// label.
+// service label.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { sanitizeText } from '../../../core/base/text.ts'
@@ -63,7 +63,10 @@ export async function retryHost(call: ClusterRequestContext): Promise<void> {
   sendWarnings(call, (await backend.submit({ type: 'certificate.retry', name })).warnings)
 }
 
-/** Finds a host by name. A path after the name, as `host ls` shows it, is ignored. */
+/**
+ * Finds a host by name. `host ls` may show a path after the host name, so such a path is accepted
+ * and ignored.
+ */
 function findHost(view: View, text: string): Host {
   const host = hostsOf(view).get(parseHostName(text.replace(/\/.*/s, '')) ?? '')
   if (host !== undefined) return host

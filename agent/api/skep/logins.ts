@@ -26,7 +26,7 @@ import { hasBody } from '../proxy/pass-through.ts'
 import { readView } from '../read-view.ts'
 
 /**
- * This is generous because a registry may call a token service, which may in turn query a user
+ * The timeout is long because a registry may call a token service, which may in turn query a user
  * directory.
  */
 const registryTimeoutMs = 30_000
@@ -78,8 +78,8 @@ export async function removeLogin(call: ClusterRequestContext): Promise<void> {
 }
 
 /**
- * Verifies credentials through this node's engine. A token that the registry returns is not stored,
- * because it may expire within hours and nobody would be present to log in again.
+ * Verifies credentials through this node's engine. If the registry returns a token, the token is
+ * not stored. It may expire within hours, and nobody would be present to log in again.
  */
 async function checkLogin(
   engine: EngineProxy,
@@ -121,7 +121,7 @@ function addressOf(registry: string): string {
 
 /**
  * Returns the X-Registry-Auth value for an image. The client's credentials take precedence over the
- * cluster's, which only managers know.
+ * cluster's credentials. Only managers know the cluster's credentials.
  */
 export function authFor(
   backend: Pick<ControlApi, 'stale'>,
@@ -139,7 +139,8 @@ export function authFor(
 }
 
 /**
- * Adds the cluster's credentials to an engine request for an image, unless the request has its own.
+ * Adds the cluster's registry credentials to an engine request for an image, unless the request
+ * already has credentials.
  */
 export function addLogin(backend: Pick<ControlApi, 'stale'>, request: IncomingMessage): void {
   const image = imageAskedFor(request)
@@ -158,8 +159,8 @@ export function addLogin(backend: Pick<ControlApi, 'stale'>, request: IncomingMe
 }
 
 /**
- * Returns the image that a request pulls or looks up. Returns undefined if the engine might
- * interpret the request as naming another image.
+ * Returns the image that a request pulls or looks up. Returns undefined if the engine might read a
+ * different image name from the request, because credentials could then reach the wrong registry.
  */
 function imageAskedFor(request: IncomingMessage): string | undefined {
   const { method, url = '/', headers } = request
@@ -167,8 +168,9 @@ function imageAskedFor(request: IncomingMessage): string | undefined {
   const path = pathOf(rest)
   if (method === 'POST' && path === '/images/create') {
     const query = new URLSearchParams(rest.slice(path.length))
-    // dockerd prefers a form body to the query. A tag with a slash can also change the registry:
-    // "reg.example" is on Docker Hub, but not with the tag "5000/web".
+    // In two cases, `fromImage` does not identify the registry. First, dockerd prefers a form body
+    // to the query. Second, a tag with a slash can change the registry: "reg.example" is an image
+    // on Docker Hub, but with the tag "5000/web" it becomes "reg.example:5000/web".
     const hasForm = hasBody(request) && /urlencoded/i.test(headers['content-type'] ?? '')
     if (hasForm || query.get('tag')?.includes('/') === true) return undefined
     return query.get('fromImage') ?? undefined

@@ -1,5 +1,6 @@
 // Serves GET /skep/nodes/{id}/logs, the recent log of a node's agent as plain text. Every agent
-// serves its own log, as `self` or by its ID, and a manager forwards requests for other nodes.
+// serves its own log when {id} is `self` or its own node ID. A manager forwards requests for other
+// nodes.
 
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'

@@ -2,10 +2,11 @@
 // is connected.
 //
 // A change to the store is sent to all clients within 250 ms. The overview is also checked every
-// second, because it depends on the time and on the leader.
+// second, because it depends on the time and on the leader, which can change without a change to
+// the store.
 //
-// Nothing is queued for a slow client. It skips lines, and receives the full state when it has
-// caught up.
+// Nothing is queued for a slow client. Such a client misses lines, and receives the full state when
+// it has caught up.
 
 import type { ServerResponse } from 'node:http'
 import { CodedError } from '../../../core/base/error.ts'
@@ -57,8 +58,8 @@ class OverviewFeed {
   readonly #unwatch: () => void
   readonly #ready: Promise<void>
   /**
-   * Rejected on an unexpected error, so that a bug fails these requests instead of crashing the
-   * agent.
+   * This promise rejects on an unexpected error, so that a bug fails the streaming requests instead
+   * of crashing the agent.
    */
   readonly #failure = Promise.withResolvers<never>()
   /** Maps each client to whether it has received every line so far. */
@@ -79,8 +80,8 @@ class OverviewFeed {
     this.#unwatch = backend.watch((applied) => {
       this.#tracker.note(applied)
       if (this.#readers.size > 0) this.#lookSoon()
-      // A node change may mean that a manager has returned, so reachability is refreshed
-      // immediately.
+      // A change to a node object may mean that a manager is back online, so the list of reachable
+      // managers is refreshed immediately.
       if (applied.some(({ after }) => after?.kind === 'node')) this.#catchUpSoon()
     })
     this.#ready = this.#catchUp().then(() => this.#look())

@@ -1,5 +1,6 @@
 // Collects the input of the overview from this agent's current state. A manager knows the whole
-// cluster, even without a leader. Any other agent knows only its own node and the reason for that.
+// cluster, even without a leader. Any other agent knows only its own node, and the reason why it
+// cannot see the rest of the cluster.
 
 import { CodedError } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
@@ -13,8 +14,8 @@ import type { ControlApi, OwnNode } from '../backend.ts'
 
 export interface ViewSource {
   /**
-   * Queries the leader for its log position, its time and the reachable managers. It also resolves
-   * if there is no leader.
+   * Queries the leader for its log position, its time and the reachable managers. The promise
+   * resolves even if there is no leader.
    */
   readonly catchUp: () => Promise<void>
   /** Returns the current input without any network request. */
@@ -65,8 +66,8 @@ export function createViewSource(backend: ControlApi): ViewSource {
 const probeMsMax = 3_000
 
 /**
- * Returns the other managers that do not respond to this one. Normally the leader tracks that, so
- * without a leader each manager has to be contacted directly.
+ * Returns the other managers that do not respond to this manager. Normally the leader tracks which
+ * managers are reachable. Without a leader, each manager has to be contacted directly.
  */
 async function probeManagers(backend: ControlApi): Promise<ReadonlySet<NodeId> | undefined> {
   const others = knownCluster(backend)
@@ -132,8 +133,8 @@ function clusterOverviewInput(
 }
 
 /**
- * Overlays fresh findings for this machine. The stored findings may be minutes old, and a user who
- * has just fixed a problem expects to see the result.
+ * Replaces the stored doctor findings for this machine with fresh findings. The stored findings may
+ * be minutes old, and a user who has just fixed a problem expects to see the result.
  */
 function withOwnMachine(view: View, own: Node, backend: ControlApi): View {
   if (own.description === undefined) return view

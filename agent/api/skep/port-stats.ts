@@ -1,6 +1,7 @@
 // Combines the statistics of a service's published ports from all nodes, for `agent service
-// inspect`. Connections are counted on the node that accepted the client and bytes on the node that
-// runs the task, so the sums contain no duplicates. A failure between two nodes is counted by both.
+// inspect`. Connections are counted only on the node that accepted the client. Bytes are counted
+// only on the node that runs the task. The sums therefore contain no duplicates. However, a failure
+// between two nodes is counted by both nodes.
 
 import { defined } from '../../../core/base/defined.ts'
 import type { NodeId, TaskId } from '../../../core/base/id.ts'
@@ -100,8 +101,8 @@ function sums(reports: readonly PortReport[]): Document {
 }
 
 /**
- * Returns the statistics of each task as counted by its own node, or by the other nodes if that
- * node did not report.
+ * Returns the statistics of each task, as counted by the node that runs the task. If that node did
+ * not report, the counts of the other nodes are used.
  */
 function taskUsage(view: View, reports: readonly PortReport[]): readonly Document[] {
   const byTask = Map.groupBy(

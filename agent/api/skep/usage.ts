@@ -35,7 +35,10 @@ export async function showUsage(call: ClusterRequestContext): Promise<void> {
   response.end()
 }
 
-/** Adds `UnavailableNodes`, the standard name of `Missed`. */
+/**
+ * Adds the field `UnavailableNodes`, which has the same value as `Missed` and is the standard name
+ * for that value.
+ */
 function withAlias(body: Pick<UsageSnapshot, 'Missed'>): object {
   return { ...body, UnavailableNodes: body.Missed }
 }

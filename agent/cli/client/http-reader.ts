@@ -84,8 +84,8 @@ export class HttpReader {
   }
 
   /**
-   * Handles the end of the connection. This completes a response without a length, and is an error
-   * for any other incomplete response.
+   * Handles the end of the connection. If the response has no declared length, the response is now
+   * complete. Any other incomplete response causes an error.
    */
   finish(): readonly HttpPart[] {
     if (this.#state === 'end') return []
@@ -133,8 +133,8 @@ export class HttpReader {
       throw new CodedError('damaged-data', `not an HTTP response: ${first.slice(0, 80)}`)
     }
     const head = { status: Number(status[2]), headers: parseHeaders(lines) }
-    // A 1xx response is skipped because the final response follows it. The exception, 101, cannot
-    // occur because this client never requests an upgrade.
+    // A 1xx response is skipped because the final response follows it. Status 101 would be final,
+    // but it cannot occur because this client never requests an upgrade.
     if (head.status >= 200) {
       parts.push({ type: 'head', head })
       this.#enterBody(head, { isOld: status[1] === '0' })

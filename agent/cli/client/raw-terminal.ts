@@ -13,9 +13,9 @@ const [termiosSize, outputFlagsAt] = [36, 4]
 const OPOST = 1
 
 /**
- * Turns off the terminal's output processing. Node's raw mode leaves it on, so the terminal inserts
- * `\r` before each `\n`, which breaks programs that use `\n` only to move the cursor down. Leaving
- * raw mode restores the setting.
+ * Turns off the terminal's output processing. Node's raw mode leaves output processing on, so the
+ * terminal inserts `\r` before each `\n`. The extra `\r` breaks programs that use `\n` only to move
+ * the cursor down. Leaving raw mode restores the setting.
  */
 export function disableOutputProcessing(fd: number): void {
   const settings = Buffer.alloc(termiosSize)

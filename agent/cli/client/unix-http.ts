@@ -1,8 +1,9 @@
 // An HTTP/1.1 client for an engine or an agent, over a Unix socket or plain TCP. Responses are
 // streamed. The caller interprets the status, so a 404 is not an error here.
 //
-// The CLI does not use node:http because its first use takes 15 ms, which is half the total run
-// time of a command. node:net is loaded only for TCP and for connections through another program.
+// The CLI avoids node:http because the first use of that module takes 15 ms, which is half the
+// total run time of a command. node:net is loaded only for TCP and for connections through another
+// program, such as ssh.
 
 import type { Duplex } from 'node:stream'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
@@ -306,8 +307,8 @@ function hostOf(target: HttpTarget): string {
 }
 
 /**
- * Formats the request line and headers. Throws `invalid-argument` if the path or a header contains a
- * character that would break its line.
+ * Formats the request line and headers. Throws `invalid-argument` if the path or a header contains
+ * a character that is not allowed there, such as a line break.
  */
 function formatHead(request: HttpRequest, host: string): string {
   const { method, path, body } = request

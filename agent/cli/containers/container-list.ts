@@ -107,7 +107,7 @@ function rowOf(
   return {
     fields: {
       ID: isWhole ? id : truncateId(id),
-      // A name that contains a further slash is a link alias, which another container uses for this
+      // A name with a second slash is a link alias, by which another container refers to this
       // container.
       Names: (container.Names ?? [])
         .map((name) => name.replace(/^\//, ''))
@@ -159,8 +159,8 @@ export function formatPorts(ports: readonly PortJson[]): string {
       (a.PublicPort ?? 0) - (b.PublicPort ?? 0) ||
       compareText(a.Type, b.Type),
   )
-  // `open` holds the range that can still grow for each address and protocol. These ranges are
-  // printed after the closed ranges, in insertion order.
+  // For each address and protocol, `open` holds the port range that can still be extended. These
+  // ranges are printed after the finished ranges in `closed`, in insertion order.
   const open = new Map<string, PortGroup>()
   const closed: PortGroup[] = []
   const moved: string[] = []

@@ -69,7 +69,7 @@ export function buildContainer(sources: ContainerSources): ContainerJson {
       ExposedPorts: Object.fromEntries(ports.exposed.map((port) => [port, {}])),
       Volumes: Object.fromEntries(volumes.anonymous.map((path) => [path, {}])),
     }),
-    // A timeout of 0 is meaningful, so it must not be pruned.
+    // A timeout of 0 is meaningful, so it must not be removed as an empty value.
     ...(flags.isSet('stop-timeout') ? { StopTimeout: readInt(flags.text('stop-timeout')) } : {}),
     HostConfig: {
       ...hostConfigOf(sources),

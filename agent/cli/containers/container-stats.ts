@@ -70,8 +70,8 @@ export async function showContainerStats(context: CommandContext): Promise<undef
       const nextMs = io.now() + roundMsMin
       const { rows, errors } = await readRows(context, signal)
       if (signal.aborted) return
-      // A container that is missing in the first round is an error. A container may disappear in
-      // later rounds.
+      // A missing container is an error only in the first sample, because a container may be
+      // removed while the command runs.
       if (round === 0 && errors.length > 0) throw exitError(errors.join('\n'), 1)
       if (args.length > 0 && rows.length === 0) return
       const parts: string[] = []
@@ -108,8 +108,8 @@ async function readRows(
         const stats = await api.get<StatsJson>(path, { query: { stream: '0' }, signal })
         return [rowOf(stats, { name, isWhole: flags.isOn('no-trunc') })]
       } catch (error) {
-        // Only containers that the user named cause errors. A listed container may have been
-        // removed in the meantime.
+        // Only containers that the user named cause errors. Other containers come from the daemon's
+        // list, and may have been removed since the list was fetched.
         if (!signal.aborted && args.length > 0) errors.push(messageOf(error))
         return []
       }

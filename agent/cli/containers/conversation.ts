@@ -32,7 +32,7 @@ export function streamOptions(
 }
 
 /**
- * Keeps the size of the process's terminal equal to the local terminal until the returned function
+ * Keeps the process's terminal at the same size as the local terminal, until the returned function
  * is called. For a process that is already running, the size is briefly changed to make the process
  * redraw its screen.
  */

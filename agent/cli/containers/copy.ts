@@ -4,8 +4,8 @@
 //   cp web:/etc/x .     GET archive --> rename --> local files     ("-" writes the archive itself)
 //   cp ./x web:/etc     local files --> rename --> PUT archive
 //
-// As with cp(1), the source is copied into the destination if that is an existing directory.
-// Otherwise the copy takes the destination's name.
+// As with cp(1), if the destination is an existing directory, the source is copied into that
+// directory. Otherwise the copy takes the destination's name.
 
 import { posix } from 'node:path'
 import { hasCode } from '../../../core/base/error.ts'

@@ -206,7 +206,8 @@ interface AttachedContainer {
   readonly isRemoved: boolean
   readonly isTerminal: boolean
   /**
-   * Whether `run` has just created the container. Start errors then use the exit codes of `run`.
+   * Whether `run` has just created the container. If so, a failure to start the container produces
+   * the exit codes of `run`.
    */
   readonly isNew?: boolean
   /** Whether the container is already running and must not be started. */
@@ -318,8 +319,9 @@ async function withRunExitCodes<T>(
 }
 
 /**
- * Maps an error to exit code 125, 126 or 127. Before the daemon has been called (`isAsked` is
- * false), a missing or unreadable file is local, so the code is always 125.
+ * Maps an error to exit code 125, 126 or 127. If the daemon has not been called yet (`isAsked` is
+ * false), the code is always 125. At that point, a missing or unreadable file is a local file and
+ * not the container's command.
  */
 function runError(
   { path }: CommandContext,

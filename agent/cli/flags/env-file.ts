@@ -1,6 +1,6 @@
 // Reads the `NAME=value` files of --env-file. Blank lines and lines that start with # are skipped.
-// A name without a value takes its value from the CLI's environment, and is skipped if that
-// variable is not set.
+// A variable without a value takes its value from the CLI's environment, and is skipped if it is
+// not set there.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { decodeTextFile } from '../../../core/base/text-file.ts'

@@ -1,6 +1,6 @@
 // Parses flags in the same way as the Docker CLI: `--name=value`, `--name value`, `-abc`,
 // `-p8080:80`, repeated flags, and `--` to end the flags. Each value is validated according to its
-// kind and then stored as text, which the command converts when it needs the value.
+// kind and then stored as text. The command converts the text when it needs the value.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { parseMemoryBytes, parseNanoCpus } from '../../../core/base/quantity.ts'

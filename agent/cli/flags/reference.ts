@@ -8,7 +8,7 @@ import { invalid } from './invalid.ts'
 import { cut } from './key-value.ts'
 import { parseUint } from './number.ts'
 
-/** The name of a secret or config, and the file as which it is mounted. */
+/** The name of a secret or config, and the file in the container where it is mounted. */
 export interface FileOption {
   readonly name: string
   readonly file: FileTargetJson

@@ -1,5 +1,5 @@
-// Parses times on the command line. A time is a duration before now ("42m"), a full or partial RFC
-// 3339 date, or a Unix timestamp.
+// Parses times on the command line. A time is a duration ("42m" means 42 minutes ago), a full or
+// partial RFC 3339 date, or a Unix timestamp.
 
 import { nsPerMs, parseDuration } from '../../../core/base/time.ts'
 import { invalid } from './invalid.ts'

@@ -21,7 +21,7 @@ const hostForm: ListForm = {
     Certificate: 'CERTIFICATE',
     Expires: 'EXPIRES',
     Problem: 'PROBLEM',
-    // This is the former name of Problem, which existing templates may use.
+    // `Trouble` is the former name of `Problem`. It is kept because existing templates may use it.
     Trouble: 'TROUBLE',
   },
   table: 'table {{.Host}}\t{{.Service}}\t{{.Certificate}}',
@@ -32,7 +32,7 @@ const hostForm: ListForm = {
  * suggested fixes to standard error.
  */
 export async function listHosts({ api, flags, io }: CommandContext): Promise<undefined> {
-  // Released agents know the filter `problem` only by its former name, `trouble`.
+  // Agents from earlier releases know the filter `problem` only by its former name, `trouble`.
   const filters = flags.all('filter').map((text) => text.replace(/^\s*problem\s*=/i, 'trouble='))
   const list = await getHosts(api, filtersOf(filters))
   const hosts = list.Hosts.toSorted((a, b) => compareNatural(a.DisplayName, b.DisplayName))
@@ -97,8 +97,9 @@ function pathPart(name: string): string {
 }
 
 /**
- * Implements `host ca`. It waits for pending certificates, because a script may run it right after
- * the first `service create --detach`, before the internal CA exists.
+ * Implements `host ca`. The command waits for pending certificates, because a script may run it
+ * right after the first `service create --detach`. At that moment, the internal CA does not exist
+ * yet.
  */
 export async function showHostRoot(context: CommandContext): Promise<undefined> {
   const { api, io } = context

@@ -1,6 +1,6 @@
 // Reports on host names in the output of service and stack commands. This information is
-// supplementary, so a failure to fetch it never fails the command. A daemon that does not support
-// host names is treated as having none.
+// supplementary, so a failure to fetch it never fails the command. If the daemon does not support
+// host names, the list of host names is treated as empty.
 
 import { hasCode } from '../../../core/base/error.ts'
 import type { FilterValues } from '../api.ts'

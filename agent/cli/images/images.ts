@@ -90,8 +90,8 @@ export async function pullTo(
 }
 
 /**
- * Returns the credentials for an image. If they cannot be read, it warns and returns empty
- * credentials, because most images are public.
+ * Returns the credentials for an image. If the credentials cannot be read, the function warns and
+ * returns empty credentials. The pull usually still succeeds, because most images are public.
  */
 async function authIfAny(io: CliIo, image: string): Promise<string> {
   try {

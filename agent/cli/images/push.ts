@@ -5,9 +5,10 @@
 // The command uses only the Docker API, so it also works with nodes that run Docker. The archive
 // omits the base layers that the node already has.
 //
-// A large image is sent in parts, so that an interrupted push can resume. Each part is an unnamed
-// image with all layers up to that point, and is removed at the end. Docker's containerd image
-// store accepts only complete archives, so it always receives the whole image.
+// A large image is sent in parts, so that an interrupted push can resume. Each part is a temporary,
+// unnamed image that contains all layers sent so far. The parts are removed at the end. Docker's
+// containerd image store accepts only complete archives, so that store always receives the whole
+// image.
 
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
 import { formatImage, imageFault, parseImage } from '../../../core/spec/image.ts'
@@ -22,11 +23,12 @@ import { truncateId } from '../output/table.ts'
 import { withDefaultTag } from './image-names.ts'
 import { type ImageJson, readProgress, splitTag } from './images.ts'
 
-/** Layers are grouped into one part until they reach this size. */
+/** Layers are added to one part of the push until their total size reaches this value. */
 const partBytes = 32 * 1024 * 1024
 /**
- * The maximum number of images per group that are searched for matching layers. An image with the
- * same name usually has the layers.
+ * The node's images are searched for matching layers in three groups: parts of an earlier push,
+ * images with the same name, and all others. At most this many images are inspected in each group.
+ * An image with the same name usually has the layers.
  */
 const inspectionsMax = 64
 /** The label of the temporary images that a push creates. */
@@ -260,8 +262,8 @@ async function findLayers(
   let count = 0
   const parts: string[] = []
   for (const group of [begun, others.get(true) ?? [], others.get(false) ?? []]) {
-    // Unrelated images are searched only if no earlier part and no other version of this image has
-    // matching layers.
+    // Unrelated images are searched only if no matching layers were found in the parts of an
+    // earlier push or in other versions of this image.
     if (count > 0 && group === others.get(false)) break
     for (const { Id } of group.slice(0, inspectionsMax)) {
       const there = (await inspect(api, Id))?.RootFS?.Layers ?? []
@@ -276,8 +278,8 @@ async function findLayers(
 }
 
 /**
- * Returns the layers that need not be sent. These are the first `count` layers, except those that
- * occur again higher up, as empty layers do.
+ * Returns the layers that need not be sent. These are the first `count` layers, except for any
+ * layer that occurs again later in the image. Empty layers are often repeated in this way.
  */
 function skippableLayers(
   layers: readonly Pick<ArchivedLayer, 'diffId'>[],
@@ -398,8 +400,8 @@ async function* withProgress(
 }
 
 /**
- * Removes a temporary image; the final image keeps its layers. Failures are ignored, because the
- * next push finds any leftover.
+ * Removes a temporary image. Its layers remain, because the final image uses them. Failures are
+ * ignored, because the next push finds any temporary image that is left over.
  */
 async function removePart(api: ApiClient, id: string): Promise<void> {
   try {

@@ -28,7 +28,7 @@ import type { CliIo } from '../cli-io.ts'
 const helperMsMax = 60_000
 /** The message that a credential helper prints when it has no credentials for a registry. */
 const unknownToHelper = 'credentials not found in native keychain'
-/** The user name with which a credential helper indicates that the secret is an identity token. */
+/** A credential helper returns this user name to indicate that the secret is an identity token. */
 const tokenUser = '<token>'
 
 /**
@@ -94,8 +94,8 @@ function rowsOf(value: unknown): Readonly<Record<string, unknown>> {
 }
 
 /**
- * Parses one entry of `auths`. The entry may be empty if a credential helper stores, or used to
- * store, the credentials.
+ * Parses one entry of `auths`. The entry may be empty if the credentials are in a credential
+ * helper, or were in one earlier.
  */
 function loginIn(entry: unknown, place: string): RegistryLogin | undefined {
   const login = readLogin(entry)

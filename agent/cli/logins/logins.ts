@@ -1,5 +1,5 @@
 // Implements `login` and `logout`. The cluster stores one set of credentials per registry, and all
-// nodes use it. In contrast, `docker login` affects only one machine.
+// nodes use these credentials. In contrast, `docker login` affects only one machine.
 
 import { decodeTextFile } from '../../../core/base/text-file.ts'
 import { registryOf } from '../../../core/spec/registry-login.ts'

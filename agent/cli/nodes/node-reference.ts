@@ -10,8 +10,8 @@ export async function nodeReference(api: ApiClient, name: string): Promise<strin
   const info = await api.get<InfoJson>('/info')
   const id = info.Swarm?.NodeID ?? ''
   if (id !== '') return id
-  // A node without an ID is not part of a swarm. Listing the nodes makes the daemon report that
-  // with its usual error.
+  // A node without an ID is not part of a swarm. Request the node list, so that the daemon fails
+  // with its usual error for this case.
   await api.get('/nodes')
   throw new CodedError('not-found', 'node ID not found in /info')
 }

@@ -1,6 +1,6 @@
 // Warns about published ports on which a node cannot listen, usually because another program uses
-// the port. The other nodes still serve the port and the tasks look healthy, so task listings print
-// a separate warning.
+// the port. The problem is easy to miss, because the other nodes still serve the port and the tasks
+// look healthy. Commands that list tasks therefore print a separate warning.
 
 import type { ApiClient } from '../api.ts'
 import type { NodeJson } from '../api-json.ts'

@@ -36,8 +36,8 @@ export async function inspectAll(
 ): Promise<void> {
   const { format } = inspection
   const isTemplate = format !== '' && format !== 'json'
-  // For an invalid template, Docker exits with 64 in the commands that fall back to raw JSON, and
-  // with 1 in the other commands.
+  // For an invalid template, Docker's exit code depends on the command. The code is 64 if the
+  // command can fall back to raw JSON, and 1 otherwise.
   const badExitCode = inspection.isRawToo === true ? 64 : 1
   const template = isTemplate ? inspectTemplate(format, badExitCode) : undefined
   const found: string[] = []

@@ -66,8 +66,9 @@ function runRow(template: Template, row: Struct): string {
 }
 
 /**
- * Implements the `json` template function for lists. As in Docker, a whole row has sorted keys and
- * escapes &, < and >, but a single field is not escaped.
+ * Implements the `json` template function for lists. As in Docker, the JSON of a whole row has
+ * sorted keys, and the characters &, < and > are escaped. In the JSON of a single field, these
+ * characters are not escaped.
  */
 const rowJson: TemplateFunction = (value) => {
   if (!isStruct(value)) return formatJson(value ?? null, { isHtmlSafe: false })
@@ -77,8 +78,8 @@ const rowJson: TemplateFunction = (value) => {
 }
 
 /**
- * Replacements for the template functions that return their input, so that column headings are
- * printed unchanged.
+ * These functions replace the template functions while column headings are printed. Each returns
+ * its input, so that the headings stay unchanged.
  */
 const headingFunctions: Readonly<Record<string, TemplateFunction>> = Object.fromEntries(
   ['json', 'split', 'join', 'title', 'lower', 'upper', 'truncate'].map((name) => [

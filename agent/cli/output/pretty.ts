@@ -1,5 +1,5 @@
-// Contains the helpers that all `inspect --pretty` commands share, for the flag itself, labels and
-// times.
+// Contains the helpers that all `inspect --pretty` commands share. The helpers read the --pretty
+// flag and format labels and times.
 
 import { exitError } from '../command.ts'
 import type { FlagValues } from '../flags/flags.ts'

@@ -9,8 +9,8 @@ import type { CliOutput } from '../cli-io.ts'
 import { displayWidth } from './table.ts'
 
 /**
- * An update to one progress line. A `message` is printed once below the existing lines, which are
- * then no longer updated.
+ * An update to one progress line. A `message` is printed once, below the existing lines. After a
+ * message, the lines above it are no longer updated.
  */
 export interface ProgressLine {
   readonly id: string
@@ -94,8 +94,8 @@ function rewriteRow(text: string, up: number): string {
 }
 
 /**
- * Splits a line into rows that fit the terminal, at spaces where possible. The terminal must not
- * wrap a line itself, because the cursor movements depend on the number of rows.
+ * Splits a line into rows that fit the terminal, at spaces where possible. Cursor movements are
+ * computed from the number of rows, so they would be wrong if the terminal wrapped a line itself.
  */
 function wrapLine(text: string, columns = 0): readonly string[] {
   const widthMax = (columns < columnsMin ? columnsDefault : columns) - 1

@@ -18,8 +18,8 @@ import { formatHumanDuration } from '../output/units.ts'
 export type DataObjectKind = 'secret' | 'config'
 
 /**
- * The maximum number of bytes to read. It is twice the daemon's limit, so that the daemon reports
- * oversized data.
+ * The maximum number of bytes to read. This is twice the daemon's limit, so that oversized data
+ * reaches the daemon and is rejected with the daemon's error message.
  */
 const readSizeMax: Readonly<Record<DataObjectKind, number>> = {
   secret: 2 * 500 * 1024,

@@ -17,8 +17,8 @@ interface DistributionJson {
 
 /**
  * Returns the spec with a tag on its image. If `isResolving` is set and the registry responds, the
- * image is also pinned by digest and the spec lists the image's platforms. If the lookup fails, a
- * warning gives the cause, followed by Swarm's standard warning.
+ * image is also pinned by digest and the spec lists the image's platforms. If the lookup fails, the
+ * function prints a warning with the cause, and then Swarm's standard warning.
  */
 export async function resolveImage(
   api: ApiClient,
@@ -76,8 +76,8 @@ function encodePath(image: string): string {
 }
 
 /**
- * Returns the image's platforms without duplicates and attestation manifests. The architecture
- * "arm" is omitted, because nodes report a specific ARM variant that would not match it.
+ * Returns the image's platforms, excluding duplicates and attestation manifests. The architecture
+ * "arm" is omitted, because nodes report a specific ARM variant that would not match "arm".
  */
 function platformsOf(answer: DistributionJson): readonly PlatformJson[] {
   const platforms = new Map<string, PlatformJson>()

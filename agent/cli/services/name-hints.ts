@@ -30,7 +30,10 @@ export function withNameHints(command: CliCommand): CliCommand {
   return { ...command, run }
 }
 
-/** Returns the arguments with a stack prefix, for each argument that names no service as it is. */
+/**
+ * For each argument that is not the name of a service, returns the matching service names that have
+ * a stack prefix.
+ */
 async function findFullNames(api: ApiClient, args: readonly string[]): Promise<readonly string[]> {
   if (args.length === 0) return []
   let names: readonly string[]

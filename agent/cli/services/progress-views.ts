@@ -130,9 +130,10 @@ function globalView(write: ProgressWriter): ProgressView {
 }
 
 /**
- * Chooses one task to show for each slot or node. The task with the earliest desired state wins,
- * because after a restart the old task is shutting down. If the desired states are equal, as in a
- * start-first update, the task with the earliest actual state wins.
+ * Chooses one task to show for each slot or node. States are compared in the order of a task's
+ * lifecycle. The task with the earliest desired state is chosen, so that after a restart the new
+ * task is shown instead of the task that is shutting down. If the desired states are equal, as in a
+ * start-first update, the task with the earliest actual state is chosen.
  */
 function currentTaskByKey<Key extends string | number>(
   tasks: readonly TaskJson[],
@@ -236,8 +237,8 @@ function replicatedJobView(job: ServiceJson, write: ProgressWriter): ProgressVie
 
 function globalJobView(job: ServiceJson, write: ProgressWriter): ProgressView {
   const iteration = job.JobStatus?.JobIteration?.Index ?? 0
-  // Nodes that join later also run the job, but the CLI waits only for the nodes that had a task at
-  // the start.
+  // Nodes that join later also run the job, but the CLI waits only for the nodes that had a task
+  // when the wait began.
   let jobNodes: ReadonlySet<string> | undefined
   return ({ tasks, nodes }) => {
     if (jobNodes === undefined) {
@@ -272,8 +273,8 @@ function hasFailed(task: TaskJson): boolean {
 }
 
 /**
- * Throws if every task of a job has finished and some have failed. A failed task that will be
- * restarted already has a successor, so the failures counted here are final.
+ * Throws if every task of a job has finished and some have failed. The failures counted here are
+ * final, because a failed task that will be restarted has already been replaced by a new task.
  */
 function checkFailed(job: {
   readonly complete: number

@@ -22,7 +22,10 @@ import { jobError, pauseError, rollbackError } from './deployment-errors.ts'
 import { type ProgressView, progressView, type ServiceProgress } from './progress-views.ts'
 
 const monitorMsDefault = 5000
-/** How long a task failure at the very end of the monitoring period may take to reach the manager. */
+/**
+ * The extra time to wait after the monitoring period, so that a task failure at the very end of the
+ * period can reach the manager.
+ */
 const reportMsMax = 3000
 
 /** A change to a service that the manager has accepted. */
@@ -94,7 +97,10 @@ interface WatchState {
   isConverged: boolean
   convergedAtMs: number | undefined
   isRollback: boolean
-  /** The manager's reason for a rollback. The manager discards it when the rollback completes. */
+  /**
+   * The manager's reason for a rollback. The reason is saved here because the manager discards it
+   * when the rollback completes.
+   */
   rollbackReason: string | undefined
   /** A message to print after the service has converged. */
   message: ProgressLine | undefined
@@ -171,7 +177,10 @@ function managerMonitorMs({ Spec: spec, UpdateStatus: status }: ServiceJson): nu
   return Math.max(monitorMs, (config?.Delay ?? 0) / nsPerMs) + reportMsMax
 }
 
-/** Draws the progress. If a job has failed, adds the task's error and the next command. */
+/**
+ * Draws the progress. If a job has failed, throws an error that includes the task's error and
+ * suggests the next command.
+ */
 function draw(view: ProgressView, progress: ServiceProgress): boolean {
   try {
     return view(progress)
@@ -182,8 +191,8 @@ function draw(view: ProgressView, progress: ServiceProgress): boolean {
 }
 
 /**
- * Reports whether a snapshot predates the change. Its update status would then describe an earlier
- * deployment.
+ * Reports whether a snapshot predates the change. The update status in such a snapshot describes an
+ * earlier deployment.
  */
 function isOutdated(service: ServiceJson, { before }: ServiceChange): boolean {
   return before?.Version?.Index !== undefined && service.Version?.Index === before.Version.Index

@@ -29,7 +29,10 @@ const equivalents: readonly (readonly [runFlags: string, flag: string, value: st
   ['--pull', 'label', 'skep.pull=missing'],
 ]
 
-/** Adds the hints that lead to a service flag. In `service update`, `--x-add` gets those of `--x`. */
+/**
+ * Adds to a service flag the `docker run` flags that it replaces, for use in error hints. In
+ * `service update`, `--x-add` gets the same hints as `--x`.
+ */
 export function withRunFlagHints(flag: Flag): Flag {
   const name = flag.name.replace(/-add$/, '')
   const replaces = equivalents

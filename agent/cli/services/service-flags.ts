@@ -38,7 +38,7 @@ const defaults: Readonly<Record<string, string>> = {
   'rollback-max-failure-ratio': '0',
   'rollback-order': '"stop-first"',
 }
-/** Defaults that the flags of `service create` carry themselves. */
+/** Defaults that the CLI itself applies to the flags of `service create`. */
 const flagDefaults: Readonly<Record<string, string>> = {
   'update-parallelism': '1',
   'rollback-parallelism': '1',

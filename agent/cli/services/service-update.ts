@@ -111,8 +111,8 @@ function updateContainer(container: ContainerSpecJson, sources: UpdateSources): 
     ...capabilitiesChange(container, flags),
     ...healthChange(container, flags),
   }
-  // Empty fields are omitted, as in the API's JSON. The fields after the pruning are meaningful
-  // even when they are zero or empty.
+  // Empty fields are omitted, as in the API's JSON. The fields that follow the `pruneZeros` call
+  // are kept even if they are zero or empty, because those values are meaningful.
   return {
     ...pruneZeros({ ...container, ...changes }),
     ...defined({
@@ -235,9 +235,9 @@ function hostsChange(container: ContainerSpecJson, flags: FlagValues) {
 }
 
 /**
- * Applies --cap-add and --cap-drop. Adding a dropped capability, or dropping an added capability,
- * restores its default, so the capability appears in neither list. The value RESET empties a list
- * first.
+ * Applies --cap-add and --cap-drop. If a dropped capability is added, or an added capability is
+ * dropped, the capability returns to its default and appears in neither list. The value RESET
+ * empties a list first.
  */
 function capabilitiesChange(container: ContainerSpecJson, flags: FlagValues) {
   if (!flags.isSet('cap-add', 'cap-drop')) return {}

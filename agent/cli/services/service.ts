@@ -92,7 +92,8 @@ async function follow(
 ): Promise<void> {
   const options = { isQuiet: context.flags.isOn('quiet') }
   const hasWaited = !context.flags.isOn('detach') && (await waitOnService(context, change, options))
-  // Host names are stored in labels. After a rollback, the labels of the previous spec apply.
+  // Host names are stored in labels. The previous spec is checked too, because its labels apply
+  // after a rollback.
   const labels = { ...service.Spec?.Labels, ...service.PreviousSpec?.Labels }
   if (Object.keys(labels).length === 0) return
   await (hasWaited ? showHosts(context, [service.ID], options) : warnOfHosts(context, [service.ID]))
@@ -127,7 +128,7 @@ export async function updateService(context: CommandContext): Promise<undefined>
   const name = context.args[0] ?? ''
   const isRollback = flags.isOn('rollback')
   // A rollback is not retried after a conflict. If another client has just rolled the service back,
-  // a second rollback would undo that.
+  // a second rollback would undo the first.
   const service = await (isRollback
     ? changeService(context, name)
     : retryOnConflict(() => changeService(context, name)))
@@ -202,8 +203,8 @@ async function changeNetworks(
   if (!flags.isSet('network-add', 'network-rm')) return spec
   const removed: string[] = []
   for (const name of flags.all('network-rm')) removed.push(await networkId(api, name))
-  // Drop the deprecated top-level Networks field. It would take effect again if the task template
-  // had no networks left.
+  // Drop the deprecated top-level Networks field. Otherwise that field would take effect again when
+  // the last network is removed from the task template.
   const { Networks: legacy = [], ...rest } = spec
   const { Networks: old = legacy, ...task } = spec.TaskTemplate ?? {}
   let networks = old.filter((network) => !removed.includes(network.Target ?? ''))
@@ -224,8 +225,8 @@ async function changeNetworks(
 }
 
 /**
- * Applies the flags for secrets, configs and the credential spec, which may itself be stored in a
- * config.
+ * Applies the flags for secrets, configs and the credential spec. The credential spec is handled
+ * here because it may be stored in a config.
  */
 async function changeFiles(
   context: CommandContext,
@@ -284,8 +285,8 @@ interface Named {
 }
 
 /**
- * Reports whether any typed argument refers to the secret or config `one`. An argument is matched
- * as a name if any object has that name, and otherwise as an ID or ID prefix.
+ * Reports whether any argument that the user typed refers to the secret or config `one`. An
+ * argument is matched as a name if any object has that name, and otherwise as an ID or ID prefix.
  */
 function matchesArgument(typed: readonly string[], one: Named, all: readonly Named[]): boolean {
   return typed.some((word) => {

@@ -36,8 +36,8 @@ export interface LoadedFiles {
    */
   readonly leftOut: readonly string[]
   /**
-   * The contents of secrets and configs that come from environment variables, keyed like
-   * "secrets.key". They are kept out of `file` so that they are never printed.
+   * The contents of secrets and configs that come from environment variables, under keys such as
+   * "secrets.key". The contents are kept out of `file` so that they are never printed.
    */
   readonly values: ReadonlyMap<string, string>
   /** Adds the file name and line number to an error that refers to a document path. */
@@ -50,8 +50,8 @@ export interface LoadedFiles {
 export async function showConfig(context: CommandContext): Promise<undefined> {
   const isPlain = context.flags.isOn('skip-interpolation')
   const { file } = await loadFiles(context, { isInterpolating: !isPlain })
-  // Escaping is optional because scripts written for Docker read values from this output or double
-  // each $ themselves.
+  // `$` is escaped only on request. Scripts written for Docker expect unescaped output: they read
+  // values from the output, or double each `$` themselves.
   const isEscaped = context.flags.isOn('escape-dollars') && !isPlain
   context.io.stdout.write(formatYaml(isEscaped ? escapeVariables(file) : file))
   return undefined
@@ -107,8 +107,9 @@ export async function loadFiles(
 }
 
 /**
- * Records the values of secrets and configs that come from environment variables. A later file's
- * definition replaces an earlier value, even if that definition does not use a variable.
+ * Records the values of secrets and configs that come from environment variables. If a later file
+ * redefines the secret or config, the earlier value is discarded, even if the new definition does
+ * not use a variable.
  */
 function takeValues(values: Map<string, string>, file: ComposeFile, env: Environment): void {
   for (const kind of ['secrets', 'configs'] as const) {

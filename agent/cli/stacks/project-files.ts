@@ -48,8 +48,8 @@ interface Inclusion {
   /** The chain of files whose `include` entries led to this file. */
   readonly chain: readonly string[]
   /**
-   * The index in `files` of the first file of the same `include` entry. A reset does not affect
-   * files before that index.
+   * The index in `files` of the first file of the same `include` entry. A `!reset` tag does not
+   * affect files before that index.
    */
   readonly firstIndex: number
 }
@@ -129,8 +129,8 @@ export class ProjectFiles {
   }
 
   /**
-   * Warns about each false, 0 or empty value in the latest file that fails to override an earlier
-   * value.
+   * Warns about each false, 0 or empty value in the latest file that is ignored instead of
+   * overriding a value from an earlier file.
    */
   #warnOfIgnoredOverrides(source: Source, file: ComposeFile): void {
     for (const place of emptiedPlaces(source.data, file)) {
@@ -146,11 +146,12 @@ export class ProjectFiles {
 
   /** Returns the paths that a file removes from earlier files. */
   #resetsOf({ data, resets }: Source, file: ComposeFile): readonly DocumentPath[] {
-    // `docker stack` ignores a later `false`, but neither `docker stack` nor Compose would leave
-    // the service privileged, so `privileged: false` counts as a reset.
+    // In general, `docker stack` ignores a `false` in a later file. `privileged: false` is an
+    // exception and counts as a reset, because neither `docker stack` nor Compose would leave the
+    // service privileged.
     const privileges = emptiedPlaces(data, file).filter((place) => place[2] === 'privileged')
-    // An external object gets its key as its default name. Resetting `external` also resets that
-    // name, unless a file sets the name explicitly.
+    // By default, the name of an external object is its key in the Compose file. Resetting
+    // `external` also resets that default name, unless a file sets the name explicitly.
     const names = resets
       .filter((place) => place[2] === 'external')
       .map((place) => place.with(2, 'name'))

@@ -1,6 +1,6 @@
-// Provides the variables for Compose files. The environment takes precedence over env files.
-// `docker stack` does not read `.env`, so a variable that was empty with Docker may have a value
-// here. A warning therefore lists the variables that came from each file.
+// Provides the variables for Compose files. The environment takes precedence over env files. Skep
+// reads `.env` but `docker stack` does not, so a variable that was empty with Docker may have a
+// value here. A warning therefore lists the variables that came from each file.
 
 import { CodedError } from '../../../core/base/error.ts'
 import type { ComposeFile } from '../../../core/compose/compose-file.ts'
@@ -33,7 +33,10 @@ export async function withVariables(
     readonly path: string
     readonly isNamed: boolean
     readonly found: FoundVariables
-    /** `env` combined with the earlier env files. This file may use and replace their variables. */
+    /**
+     * `env` combined with the earlier env files. The env file that is being read may use and
+     * replace these variables.
+     */
     readonly earlier?: Environment
   },
 ): Promise<Environment> {

@@ -31,8 +31,8 @@ import { versionDigest } from './version-digest.ts'
 export const contentChangeMessage = 'only updates to Labels are allowed'
 
 /**
- * File contents in base64. Secrets and configs are keyed like "secrets.key", and seccomp profiles
- * are keyed by path.
+ * File contents in base64. Secrets and configs have keys such as "secrets.key". The key of a
+ * seccomp profile is its path.
  */
 export type Contents = ReadonlyMap<string, string>
 
@@ -150,8 +150,8 @@ export async function deployFiles(
 }
 
 /**
- * Returns the objects with these names. The result includes their versions, because the API matches
- * names by prefix.
+ * Returns the objects with these names. The result also includes the other versions of each object,
+ * because the API matches names by prefix.
  */
 export function findObjects(
   { api }: CommandContext,
@@ -276,8 +276,8 @@ export async function removeVersions(
       await context.api.delete(`/${kind}s/${id}`)
       writeLine(context.io.stdout, `Removing ${kind} ${name}`)
     } catch (error) {
-      // Another service may use the version, or an update may still be running. The next deployment
-      // tries again.
+      // Ignore a version that cannot be removed, because another service may use it or an update
+      // may still be running. The next deployment tries again.
       if (!hasCode(error, 'bad-request', 'not-found')) throw error
     }
   }

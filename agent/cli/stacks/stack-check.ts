@@ -73,8 +73,9 @@ async function checkExternal({ api }: CommandContext, name: string): Promise<voi
 }
 
 /**
- * Finds ports that a service outside the stack has published, or that two services in the file both
- * request. Ports that the stack already uses may move between its services.
+ * Finds port conflicts. A port conflicts if a service outside the stack has published it, or if two
+ * services in the file both request it. A port that the stack already uses may move from one of the
+ * stack's services to another.
  */
 async function findTakenPorts(
   { api }: CommandContext,

@@ -199,8 +199,9 @@ async function deployService(
     readonly key: string
     readonly old: ServiceJson | undefined
     /**
-     * Takes the service's host names away from other services of the stack. Call it just before the
-     * update, because no service serves those names in between.
+     * Takes the service's host names away from other services of the stack. Call this function just
+     * before the service is updated, because the host names are not served between this call and
+     * the update.
      */
     readonly release: () => Promise<void>
   },
@@ -261,8 +262,9 @@ async function deployService(
 }
 
 /**
- * Returns the service version to update. Update progress also increments the version while other
- * services are being deployed, so the latest version is used if the spec is unchanged.
+ * Returns the service version on which to base the update. While other services are being deployed,
+ * this service's version may increase only because an earlier update makes progress. To avoid a
+ * needless conflict, the latest version is used if the spec is unchanged.
  */
 async function latestVersion({ api }: CommandContext, old: ServiceJson): Promise<ServiceJson> {
   const now = await api.get<ServiceJson>(`/services/${old.ID}`)
@@ -270,8 +272,8 @@ async function latestVersion({ api }: CommandContext, old: ServiceJson): Promise
 }
 
 /**
- * Maps the labels that leaders of the first release reject to the consequence of deploying without
- * each label.
+ * The labels that a leader rejects if it runs Skep's first release. Each label maps to the
+ * consequence of deploying without that label.
  */
 const newLabels: Readonly<Record<string, string>> = {
   [dependsOnLabel]: 'starts without waiting for its dependencies',

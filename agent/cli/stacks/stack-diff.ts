@@ -153,7 +153,7 @@ async function findSame(
 /**
  * Reports whether an existing object has the desired contents. The API never reveals a secret, so
  * this function sends an update with version 0, which always fails. The error message shows whether
- * the contents or only the version was rejected.
+ * the update failed because the contents differ or only because the version is wrong.
  */
 async function hasContent(
   { api }: CommandContext,

@@ -1,6 +1,7 @@
-// Handles the host names of a stack. Before a deployment, it checks that the names are free and
-// that their certificate secrets exist. It also moves a name between two services of the stack.
-// Managers never assign a name to two services, so the old service must release the name first.
+// Handles the host names of a stack. Before a deployment, this file checks that the host names are
+// free and that their certificate secrets exist. It also moves a host name between two services of
+// the stack. Managers never assign a host name to two services, so the old service must release the
+// host name first.
 
 import type { ComposeFile } from '../../../core/compose/compose-file.ts'
 import type { Finding } from '../../../core/compose/place.ts'
@@ -21,8 +22,8 @@ import type { LoadedFiles } from './compose-files.ts'
 import { findObjects } from './secret-versions.ts'
 
 /**
- * Finds routes that another service keeps, routes that two services in the file both request, and
- * missing certificate secrets.
+ * Finds three kinds of problem: a route that another service still uses, a route that two services
+ * in the file both request, and a missing certificate secret.
  */
 export async function findHostProblems(
   context: CommandContext,
@@ -83,9 +84,9 @@ async function findMissingSecret(
 }
 
 /**
- * Removes the routes that service `key` requests from the other services of the stack, and changes
- * nothing else about those services. `existing` holds the other services by name, and is updated in
- * place.
+ * Takes the routes that service `key` requests, and removes them from the other services of the
+ * stack. Nothing else about those services changes. `existing` holds the other services by name,
+ * and is updated in place.
  */
 export async function releaseRoutes(
   { api, io }: CommandContext,

@@ -1,6 +1,6 @@
-// Computes the short digests in the names of secret and config versions. The digest of a secret is
-// deliberately slow to compute (scrypt), because names are more widely visible than secrets and
-// must not reveal a weak secret to a brute-force search.
+// Computes the short digests in the names of secret and config versions. More people can see a
+// secret's name than its contents, and they could try to guess a weak secret from the digest. The
+// digest of a secret therefore uses scrypt, which makes a brute-force search slow.
 
 import { createHash, scryptSync } from 'node:crypto'
 

@@ -10,7 +10,8 @@ export const depthMax = 100
 export const tooDeep = `nested more than ${depthMax} levels deep`
 
 /**
- * An error from the YAML parser. Its message is shown if this file has no explanation for its code.
+ * An error from the YAML parser. The parser's message is shown if this file has no explanation for
+ * the error code.
  */
 interface SyntaxError {
   readonly code: string

@@ -104,7 +104,7 @@ class NodeReader {
   readonly #anchors = new Map<string, Anchored | undefined>()
   /** The source offsets of the keys of each mapping and the items of each list. */
   readonly #offsets = new WeakMap<object, ReadonlyMap<Key, number>>()
-  /** The keys of each mapping that have !reset or !override. */
+  /** For each mapping, the keys that are tagged with !reset or !override. */
   readonly #resets = new WeakMap<object, ReadonlySet<string>>()
   #size = 0
 

@@ -37,8 +37,8 @@ const conditionForm: ListForm = {
 }
 
 /**
- * A manager waits a few seconds for a leader. An agent that takes longer than this is considered
- * hung.
+ * The timeout for the agent's response. A manager may wait a few seconds for a leader before it
+ * responds. An agent that exceeds this timeout is considered hung.
  */
 const answerMsMax = 20_000
 
@@ -136,7 +136,8 @@ export function formatStatus(overview: Overview, io: Pick<CliIo, 'env' | 'stdout
 /** Returns the lines below a problem: its consequences, the advice and the suggested command. */
 function below({ Kind, Follows, Help, Command }: ConditionRow): readonly string[] {
   const consequences = Follows.map(({ Message }) => Message)
-  // The advice that a node rejoins automatically comes first, because a consequence may name a
+  // For a node problem, the advice comes first, because it says that the node rejoins
+  // automatically. The user should read this advice before the consequences, which may name a
   // command that abandons the node's volumes.
   const lines =
     Kind === 'node' ? [Help, ...consequences, Command] : [...consequences, Help, Command]
@@ -176,8 +177,8 @@ export async function warnOfTasks(
   serviceIds: readonly string[],
 ): Promise<void> {
   const { Conditions = [] } = await readConditions(api).catch((error: unknown) => {
-    // An older agent, Docker or a restrictive proxy may not serve the overview, which must not make
-    // the listing fail.
+    // An older agent, Docker or a restrictive proxy may not serve the overview. The task listing
+    // must still succeed in that case.
     if (error instanceof CodedError) return { Conditions: [] }
     throw error
   })

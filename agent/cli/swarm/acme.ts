@@ -1,6 +1,6 @@
 // Handles the --acme and --acme-eab flags of `init` and `swarm update`. These settings have their
-// own route and are stored outside the cluster's spec, because Docker's CLI would erase them when
-// it sends a complete spec.
+// own route and are stored outside the cluster's spec. Docker's CLI sends a complete spec without
+// the fields that it does not know, so it would erase settings that were stored in the spec.
 
 import { hasCode } from '../../../core/base/error.ts'
 import { validateAcme } from '../../../core/spec/acme.ts'

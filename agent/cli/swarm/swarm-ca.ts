@@ -36,8 +36,8 @@ export async function manageCa(context: CommandContext): Promise<undefined> {
 }
 
 /**
- * Lists the workers that must join again. They know the cluster only by its compromised key, which
- * can no longer be trusted.
+ * Lists the workers that must join again. These workers identify the cluster only by the
+ * compromised cluster key, which can no longer be trusted.
  */
 async function writeNodesToRejoin({ api, io }: CommandContext): Promise<void> {
   const nodes = await api.get<readonly NodeJson[]>('/nodes')
@@ -153,8 +153,8 @@ function drawRotation(
   const rightRoots = infos.filter((info) => info.TrustRoot === wanted.TrustRoot).length
   write({ id: certs, action: '', current: rightCerts, total, units: 'nodes' })
   const isTurning = rightCerts < total || cluster.RootRotationInProgress === true
-  // Nodes count as having the new root only after every node's certificate has been issued by that
-  // root.
+  // The count of nodes with the new root certificate stays at 0 until the new root has issued a
+  // certificate to every node.
   write({ id: roots, action: ' ', current: isTurning ? 0 : rightRoots, total, units: 'nodes' })
   return !isTurning && rightRoots === total
 }

@@ -55,8 +55,8 @@ function eventStruct(event: EventJson) {
 function eventTemplate(format: string) {
   try {
     const template = compileTemplate(format === 'json' ? '{{json .}}' : format)
-    // Running the template on an empty event reports unknown fields now, instead of when the first
-    // event arrives.
+    // Run the template on an empty event, so that unknown fields are reported now instead of when
+    // the first event arrives.
     runTemplate(template, eventStruct({}))
     return template
   } catch (error) {

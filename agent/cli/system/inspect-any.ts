@@ -55,7 +55,8 @@ async function search(api: ApiClient, name: string): Promise<InspectedObject> {
       if (hasCode(error, 'unavailable') && kind.isOfCluster === true && (await isNoManager(api))) {
         throw exitError(`No such object: ${name} (only managers can look up cluster objects)`, 1)
       }
-      // The search continues after an invalid image name, because it may be a valid service name.
+      // The search continues after an invalid image name, because the same text may be a valid
+      // service name.
       const isNoImage = kind.name === 'image' && hasCode(error, 'bad-request')
       if (!hasCode(error, 'not-found') && !isNoImage) throw error
     }
@@ -64,8 +65,9 @@ async function search(api: ApiClient, name: string): Promise<InspectedObject> {
 }
 
 /**
- * Reports whether the node is not a manager. This needs its own request, because a manager that is
- * locked or has no leader also responds with 503.
+ * Reports whether the node is not a manager. Status 503 from a lookup does not prove this, because
+ * a manager that is locked or has no leader also responds with 503. The function therefore requests
+ * /info.
  */
 async function isNoManager(api: ApiClient): Promise<boolean> {
   const { Swarm: swarm } = await api.get<InfoJson>('/info')

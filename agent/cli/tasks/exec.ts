@@ -32,8 +32,8 @@ async function findTask(api: ApiClient, name: string): Promise<TaskJson> {
     if (!hasCode(error, 'not-found')) throw error
   }
   const tasks = await slotTasks(api, name, { isRunningOnly: true })
-  // A slot has two tasks during an update, and also while a new task waits for its predecessor's
-  // node. Prefer the running task.
+  // A slot has two tasks during an update, and also while a new task waits for the node on which
+  // the previous task ran. Prefer the running task.
   const isSlot = /\.[^.]+$/.test(name)
   const running = isSlot ? tasks.filter(({ Status }) => Status?.State === 'running') : []
   const found = running.length > 0 ? running : tasks

@@ -1,5 +1,5 @@
-// Finds tasks by the name that task lists show. SERVICE.SLOT selects one slot, and a service name
-// alone selects all slots.
+// Finds tasks by the display name that appears in commands such as `service ps`. SERVICE.SLOT
+// selects one slot, and a service name alone selects all slots.
 
 import { hasCode } from '../../../core/base/error.ts'
 import { type ApiClient, formatFilters } from '../api.ts'

@@ -31,8 +31,8 @@ export interface Frame {
   /** If true, long lines wrap instead of being truncated. */
   readonly isWhole: boolean
   /**
-   * Indexes into `services` of the selected row and of the first row that was visible in the
-   * previous frame.
+   * `selected` and the next field are indexes into `services`. They identify the selected row and
+   * the first row that was visible in the previous frame.
    */
   readonly selected?: number
   readonly first?: number
@@ -42,7 +42,8 @@ interface Column<Name extends string> {
   readonly name: Name
   readonly heading: string
   /**
-   * The minimum width including the gap, which keeps the columns from shifting when values change.
+   * The minimum width of the column, including the gap. A minimum width keeps the columns from
+   * shifting when values change.
    */
   readonly widthMin: number
   /**
@@ -77,11 +78,14 @@ const detailColumns: readonly ServiceColumn[] = ['node', 'network', 'block']
 
 const gap = 2
 const nameWidthMax = 40
-/** The widths that names and notes keep as long as columns can still be dropped. */
+/**
+ * Names and notes are not truncated below these widths while an optional column can still be
+ * dropped.
+ */
 const [nameWidthMin, noteWidthMin] = [20, 14]
 /**
- * The width that notes may gain by truncating names, and the width that names keep after all
- * optional columns are dropped.
+ * Long names are truncated to give notes up to `noteWidthWanted` characters. After all optional
+ * columns have been dropped, names may be truncated further, down to `nameWidthLeast`.
  */
 const [noteWidthWanted, nameWidthLeast] = [40, 10]
 /** The maximum width of a note if the output is not a terminal. */
@@ -241,7 +245,8 @@ function tableOf<Name extends string>(
     )
     return { ...column, width: Math.max(column.widthMin, Math.min(widthMax, widest) + gap) }
   })
-  // A note that replaces cells uses their space, so it needs no extra width.
+  // A note that is shown in place of a row's cells uses the space of those cells, so the note needs
+  // no extra width.
   const hasNote = rows.some(
     ({ cells, note }) => note !== '' && all.every(({ name }) => name in cells),
   )

@@ -135,8 +135,8 @@ interface Remark {
 }
 
 /**
- * Returns the first message of `agent status` for each service, without the name that its row
- * already shows.
+ * Returns the first message of `agent status` for each service. The service's name is removed from
+ * the message, because the row already shows the name.
  */
 function problemsOf({ Conditions }: Overview): ReadonlyMap<string, Remark> {
   const troubles = new Map<string, Remark>()
@@ -145,7 +145,8 @@ function problemsOf({ Conditions }: Overview): ReadonlyMap<string, Remark> {
       if (ServiceID === undefined || troubles.has(ServiceID)) continue
       const isOwn = Kind === 'task-fails' || Kind === 'task-waits' || Kind === 'update'
       const rest = Message.slice(Subject.length).replace(/^:? (has |is )?|\.$/g, '')
-      // An older agent refers to the node as "it".
+      // An older agent writes "waits for it" instead of naming the node, so the node's name is
+      // inserted here.
       const note = isOwn
         ? rest.replace(/^waits for it\b/, () => `waits for ${cause.Subject}`)
         : Message

@@ -1,6 +1,6 @@
-// Runs the interactive screen of `agent top`. It redraws when data arrives, a key is pressed or the
-// terminal is resized, and writes only the lines that changed. The terminal is restored however the
-// command exits.
+// Runs the interactive screen of `agent top`. The screen is redrawn when data arrives, a key is
+// pressed or the terminal is resized. Only the lines that changed are written. The terminal is
+// restored no matter how the command exits.
 
 import { Writable } from 'node:stream'
 import { applyChange, type Overview, type OverviewChange } from '../../../core/status/overview.ts'
@@ -172,7 +172,7 @@ class Screen {
     if (key === '\r' || key === escapeKey) this.#isTyping = false
     if (key === escapeKey) this.#filter = ''
     else if (key === '\x7f' || key === '\b') this.#filter = this.#filter.slice(0, -1)
-    // Service names contain only printable ASCII characters.
+    // The filter accepts only printable ASCII characters, because service names contain no others.
     else if (/^[ -~]$/.test(key)) this.#filter = (this.#filter + key).slice(0, filterCharactersMax)
   }
 

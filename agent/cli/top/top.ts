@@ -22,7 +22,8 @@ export async function showTop(context: CommandContext): Promise<undefined> {
   const named = [...new Set(args.map((reference) => findService(overview, reference)))]
   const format = flags.text('format') === 'table' ? '' : flags.text('format')
   const isWhole = flags.isOn('no-trunc')
-  // An invalid template is reported before waiting for the first usage report.
+  // Check the template now, so that an invalid template is reported without waiting for the first
+  // usage report.
   if (format !== '') formatServices([], { format, isWhole })
   const path = (...more: readonly string[]): string =>
     `/skep/figures?${[...named.map((id) => `service=${id}`), ...more].join('&')}`

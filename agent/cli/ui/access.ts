@@ -56,8 +56,9 @@ export function createAccess(clock: Pick<Clock, 'bootMs' | 'randomBytes'>, remed
     links.find((link) => isSame(link.secret, secret) && clock.bootMs() < link.endMs)
 
   /**
-   * Evicts the browser that has been idle the longest if the limit is reached, because the server
-   * cannot tell when a browser was closed.
+   * If the limit is reached, evicts the browser that has been idle the longest. Eviction is needed
+   * because the server cannot tell when a browser was closed, so closed browsers still count
+   * towards the limit.
    */
   const evictIdleBrowser = (): void => {
     if (browsers.length < limits.uiBrowsersMax) return

@@ -59,8 +59,8 @@ export function openAgentConnection(host: string): AgentConnection {
 type Words = readonly [string, ...string[]]
 
 /**
- * Matches a directory that is short enough for the control socket. A socket path is limited to 107
- * bytes, and ssh appends 17 bytes while it creates the socket.
+ * Matches a directory path that is short enough to hold the control socket. A socket path is
+ * limited to 107 bytes, and ssh appends 17 bytes while it creates the socket.
  */
 const plainDirectory = /^[\w./-]{1,60}$/
 
@@ -68,8 +68,8 @@ function sharedLogin([ssh, ...rest]: Words): { words: Words; close: () => Promis
   const directory = mkdtempSync(join(plainDirectory.test(tmpdir()) ? tmpdir() : '/tmp', 'skep-ui-'))
   const options = [
     ...['ControlMaster=auto', `ControlPath=${directory}/ssh`],
-    // The ssh session outlives the idle timeout of `agent ui`, and exits automatically if this
-    // process is killed.
+    // The ssh session stays open for slightly longer than the idle timeout of `agent ui`. The time
+    // is limited so that ssh exits by itself if this process is killed.
     `ControlPersist=${limits.uiUnseenMs / 1000 + 60}`,
     // Keepalive messages detect a broken connection, which would otherwise produce no error.
     ...['ServerAliveInterval=10', 'ServerAliveCountMax=3'],

@@ -1,6 +1,6 @@
-// Reads the lists of schedules, stacks, volumes and domains for the web UI. Each field is copied by
-// name, because the agent's responses also contain environment variables, labels and volume driver
-// options, which can hold credentials.
+// Reads the lists of schedules, stacks, volumes and domains for the web UI. Only explicitly named
+// fields are copied, so that no credentials reach the browser. The agent's responses also contain
+// environment variables, labels and volume driver options, which can hold credentials.
 
 import { defined } from '../../../core/base/defined.ts'
 import { namespaceLabel } from '../../../core/compose/stack-json.ts'

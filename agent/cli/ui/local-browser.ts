@@ -1,6 +1,6 @@
 // Opens the web UI in a browser on this machine. The link is passed on a command line, which every
-// local user can read. The link is therefore valid only on a connection that the kernel attributes
-// to the current user.
+// local user can read. To keep other users out, the link works only on a connection that belongs to
+// the current user, according to the kernel.
 
 import { readFile } from 'node:fs/promises'
 import type { Socket } from 'node:net'

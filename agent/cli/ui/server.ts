@@ -36,8 +36,8 @@ export interface PageCall {
   readonly readJson: () => Promise<Readonly<Record<string, unknown>>>
   readonly sendJson: (value: unknown) => void
   /**
-   * Starts a response of JSON lines, and returns a function that sends one line and resolves when
-   * the browser can accept more. `last` is sent if the server closes.
+   * Starts a response of JSON lines, and returns a function that sends one line. That function
+   * resolves when the browser can accept more. `last` is sent if the server closes.
    */
   readonly beginLines: <Line>(last?: Line) => (line: Line) => Promise<void>
 }
@@ -109,7 +109,9 @@ export async function startPageServer(options: PageServerOptions): Promise<PageS
 
 interface ServerState extends PageServerOptions {
   readonly running: Map<PageRoute, number>
-  /** One function for each response in progress, which finishes that response. */
+  /**
+   * Holds one function for each response in progress. Calling the function finishes that response.
+   */
   readonly closing: Set<() => void>
 }
 

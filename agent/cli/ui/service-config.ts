@@ -27,7 +27,10 @@ import type {
 /** Sends a GET request to the agent. */
 export type Get = <T>(path: string, query?: Query) => Promise<T>
 
-/** A failed task counts as the cause of a rollback only if it failed this close to the rollback's start. */
+/**
+ * A failed task counts as the cause of a rollback only if the task failed within this time of the
+ * start of the rollback.
+ */
 const causeWindowMs = 60_000
 
 /** Returns the configuration of a service. Throws `not-found` if the service does not exist. */
@@ -159,7 +162,8 @@ function describeHealthCheck(check: HealthJson = {}): readonly string[] {
   if (kind === 'NONE') return ['Disabled']
   const [program = '', ...words] = command.trim().split(/\s+/)
   const hidden = words.length + rest.length > 0 ? ' (arguments hidden)' : ''
-  // A shell command can start with an assignment such as PGPASSWORD=secret.
+  // Show the first word only if it looks like a program name, because a shell command can start
+  // with an assignment such as PGPASSWORD=secret.
   const runs = /^[\w./-]+$/.test(program) ? `Runs ${program}${hidden}` : 'Runs a command (hidden)'
   const timing = [
     Interval && `Interval ${formatDuration(Interval)}`,

@@ -1,10 +1,11 @@
-// Merges up to four streams from the agent into a single stream for each visible tab, because a
-// browser opens at most six connections to a server. Each source follows this cycle:
+// Merges up to four streams from the agent into a single stream for each visible tab. A browser
+// opens at most six connections to a server, so separate streams would soon use all of them. Each
+// source stream follows this cycle:
 //
 //   connecting --response--> begun --lines--> closed or failed --report the reason, wait--> connecting
 //
-// Nothing is queued here. A source is read only after the browser has accepted its previous line
-// (backpressure).
+// Nothing is queued here. A source is read only after the browser has accepted the previous line
+// from that source (backpressure).
 
 import { CodedError } from '../../../core/base/error.ts'
 import type { Clock } from '../../base/clock.ts'

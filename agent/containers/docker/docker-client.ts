@@ -4,8 +4,9 @@
 // connections. Each potentially slow call (events, logs, pull, start, stop) gets its own connection
 // from the second pool, so that slow calls never delay a quick call.
 //
-// The first call loads only undici's pool and `request` modules. They cost 53-75 ms and 8 MB of
-// private memory, about the same as node:http, whereas the whole package costs 93-194 ms and 14 MB.
+// The first call loads only undici's pool and `request` modules. Loading these modules takes 53-75
+// ms and 8 MB of private memory, about the same as node:http. Loading the whole package would take
+// 93-194 ms and 14 MB.
 
 import { Readable } from 'node:stream'
 import type { Dispatcher, Pool } from 'undici'
@@ -29,8 +30,8 @@ export interface EngineRequest {
   readonly source?: AsyncIterable<Uint8Array>
   readonly headers?: Readonly<Record<string, string>>
   /**
-   * An API version above `dockerVersionMax` that a field of this request needs. It is used only if
-   * the engine supports it.
+   * Set this if a field of the request needs an API version above `dockerVersionMax`. The version
+   * is used only if the engine supports it.
    */
   readonly version?: string
 }
@@ -128,8 +129,8 @@ export class DockerClient {
   }
 
   /**
-   * Queries the engine's minimum API version, which newer engines and administrators
-   * (DOCKER_MIN_API_VERSION) may raise.
+   * Queries the engine's minimum API version. The minimum is higher in newer engines, and
+   * administrators can raise it with DOCKER_MIN_API_VERSION.
    */
   async #queryMinimumVersion(signal: AbortSignal): Promise<string | undefined> {
     const request = { method: 'GET', path: '/version' } as const

@@ -1,6 +1,7 @@
-// Builds the request that creates a container on Docker. It adds the helper networks, which
-// represent overlays, to the JSON from create-json.ts, and selects the API version that the fields
-// need. A field that the engine does not support causes an error that names the field.
+// Builds the request that creates a container on Docker. This file starts with the JSON from
+// create-json.ts and adds the helper networks, which are the Docker networks that represent
+// overlays. It also selects the API version that the fields need. A field that the engine does not
+// support causes an error that names the field.
 //
 // Older engines accept only one network at creation, so the remaining networks are connected before
 // the container starts. A container without an overlay network uses Docker's default bridge.
@@ -59,9 +60,10 @@ export function createRequestOf(
 }
 
 /**
- * Points Docker's resolver to the agent at the gateway address, unless the config names other DNS
- * servers. This path is used until the agent serves DNS inside the container. Only one server is
- * listed, so that a "name not found" response is final.
+ * Makes Docker's resolver forward DNS queries to the agent at the gateway address, unless the
+ * config names other DNS servers. Queries take this route until the agent serves DNS inside the
+ * container. Only one server is listed, so that the resolver does not try another server after a
+ * "name not found" response.
  */
 function networkSettings({ endpoints }: ContainerContext): JsonRecord {
   const gateway = endpoints.find((endpoint) => endpoint.gateway !== undefined)?.gateway

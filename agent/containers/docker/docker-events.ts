@@ -3,9 +3,10 @@
 //   down --(stream opened)--> up --(stream ended)--> down, wait 0.1 0.2 0.4 ... 2 s, try again
 //
 // Listeners receive `connected` when the stream opens and `lost` when it closes. Events can be
-// missed in between, so a listener must list the containers again after `connected`. The stream is
-// filtered to exits, removals and health changes of this node's containers, because each run of a
-// health check would otherwise wake the agent with three events.
+// missed while the stream is closed, so a listener must list the containers again after
+// `connected`. The stream is filtered to exits, removals and health changes of this node's
+// containers. Without the filter, each run of a health check would wake the agent with three
+// events.
 
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import { asId, type NodeId, type TaskId } from '../../../core/base/id.ts'
@@ -97,8 +98,8 @@ export class EngineEvents {
   }
 
   async #open(signal: AbortSignal): Promise<AsyncIterable<Uint8Array>> {
-    // Docker responds shortly before it subscribes the client. The `since` parameter covers that
-    // gap.
+    // Docker sends its response shortly before it subscribes the client to events. The `since`
+    // parameter makes Docker also send the events from that short gap.
     const since = seconds(this.#clock.nowMs())
     // The engine may have been upgraded or reconfigured while the stream was down.
     if (this.#state !== 'up') this.#client.forgetEngine()

@@ -63,8 +63,8 @@ export interface DockerExecutorOptions {
 }
 
 /**
- * The limit on concurrent create and start requests. More gains little: 8 concurrent requests were
- * only 1.3 times as fast as 1.
+ * The limit on concurrent create and start requests. A higher limit would help little: 8 concurrent
+ * requests were only 1.3 times as fast as one request at a time.
  */
 const startsMax = 3
 /** The limit on concurrent removals. */
@@ -138,8 +138,8 @@ class DockerExecutor {
 
   async #prepare(task: Task, signal: AbortSignal): Promise<{ containerId: string }> {
     const adopted = await this.#adopt(task, signal)
-    // An existing container with several networks is recreated, because it may not have been
-    // connected to all of them.
+    // An existing container with several networks is recreated, because an earlier attempt may have
+    // stopped before all networks were connected.
     const isWhole = adopted?.state !== 'created' || task.networks.length < 2
     if (adopted !== undefined && isWhole) {
       if (adopted.state === 'created') await this.#awaitSwarmContainers(task, signal)
@@ -166,8 +166,8 @@ class DockerExecutor {
       }
       signal.throwIfAborted()
     } catch (error) {
-      // The create request is never aborted, because that could leak a container. The container is
-      // removed here instead.
+      // The create request itself is never aborted, because Docker could still create the container
+      // and nothing would remove it. After an abort, the container is removed here instead.
       await this.#remove(task.id, neverAborted)
       await this.#volumes.undo(volumes, neverAborted)
       throw error
@@ -204,7 +204,8 @@ class DockerExecutor {
         return { ...helper, addresses, ...(mac === '' ? {} : { mac }) }
       }),
     )
-    // Docker would start the container and silently bind no ports.
+    // Reject host ports if all networks are internal. Docker would start the container without
+    // binding the ports, and would report no error.
     if (places.length > 0 && places.every(({ isInternal }) => isInternal)) checkNoHostPorts(ports)
     return places
   }
@@ -287,10 +288,11 @@ class DockerExecutor {
   async #start(task: Task, signal: AbortSignal): Promise<Started> {
     const id = await this.#idOf(task.id, signal)
     const before = await this.#mustInspect(task.id, id, signal)
-    // Docker would restart an exited container, but a task must run only once.
+    // Start the container only if it has never run. Docker would restart an exited container, but a
+    // task must run only once.
     if (before.state !== 'created') return startedOf(before, this.#overlayOf)
-    // The machine may have rebooted since `prepare`, which clears files in memory and may leave
-    // disks unmounted.
+    // The machine may have rebooted since `prepare`. A reboot clears the files in memory and may
+    // leave disks unmounted.
     await this.#placeFiles(task, signal)
     await this.#volumes.place(task, signal)
     await this.#starts.run(async () => {
@@ -317,8 +319,8 @@ class DockerExecutor {
   }
 
   /**
-   * Stops the containers of tasks. Docker shuts down after the agent and stops the standalone
-   * containers itself.
+   * Stops only the containers of tasks. Docker shuts down after the agent, and then stops the
+   * standalone containers.
    */
   async #stopAll(signal: AbortSignal): Promise<void> {
     const found = await this.#list(signal)
@@ -357,9 +359,9 @@ class DockerExecutor {
   }
 
   /**
-   * Waits for the container to exit. The container is inspected only once the event stream is open,
-   * so that no exit is missed. It is inspected again after each reconnection, because events are
-   * lost while the stream is down.
+   * Waits for the container to exit. The container is not inspected until the event stream is open,
+   * so that no exit is missed. The container is inspected again after each reconnection, because
+   * events are lost while the stream is down.
    */
   async #wait(taskId: TaskId, signal: AbortSignal): Promise<Exit> {
     const id = await this.#idOf(taskId, signal)

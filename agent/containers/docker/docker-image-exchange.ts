@@ -5,10 +5,11 @@
 //
 //   node --> incoming file --> checked --> rewritten --> POST /images/load
 //
-// The requested digest is lost on the way. An archive cannot carry a registry digest, and with
-// containerd's image store the image ID is the manifest digest, which differs between nodes. The
-// image therefore gets an extra name that contains the digest (see digestName), and
-// docker-images.ts looks it up by that name.
+// After the transfer, Docker cannot find the image by the requested digest. An archive cannot carry
+// a registry digest. The image ID does not help either: with containerd's image store, the ID is
+// the manifest digest, which differs between nodes. The image therefore gets an extra name that
+// contains the requested digest (see digestName), and docker-images.ts looks the image up by that
+// name.
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { type JsonRecord, list, record, text } from '../../../core/base/loose-json.ts'

@@ -67,8 +67,8 @@ export function dockerImages(client: DockerClient): PullSource {
       const id = await idOf(name, signal)
       if (id !== undefined) return { name, id }
       if (digest === undefined) return undefined
-      // An image that never was in a registry is pinned by its ID. Its tag is preferred because it
-      // is more readable.
+      // An image that has never been in a registry is pinned by its ID. If the tag refers to the
+      // same image, the tag is used because it is more readable.
       const byTag = imageOf({ image: tagged })
       const idByTag = await idOf(byTag, signal)
       if (idByTag === digest) return { name: byTag, id: digest }

@@ -12,7 +12,7 @@ import type { LogEntry, LogOptions } from '../executor.ts'
 
 /** A line longer than this limit means that the stream is not a valid log. */
 const lineBytesMax = 16 * 1024 * 1024
-/** Log drivers split long lines into pieces of this size. */
+/** Log drivers split long lines into fragments of this size. */
 const pieceBytes = 16 * 1024
 /** The length of an RFC 3339 timestamp with nine decimals, a time zone and a trailing space. */
 const timeBytesMax = 36
@@ -66,7 +66,8 @@ export async function* parseFrames(
 }
 
 /**
- * Parses the log stream of a container with a terminal. The program might never write a newline.
+ * Parses the log stream of a container with a terminal. The parser must cope with a program that
+ * never writes a newline.
  */
 export async function* parseLines(
   body: AsyncIterable<Uint8Array>,
@@ -91,8 +92,8 @@ export async function* parseLines(
 }
 
 /**
- * Returns the offset of the second piece of an unfinished line, or 0 if that piece has not arrived
- * yet. Throws `damaged-data` if the line exceeds the limit without being split.
+ * Returns the offset of the second fragment of an unfinished line, or 0 if that fragment has not
+ * arrived yet. Throws `damaged-data` if the line exceeds the limit without being split.
  */
 function nextPiece(line: Uint8Array): number {
   if (line.length < pieceBytes + timeBytesMax) return 0
@@ -107,8 +108,8 @@ function nextPiece(line: Uint8Array): number {
 }
 
 /**
- * Splits a line into its pieces. Docker sends a line over 16 KiB as pieces that each have a
- * timestamp, with no newline between them.
+ * Splits a line into its fragments. Docker sends a line over 16 KiB as several fragments. Each
+ * fragment has a timestamp, and there is no newline between fragments.
  */
 function* parsePieces(line: Uint8Array): Iterable<LogEntry> {
   let rest = line

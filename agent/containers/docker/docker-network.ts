@@ -4,10 +4,10 @@
 //   container -- veth -- sk-NETWORK (bridge) -- TAP -- data plane -- other nodes
 //                        ^ created by the agent; Docker adopts it and adds the gateway address
 //
-// Docker must never choose a container address, because it does not know which addresses other
-// nodes use. Its allocation range therefore contains only the gateway. A helper network has the
-// overlay's name if that name is free, and two labels by which the agent finds it and hides it from
-// listings.
+// Docker must never choose a container address, because Docker does not know which addresses other
+// nodes use. The network's allocation range therefore contains only the gateway. A helper network
+// has the overlay's name if that name is free. It also has two labels, which the agent uses to find
+// the network and to hide it from listings.
 
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError, hasCode } from '../../../core/base/error.ts'
@@ -130,9 +130,9 @@ export function takesAllEndpoints(engineVersion: string): boolean {
 
 /**
  * Returns the endpoints to include in the create request. The caller connects the remaining
- * endpoints afterwards. All endpoints are included if possible, because API 1.44 to 1.53 ignore the
- * MAC address in a connect request (moby, api/docs/CHANGELOG.md, v1.54), and Docker 28 and later
- * then choose a random address.
+ * endpoints afterwards. All endpoints are included if possible, because connecting later can lose
+ * the MAC address. API 1.44 to 1.53 ignore the MAC address in a connect request (moby,
+ * api/docs/CHANGELOG.md, v1.54), and Docker 28 and later then choose a random address.
  */
 export function endpointsAtCreation(
   endpoints: readonly EndpointPlan[],
@@ -193,8 +193,8 @@ export class HelperNetworks {
   async ensure(plan: NetworkPlan, signal: AbortSignal): Promise<HelperNetwork> {
     const found = (await this.list(signal)).find(({ id }) => id === plan.id)
     if (hasIp6(plan) && !plan.isInternal) {
-      // Enable forwarding before Docker does. Docker does not preserve this host's routes, and up
-      // to version 26 it does not block outside traffic.
+      // Enable forwarding here, so that Docker does not enable it. Docker would not preserve this
+      // host's routes, and up to version 26 it would not block outside traffic.
       this.#forwarding?.guard([...this.#bridges6(), plan.bridge])
       this.#forwarding?.open([6])
     }

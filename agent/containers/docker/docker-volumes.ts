@@ -19,7 +19,8 @@ export function dockerVolumes(client: DockerClient): VolumeSource {
       const request = { method: 'GET', path: '/events', query: { filters } } as const
       const { body } = await client.stream(request, signal)
       yield
-      // Anonymous volumes are ignored, because they are created and removed with every container.
+      // Events of anonymous volumes are ignored. Such volumes are created and removed together with
+      // their containers, and do not affect the list of named volumes.
       for await (const event of parseJsonLines(body)) {
         if (!unnamedPattern.test(text(record(event['Actor'])['ID']))) yield
       }
@@ -56,7 +57,8 @@ function found(value: unknown): readonly FoundVolume[] {
   if (name === '' || unnamedPattern.test(name)) return []
   if (isRemoteVolume({ driver: text(volume['Driver']), options })) return [{ name, isRemote: true }]
   const directory = text(volume['Mountpoint'])
-  // A volume with options is a mount, whose files are present only while a container uses it.
+  // A volume with options mounts another file system. Its files are present only while a container
+  // uses the volume.
   const isDirectory = Object.keys(options).length === 0
   return [
     {

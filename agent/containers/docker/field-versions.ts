@@ -100,7 +100,7 @@ export function neededVersion(request: JsonRecord, usual: string): string | unde
 /**
  * Throws `not-supported` if the request uses fields that the engine would ignore. `asked` is the
  * client's API version. Fields newer than that version are not checked, because they have no effect
- * in it.
+ * for such a client anyway.
  */
 export function requireFields(
   request: JsonRecord,

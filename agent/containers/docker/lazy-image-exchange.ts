@@ -1,5 +1,5 @@
-// Loads the code that exchanges Docker images with other nodes on first use. Most nodes that have a
-// registry never need it.
+// Lazily loads the code that exchanges Docker images with other nodes. Most nodes that can use a
+// registry never need that code.
 
 import { join } from 'node:path'
 import type { DaemonConfig } from '../../base/config.ts'

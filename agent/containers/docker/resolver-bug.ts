@@ -1,7 +1,7 @@
-// Works around a bug in some Docker releases. If all networks of a container are internal, their
+// Works around a bug in some Docker releases. If all networks of a container are internal, Docker's
 // resolver forwards no DNS queries, even to a server on those networks. The container would get
-// SERVFAIL until the agent serves DNS inside it. Such a task therefore gets a resolv.conf that
-// points directly to the agent at the gateway.
+// SERVFAIL until the agent serves DNS inside the container. Such a container therefore gets a
+// resolv.conf that points directly to the agent at the gateway address.
 //
 // Moby's pull request 47538 introduced the bug (also in 23.0 and 25.0), and pull request 47821
 // fixed it.

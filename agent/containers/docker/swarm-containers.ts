@@ -1,6 +1,6 @@
-// Delays a task while a Docker Swarm container on the same engine uses its volumes or host ports.
-// This happens when a user migrates the same stacks from Swarm. Waiting ensures that two databases
-// never write to one volume, and that the host port is free when the task starts.
+// Delays a task while a Docker Swarm container on the same engine uses the task's volumes or host
+// ports. This happens when a user migrates the same stacks from Swarm. Waiting ensures that two
+// databases never write to one volume, and that the host port is free when the task starts.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { list, number, record, text, texts } from '../../../core/base/loose-json.ts'
@@ -10,7 +10,7 @@ import { nodeLabel, taskLabel } from '../labels.ts'
 import type { DockerClient } from './docker-client.ts'
 
 /**
- * How long a task waits before it reports the conflict. The containers of a removed service
+ * How long a task waits before it reports the conflict. The containers of a removed Swarm service
  * normally exit much sooner.
  */
 const waitMsMax = 60_000

@@ -39,9 +39,12 @@ export interface ArchivedImage {
 /** The limit on files in an archive. An image has about three files per layer. */
 const filesMax = 10_000
 const documentBytesMax = 4 * 1024 * 1024
-/** The limit on nested indexes. Image builders nest at most one index inside another. */
+/**
+ * The limit on the nesting depth of image indexes. Image builders nest at most one index inside
+ * another.
+ */
 const indexDepthMax = 3
-/** A longer chain of links is treated as a loop. */
+/** A chain with more links than this is treated as a loop. */
 const linksMax = 8
 
 /**
@@ -120,8 +123,8 @@ class ArchiveFiles {
   /** Returns the location of a file's content, or undefined if the file is missing. */
   range(name: string): FileRange | undefined {
     let place = this.#table.get(posix.normalize(name))
-    // Older versions of Docker store a repeated layer once and link to it. Deduplication tools also
-    // create hard links in unpacked archives.
+    // Links must be followed, because older versions of Docker store a repeated layer once and link
+    // to it. Deduplication tools also create hard links in unpacked archives.
     for (let links = 0; place !== undefined && links <= linksMax; links++) {
       if ('offset' in place) return { path: this.#archive.path, ...place }
       place = this.#table.get(place.link)

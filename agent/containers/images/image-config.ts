@@ -58,8 +58,8 @@ const layersMax = 127
 const digestPattern = /^sha256:[a-f0-9]{64}$/
 
 /**
- * Parses an image configuration. Throws `invalid-argument` if it does not list valid layers, and
- * `too-large` if it lists too many.
+ * Parses an image configuration. Throws `invalid-argument` if the configuration does not list valid
+ * layers, and `too-large` if it lists too many.
  */
 export function parseImageDocument(source: string): ImageDocument {
   const json = record(parseJson(source))

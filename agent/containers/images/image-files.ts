@@ -1,6 +1,6 @@
 // Looks up paths in the layers of an image without mounting them, following the rules of overlayfs.
 // The topmost layer that contains a path wins. A directory shows the entries of all layers, down to
-// the first layer in which it is opaque.
+// the first layer in which the directory is marked opaque.
 //
 // Images are untrusted. This file resolves symbolic links itself, because the kernel would follow
 // them out of the image.
@@ -15,13 +15,13 @@ import { readTextAt } from './layer-directory.ts'
 export interface ImageEntry {
   readonly stat: Stats
   /**
-   * The entry's path on the host. For a directory, the paths in all layers that contribute to it,
+   * The entry's path on the host. A directory has one path for each layer that contributes to it,
    * top layer first.
    */
   readonly places: readonly string[]
 }
 
-/** As in the kernel, a longer chain of links is treated as a loop. */
+/** As in the kernel, a chain with more links than this is treated as a loop. */
 const linksMax = 40
 
 /**
@@ -54,8 +54,9 @@ export function findInImage(layers: readonly string[], path: string): ImageEntry
 }
 
 /**
- * Resolves all links in a path of the image. Missing components are kept unchanged so that they can
- * be created, because dangling links such as /etc/resolv.conf are common.
+ * Resolves all links in a path of the image. Missing components are kept unchanged, so that the
+ * caller can create them. This case is common, because files such as /etc/resolv.conf are often
+ * dangling links.
  */
 export function resolveInImage(layers: readonly string[], path: string): string {
   const ahead = partsOf(path)

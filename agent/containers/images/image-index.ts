@@ -9,10 +9,10 @@
 //   reserve             space for rewriting the index, so that images can be removed from a full disk
 //   partial/HEX         a partial blob, whose download can resume even after a restart
 //
-// The index is written last and read first. Files that it does not list are removed at startup. If
-// the index is unreadable, layers that its copy does not list are moved to layers.damaged/ instead.
-// An image with unreadable parts keeps its names and remaining parts until it is pulled, loaded or
-// removed.
+// The index is written last and read first. Files that the index does not list are removed at
+// startup. If the index is unreadable, index.copy is used, and layers that the copy does not list
+// are moved to layers.damaged/ instead of being removed. An image with unreadable parts keeps its
+// names and remaining parts until it is pulled, loaded or removed.
 
 import { rmSync } from 'node:fs'
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
@@ -34,8 +34,9 @@ import { type ImageDocument, parseImageDocument } from './image-config.ts'
 export interface LayerRow {
   readonly diffId: string
   /**
-   * The name of the layer's directory under layers/. It is short because all layer names must fit
-   * in one page of mount options. The key `folder` is stored on disk, so it must keep its name.
+   * The name of the layer's directory under layers/. The name is short, because the mount options
+   * list all layers of an image and must fit in one memory page. The key `folder` is stored on
+   * disk, so it must keep its name.
    */
   readonly folder: string
   readonly sizeBytes: number
@@ -65,7 +66,10 @@ export interface ImageRow {
 interface DamagedRow {
   readonly row: JsonRecord
   references: readonly string[]
-  /** Undefined if the layers are listed only in the unreadable configuration. */
+  /**
+   * The digests of the image's layers, or undefined if only the unreadable configuration lists
+   * them.
+   */
   readonly diffIds: readonly string[] | undefined
 }
 
@@ -74,8 +78,8 @@ export interface ImageIndexOptions {
   readonly directory: string
   readonly damages: Damages
   /**
-   * The disk space reserved for the index. The default is enough for the index and its copy with a
-   * few thousand layers.
+   * The disk space reserved for the index. The default is enough for an index of a few thousand
+   * layers and for its copy.
    */
   readonly reserveBytes?: number
 }
@@ -133,7 +137,8 @@ export class ImageIndex {
     for (const row of list(saved['images']).map(record)) await index.#openImage(row)
     for (const name of directories)
       index.#lastDirectory = Math.max(index.#lastDirectory, Number(name) || 0)
-    // Errors can be ignored here, because containers register their images again at each startup.
+    // A failure to list the holders can be ignored, because containers register their images again
+    // at each startup.
     for (const name of await disk.list(`${directory}/holders`).catch(() => [])) {
       const dot = name.indexOf('.')
       index.#holdersOf(`sha256:${name.slice(0, dot)}`).add(name.slice(dot + 1))
@@ -155,14 +160,16 @@ export class ImageIndex {
     try {
       index = await loadState(this.#disk, path)
     } catch (error) {
-      // If the index cannot be renamed, it cannot be overwritten either, so the error is ignored.
+      // The damaged index is renamed so that it is not overwritten. A failed rename can be ignored,
+      // because overwriting the file would then fail too.
       await this.#damages
         .setAside({ path, reason: reasonWithoutRemedy(error), remedy })
         .catch(() => undefined)
     }
     if (index?.type === 'value') return { saved: record(index.value), isWhole: true }
     const copy = await loadState(this.#disk, `${path}.copy`).catch(() => undefined)
-    // The copy is written after the index. If both are absent, the store is new.
+    // An absent index alone does not prove that the store is new. The store is new if the copy,
+    // which is written after the index, is absent too.
     const isNew = index !== undefined && copy?.type === 'absent'
     if (index !== undefined && !isNew) {
       this.#damages.report({ path, reason: 'the file is missing', remedy })
@@ -313,8 +320,8 @@ export class ImageIndex {
     const path = `${this.#directory}/index`
     const bytes = encodeState({ value })
     await replaceFile(this.#disk, path, bytes)
-    // A failure to write the copy is harmless, because layers that an outdated copy omits are never
-    // deleted.
+    // A failure to write the copy is harmless. If an outdated copy is ever used, the layers that it
+    // omits are set aside and not deleted.
     void this.#copy.put(bytes)
   }
 
@@ -349,7 +356,8 @@ export class ImageIndex {
   /** Returns the layers that no image uses. */
   unusedLayers(): readonly LayerRow[] {
     const lost = [...this.#lost.values()].map(({ diffIds }) => diffIds)
-    // If the layers of a damaged image are unknown, any layer might belong to that image.
+    // If the layers of a damaged image are unknown, any layer might belong to that image, so no
+    // layer counts as unused.
     if (lost.includes(undefined)) return []
     const known = [...this.images.values()].flatMap(({ document }) => document.diffIds)
     const used = new Set([...known, ...lost.flatMap((diffIds) => diffIds ?? [])])
@@ -369,8 +377,8 @@ export class ImageIndex {
   }
 
   /**
-   * Replaces the recorded holders. `all` maps each holder to the ID of its image, or to undefined
-   * if the image is unknown.
+   * Replaces the recorded holders, which are the containers that use images. `all` maps each holder
+   * to the ID of its image, or to undefined if the image is unknown.
    */
   settleHolders(all: ReadonlyMap<string, string | undefined>): void {
     for (const id of this.#holders.keys()) {

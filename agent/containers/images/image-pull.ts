@@ -1,6 +1,7 @@
-// Performs the registry side of a pull. It resolves an image name to a configuration and a list of
-// layers that the store can fetch. Blobs are downloaded to files named by digest, so that an
-// interrupted pull can resume and a blob shared by two images is downloaded once.
+// Performs the part of a pull that contacts the registry. It resolves an image name to a
+// configuration and a list of layers that the store can fetch. Blobs are downloaded to files that
+// are named by digest. An interrupted pull can therefore resume, and a blob that two images share
+// is downloaded only once.
 
 import { rm } from 'node:fs/promises'
 import { CodedError, hasCode } from '../../../core/base/error.ts'

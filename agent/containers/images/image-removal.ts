@@ -14,8 +14,8 @@ export type Removed = { readonly untagged: string } | { readonly deleted: string
 /** An image that was pulled for a task is removed after it has been unused for this long. */
 const unusedMsMax = 7 * 24 * 3_600_000
 /**
- * How long a pushed image is kept for a service to use it, even on a full disk. No node could fetch
- * the image again.
+ * How long a pushed image is kept while no service uses it yet. It is kept even on a full disk,
+ * because no node could fetch the image again after its removal.
  */
 const pushedMsMax = 24 * 3_600_000
 /** How long the layers of an interrupted pull are kept for another attempt. */
@@ -26,7 +26,7 @@ const fullShare = { from: 0.85, to: 0.8 }
 /**
  * Removes a name, and removes the image if that was its last name. A reference by ID removes all
  * names. Throws `conflict` with Docker's message if the image is in use or has several tags. With
- * `isForced`, the names are removed anyway, and an image that is in use remains without a name.
+ * `isForced`, the names are removed anyway. An image that is in use then remains, but has no name.
  */
 export async function removeImage(
   index: ImageIndex,
@@ -113,8 +113,8 @@ export function imagesToCollect(
   index: ImageIndex,
   { space, nowMs }: { readonly space: DiskSpace; readonly nowMs: number },
 ): readonly ImageRow[] {
-  // A pushed image without a name is not protected, because it is only part of a push or was
-  // replaced by a later push.
+  // A pushed image without a name is not protected. Such an image is only one part of a push, or a
+  // later push has replaced it.
   const isAwaited = ({ isPushed, references, usedAtMs }: ImageRow): boolean =>
     isPushed === true && references.length > 0 && nowMs - usedAtMs < pushedMsMax
   const free = [...index.images.values()]
@@ -132,8 +132,8 @@ export function imagesToCollect(
 }
 
 /**
- * Returns the unused layers that belonged to the images just removed, or that are too old to keep
- * for a retried pull.
+ * Returns the unused layers to remove. These are the layers of the images that were just removed,
+ * and layers that are too old to keep for a retried pull.
  */
 export function layersToCollect(
   index: ImageIndex,

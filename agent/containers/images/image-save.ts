@@ -2,8 +2,9 @@
 //
 //   HEX.json   HEX/layer.tar ...   manifest.json     a shared layer is stored only once
 //
-// A layer's archive is rebuilt from its record and its unpacked files. The result is identical to
-// the original archive, so it matches the digest in the image configuration.
+// A layer's archive is rebuilt from the layer's record (see layer-record.ts) and unpacked files.
+// The result is identical to the original archive, so it matches the digest in the image
+// configuration.
 
 import { constants, existsSync } from 'node:fs'
 import { open } from 'node:fs/promises'
@@ -33,8 +34,8 @@ export interface SavedLayer {
 const chunkBytes = 256 * 1024
 
 /**
- * Yields an archive of the images. Layers whose digests are in `without` are listed but omitted,
- * because the receiver already has them.
+ * Yields an archive of the images. Layers whose digests are in `without` are listed in the
+ * manifest, but their content is omitted because the receiver already has it.
  */
 export async function* writeArchive(
   images: readonly SavedImage[],

@@ -48,9 +48,9 @@ export interface StoredImage {
   readonly config: ImageConfig
   readonly document: ImageDocument
   /**
-   * The layer directories, top layer first, for the lowerdir option of overlayfs. mount(2) accepts
-   * only one page of options. 127 absolute paths may exceed that, but paths relative to
-   * `layersDirectory` always fit.
+   * The layer directories, top layer first, for the lowerdir option of overlayfs. The options of
+   * mount(2) must fit in one memory page. The absolute paths of 127 layers may exceed that size,
+   * but paths relative to `layersDirectory` always fit.
    */
   readonly layers: readonly string[]
   readonly sizeBytes: number
@@ -100,7 +100,7 @@ export async function openImageStore(options: ImageStoreOptions): Promise<ImageS
 export class ImageStore {
   /** The directory that contains all layer directories. */
   readonly layersDirectory: string
-  /** This machine's architecture under its Go name, such as "amd64". */
+  /** This machine's architecture as the Go language names it, such as "amd64". */
   readonly architecture: string = architectureName()
   /** The settings for connections to registries. */
   readonly registries: RegistryHttpOptions
@@ -163,8 +163,8 @@ export class ImageStore {
         image.digest === undefined
           ? await this.#findIfTagUnchanged(image, options)
           : this.#findRow(reference)
-      // An image that was pulled for another platform has the same multi-platform digest, so the
-      // platform must be checked too.
+      // The variants of a multi-platform image share one digest. The local image may therefore be
+      // for another platform, so its platform must be checked too.
       const isOwn =
         known !== undefined && isOwnPlatform(platformOf({ platform: known.document.json }))
       if (isOwn) return this.#describe(known)
@@ -192,7 +192,7 @@ export class ImageStore {
   /**
    * Logs in to a registry with `auth`, which has the same format as in `pull`. Returns an identity
    * token that can be stored instead of the password, or ''. Throws `unauthenticated` with Docker's
-   * message, or unavailable.
+   * message, or `unavailable`.
    */
   async logIn(
     server: string,
@@ -209,8 +209,8 @@ export class ImageStore {
     source: AsyncIterable<Uint8Array>,
     options: ProgressOptions & {
       /**
-       * Returns the names to use instead of the names in the archive. It may throw to reject the
-       * image.
+       * Returns the names to use instead of the names in the archive. The function may throw to
+       * reject the image.
        */
       readonly namesOf?: (id: string) => readonly string[]
       /**
@@ -348,8 +348,8 @@ export class ImageStore {
   }
 
   /**
-   * Replaces the recorded holders. Each holder maps to the ID of its image, or to undefined if the
-   * image is unknown.
+   * Replaces the recorded holders, which are the containers that use images. Each holder maps to
+   * the ID of its image, or to undefined if the image is unknown.
    */
   settleHolders(holders: ReadonlyMap<string, string | undefined>): void {
     this.#index.settleHolders(holders)
@@ -380,7 +380,7 @@ export class ImageStore {
     const name = named === undefined ? '' : formatImage(named)
     const rows = [...images.values()]
     const found = rows.find((row) => row.references.includes(name))
-    // An image that never was in a registry is pinned by its ID.
+    // For an image that was never in a registry, the digest in the reference is the image ID.
     const pinned = found ?? images.get(named?.digest ?? '')
     if (pinned !== undefined || !/^[a-f0-9]+$/.test(hex)) return pinned
     const begun = rows.filter((row) => row.id.startsWith(`sha256:${hex}`))

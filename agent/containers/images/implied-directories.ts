@@ -1,7 +1,8 @@
 // Corrects the owner and mode of implied directories. A directory is implied if a layer contains
-// `tmp/file` but no entry for `tmp/`, which is common in layers written by small tools. With
-// default attributes it would hide the lower layer's owner and mode, and only root could write to
-// /tmp. As in containerd, both are copied from the lower layers once the image is complete:
+// `tmp/file` but no entry for `tmp/`, which is common in layers written by small tools. If such a
+// directory had default attributes, they would hide the owner and mode in the lower layer, and only
+// root could write to /tmp. As in containerd, the owner and mode are copied from the lower layers
+// once the image is complete:
 //
 //   layer unpacked --> list `implied` written --> image complete --> attributes copied, list removed
 //
@@ -30,7 +31,7 @@ export function hasImplied(layer: string): boolean {
 
 /**
  * Corrects the implied directories of an image. `layers` lists the layer directories, lowest first.
- * It is safe to repeat after a crash.
+ * The call is safe to repeat after a crash.
  */
 export function settleImplied(layers: readonly string[]): void {
   layers.forEach((layer, at) => {

@@ -1,5 +1,5 @@
 // Provides safe access to an untrusted directory tree, such as a layer, a volume or a container's
-// root. No path can escape from the tree, even if another process modifies it concurrently.
+// root. No path can escape from the tree, even if another process modifies the tree concurrently.
 //
 // Each path component is opened relative to the previous one, and the descriptors are kept on a
 // stack. The kernel never follows a symbolic link. Instead, this file reads the link and resolves
@@ -28,7 +28,7 @@ import { O_PATH } from '../../../net/linux/constants.ts'
 const directoryFlags = constants.O_RDONLY | constants.O_DIRECTORY | constants.O_NOFOLLOW
 /** The size limit for files that are read into memory, such as /etc/passwd. */
 const textBytesMax = 4 * 1024 * 1024
-/** As in the kernel, a longer chain of links is treated as a loop. */
+/** As in the kernel, a chain with more links than this is treated as a loop. */
 const linksMax = 40
 /**
  * The limit on directory depth, because each level holds a descriptor. Real trees are about twenty
@@ -40,8 +40,8 @@ interface Step {
   readonly name: string
   readonly fd: number
   /**
-   * The directory's modification time in seconds. It is restored on close, so that adding files
-   * does not change it.
+   * The directory's modification time in seconds. The time is restored when the directory is
+   * closed, so that adding files does not change it.
    */
   mtime: number | undefined
 }
@@ -76,7 +76,7 @@ export class LayerDirectory {
   }
 
   /**
-   * Changes to the given path. For each missing component it calls `make`, which must create the
+   * Changes to the given path. Calls `make` for each missing component, and `make` must create the
    * directory or throw. Throws `invalid-argument` if a component is not a directory or links form a
    * loop.
    */
@@ -111,7 +111,10 @@ export class LayerDirectory {
     }
   }
 
-  /** Returns to the root, because the open directories may have been removed. */
+  /**
+   * Closes the open directories and returns to the root. Call this when those directories may have
+   * been removed.
+   */
   leave(): void {
     this.#backTo(0)
   }
@@ -198,8 +201,9 @@ export function readTextAt(place: string): string {
 }
 
 /**
- * Opens a regular file for reading, or returns undefined for any other file type. A container may
- * have created a device node, and merely opening a device can have side effects.
+ * Opens a regular file for reading, or returns undefined for any other file type. The type is
+ * checked because a container may have created a device node, and merely opening a device can have
+ * side effects.
  */
 export function openFile(place: string | Buffer): number | undefined {
   let found: number

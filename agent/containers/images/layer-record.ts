@@ -1,7 +1,7 @@
 // Writes and reads layer records. A record contains a layer's tar headers and padding, and a
-// reference in place of each file's content. Together with the unpacked files, it reproduces the
-// exact archive for `image save` and for other nodes. Keeping the archive itself would double the
-// disk usage.
+// reference in place of each file's content. From the record and the unpacked files, the exact
+// archive can be rebuilt for `image save` and for other nodes. Keeping the archive itself would
+// double the disk usage.
 //
 //   frame: length, 4 | zstd of     rows:  1 | length, 4 | raw bytes of the archive
 //                                         2 | length, 4 | path | size, 8
@@ -30,7 +30,7 @@ export const layerParts = {
 const kinds = { rest: 1, content: 2 } as const
 const frameBytes = 256 * 1024
 
-/** One piece of the archive: either raw bytes or a reference to an unpacked file. */
+/** One segment of the archive, which is either raw bytes or a reference to an unpacked file. */
 export type RecordRow =
   | { readonly type: 'rest'; readonly bytes: Uint8Array }
   /** Each character of the path represents one byte (latin1). */

@@ -39,7 +39,10 @@ export class LayerStore {
   readonly #limits: LayerLimits
   readonly #unpacker: Unpacker
   readonly #fetches = createSemaphore(fetchesMax)
-  /** Layers that are being fetched and unpacked, by diff id. */
+  /**
+   * The layers that are being fetched and unpacked, keyed by the digest of the uncompressed layer
+   * (diff ID).
+   */
   readonly #inProgress = new Map<string, Promise<unknown>>()
   /**
    * For each layer, the number of pulls, loads and saves that are using it. A pinned layer is not
@@ -150,8 +153,9 @@ export class LayerStore {
   }
 
   /**
-   * Removes unused layers and returns the number of bytes freed. Unless `gone` is 'all', only the
-   * layers in `gone` and old layers from interrupted pulls are removed.
+   * Removes unused layers and returns the number of bytes freed. If `gone` is 'all', every unused
+   * layer is removed. Otherwise, only the layers in `gone` and old layers from interrupted pulls
+   * are removed.
    */
   async removeUnused(gone: ReadonlySet<string> | 'all'): Promise<number> {
     const nowMs = this.#options.clock.nowMs()
@@ -220,13 +224,13 @@ export class LayerStore {
   }
 
   /**
-   * Removes a directory in the unpacker's thread without waiting, because it may contain a million
-   * files.
+   * Removes a directory in the unpacker's thread and does not wait for the result, because the
+   * directory may contain a million files.
    */
   #removeInBackground(path: string): void {
     const { signal } = this.#closing
     this.#unpacker.run({ type: 'remove', path }, signal).catch((error: unknown) => {
-      // After a shutdown, the next startup removes the directory.
+      // If the agent is shutting down, the directory is removed at the next startup instead.
       if (signal.aborted) return
       this.#options.log('warn', 'image.rubbish', { path, reason: reasonOf(error) })
     })

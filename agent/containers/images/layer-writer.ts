@@ -51,8 +51,8 @@ export interface LayerWriterOptions {
   readonly recorder: Recorder
   readonly limits: LayerLimits
   /**
-   * Called before an archive member of type `by` replaces an existing file. It throws to prevent
-   * the replacement.
+   * Called before an archive member of type `by` replaces an existing file. The function can throw
+   * to prevent the replacement.
    */
   readonly mayReplace?: (path: string, there: Stats, by: TarEntry['type']) => void
 }
@@ -190,8 +190,8 @@ export class LayerWriter implements TarHandler {
         const { sparse, size } = entry
         this.#file = { fd, entry, ...(sparse && { holes: new SparseCursor(sparse) }) }
         this.#recorder.content(this.#pathOf(name), size)
-        // The archive of a sparse file cannot be rebuilt, because its holes look the same as stored
-        // zeros.
+        // The archive of a sparse file cannot be rebuilt, because the unpacked file does not show
+        // which zeros were holes and which were stored.
         if (sparse !== undefined) this.#recorder.markIncomplete()
         return
       }
@@ -277,7 +277,8 @@ export class LayerWriter implements TarHandler {
     const place = this.#directory.place(name)
     const own = lstatSync(place, { throwIfNoEntry: false })
     const found = find()
-    // If the name already refers to the target, replacing it could delete the target itself.
+    // The name may already refer to the target file. It is then left alone, because removing it
+    // first could delete the target itself.
     if (found !== undefined && own?.ino === found.there.ino) return
     if (own !== undefined) this.#remove(name, entry, own)
     const from = find()?.from
@@ -348,8 +349,8 @@ function lengthen(fd: number, entry: TarEntry, size: number): void {
 }
 
 /**
- * Sets a file's owner, mode and extended attributes. The owner comes first, because changing it
- * clears setuid bits and capabilities.
+ * Sets a file's owner, mode and extended attributes. The owner is set first, because changing the
+ * owner clears setuid bits and capabilities.
  */
 function applyMetadata(fd: number, entry: TarEntry): void {
   fchownSync(fd, entry.uid, entry.gid)

@@ -10,7 +10,7 @@ export interface ImagePlatform {
   readonly variant: string
 }
 
-/** Returns this machine's architecture under its Go name, which images use. */
+/** Returns this machine's architecture as the Go language names it. Images use the same names. */
 export function architectureName(): string {
   return process.arch === 'x64' ? 'amd64' : process.arch
 }
@@ -73,7 +73,8 @@ export function choosePlatform(
     const all = rows
       .map((row) => formatPlatform(platformOf(row)))
       .filter((name) => !name.startsWith('unknown'))
-    // core/spec/pull-faults.ts parses this message, also in older releases.
+    // Keep the wording of this message, because core/spec/pull-faults.ts parses it, also in older
+    // releases.
     throw new CodedError(
       'not-found',
       `no matching manifest for ${typeof asked === 'string' ? `linux/${asked}` : formatPlatform(asked)} in the manifest list entries: there is ${all.join(', ') || 'none'}`,

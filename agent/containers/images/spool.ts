@@ -1,5 +1,5 @@
-// Writes a stream to disk so that it can be read in any order. Image archives need this because
-// their manifest is the last file.
+// Writes a stream to disk so that its parts can be read in any order. Image archives need random
+// access, because the manifest that describes their files comes last.
 
 import { closeSync, createWriteStream, mkdtempSync, openSync, rmSync, writeSync } from 'node:fs'
 import { stat, statfs } from 'node:fs/promises'
@@ -13,8 +13,8 @@ import { headBytes, unpackerFor, unpackFailure } from './unpacked.ts'
 
 const lookBytes = 32 * 1024 * 1024
 /**
- * The most disk space that is kept free when an archive is written. The Raft log may be on the same
- * disk.
+ * The upper limit on the disk space that must stay free when an archive is written. Space is kept
+ * free because the Raft log may be on the same disk.
  */
 const freeBytesMost = 512 * 1024 * 1024
 const freeShareMin = 0.05
@@ -48,7 +48,10 @@ export async function spool(
   return { path, offset: 0, size: (await stat(path)).size }
 }
 
-/** Reads enough bytes to detect the compression. A pipe may deliver one byte at a time. */
+/**
+ * Reads until there are enough bytes to detect the compression. One read may not be enough, because
+ * a pipe may deliver one byte at a time.
+ */
 async function takeHead(bytes: AsyncIterator<Uint8Array>): Promise<Uint8Array> {
   let head: Uint8Array = new Uint8Array(0)
   while (head.length < headBytes) {
@@ -111,8 +114,8 @@ export function diskFullError(
 
 /**
  * Writes an archive to an unlinked file, so that nothing remains if the user interrupts the
- * program. Members that are not needed become holes and use no space. Throws `not-supported`,
- * `damaged-data` or the source's error.
+ * program. Archive members that are not needed become holes in that file and use no space. Throws
+ * `not-supported`, `damaged-data` or the source's error.
  */
 export async function spoolUnnamed(
   source: AsyncIterable<Uint8Array>,

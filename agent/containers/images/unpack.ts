@@ -15,8 +15,8 @@ export interface FileRange {
   readonly offset: number
   readonly size: number
   /**
-   * The map of a sparse member. In that case `size` includes the holes, and the stored pieces start
-   * at `offset`.
+   * The map of a sparse archive member. If it is present, `size` includes the holes, and the stored
+   * data segments start at `offset`.
    */
   readonly holes?: SparseMap
 }
@@ -58,7 +58,7 @@ export interface Unpacker {
 }
 
 const program = 'agent/containers/images/unpack.worker.ts'
-/** How long an idle thread is kept. It uses about 10 MB of memory. */
+/** How long an idle thread is kept. The thread uses about 10 MB of memory. */
 const idleMs = 3_000
 /** The worker's heap can be small, because file contents are streamed. */
 const heapMegabytes = { maxYoungGenerationSizeMb: 8, maxOldGenerationSizeMb: 128 }

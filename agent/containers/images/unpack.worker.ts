@@ -25,7 +25,9 @@ import { TarReader } from './tar/tar-reader.ts'
 import type { UnpackAnswer, UnpackJob, UnpackResult } from './unpack.ts'
 import { readRange, unpacked } from './unpacked.ts'
 
-/** Unpacking leaves this share of the disk free, up to `freeBytesMost`. */
+/**
+ * Unpacking leaves this fraction of the disk free, but never reserves more than `freeBytesMost`.
+ */
 const freeShareMin = 0.05
 const freeBytesMost = 512 * 1024 * 1024
 

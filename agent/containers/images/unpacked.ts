@@ -137,7 +137,8 @@ export function unpackFailure(error: unknown): unknown {
 
 export function headOf(range: FileRange): Uint8Array {
   const head = Buffer.alloc(headBytes)
-  // A compressed file does not begin with a hole.
+  // A compressed file never begins with a hole, so a file that does is uncompressed and need not be
+  // read.
   if (range.holes !== undefined && range.holes.parts[0]?.offset !== 0) return head
   const fd = openSync(range.path, 'r')
   try {

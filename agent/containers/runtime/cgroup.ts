@@ -6,11 +6,15 @@
 // Like the containers, the cgroups outlive the agent. They are removed together with their
 // container.
 //
-// The cgroups are placed directly under the root, contrary to systemd's CGROUP_DELEGATION. Under
-// the agent's service they would prevent it from restarting, because the kernel allows no process
-// in a cgroup that delegates controllers, and DelegateSubgroup exists only since systemd 254. As
-// systemd scopes, the containers would be stopped by systemd at shutdown instead of by the agent.
-// systemd cannot disable a controller in the root while the agent's cgroup delegates it.
+// The cgroups are placed directly under the root, although systemd's CGROUP_DELEGATION document
+// advises against it. This is safe, because systemd cannot disable a controller in the root while
+// the `skep` cgroup delegates that controller. Both alternatives have problems:
+//
+// - Cgroups under the agent's service would prevent the agent from restarting. The service's
+//   cgroup would have to delegate controllers, and the kernel allows no process in such a cgroup.
+//   DelegateSubgroup avoids the problem, but exists only since systemd 254.
+// - If the containers were systemd scopes, systemd would stop them at shutdown, and the agent
+//   could not stop them itself.
 
 import {
   existsSync,
@@ -47,7 +51,7 @@ export interface CgroupUsage {
   readonly cpuNs: number
   readonly memoryBytes: number
   readonly memoryBytesMax: number
-  /** The part of `memoryBytes` that is page cache which the kernel can reclaim. */
+  /** The part of `memoryBytes` that is reclaimable page cache. */
   readonly cacheBytes: number
   readonly processes: number
 }
@@ -135,8 +139,8 @@ export function openCgroups(): Cgroups {
 export function cgroupsIn(mounts: string): Cgroups | undefined {
   const { trees: all, unified } = cgroupMountsIn(mounts)
   const trees = [...all].filter(([name]) => controllers.has(name))
-  // blkio is used only for statistics. It comes last because processes are listed from the first
-  // tree, and containers of older agents have no blkio cgroup.
+  // blkio is used only for statistics. It must not come first, because processes are listed from
+  // the first tree, and containers that older agents started have no blkio cgroup.
   const counting = [...all].filter(([name]) => name === 'blkio')
   if (trees.length > 0) return firstVersion(new Map([...trees, ...counting]))
   return unified === undefined ? undefined : secondVersion(unified)
@@ -208,7 +212,8 @@ function firstVersion(trees: ReadonlyMap<string, string>): Cgroups {
     freeze: (id, isFrozen) => {
       writeFileSync(join(directory('freezer', id), 'freezer.state'), isFrozen ? 'FROZEN' : 'THAWED')
     },
-    // FREEZING counts as frozen too. That state lasts while a process is busy in the kernel.
+    // The state FREEZING also counts as frozen. A cgroup stays in that state while one of its
+    // processes is busy in the kernel.
     isFrozen: (id) => textIn(join(directory('freezer', id), 'freezer.state')).startsWith('FR'),
     list: (beforeMs) => [
       ...new Set(
@@ -231,8 +236,8 @@ function firstSettings(limits: ContainerLimits): readonly Setting[] {
     add('cpu', 'cfs_quota_us', quotaUs(nanoCpus))
   }
   if (memoryBytes !== undefined) {
-    // The memsw file exists only with swap accounting. Its limit must never be below the memory
-    // limit, so it is lifted while that limit changes.
+    // The memsw file exists only with swap accounting. The memsw limit must never be below the
+    // memory limit, so it is removed while the memory limit changes.
     add('memory', 'memsw.limit_in_bytes', -1, true)
     add('memory', 'limit_in_bytes', memoryBytes)
     add('memory', 'memsw.limit_in_bytes', swapAndMemory(limits, memoryBytes), true)
@@ -309,7 +314,7 @@ function secondVersion(root: string): Cgroups {
 /**
  * Enables as many controllers as possible for the containers, and returns the enabled controllers.
  * systemd cannot disable a controller while the parent cgroup delegates it. The parent cgroup
- * itself has no processes, because the kernel forbids that.
+ * itself has no processes, because the kernel allows none in a cgroup that delegates controllers.
  */
 function enableControllers(root: string): ReadonlySet<string> {
   const directories = [root, join(root, parent)]

@@ -42,7 +42,10 @@ export interface StoredContainers {
    * being deleted.
    */
   readonly gone: readonly string[]
-  /** The IDs of unreadable containers, including those that an earlier startup found. */
+  /**
+   * The IDs of unreadable containers, including containers that were found unreadable at an earlier
+   * startup of the agent.
+   */
   readonly damaged: readonly string[]
   /** False if the directory could not be listed, so other containers may exist. */
   readonly isWhole: boolean
@@ -56,8 +59,8 @@ const fileNames = {
   wanted: 'wanted',
 } as const
 /**
- * The directories of the container's overlayfs mount. Their mode ignores the agent's umask, because
- * "/" in the container has the mode of `upper`.
+ * The directories of the container's overlayfs mount. The agent's umask is not applied to them,
+ * because the mode of `upper` becomes the mode of "/" in the container.
  */
 const parts = ['upper', 'work', 'root'] as const
 const openMode = 0o755
@@ -104,7 +107,9 @@ export class ContainerFiles {
     return { containers, gone: [...gone], damaged: [...damaged], isWhole: names !== undefined }
   }
 
-  /** Returns the IDs of damaged containers that an earlier startup moved aside. */
+  /**
+   * Returns the IDs of damaged containers that were moved aside at an earlier startup of the agent.
+   */
   #damaged(): readonly string[] {
     const names = this.#files.list(`${this.#directory}.damaged`) ?? []
     return names.flatMap((name) => namePattern.exec(name)?.[1] ?? [])
@@ -123,8 +128,9 @@ export class ContainerFiles {
   }
 
   /**
-   * Reports a damaged container. After a read error the directory stays in place for another
-   * attempt, because it may be intact and nothing writes to it.
+   * Reports a damaged container. After a read error, the directory is not moved, because it may be
+   * intact and can be read again at the next startup. Leaving it is safe, because nothing writes to
+   * it.
    */
   #reportDamaged(
     id: string,
@@ -226,7 +232,8 @@ export class ContainerFiles {
     await this.changeRequest(whole)
     if (isHidden) {
       await this.#files.remove(this.#path(config.id, 'request'))
-      // The launcher executable contains the container's command and environment.
+      // The launcher executable is removed too, because it contains the container's command and
+      // environment.
       await this.#files.disk.remove(`${this.at(config.id)}/${launchFiles.program}`)
     }
     await this.change(whole)

@@ -3,8 +3,8 @@
 //   created --start--> running --exit--> ended --start--> ...
 //
 // A launcher is the parent process of its container and outlives the agent (see launch.ts). After a
-// restart, the agent adopts each container by reading the launcher's status file and reopening its
-// FIFO. It also cleans up after containers that exited in the meantime.
+// restart, the agent adopts each container by reading the launcher's status file and reopening the
+// launcher's FIFO. The agent also cleans up after containers that exited in the meantime.
 
 import { closeSync, constants, openSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
@@ -167,8 +167,8 @@ export class ContainerSupervisor {
       waitForEnd(spawn(program.bytes, given))
       return program
     } catch (error) {
-      // Remove the port rules while the ports are still reserved, so that the rules of their next
-      // owner are not removed by mistake.
+      // Remove the port rules while the ports are still reserved. Otherwise another container could
+      // take a port first, and its rules would be removed by mistake.
       networks.close(config)
       throw error
     } finally {
@@ -226,8 +226,8 @@ export class ContainerSupervisor {
   }
 
   /**
-   * Records an exit. The state is written to disk before it is reported, so that it stays the same
-   * after a power failure.
+   * Records an exit. The state is written to disk before it is reported, so that a power failure
+   * cannot change a state that was already reported.
    */
   async #ended(held: HeldContainer, state: ContainerState): Promise<void> {
     held.isEnding = true
@@ -246,8 +246,8 @@ export class ContainerSupervisor {
     try {
       await files.end(held.config, state)
     } catch (error) {
-      // The disk may be full. The launcher's status file has the same information, except for an
-      // OOM kill.
+      // The disk may be full. Little is lost, because the launcher's status file has the same
+      // information, except for whether an OOM kill occurred.
       log('warn', 'container.end-not-kept', { container: id, error: reasonOf(error) })
     }
   }
@@ -383,8 +383,8 @@ export class ContainerSupervisor {
   }
 
   /**
-   * Records an exit that happened while the agent was not running, so there are no waiters to
-   * notify.
+   * Records an exit that happened while the agent was not running. No callers are waiting for such
+   * an exit, so none are notified.
    */
   #recordMissedExit(held: HeldContainer, state: ContainerState): void {
     held.state = { ...state, status: 'ended', pid: 0 }
@@ -420,7 +420,10 @@ function failureOf(
   return { error, exitCode: /not found|no such/.test(error) ? 127 : 126 }
 }
 
-/** Returns the ports that were assigned to a container when it started during this boot. */
+/**
+ * Returns the ports that were assigned to a container when it started, provided that the machine
+ * has not rebooted since.
+ */
 function portsIn(directory: string): readonly ForwardedPort[] {
   const found = parseJson(readTextIfAny(join(directory, 'ports.json')))
   return Array.isArray(found) ? (found as readonly ForwardedPort[]) : []

@@ -1,6 +1,7 @@
 // Defines the resolved config, which is a container's configuration merged with the defaults of its
-// image. It is written to the container's directory at creation, so that a restarted agent has all
-// the information that it needs. Only the name, limits and networks can change later.
+// image. The resolved config is written to the container's directory at creation, so that a
+// restarted agent has all the information that it needs. Only the name, limits and networks can
+// change later.
 
 import type { ContainerConfig } from '../container-config.ts'
 
@@ -9,7 +10,7 @@ type StoredOtherwise =
   | ('image' | 'command' | 'args' | 'dir' | 'tty' | 'openStdin' | 'init' | 'readOnly' | 'mounts')
   | ('stopSignal' | 'stopGraceNs' | 'files' | 'privileges' | 'isolation' | 'logDriver')
 
-/** The optional fields of a container config that always have a value once it is resolved. */
+/** The optional fields of a container config that always have a value in the resolved config. */
 type Settled =
   | ('env' | 'user' | 'groups' | 'hostname' | 'shmBytes' | 'hosts' | 'ulimits' | 'sysctls')
   | ('capabilityAdd' | 'capabilityDrop')

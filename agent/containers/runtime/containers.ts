@@ -59,8 +59,9 @@ export interface ImageSource {
   readonly hold: (imageId: string, holder: string) => void
   readonly release: (imageId: string, holder: string) => void
   /**
-   * Replaces the recorded holders at startup, which repairs any records lost in a power failure.
-   * Each holder maps to the ID of its image, or to undefined if the image is unknown.
+   * Replaces the recorded holders, which are the containers that use images. It is called at
+   * startup, and so repairs any records lost in a power failure. Each holder maps to the ID of its
+   * image, or to undefined if the image is unknown.
    */
   readonly settleHolders: (holders: ReadonlyMap<string, string | undefined>) => void
   /** The directory that contains all layer directories. */
@@ -144,8 +145,8 @@ export class Containers {
     const { containers, gone, damaged, isWhole } = this.#files.open()
     this.#damaged = isWhole ? damaged : [...damaged, '']
     for (const id of damaged) {
-      // A damaged container is killed, because the agent could not prevent a second copy of it from
-      // starting.
+      // A damaged container is killed. The agent cannot track such a container, so it could not
+      // prevent a second copy from starting while the first still runs.
       if (killLauncher(this.directoryOf(id))) void this.#supervisor.removeCgroups(id)
     }
     for (const stored of containers) {
@@ -164,8 +165,8 @@ export class Containers {
   }
 
   /**
-   * Removes leftover cgroups. Unknown cgroups are removed only if they are old, because another
-   * agent on this machine may have just created them.
+   * Removes leftover cgroups. Unknown cgroups are removed only if they are old, because a recent
+   * one may belong to a container that another agent on this machine is starting.
    */
   #removeOldCgroups(gone: readonly string[]): void {
     const { cgroups, clock } = this.#options
@@ -210,7 +211,7 @@ export class Containers {
     this.#ofTasks.set(labels[taskLabel], id, held)
   }
 
-  /** Registers a listener for all changes and returns a function that removes it. */
+  /** Registers a listener for all changes. Returns a function that removes the listener. */
   listen(listener: (event: ContainerEvent) => void): () => void {
     this.#listeners.add(listener)
     return () => this.#listeners.delete(listener)
@@ -229,8 +230,8 @@ export class Containers {
   }
 
   /**
-   * Reports whether the user wants the container to run, or returns undefined if it was never
-   * started or stopped. Throws `not-found`.
+   * Reports whether the user wants the container to run. Returns undefined if the container has
+   * never been started and never been stopped. Throws `not-found`.
    */
   isWanted(id: string): boolean | undefined {
     return this.#require(id).isWanted
@@ -384,9 +385,9 @@ export class Containers {
   }
 
   /**
-   * Stops all containers for a machine shutdown, each with its own signal and grace period, and
-   * prevents further starts. Listeners are not notified, so that they do not start replacements.
-   * Each container's state records the shutdown as the reason.
+   * Stops all containers for a machine shutdown, each with its own signal and grace period. No
+   * container can be started afterwards. Listeners are not notified, so that they do not start
+   * replacements. Each container's state records the shutdown as the reason.
    */
   async stopAll(signal: AbortSignal): Promise<void> {
     this.#isGoingDown = true
@@ -566,8 +567,9 @@ export class Containers {
   }
 
   /**
-   * Opens the files of a running or stopped container. The caller must close the result. Without
-   * the container's mounts (/proc, volumes), the files can only be read.
+   * Opens the files of a running or stopped container. The caller must close the result. If
+   * `hasMounts` is false, the container's mounts (/proc, volumes) are left out, and the files can
+   * only be read.
    */
   async files(
     id: string,
@@ -589,8 +591,8 @@ export class Containers {
   }
 
   /**
-   * Runs an additional program in the container. Throws `conflict` if it is not running, and fails if
-   * the user cannot be resolved.
+   * Runs an additional program in the container. Throws `conflict` if the container is not running,
+   * and fails if the user cannot be resolved.
    */
   async exec(id: string, request: ExecRequest): Promise<Execution> {
     return await this.#access.exec(this.#require(id), request)
@@ -598,7 +600,7 @@ export class Containers {
 
   /**
    * Removes sensitive configuration from the disk when autolock is enabled on this node, or writes
-   * it back when autolock is disabled. A failed write is logged and retried later.
+   * the configuration back when autolock is disabled. A failed write is logged and retried later.
    */
   async hide(isHiding: boolean): Promise<void> {
     this.#hidden.isHiding = isHiding
@@ -637,8 +639,8 @@ export interface RemoveOptions {
   readonly isForced?: boolean
 }
 /**
- * Describes a container's use of networks. The network name in its create request is the last
- * resort for rebuilding a lost network list.
+ * Describes a container's use of networks. The result includes the network name from the create
+ * request, which is the last resort for rebuilding a lost network list.
  */
 function userOf({ config, request }: StoredContainer): NetworkUser {
   const mode = text(record(request['HostConfig'])['NetworkMode'])

@@ -54,9 +54,9 @@ const nanoPerCpu = 1_000_000_000
 /** How many events a reader of `watch` may fall behind before it must list the containers again. */
 const watchEventsMax = 4_096
 /**
- * The limit on concurrent creations, and on concurrent starts. Both are mostly kernel work that can
- * use all processors. On a small machine, a higher limit would starve the event loop and delay
- * heartbeats.
+ * The limit on containers that are being created at once, and on containers that are being started
+ * at once. Both operations are mostly kernel work that can use all processors. On a small machine,
+ * a higher limit would starve the event loop and delay heartbeats.
  */
 const startsMax = Math.min(8, 2 * availableParallelism())
 
@@ -167,8 +167,8 @@ class EmbeddedExecutor {
     const found = containers.find(id)
     // A task runs only once, so an exited container is not started again.
     if (found !== undefined && found.state.status !== 'created') return this.#startedOf(found)
-    // The machine may have rebooted since `prepare`, which clears files in memory and may leave
-    // disks unmounted.
+    // The files and volumes are set up again, because the machine may have rebooted since
+    // `prepare`. A reboot clears files in memory and may leave disks unmounted.
     await this.#placeFiles(task)
     await this.#volumes.place(task, signal)
     try {
@@ -213,7 +213,8 @@ class EmbeddedExecutor {
   }
 
   #startedOf({ config, state }: Container): Started {
-    // The memory reservation needs no warning, because the scheduler has already applied it.
+    // No warning is needed if the kernel cannot enforce the memory reservation, because the
+    // scheduler has already taken the reservation into account.
     const { memoryReservationBytes: _reservation, ...limits } = config.limits
     const discarded = this.#options.runtime.cgroups.discarded(limits)
     return {

@@ -6,8 +6,8 @@
 //     '- stdin, stdout, stderr: pipes; or a terminal, whose other end the agent takes from the helper
 //
 // The helper executable exists only in memory and cannot be inspected from inside the container.
-// The helper lives as long as the program, even if the agent exits. In that case nothing reads the
-// program's output.
+// The helper lives as long as the program, even if the agent exits. After the agent has exited,
+// nothing reads the program's output.
 
 import { closeSync, constants, openSync } from 'node:fs'
 import type { Socket, SocketConstructorOpts } from 'node:net'
@@ -63,7 +63,7 @@ export interface Execution {
   readonly ended: Promise<ExecExit>
   /** Resizes the program's terminal. */
   readonly resize: ContainerTerminal['resize']
-  /** Sends a signal to the program. It does nothing if the program has exited. */
+  /** Sends a signal to the program. Does nothing if the program has exited. */
   readonly kill: (signal: number) => void
 }
 
@@ -90,7 +90,10 @@ export type SpawnInMemory = (program: Buffer, descriptors: readonly number[]) =>
 
 const kinds = { pid: 1, terminal: 2, fault: 3, end: 4 } as const
 const messageBytes = 32
-/** The descriptor number that follows the three standard streams and the control socket. */
+/**
+ * The descriptor number at which the helper receives `processFd`. It comes after the three standard
+ * streams and the control socket.
+ */
 const processDescriptor = 4
 const O_RDONLY = 0
 /** The mount namespace is entered last, because entering it changes /proc. */
@@ -313,7 +316,7 @@ function execProgram(plan: ExecPlan): Program {
     program.call('getpid', [], { to: message + 8 })
     program.subtract(master, 0, { to: message + 16 })
     report('terminal')
-    // Wait until the agent has taken the terminal.
+    // Wait until the agent has taken over the terminal's descriptor.
     program.call('read', [controlDescriptor, program.space(8), 1])
     program.call('close', [master])
   }

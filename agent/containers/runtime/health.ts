@@ -66,8 +66,8 @@ export class HealthChecks {
   }
 
   /**
-   * Runs the container's health check periodically until it exits. An adopted container keeps its
-   * stored status.
+   * Runs the container's health check periodically until the container exits. An adopted container
+   * keeps its stored status.
    */
   watch(container: Container, { isAdopted }: { readonly isAdopted: boolean }): void {
     const { id, health } = container.config

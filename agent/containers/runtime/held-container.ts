@@ -13,8 +13,8 @@ export interface HeldContainer {
   /** The create request, in the JSON of Docker's API. */
   request: JsonRecord
   /**
-   * Whether the user wants the container to run. It is undefined if the container was never started
-   * or stopped.
+   * Whether the user wants the container to run. It is undefined if the container has never been
+   * started and never been stopped.
    */
   isWanted: boolean | undefined
   /** The notify FIFO, which is open while the launcher is running. */
@@ -29,7 +29,10 @@ export interface HeldContainer {
   /** Whether the container's directory contains an exit state. */
   hasEnd: boolean
   removing: Promise<void> | undefined
-  /** Resolves when a start that an earlier agent process began has finished. */
+  /**
+   * Set if an earlier agent process began to start the container. Resolves when that attempt has
+   * finished.
+   */
   begun: Promise<void> | undefined
   /** Resolves when the cgroups of the container's last run have been removed. */
   cleared: Promise<void>

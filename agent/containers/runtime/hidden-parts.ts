@@ -1,6 +1,6 @@
-// Keeps the sensitive parts of a task's container config off the disk of a manager with autolock
-// enabled. The environment and the command may contain passwords. The complete config is kept in a
-// tmpfs instead, which lasts as long as the container can run.
+// On a manager with autolock enabled, keeps the sensitive parts of a task's container config off
+// the disk. The environment and the command may contain passwords. The complete config is kept in a
+// tmpfs instead. The tmpfs lasts until the next reboot, which ends the container too.
 //
 //   containers/ID/config.json     the complete config, or its harmless parts and a list of the omitted parts
 //   MEMORY/ID/whole.json          the complete config and the create request
@@ -131,8 +131,8 @@ export class HiddenParts {
   }
 
   /**
-   * Returns the state that may be written to disk. With autolock the error is omitted, because it
-   * may quote the command.
+   * Returns the state that may be written to disk. With autolock, the error message is omitted,
+   * because the message may quote the command.
    */
   redactState(config: ResolvedConfig, state: ContainerState): ContainerState {
     const { error: _error, ...open } = state
@@ -148,8 +148,8 @@ export class HiddenParts {
       mkdirSync(directory, { recursive: true, mode: 0o700 })
       writeVolatile(join(directory, wholeName), JSON.stringify({ config, request }))
     } catch (error) {
-      // This agent still has the config. After a restart, parts such as the health check will be
-      // missing.
+      // The failure is only logged, because this agent process still has the config. After a
+      // restart of the agent, parts such as the health check will be missing.
       const fields = { container: config.id, error: reasonOf(error) }
       this.#log('warn', 'container.not-in-memory', fields)
     }

@@ -31,21 +31,21 @@ export interface LogSource {
 }
 
 const chunkBytes = 256 * 1024
-/** As in Docker, longer lines are split into pieces of this size. */
+/** As in Docker, longer lines are split into fragments of this size. */
 const pieceBytes = 16 * 1024
-/** The polling interval that catches changes which the file watcher missed. */
+/** The polling interval. Polling detects changes that the file watcher missed. */
 const lookMs = 1_000
 
 export interface ReadOptions extends LogOptions {
   /**
-   * Returns output as it was written instead of line by line, so that a prompt without a newline
-   * appears.
+   * Whether to return output as it was written instead of line by line. A prompt without a newline
+   * then appears too.
    */
   readonly isRaw?: boolean
   /**
-   * Prevents lost output by making the container wait for this reader before it overwrites its
-   * oldest file. Pass the function that `holdLog` returned. It is called once the reader holds its
-   * own lock.
+   * Prevents lost output by making the container wait for this reader before the oldest log file is
+   * overwritten. Pass the function that `holdLog` returned. The reader calls that function once it
+   * holds its own lock.
    */
   readonly heldUntil?: () => void
 }
@@ -114,7 +114,8 @@ async function* entries(
   let isFirst = true
   try {
     file = await oldest(source.directory)
-    // The launcher reports that the container is running before it creates the log file.
+    // The log file may not exist yet, because the launcher reports that the container is running
+    // before it creates the file.
     while (file === undefined && changes !== undefined && source.isRunning() && !signal.aborted) {
       await changes.next(signal)
       file = await oldest(source.directory)
@@ -234,7 +235,7 @@ class LogFile {
 /**
  * Opens the log file of the given age. Returns 'another' if `isRight` detects a rotation, or
  * undefined if the file does not exist. The handle is closed on every failure, because Node
- * terminates a process that leaves a handle to garbage collection.
+ * terminates the process if an open handle is garbage-collected.
  */
 async function opened(
   directory: string,
@@ -282,16 +283,16 @@ async function oldest(directory: string): Promise<LogFile | undefined> {
 async function following(directory: string, file: LogFile): Promise<LogFile | undefined> {
   for (;;) {
     const [eldest = 0] = ages(directory)
-    // Searching from newest to oldest cannot miss the file, because rotation moves files in the
-    // same direction.
+    // The search goes from the newest file to the oldest. A concurrent rotation moves files in the
+    // same direction, so the search cannot miss the file.
     const all = Array.from({ length: eldest + 2 }, (_, age) => age)
     const own = all.find((age) => inodeOf(directory, age) === file.inode)
     if (own === 0) return undefined
     // If the file has been overwritten, the reader fell behind and continues with the oldest
     // remaining file.
     if (own === undefined) return oldest(directory)
-    // Rotation renames older files first. If the current file still has its name, the next file
-    // does too.
+    // Rotation renames older files first. If `file` has not been renamed yet, the next newer file
+    // has not been renamed either.
     const next = await opened(directory, own - 1, () => inodeOf(directory, own) === file.inode)
     if (next !== 'another') return next
   }
@@ -301,7 +302,7 @@ function inodeOf(directory: string, age: number): number | undefined {
   return statSync(join(directory, logName(age)), { throwIfNoEntry: false })?.ino
 }
 
-/** Waits for changes in a directory, including changes since the last wait. */
+/** Waits for changes in a directory. Changes that happened since the previous wait count too. */
 class Changes {
   readonly #watcher: FSWatcher | undefined
   #hasChanged = false

@@ -1,9 +1,9 @@
-// Finds where to start reading a log for `--tail` and `--since`, so that their cost does not depend
-// on the log's length. The files are scanned backward in steps until a whole step contains no
-// requested line.
+// Finds where to start reading a log for `--tail` and `--since`, so that the cost of these options
+// does not depend on the log's length. The files are scanned backward in steps, each of which
+// covers a block of records. The scan ends at a block that contains no requested line.
 //
-// That step is read too, because a requested line may begin in it. A line that began even earlier,
-// while only the other stream was writing, is returned without its beginning.
+// That block is read too, because a requested line may begin in it. A line can begin even earlier
+// if only the other stream wrote output in between. Such a line is returned without its beginning.
 
 import type { LogOptions } from '../executor.ts'
 import {
@@ -22,7 +22,7 @@ export interface ReadableFile {
   readonly bytes: (range: { readonly from: number; readonly to: number }) => Promise<Buffer>
 }
 
-/** A run of consecutive records and the offset of the first record. */
+/** A block of consecutive records, and the offset of its first record. */
 interface Step {
   readonly position: number
   readonly records: readonly LogRecord[]
@@ -43,8 +43,8 @@ export async function findStart<File extends ReadableFile>(
   const { tail = Infinity, sinceMs = 0, untilMs = Infinity } = options
   const beganMs = await firstTime(files[0])
   if (tail === Infinity && sinceMs <= beganMs) return undefined
-  // A time before the log's first record comes from a clock that was not set yet. Earlier records
-  // may have later times, so the scan continues.
+  // A record that seems older than the log's first record was written while the clock was not set
+  // yet. Such a record does not end the scan, because records before it may have later times.
   const isTooOld = (record: LogRecord): boolean =>
     atMsOf(record) < sinceMs && atMsOf(record) >= beganMs
   const isAsked = (record: LogRecord): boolean =>
@@ -71,8 +71,8 @@ function countLines(data: Buffer): number {
 }
 
 /**
- * Yields the steps of a file from its end. Corrupt data is skipped, which only causes more of the
- * log to be read.
+ * Yields the blocks of records in a file, starting at its end. Corrupt data is skipped. The only
+ * effect of skipping is that more of the log is read.
  */
 async function* stepsBack(file: ReadableFile): AsyncIterable<Step> {
   for (let to = await file.size(); to > 0; ) {
@@ -88,8 +88,9 @@ async function* stepsBack(file: ReadableFile): AsyncIterable<Step> {
 
 /**
  * Returns the offsets of the complete records in part of a file. A container may print data that
- * looks like records. Such data cannot form an unbroken chain beyond the end of the real record
- * that contains it.
+ * looks like records. Such data cannot form an unbroken chain of records beyond the end of the real
+ * record that contains it. Unless the bytes start at the beginning of the file, only offsets from
+ * `longestBytes` onward are therefore trusted.
  */
 function recordStarts(bytes: Buffer, isFromBeginning: boolean): readonly number[] {
   if (isFromBeginning) return chainFrom(bytes, 0)

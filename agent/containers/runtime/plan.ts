@@ -1,5 +1,6 @@
-// Turns a container's configuration into the plan for its launcher. It looks up what depends on the
-// host, such as the image's users and the types of mount sources, but starts nothing.
+// Converts a container's configuration to a launch plan, which holds all settings that the launcher
+// needs. This file looks up the details that depend on the host, such as the image's users and the
+// types of mount sources, but starts nothing.
 
 import {
   chmodSync,
@@ -64,8 +65,8 @@ export interface PlanContext extends PlanSources {
 const defaultEnvPath = 'PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
 
 /**
- * Returns the plan for a container's main process, or for an exec process if `request` is given.
- * Throws `invalid-argument`.
+ * Returns the process settings for a container's main process, or for an exec process if `request`
+ * is given. Throws `invalid-argument`.
  */
 export function processOf(
   config: ResolvedConfig,
@@ -75,7 +76,7 @@ export function processOf(
   > & {
     /**
      * For a running container, the /proc directory of its main process. Users are then looked up in
-     * its current files.
+     * the container's current files.
      */
     readonly processFd?: number
   },
@@ -144,8 +145,8 @@ function capabilitiesFor(
 }
 
 /**
- * Compiles the default seccomp filter in advance. Otherwise the first container start would block
- * the event loop for too long.
+ * Compiles the default seccomp filter in advance. Otherwise starting the first container would
+ * block the event loop for too long.
  */
 export function prepareDefaultFilter(cgroups: Cgroups): void {
   const capabilities = capabilitiesFor({ capabilityAdd: [], capabilityDrop: [] }, cgroups, false)
@@ -162,8 +163,8 @@ function filterOf(
 }
 
 /**
- * Merges environment variables. The last value of a name wins and takes the position of the first.
- * A name without a value removes the variable.
+ * Merges environment variables. If a name occurs several times, its last value is used, at the
+ * position of its first occurrence. A name without a value removes the variable.
  */
 export function joinEnv(all: readonly string[]): readonly string[] {
   const values = new Map<string, string | undefined>()
@@ -385,7 +386,8 @@ function isFileInside(directory: string, subpath: string): boolean {
 }
 
 /**
- * Maps mount(8) options to their mount(2) flags, and to whether the option sets or clears the flag.
+ * Maps each mount(8) option to its mount(2) flag and to a boolean that says whether the option sets
+ * or clears the flag.
  */
 const optionFlags: Readonly<Record<string, readonly [number, boolean]>> = {
   ro: [mountFlags.readOnly, true],
@@ -433,8 +435,8 @@ const resources: Readonly<Record<string, number>> = {
 }
 
 /**
- * Returns the requested limits, and adds a default for nofile so that the container does not
- * inherit the agent's.
+ * Returns the requested limits. Adds a default for nofile, so that the container does not inherit
+ * the agent's limit.
  */
 function resourceLimits(asked: readonly Ulimit[]): readonly ResourceLimit[] {
   const limits = asked.map(rlimitOf)
@@ -443,9 +445,9 @@ function resourceLimits(asked: readonly Ulimit[]): readonly ResourceLimit[] {
 }
 
 /**
- * Returns the default nofile limit of Docker and systemd. The soft limit is low because old
- * programs close every possible descriptor in a loop. The hard limit is capped at the agent's,
- * which may not be allowed to raise it.
+ * Returns the default nofile limit of Docker and systemd. The soft limit is low, because old
+ * programs close every possible descriptor in a loop, which is slow with a high limit. The hard
+ * limit is capped at the agent's own hard limit, because the agent may not be allowed to raise it.
  */
 function openFiles(): Ulimit {
   const [, own = ''] =

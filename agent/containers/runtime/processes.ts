@@ -1,4 +1,4 @@
-// Reads a container's processes for `docker top`, and its network traffic counters, from /proc.
+// Reads a container's processes (for `docker top`) and network traffic counters from /proc.
 // Processes that exit during the scan are skipped.
 
 import { closeSync, constants, openSync, readSync, statSync } from 'node:fs'
@@ -36,8 +36,8 @@ export function openProcess(pid: number, containerId: string): number {
     if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw error
     throw gone()
   }
-  // The cgroup proves that the ID has not been reused, because the main process joins the
-  // container's cgroups first.
+  // If the process is in the container's cgroup, its ID has not been reused by another process. The
+  // check is reliable, because joining the cgroups is the main process's first step.
   if (readTextIfAny(`/proc/self/fd/${fd}/cgroup`).includes(containerId)) return fd
   closeSync(fd)
   throw gone()

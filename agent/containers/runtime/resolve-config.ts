@@ -111,9 +111,9 @@ export function resolveConfig(config: ContainerConfig, context: ResolveContext):
 }
 
 /**
- * Determines the entrypoint and arguments. A command replaces the image's entrypoint, while
- * arguments alone are passed to it. A single empty string (`--entrypoint ""`) clears the
- * entrypoint.
+ * Determines the entrypoint and arguments. A command replaces the image's entrypoint. Arguments
+ * without a command are passed to the image's entrypoint. A single empty string (`--entrypoint ""`)
+ * clears the entrypoint.
  */
 function invocation(
   { command, args }: Required<Pick<ContainerConfig, 'command' | 'args'>>,

@@ -1,6 +1,6 @@
-// Gives access to a container's files as its program would see them. For a stopped container, a
-// helper process mounts them in its own mount namespace and exits when they are closed. No mount is
-// left behind, even if the agent crashes.
+// Gives access to a container's files as the container's program would see them. For a stopped
+// container, a helper process mounts the files in its own mount namespace, and exits when the
+// caller closes the view. No mount is left behind, even if the agent crashes.
 
 import { closeSync, constants, openSync } from 'node:fs'
 import { CodedError } from '../../../core/base/error.ts'
@@ -26,8 +26,8 @@ export interface ContainerFileView {
 }
 
 /**
- * The size of the helper's report, which is either 0 and its process ID, or a failed instruction
- * and its result.
+ * The size of the helper's report. On success, the report contains 0 and the helper's process ID.
+ * On failure, it contains the failed instruction and its result.
  */
 const reportBytes = 16
 

@@ -1,5 +1,5 @@
-// Flushes a directory's file system to disk. syncfs(2) can block for a long time, so a tiny
-// generated program calls it instead of the agent.
+// Flushes a directory's file system to disk. syncfs(2) can block for a long time, so the agent does
+// not call it directly, but runs a tiny generated program that calls it.
 
 import { closeSync, constants, openSync, rmSync } from 'node:fs'
 import { join } from 'node:path'

@@ -1,4 +1,4 @@
-// Copies the image's files at the mount point into an empty volume on first use.
+// Fills an empty volume on first use with the files that the image has at the volume's mount point.
 //
 //   volumes/NAME/filling   a copy in progress; leftovers from a crash are removed
 //   volumes/NAME/filled    a complete, synced copy, which is moved to _data even after a power failure
@@ -77,7 +77,8 @@ async function fill(directory: string, { layers, path }: PlaceInImage): Promise<
   try {
     for (const name of names) move(join(filled, name), join(data, name))
   } catch (error) {
-    // Otherwise the copy would be moved into the volume later, when it already contains user data.
+    // The copy is discarded. Otherwise it would be moved into the volume later, when the volume
+    // already contains user data.
     if (hasCode(error, 'failed-precondition')) await rm(filled, { recursive: true, force: true })
     throw error
   }

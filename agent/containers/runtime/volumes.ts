@@ -38,7 +38,8 @@ export interface VolumeStore {
   /** Removes the volume and all its files, if it exists. */
   readonly remove: (name: string) => Promise<void>
   /**
-   * Registers a listener for created and removed volumes, and returns a function that removes it.
+   * Registers a listener that is called when a volume is created or removed. Returns a function
+   * that removes the listener.
    */
   readonly listen: (listener: () => void) => () => void
 }
@@ -82,7 +83,7 @@ export function openVolumes({ directory, files, clock }: VolumesOptions): Volume
     const isLeftover =
       found.type === 'absent' && files.list(join(pathOf(name), '_data'))?.length === 0
     if (isLeftover) return undefined
-    // It is treated as a named volume, so that it is never removed automatically.
+    // Such a directory is treated as a named volume, so that it is never removed automatically.
     const described = { labels: {}, options: {}, isAnonymous: false }
     const volume = { name, createdAtMs: clock.nowMs(), ...described }
     files.writeSoon(path, JSON.stringify(volume))
@@ -112,7 +113,7 @@ export function openVolumes({ directory, files, clock }: VolumesOptions): Volume
   }
   return {
     ensure: async (volume) => {
-      // A volume that is being removed is created again afterwards.
+      // If the volume is being removed, wait for the removal and then create the volume again.
       const found = queue.isBusy(volume.name) ? undefined : known.get(volume.name)
       return found ?? (await queue.run(volume.name, () => make(volume)))
     },

@@ -52,7 +52,8 @@ export interface MeshDialer {
 
 /** Aborts both directions, so that the other side sees a failure instead of an orderly close. */
 export function reset(duplex: Duplex): void {
-  // A socket from a socket pair has no address and cannot be reset.
+  // Only a socket with a local port is reset. A socket from a socket pair has no port and does not
+  // support resets.
   if (isTcp(duplex) && duplex.localPort !== undefined) duplex.resetAndDestroy()
   else duplex.destroy(new Error('reset'))
 }

@@ -1,12 +1,14 @@
-// One end of a connection whose task runs on another node. The relay joins a stream of the tunnel with a socket, which
-// is the client's socket on one node and the task's socket on the other.
+// One end of a connection whose task runs on another node. The relay connects a stream of the
+// tunnel to a socket. On one node this is the client's socket, and on the other node it is the
+// task's socket.
 //
 //   socket ==read==> frame ..tunnel.. frame ==send==> socket        credit in the other direction
 //                                     |
 //                                     +--> backlog while the socket is full; no credit meanwhile
 //
-// Half-closes and resets are forwarded as in fast-relay.ts. To drain a task, its node asks the client's node to close
-// the connection, because only that node knows whether the client has just sent something.
+// Half-closes and resets are forwarded as in fast-relay.ts. To drain a task, the task's node asks
+// the client's node to close the connection. Only the client's node knows whether the client has
+// just sent something.
 
 import { EAGAIN } from '../../linux/constants.ts'
 import {
@@ -26,7 +28,7 @@ import { frame } from './tunnel-frame.ts'
 
 const allEvents = EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET
 const endEvents = EPOLLRDHUP | EPOLLHUP | EPOLLERR
-/** One socket is read this much before other descriptors are served. */
+/** The number of bytes that are read from one socket before other descriptors are served. */
 const turnBytesMax = 512 * 1024
 
 export interface TunnelRelayPlan {
@@ -42,8 +44,9 @@ export interface TunnelRelayPlan {
   readonly nowMs: () => number
   readonly onClosed: (relay: TunnelRelay) => void
   /**
-   * Present if the socket is one of a pair with the web thread, which decides by itself when to leave a draining task.
-   * A socket pair cannot be reset, so this function is called instead and takes ownership of the descriptor.
+   * Present if the socket belongs to a socket pair whose other end is in the web thread. That
+   * thread decides by itself when to stop using a draining task. A socket pair cannot be reset, so
+   * this function is called instead and takes ownership of the descriptor.
    */
   readonly resetPair?: () => void
 }
@@ -108,7 +111,8 @@ export class TunnelRelay
   }
 
   onReady(_fd: number, events: number): void {
-    // A socket that has half-closed is no longer read, so only this event reveals its reset.
+    // The relay no longer reads from a socket that has half-closed. If that socket is then reset,
+    // only this event shows it.
     if ((events & EPOLLERR) !== 0 && this.#hasEnded) return this.#break()
     if ((events & endEvents) !== 0) this.#isEnding = true
     if ((events & EPOLLOUT) !== 0 && this.#isBlocked) {
@@ -164,7 +168,10 @@ export class TunnelRelay
     this.#pump()
   }
 
-  /** Reads until the socket is empty, the credit or the tunnel's room is used up, or the turn is over. */
+  /**
+   * Reads until the socket is empty, the credit is used up, the tunnel is full, or `turnBytesMax`
+   * is reached.
+   */
   #pump(isOnePiece = false): void {
     const { tunnel, fd, id, tools } = this.#plan
     for (let moved = 0; moved < turnBytesMax; ) {
@@ -241,8 +248,9 @@ export class TunnelRelay
   }
 
   /**
-   * Grants credit for the bytes that the socket has accepted. A socket without a backlog may be faster than the tunnel,
-   * so its window is doubled as long as the tunnel's budget allows it.
+   * Grants credit for the bytes that the socket has accepted. If the socket has no backlog, the
+   * flow control window may be what limits the speed. The window is then doubled, as long as the
+   * tunnel's budget allows it.
    */
   #grantCredit(bytes: number): void {
     const { tunnel, id } = this.#plan
@@ -269,7 +277,10 @@ export class TunnelRelay
 
   // Closing
 
-  /** Closes an idle client. It reads first, because on a busy node the client's data may not have been read yet. */
+  /**
+   * Closes the connection of an idle client. The socket is read first, because on a busy node a
+   * client that appears idle may have sent data that is still unread.
+   */
   #endSilent(mayBeAwaited: boolean): void {
     const { tunnel, id } = this.#plan
     this.#pump()

@@ -1,17 +1,17 @@
-// A tunnel is one connection between two nodes. It multiplexes all clients of published ports whose
-// task runs on the other node. All client data that is read in one turn of the event loop is sent
-// as one encrypted record, without being copied.
+// A tunnel is one connection between two nodes. It multiplexes the connections that arrive at a
+// published port on one node and go to a task on the other node. All client data that is read in
+// one event loop iteration is sent as one encrypted record, without being copied.
 //
 //   client --read--> [frame frame ...] --encrypted--> tunnel --decrypted--> frames --send--> task
-//                          one record for all data that was ready in a turn
+//                          one record for all data that was ready in an iteration
 //
 // Either side may open streams, and the side that dialed uses odd IDs. A stream may send only as
 // many bytes as it has credit for, so a client that does not read cannot block other clients.
-// tunnel-relay.ts connects a stream to a socket. The tunnel's owner decides which nodes dial and
-// which may connect.
+// tunnel-relay.ts connects a stream to a socket. The code that owns the tunnel decides which nodes
+// dial and which nodes are allowed to connect.
 //
-// A flow is a stream of datagrams (tunnel-datagrams.ts). Flows have no credit, and they have a
-// separate limit because a DNS server has thousands of them.
+// A flow is a stream of datagrams (tunnel-datagrams.ts). Flows do not use credit. Their number has
+// a separate limit, because a DNS server has thousands of flows.
 
 import { assert } from '../../../core/base/assert.ts'
 import { CodedError } from '../../../core/base/error.ts'
@@ -43,9 +43,9 @@ export const recordBytesMax = 65_536
 /** A record that has reached this size is encrypted before more stream data is read. */
 const recordBytesFull = 32_768
 /**
- * A piece is the amount of data that is read from a stream at one time. Pieces are small while the
+ * A piece is the chunk of data that is read from a stream in one call. Pieces are small while the
  * tunnel is the bottleneck, so that a request does not wait long behind a large response. Otherwise
- * they are large, which costs less CPU time.
+ * pieces are large, which costs less CPU time.
  */
 const pieceBytesMin = 16 * 1024
 const pieceBytesMax = recordBytesMax
@@ -57,8 +57,8 @@ const slowMsMin = 3
 /** A tunnel is no longer considered slow when its socket has not been full for this long. */
 const smoothMsMin = 200
 /**
- * A stream with little traffic may send this many bytes ahead of the streams that are waiting with
- * large pieces.
+ * A stream with little traffic may send this many bytes without queueing behind the streams that
+ * have large amounts of data waiting.
  */
 const lightBytesMax = 4 * 1024
 /**
@@ -69,13 +69,13 @@ const piecesToSend = 2
 const piecesMax = 3
 const unsentBytesMax = piecesMax * pieceBytesMax
 /**
- * Extra buffer space for control frames, which cannot wait. If the peer fills it by not reading,
- * the tunnel is closed.
+ * Extra buffer space for control frames, which cannot wait. If the peer stops reading and this
+ * space fills up, the tunnel is closed.
  */
 const controlBytesMax = 128 * 1024
 const outBytes = unsentBytesMax + controlBytesMax + 2 * (recordBytesMax + inPlaceOverheadBytes)
 const inBytes = 4 * recordBytesMax + inPlaceOverheadBytes
-/** The number of waiting streams that are served before other work on this thread gets a turn. */
+/** The number of waiting streams that are served before other work on this thread may run. */
 const turnsMax = 16
 /** The number of reads from the tunnel before other descriptors are served. */
 const readsPerTurn = 4
@@ -84,8 +84,8 @@ const streamsMax = 4_096
 /** The maximum number of flows that each side may open. It equals the limit of one UDP port. */
 export const flowsMax = 4_096
 /**
- * How many bytes of datagrams a congested tunnel accepts between two turns of the streams, so that
- * neither kind starves.
+ * A congested tunnel accepts this many bytes of datagrams each time that it serves a waiting
+ * stream. Neither datagrams nor streams can therefore starve.
  */
 const crowdingBytesMax = 32 * 1024
 /**
@@ -159,8 +159,8 @@ export class IngressTunnel implements PolledDescriptor {
   #at = inPlaceHeaderBytes
   #isFull = false
   /**
-   * `#fullAtMs` is the time at which the socket last became full. `#isThin` is true if it stayed
-   * full for long.
+   * `#fullAtMs` is the time at which the socket last became full. `#isThin` is true if the socket
+   * stayed full for a long time.
    */
   #fullAtMs = 0
   #isSlow = false
@@ -219,7 +219,7 @@ export class IngressTunnel implements PolledDescriptor {
     return this.#isSlow ? pieceBytesMin : pieceBytesMax
   }
 
-  /** A counter that increases with every read, which shows that the peer is alive. */
+  /** A counter that increases with every read. An increase shows that the peer is alive. */
   get heard(): number {
     return this.#receivedCount
   }
@@ -288,8 +288,8 @@ export class IngressTunnel implements PolledDescriptor {
   }
 
   /**
-   * Sends a frame with a payload. The frame must fit into one record, which is true even of the
-   * largest datagram.
+   * Sends a frame with a payload. The frame must fit into one record. Even the largest datagram
+   * fits.
    */
   write(type: number, id: number, bytes: Uint8Array): void {
     this.#out.bytes.set(bytes, this.#begin(type, id, bytes.length))
@@ -370,9 +370,9 @@ export class IngressTunnel implements PolledDescriptor {
   }
 
   /**
-   * Sends this turn's data before reading, so that the outgoing segment also acknowledges the
-   * received data. If two small records were read first, the kernel would send a separate ACK,
-   * which costs as much as a record.
+   * Sends the data of this event loop iteration before reading more, so that the outgoing TCP
+   * segment also acknowledges the received data. If two small records were read first, the kernel
+   * would send a separate ACK, which costs as much as a record.
    */
   readonly #sendThenReceive = (): void => {
     this.#flush()
@@ -457,8 +457,9 @@ export class IngressTunnel implements PolledDescriptor {
   }
 
   /**
-   * Lets each waiting stream send one piece. A stream with more data rejoins the end of the queue.
-   * This must not be called from a stream's own operation, because it could re-enter that stream.
+   * Lets each waiting stream send one chunk of data. A stream with more data rejoins the end of the
+   * queue. A stream must not call this method from one of its own operations, because the method
+   * could call back into that stream.
    */
   #serveWaiting(): void {
     for (let turns = 0; turns < turnsMax && !this.isCongested; turns++) {

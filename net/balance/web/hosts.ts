@@ -1,7 +1,7 @@
-// The main thread's side of routing by host name. It holds the upstreams with their tasks, and runs
-// the web thread while at least one host name is configured. Ports 80 and 443 are ordinary TcpPorts
-// of the ingress, except that the web thread accepts their clients. That thread hands back clients
-// that request none of the configured names.
+// The part of routing by host name that runs in the main thread. It holds the upstreams with their
+// tasks, and runs the web thread while at least one host name is configured. Ports 80 and 443 are
+// ordinary TcpPorts of the ingress, except that the web thread accepts their clients. If a client
+// requests none of the configured host names, the web thread hands that client back.
 
 import { equal } from '../../../core/base/equal.ts'
 import { reasonOf } from '../../../core/base/error.ts'
@@ -129,8 +129,8 @@ export class Hosts {
   }
 
   /**
-   * Takes a port for each entry of `wantedPorts`. Starts or stops the web thread as needed, and
-   * sends it the changes.
+   * Sets the open ports, one for each entry of `wantedPorts`. Starts or stops the web thread as
+   * needed, and sends the changes to that thread.
    */
   setPorts(ports: ReadonlyMap<Scheme, HostPort>): void {
     const thread = ports.size === 0 ? undefined : (this.#thread ?? this.#start())

@@ -1,4 +1,5 @@
-// Turns a connection to a task into a descriptor, which is all that the web thread can receive.
+// Turns a connection to a task into a descriptor, because the web thread can receive connections
+// only as descriptors.
 //
 //   task on this node       The socket itself is handed over, so its bytes never pass through the main thread.
 //   task on another node    One end of a socket pair is handed over. A relay joins the other end with the stream of the
@@ -29,7 +30,10 @@ export interface PairOptions {
 export interface UpstreamDescriptor {
   /** The web thread closes this descriptor. */
   readonly fd: number
-  /** Call this after the descriptor was sent to the web thread, because it may call `onBroken` immediately. */
+  /**
+   * Call this function only after the descriptor has been sent to the web thread, because the
+   * function may call `onBroken` immediately.
+   */
   readonly start?: () => void
   /** Present for a socket pair, whose relay counts the bytes. Call this when the web thread has closed its end. */
   readonly release?: (isAborted: boolean) => void
@@ -82,7 +86,8 @@ function joinTunnel(
     clientAddress,
     nowMs,
     onClosed: () => descriptors.release(),
-    // Closing the pair before the web thread knows of the failure would look like an orderly end.
+    // The socket pair stays open until the web thread knows of the failure. Otherwise that thread
+    // would mistake the failure for an orderly close.
     resetPair: () => {
       if (isReleased) return tools.calls.close(pair.own)
       isBroken = true
@@ -98,7 +103,7 @@ function joinTunnel(
   return { fd: pair.other, start: () => relay.start(), release }
 }
 
-/** Throws `unavailable` after closing the pair if no further descriptor is free. */
+/** If no further descriptor is free, closes the socket pair and throws `unavailable`. */
 function joinStream(
   { backend, stream }: Extract<Upstream, { type: 'stream' }>,
   pair: SocketPair,
@@ -113,7 +118,9 @@ function joinStream(
     descriptors.release()
   }
   try {
-    // Node closes its copy when the stream fails. The original keeps the pair open until the web thread has been told.
+    // Node gets a duplicate of the descriptor, because Node closes it when the stream fails. The
+    // original descriptor keeps the socket pair open until the web thread has been told of the
+    // failure.
     const client = adoptSocket(copyDescriptor(pair.own))
     relay = new StreamRelay({ client, backend, upstream: stream, nowMs })
     client.once('close', () => {

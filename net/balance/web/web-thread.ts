@@ -1,5 +1,6 @@
-// The main thread's handle for one web thread (net/web). It sends the host table and the listeners to that thread, and
-// connections to tasks on request. Each connection counts as a flow of its backend, for load balancing and draining.
+// The main thread's handle for one web thread (net/web). It sends the host table and the listeners
+// to that thread. It also opens connections to tasks when that thread requests them. Each
+// connection counts as a flow of its backend, for load balancing and draining.
 
 import type { Worker } from 'node:worker_threads'
 import { unreachable } from '../../../core/base/assert.ts'
@@ -57,7 +58,10 @@ interface Lent {
 }
 
 const program = 'net/web/web.worker.ts'
-/** Bodies are stored outside the heap, and headers have a lower limit of their own (net/web/web-server.ts). */
+/**
+ * The heap can be small, because HTTP bodies are stored outside the heap and headers have their
+ * own, lower limit (net/web/web-server.ts).
+ */
 const heapMegabytes = { maxYoungGenerationSizeMb: 3, maxOldGenerationSizeMb: 1024 }
 
 export class WebThread {
@@ -90,7 +94,8 @@ export class WebThread {
     })
     this.#worker.on('error', onFatal)
     this.ended = new Promise((resolve) => this.#worker.once('exit', () => resolve(this.#onExit())))
-    // An exiting process would otherwise wait for a thread that is blocked in the kernel.
+    // The thread is closed on exit. Otherwise the process would wait for the thread, which may be
+    // blocked in a system call.
     process.on('exit', this.close)
   }
 
@@ -103,7 +108,10 @@ export class WebThread {
 
   readonly close = (): void => this.send({ type: 'close' })
 
-  /** Stops new requests on connections to tasks that have left. Call this after every change to the pools. */
+  /**
+   * Stops new requests on connections to tasks that have been removed from their pools. Call this
+   * after every change to the pools.
+   */
   retireLeaving(): void {
     for (const [id, lent] of this.#lent) this.#retireIfLeaving(id, lent)
   }
@@ -196,7 +204,8 @@ export class WebThread {
       if (end === 'unanswered') noteBreak(backend, this.#options.clock.nowMs())
     }
     if (end === undefined) {
-      // A connection that was made before the tunnel existed could stay on the multiplexer for days.
+      // A connection on the multiplexer is retired once a tunnel exists. Otherwise it could keep
+      // using the slower multiplexer for days.
       const nodeId = isStream && 'nodeId' in backend.place ? backend.place.nodeId : undefined
       if (nodeId !== undefined && this.#options.mesh.tunnelTo?.(nodeId)?.isUsable === true)
         this.#retire(id, lent)

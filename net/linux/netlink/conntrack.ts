@@ -97,7 +97,7 @@ const CTA_PROTO_DST_PORT = 3
 
 /**
  * Returns the flows that match any of the filters, or all flows if there is no filter. Throws
- * `unavailable`, or with EPERM.
+ * `unavailable`, or an error with the errno EPERM.
  */
 export function listFlows(...filters: readonly FlowFilter[]): readonly ConntrackFlow[] {
   return withSocket((socket) => findFlows(socket, filters).map(({ flow }) => flow))
@@ -105,8 +105,8 @@ export function listFlows(...filters: readonly FlowFilter[]): readonly Conntrack
 
 /**
  * Deletes the flows that match any of the filters, and returns their number. Without a filter, it
- * deletes nothing. Flows that expire meanwhile are not counted. Throws `unavailable`, or with
- * EPERM.
+ * deletes nothing. Flows that expire meanwhile are not counted. Throws `unavailable`, or an error
+ * with the errno EPERM.
  */
 export function deleteFlows(...filters: readonly FlowFilter[]): number {
   if (filters.length === 0) return 0
@@ -125,8 +125,8 @@ interface Found {
 }
 
 function findFlows(socket: NetlinkSocket, filters: readonly FlowFilter[]): readonly Found[] {
-  // Counting first can avoid a scan. The kernel has one table for all namespaces, so a scan takes
-  // milliseconds even if it finds nothing.
+  // The flows are counted first, because the count may show that no scan is needed. The kernel has
+  // one table for all namespaces, so a scan takes milliseconds even if it finds nothing.
   const count = countFlows(socket)
   if (count === 0) return []
   const wanted = filters.length === 0 ? [{}] : filters
@@ -259,7 +259,7 @@ function protocolNumber(protocol: ProtocolName | number | undefined): number | u
 
 /** Deletes one flow. Returns false if the flow has already expired. */
 function deleteFlow(socket: NetlinkSocket, flow: ConntrackFlow, attributes: Attributes): boolean {
-  // A request without a tuple would delete all flows.
+  // The tuple must be present, because a request without a tuple would delete all flows.
   const tuple = attributes.get(CTA_TUPLE_ORIG)
   const id = readBe32(attributes.get(CTA_ID))
   if (tuple === undefined || id === undefined) {

@@ -81,7 +81,7 @@ export interface LinkChange {
   readonly mac?: string
   /** The index of the bridge to attach the link to, or 0 to detach it. */
   readonly master?: number
-  /** The descriptor of a network namespace to move the link into. */
+  /** The descriptor of the network namespace into which the link is moved. */
   readonly namespaceFd?: number
   readonly alias?: string
   readonly txQueueLength?: number
@@ -93,7 +93,10 @@ export interface LinkChange {
 export interface NewLink extends LinkChange {
   readonly name: string
   readonly kind: string
-  /** The other end of a veth pair, which is created in the namespace that it specifies. */
+  /**
+   * The other end of a veth pair. That end is created in the namespace that its own `namespaceFd`
+   * specifies.
+   */
   readonly peerLink?: LinkChange & { readonly name: string }
   readonly bridge?: BridgeOptions
   readonly vxlan?: VxlanOptions
@@ -164,7 +167,10 @@ const portFields = Object.keys(bridgePortAttributes) as (keyof BridgePort)[]
 const IFF_UP = 0x1
 const IFF_LOOPBACK = 0x8
 const IFF_LOWER_UP = 0x10000
-/** A name is at most 15 bytes and has no slash, colon or blank (dev_valid_name). */
+/**
+ * Matches a valid link name, which has at most 15 bytes and no slash, colon or white space
+ * (dev_valid_name).
+ */
 const linkName = /^(?!\.{1,2}$)[^\s/:\0]{1,15}$/
 
 /** Returns the name if it is a valid link name. Throws `invalid-argument` otherwise. */
@@ -194,7 +200,7 @@ export function linkHeader(options: {
   return header
 }
 
-/** The header for a change of a bridge port. */
+/** Builds the message header for a change to a bridge port. */
 export function bridgePortHeader(index: number): Buffer {
   return linkHeader({ index, family: AF_BRIDGE })
 }
@@ -298,7 +304,7 @@ export function encodeBridgePort(change: Partial<BridgePort>): readonly Attribut
   return [nested(IFLA_PROTINFO, attributes)]
 }
 
-/** Attributes that name a link, for a request that has no index. */
+/** Encodes the attributes that identify a link by name, for a request that has no link index. */
 export function encodeLinkName(name: string): readonly Attribute[] {
   return [text(IFLA_IFNAME, checkedLinkName(name))]
 }

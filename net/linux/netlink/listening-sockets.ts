@@ -1,13 +1,13 @@
 // Lists the listening TCP sockets in the network namespace of a process, preferably with
 // sock_diag(7). If that kernel module is missing or the agent may not enter the namespace,
-// /proc/PID/net/tcp and tcp6 are read instead. That takes several milliseconds, because the kernel
-// scans all connections of the machine.
+// /proc/PID/net/tcp and tcp6 are read instead. Reading these files takes several milliseconds,
+// because the kernel scans all connections of the machine.
 //
 //   sl  local_address rem_address   st tx_queue:rx_queue tr:tm->when retrnsmt uid timeout inode
 //    0: 0100007F:0BB8 00000000:0000 0A 00000000:00000000 00:00000000 00000000   0       0 51966
 //
-// These files list the listening sockets first, so reading stops before a server's thousands of
-// connections.
+// These files list the listening sockets first. Reading stops after them, which skips the thousands
+// of connections that a server may have.
 
 import { closeSync, openSync, readSync } from 'node:fs'
 import { endianness } from 'node:os'
@@ -34,8 +34,8 @@ const requestBytes = 56
 const chunkBytes = 4_096
 
 /**
- * A missing sock_diag module is remembered, because every request would make the kernel search for
- * it again.
+ * Records whether the sock_diag module exists. If it is missing, each further request would make
+ * the kernel search for the module again.
  */
 let hasDiag = true
 

@@ -127,7 +127,10 @@ function neighborHeader(fields: {
   return header
 }
 
-/** Reads the body of RTM_NEWNEIGH; undefined for another family. Throws `damaged-data`. */
+/**
+ * Decodes the body of RTM_NEWNEIGH. Returns undefined for a family other than IPv4 and IPv6. Throws
+ * `damaged-data`.
+ */
 export function decodeNeighbor(body: Buffer): Neighbor | undefined {
   const { header, attributes } = splitBody(body, neighborHeaderBytes)
   const ip = decodeIp(attributes.get(NDA_DST))
@@ -141,7 +144,10 @@ export function decodeNeighbor(body: Buffer): Neighbor | undefined {
   }
 }
 
-/** Reads the body of RTM_NEWNEIGH of a bridge; undefined for another family. */
+/**
+ * Decodes the body of a bridge's RTM_NEWNEIGH message. Returns undefined for a family other than
+ * AF_BRIDGE.
+ */
 export function decodeFdb(body: Buffer): FdbEntry | undefined {
   const { header, attributes } = splitBody(body, neighborHeaderBytes)
   const mac = attributes.get(NDA_LLADDR)

@@ -49,7 +49,10 @@ const MSG_TRUNC = 0x20
  * the request.
  */
 const replyBytesMax = 256 * 1024
-/** A longer batch must be split, because the kernel copies a batch in one piece. */
+/**
+ * The maximum size of a batch. A longer batch must be split, because the kernel copies each batch
+ * as a whole.
+ */
 const batchBytesMax = 8 * 1024 * 1024
 /** The maximum total size of a dump. It is far above any real table, and only protects memory. */
 const dumpBytesMax = 256 * 1024 * 1024
@@ -78,7 +81,7 @@ export class NetlinkSocket {
     this.#setOption(SOL_SOCKET, SO_RCVTIMEO, timeout)
     this.#setOption(SOL_SOCKET, SO_RCVBUFFORCE, int32(replyBytesMax * 4))
     this.#setOption(SOL_NETLINK, NETLINK_EXT_ACK, int32(1))
-    // These options omit the request from error messages, and make the kernel apply the filters of
+    // These options make the kernel omit the request from error messages, and apply the filters of
     // dump requests.
     this.#setOption(SOL_NETLINK, NETLINK_CAP_ACK, int32(1))
     this.#setOption(SOL_NETLINK, NETLINK_GET_STRICT_CHK, int32(1))
@@ -142,8 +145,8 @@ export class NetlinkSocket {
 
   /**
    * Sends the messages in one datagram, and waits for the acknowledgement of each message that has
-   * NLM_F_ACK. Throws the first error, and describes it by calling `nameOf` with the message's
-   * index. A failed nftables batch changes nothing.
+   * NLM_F_ACK. Throws the first error. To describe the failed message in that error, it calls
+   * `nameOf` with the message's index. A failed nftables batch changes nothing.
    */
   batch(nameOf: (index: number) => string, requests: readonly NetlinkRequest[]): void {
     const what = nameOf(0)
@@ -178,8 +181,8 @@ export class NetlinkSocket {
         `${what}: the batch has ${bytes.length} bytes, but the limit is ${batchBytesMax}; send it in parts`,
       )
     }
-    // The kernel rejects a datagram that is larger than the send buffer, which is 200 kB by
-    // default.
+    // The send buffer is enlarged for a large datagram. The kernel rejects a datagram that exceeds
+    // this buffer, which has 200 kB by default.
     if (bytes.length > 100 * 1024)
       this.#setOption(SOL_SOCKET, SO_SNDBUFFORCE, int32(bytes.length * 2))
     checkedSize(what, libc().send(this.#fd, bytes, BigInt(bytes.length), 0))
@@ -190,7 +193,8 @@ export class NetlinkSocket {
     replyBuffer ??= Buffer.alloc(replyBytesMax)
     const size = BigInt(replyBuffer.length)
     let received = libc().recv(this.#fd, replyBuffer, size, MSG_TRUNC)
-    // The kernel does not restart a call with a timeout after a signal.
+    // If a signal interrupts a call that has a timeout, the kernel does not restart the call, so
+    // this loop retries it.
     while (received === -1n && errno() === EINTR) {
       received = libc().recv(this.#fd, replyBuffer, size, MSG_TRUNC)
     }

@@ -96,8 +96,8 @@ export class Netlink {
   // Links
 
   /**
-   * Returns the links that match the filter. They are filtered here too, because the kernel ignores
-   * a kind that it does not know.
+   * Returns the links that match the filter. The result is filtered again here, because the kernel
+   * ignores the filter if it does not know the requested kind.
    */
   links(filter: LinkFilter = {}): readonly Link[] {
     const encoded = { header: linkHeader({}), attributes: encodeLinkFilter(filter) }
@@ -129,8 +129,8 @@ export class Netlink {
   }
 
   /**
-   * Creates a bridge. Specify a MAC address, because otherwise the bridge uses the lowest address
-   * of its ports, which can change.
+   * Creates a bridge. Specify a MAC address. Otherwise the bridge uses the lowest MAC address among
+   * its ports, so its address can change.
    */
   addBridge(bridge: LinkChange & BridgeOptions & { readonly name: string }): Link {
     const { ageingSeconds, hasMulticastSnooping, hasStp, ...link } = bridge
@@ -302,7 +302,7 @@ export class Netlink {
     return this.#remove(what, RTM_DELNEIGH, encodeNeighbor(neighbor), 'ENOENT')
   }
 
-  /** The forwarding table of a bridge. */
+  /** Returns the forwarding table of a bridge. */
   fdb(bridge: number): readonly FdbEntry[] {
     const request = requestOf(RTM_GETNEIGH, 0, encodeNeighborDump({ bridge }))
     const what = `list forwarding table of bridge ${bridge}`

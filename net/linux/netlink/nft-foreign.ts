@@ -51,7 +51,8 @@ export function readForeignRule(expressions: readonly ListedExpression[]): Forei
   const bounds = tests.flatMap(boundsOf)
   const [firsts, lasts] = [bounds.map(([first]) => first), bounds.map(([, last]) => last)]
   const compared: PortRange = [Math.max(...firsts), Math.min(...lasts)]
-  // The only flag of a lookup inverts it, and inverted lookups are ignored.
+  // Only lookups without flags are used. The only possible flag inverts the lookup, and inverted
+  // lookups are ignored.
   const lookups = tests.filter(({ name, data }) => name === 'lookup' && numberOf(data, 5) === 0)
   return {
     ports: [...(bounds.length === 0 ? [] : [compared]), ...expressions.flatMap(matchedPorts)],
@@ -62,8 +63,8 @@ export function readForeignRule(expressions: readonly ListedExpression[]): Forei
 }
 
 /**
- * Returns the port ranges of a set. In an interval set, each range has a second element just after
- * its last port.
+ * Returns the port ranges of a set. In an interval set, each range is stored as two elements: its
+ * first port, and the port after its last port.
  */
 export function readPortSet(elements: readonly Attributes[]): readonly PortRange[] {
   const marks = elements.flatMap((element) => {

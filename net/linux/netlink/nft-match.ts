@@ -3,7 +3,8 @@
 //
 //   [...destinationIp('10.0.1.2'), ...l4Protocol('tcp'), ...destinationPort(80), accept]
 //
-// Each match loads into slot 0 and compares there, so matches can be combined in any order.
+// Each match loads its value into register 0 and compares it immediately, so matches can be
+// combined in any order.
 
 import { defined } from '../../../core/base/defined.ts'
 import { encodeCidr, encodeIp } from '../sockets/ip-bytes.ts'
@@ -21,7 +22,7 @@ const localAddressType = 2
 
 type Expressions = readonly NftExpression[]
 
-/** Loads an address of the packet into slots. */
+/** Loads an address of the packet into registers. */
 export function loadAddress(options: {
   readonly version: 4 | 6
   readonly which: 'source' | 'destination'
@@ -33,7 +34,7 @@ export function loadAddress(options: {
   return { type: 'payload', base: 'network', offset, length, ...defined({ to }) }
 }
 
-/** Loads a port of the packet into a slot. The rule must match the protocol first. */
+/** Loads a port of the packet into a register. The rule must match the protocol first. */
 export function loadPort(which: 'source' | 'destination', to?: number): NftExpression {
   const offset = which === 'source' ? sourcePortOffset : destinationPortOffset
   return {
@@ -143,7 +144,8 @@ export function notOutputInterface(name: string): Expressions {
 }
 
 function nameEquals(name: string, operator: '==' | '!='): NftExpression {
-  // A prefix is compared without the zero padding of a complete name.
+  // A complete name is padded with zeros. A prefix is not padded, so that only the bytes of the
+  // prefix are compared.
   const data = name.endsWith('*')
     ? Buffer.from(name.slice(0, -1))
     : encodeNftValue('interface', name)

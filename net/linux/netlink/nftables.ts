@@ -206,7 +206,8 @@ const NF_ACCEPT = 1
  */
 const elementsMax = 500
 /**
- * The two types in a set's user data that declare a byte order, and the value for host byte order.
+ * A set's user data can declare the byte order of its keys and of its data. These constants are the
+ * types of those two entries, and the value that means host byte order.
  */
 const setKeyByteOrder = 0
 const setDataByteOrder = 1
@@ -256,7 +257,10 @@ export class Nftables {
     })
   }
 
-  /** Returns the chains of all tables that are attached to a netfilter hook. */
+  /**
+   * Returns the base chains of all tables. A base chain is a chain that is attached to a netfilter
+   * hook.
+   */
   baseChains(): readonly NftBaseChain[] {
     return this.#dump('chains', messages.getChain, {}).flatMap((body) => {
       const { header, attributes } = splitBody(body, nfgenBytes)
@@ -272,12 +276,12 @@ export class Nftables {
     })
   }
 
-  /** Names of a table's chains. */
+  /** Returns the names of a table's chains. */
   chains(table: NftTable): readonly string[] {
     return this.#namesOf(table, { what: 'chains', type: messages.getChain, name: 3 })
   }
 
-  /** Names of a table's sets and maps. */
+  /** Returns the names of a table's sets and maps. */
   sets(table: NftTable): readonly string[] {
     return this.#namesOf(table, { what: 'sets', type: messages.getSet, name: 2 })
   }
@@ -311,8 +315,8 @@ export class Nftables {
   }
 
   /**
-   * Returns the elements of a set, but only the keys of a verdict map. Throws with ENOENT if the
-   * set does not exist.
+   * Returns the elements of a set. For a verdict map, only the keys are returned. Throws with
+   * ENOENT if the set does not exist.
    */
   elements(set: NftSet): readonly NftElement[] {
     return this.#elementBytes(set, set.set).flatMap((body) => decodeElements(body, set))
@@ -591,7 +595,7 @@ function parseComment(bytes: Buffer | undefined): string | undefined {
   return parseText(bytes.subarray(2, 2 + (bytes[1] ?? 0)))
 }
 
-/** Reads the body of a message with elements of the set. Throws `damaged-data`. */
+/** Decodes the body of a message that lists elements of the set. Throws `damaged-data`. */
 export function decodeElements(body: Buffer, set: NftSet): readonly NftElement[] {
   return elementsOf(body).map((element) => {
     const key = dataOf(element.get(1))

@@ -190,7 +190,10 @@ export function encodeAddress(address: {
   }
 }
 
-/** Reads the body of RTM_NEWADDR; undefined for another family. Throws `damaged-data`. */
+/**
+ * Decodes the body of RTM_NEWADDR. Returns undefined for a family other than IPv4 and IPv6. Throws
+ * `damaged-data`.
+ */
 export function decodeAddress(body: Buffer): LinkAddress | undefined {
   const { header, attributes } = splitBody(body, addressHeaderBytes)
   // On a point-to-point link, IFA_ADDRESS is the peer's address.
@@ -205,7 +208,10 @@ export function decodeAddress(body: Buffer): LinkAddress | undefined {
   }
 }
 
-/** A route for RTM_NEWROUTE and RTM_DELROUTE. Throws `invalid-argument` for a bad address. */
+/**
+ * Encodes a route for RTM_NEWROUTE or RTM_DELROUTE. Throws `invalid-argument` for an invalid
+ * address.
+ */
 export function encodeRoute(route: RouteChange): Encoded {
   const { family, bytes, prefix } = encodeCidr(route.destination)
   const type = route.type ?? 'unicast'
@@ -302,7 +308,8 @@ export function encodeNewRule(rule: Rule): Encoded {
 }
 
 /**
- * Encodes a rule for RTM_DELRULE, which matches regardless of the program that created the rule.
+ * Encodes a rule for RTM_DELRULE. The request matches an existing rule regardless of the program
+ * that created that rule.
  */
 export function encodeRule(rule: Rule): Encoded {
   const header = Buffer.alloc(routeHeaderBytes)
@@ -324,7 +331,10 @@ export function encodeRule(rule: Rule): Encoded {
   return { header, attributes }
 }
 
-/** Reads the body of RTM_NEWRULE; undefined for another family or action. Throws `damaged-data`. */
+/**
+ * Decodes the body of RTM_NEWRULE. Returns undefined if the rule has an unsupported family or
+ * action. Throws `damaged-data`.
+ */
 export function decodeRule(body: Buffer): Rule | undefined {
   const { header, attributes } = splitBody(body, routeHeaderBytes)
   const version = versionOf(header.readUInt8(0))

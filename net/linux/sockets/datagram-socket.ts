@@ -2,9 +2,9 @@
 //
 //   bound descriptor (socket.ts) --> DatagramSocket --onMessage, onError--> its user
 //
-// node:dgram may throw an error, emit it, pass it to a callback or swallow it, and an unhandled
-// error terminates the process. This wrapper is simpler: the constructor can throw, `send` never
-// throws, and all later errors go to `onError`.
+// node:dgram may throw an error, emit it, pass it to a callback or ignore it, and an unhandled
+// error terminates the process. This wrapper has simpler rules: the constructor can throw, `send`
+// never throws, and all later errors go to `onError`.
 
 import { createSocket, type Socket } from 'node:dgram'
 import { isIP } from 'node:net'

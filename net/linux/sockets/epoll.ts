@@ -73,9 +73,9 @@ export class Epoll {
   }
 
   /**
-   * Waits for events and returns their number. Read them with `fdAt` and `eventsAt`. Returns 0 on a
-   * timeout or a signal. This blocks the thread, so the timeout must be finite or the process could
-   * not exit.
+   * Waits for events and returns their number. Read the events with `fdAt` and `eventsAt`. Returns
+   * 0 on a timeout or a signal. The timeout must be finite, because this call blocks the thread and
+   * a blocked thread keeps the process from exiting.
    */
   wait(timeoutMs: number): number {
     const { callees } = this.#syscalls

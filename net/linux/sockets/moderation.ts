@@ -1,28 +1,29 @@
 // Reduces wake-ups under load, like the interrupt moderation of a network card. Waking a thread for
-// one request costs as much as relaying the request, and it costs the sender too. When many clients
-// are busy and CPU time is scarce, the poller therefore pauses after each turn and then serves the
-// accumulated events. With spare CPU time, a pause would only add latency.
+// one request costs as much CPU time as relaying the request, and the wake-up also slows the
+// sender. When many clients are busy and CPU time is scarce, the poller therefore pauses after each
+// iteration and then serves the accumulated events. With spare CPU time, a pause would only add
+// latency.
 //
 //   watching --many sources, many events--> pausing --after a while, to measure again--> watching
 //       ^                                      |
 //       +--- after a growing back-off ---------+ the event rate has dropped
 //
-// There are no pauses for few or slow clients, or if the thread is always busy. Clients that wait
-// for each other's responses look like many independent clients, but pausing lowers their event
-// rate, which ends the pauses.
+// The poller does not pause if the clients are few or slow, or if the thread is always busy.
+// Clients that wait for each other's responses look like many independent clients, so pauses begin.
+// The pauses slow such clients down, and the lower event rate then ends the pauses.
 
 /** A measurement window ends after this many events or this much time. */
 const windowEvents = 256
 const windowMsMax = 25
 /**
- * Pauses are tried only after a window with at least this many sources and at most this mean gap
- * between events.
+ * Pausing begins only after a measurement window in which at least `sourcesMin` descriptors had
+ * events, and the mean gap between events was at most `gapUsMax`.
  */
 const sourcesMin = 12
 const gapUsMax = 100
 /**
- * A pause aims to collect `gatherMax` events, or a third of the number of sources if that is less.
- * It never exceeds `pauseUsMax`.
+ * A pause aims to collect `gatherMax` events, or a third of the number of active descriptors if
+ * that is less. A pause is never longer than `pauseUsMax`.
  */
 const gatherMax = 12
 export const pauseUsMax = 300
@@ -30,12 +31,12 @@ export const pauseUsMax = 300
 const slowerMax = 1.3
 const pausingWindowsMax = 48
 const restWindowsMax = 128
-/** The number of buckets that are used to count distinct sources. */
+/** The number of buckets that are used to count the distinct descriptors that had events. */
 const slots = 1_024
 
 export class Moderation {
   readonly #isShortOfProcessors: (nowMs: number) => boolean
-  /** Contains 1 for each source that had an event in this window. */
+  /** Contains 1 for each descriptor that had an event in this measurement window. */
   readonly #seenSources = new Uint8Array(slots)
   #sources = 0
   #events = 0
@@ -68,7 +69,7 @@ export class Moderation {
     this.#sources++
   }
 
-  /** How long to pause after a turn, in microseconds. */
+  /** Returns how long the poller should pause after an iteration, in microseconds. */
   pauseAfterTurn(nowMs: number): number {
     this.#turns++
     const ms = nowMs - this.#beganMs
@@ -109,7 +110,8 @@ export class Moderation {
     paused.events += this.#events
     paused.us += us
     paused.windows++
-    // The tolerance is wider after few windows, because the measurement is still noisy.
+    // The tolerance is wider while only a few windows have been measured, because the measurement
+    // is still noisy.
     if (paused.us / paused.events > (slowerMax + 1 / paused.windows) * this.#freeGapUs) {
       this.#pauseUs = 0
       this.#restLeft = this.#restNext

@@ -2,9 +2,10 @@
 //
 //   libuv's loop --readable--> one epoll --which?--> onReady of each descriptor
 //
-// Each turn of the loop handles a limited number of events, so that timers and Node's own sockets
-// are never starved. Under load, a timer wakes the poller shortly after each turn, instead of the
-// descriptors doing so (moderation.ts). Node's sockets and timers are served during these pauses.
+// Each event loop iteration handles a limited number of events, so that timers and Node's own
+// sockets are never starved. Under load, the descriptors no longer wake the poller. A timer wakes
+// it instead, after a short pause that follows each iteration (moderation.ts). Node's sockets and
+// timers are served during these pauses.
 
 import { hasCode } from '../../../core/base/error.ts'
 import { hasErrno, type Watch, watchPermanently } from '../../native/ffi.ts'
@@ -24,12 +25,21 @@ export interface PolledDescriptor {
 
 type Moderator = Pick<Moderation, 'note' | 'pauseAfterTurn'>
 
-/** A turn polls epoll at most `looksPerTurn` times, and does not poll again after `turnMsMax`. */
+/**
+ * One event loop iteration polls epoll at most `looksPerTurn` times, and stops polling once
+ * `turnMsMax` has passed.
+ */
 const looksPerTurn = 4
 const turnMsMax = 3
-/** If a poll returns this many events, more have probably arrived while they were served. */
+/**
+ * If a poll returns this many events, epoll is polled again, because more events have probably
+ * arrived in the meantime.
+ */
 const busyCount = 8
-/** The higher threshold after a pause, which collects events on purpose. */
+/**
+ * The value of `busyCount` after a pause. It is higher because a pause is meant to accumulate
+ * events.
+ */
 const busyCountPaused = 32
 
 export class Poller {
@@ -59,7 +69,7 @@ export class Poller {
 
   /**
    * Starts watching a descriptor. Returns false and changes nothing if the kernel is out of memory
-   * or has reached its limit.
+   * or has reached its limit on watched descriptors.
    */
   add(fd: number, events: number, waiting: PolledDescriptor): boolean {
     try {
@@ -87,7 +97,7 @@ export class Poller {
     this.#waiting[fd] = undefined
   }
 
-  /** Runs `act` in the next turn of the event loop, so that other work can run first. */
+  /** Runs `act` in the next event loop iteration, so that other work can run first. */
   again(act: () => void): void {
     if (this.#again.length === 0) setImmediate(() => this.#runAgain())
     this.#again.push(act)
@@ -95,8 +105,8 @@ export class Poller {
 
   /**
    * Runs `act` after all ready descriptors have been served, so that their output can be sent
-   * together. If no descriptors are being served, `act` runs immediately. Actions that `act` defers
-   * run after it.
+   * together. If no descriptors are being served, `act` runs immediately. If `act` calls `soon`
+   * itself, the new action runs after `act`.
    */
   soon(act: () => void): void {
     if (this.#isServing) this.#soon.push(act)
@@ -120,7 +130,8 @@ export class Poller {
     try {
       this.#pause(this.#turn())
     } catch (error) {
-      // An exception must not unwind through libuv's stack frames.
+      // The error is rethrown later, because an exception must not unwind through libuv's stack
+      // frames.
       setImmediate(() => {
         throw error
       })
@@ -128,8 +139,8 @@ export class Poller {
   }
 
   /**
-   * Serves the ready descriptors and returns the length of the following pause. It is 0 if there
-   * were no events, or if more are waiting.
+   * Serves the ready descriptors and returns the length of the following pause. The length is 0 if
+   * there were no events, or if more events are waiting.
    */
   #turn(): number {
     const beganMs = steadyMs()
@@ -152,8 +163,8 @@ export class Poller {
   }
 
   /**
-   * Lets the timer, instead of the descriptors, wake the poller after `us` microseconds. With 0,
-   * the descriptors wake it again.
+   * Pauses for `us` microseconds, during which only the timer can wake the poller. If `us` is 0,
+   * the descriptors wake the poller again.
    */
   #pause(us: number): void {
     if (us === 0 && !this.#isPaused) return

@@ -1,5 +1,5 @@
-// Estimates from the idle time in /proc/stat (proc_stat(5)) whether the machine is short of CPU
-// time. The file is read only on demand.
+// Estimates whether the machine is short of CPU time, based on the idle time in /proc/stat
+// (proc_stat(5)). The file is read only on demand.
 
 import { parseProcessorTimes } from '../processor-times.ts'
 import { readTextIfAny } from '../text-file.ts'
@@ -9,8 +9,8 @@ const sampleMsMin = 80
 /** A longer sample is discarded, because it mostly covers a period without load. */
 const sampleMsMax = 500
 /**
- * The idle fractions at which a shortage begins and ends. They differ because the response to a
- * shortage frees CPU time.
+ * The fractions of idle time at which a CPU shortage begins and ends. The poller's response to a
+ * shortage frees CPU time, so a single threshold would end the shortage again immediately.
  */
 const idleShares = { begins: 0.3, ends: 0.55 } as const
 

@@ -1,5 +1,5 @@
-// Receives several datagrams with one system call (recvmmsg(2)). A batch that is not full shows
-// that the socket is empty, which saves the call that would return EAGAIN.
+// Receives several datagrams with one system call (recvmmsg(2)). If a batch is not full, the socket
+// is empty, so the caller can skip the final call that would return EAGAIN.
 //
 //   struct msghdr (56 bytes, bits/socket.h)     struct mmsghdr (64): msghdr, then u32 length at 56
 //     0 name  8 its length  16 iovec  24 their count  32 control  40 its length  48 flags

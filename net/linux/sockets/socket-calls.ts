@@ -26,7 +26,8 @@ import {
 import { decodeIp, encodeIp } from './ip-bytes.ts'
 import type { SocketAddress } from './socket-address.ts'
 
-const flags = 0o2004000 // SOCK_CLOEXEC | SOCK_NONBLOCK, and the same for pipes
+// SOCK_CLOEXEC | SOCK_NONBLOCK. The corresponding flags for pipes have the same values.
+const flags = 0o2004000
 const SO_LINGER = 13
 const TCP_IDLE = 4
 const IP_TRANSPARENT = 19
@@ -41,8 +42,8 @@ const SPLICE_F_MOVE_NONBLOCK = 3
 
 /**
  * The results of accept that indicate a lack of descriptors (ENFILE, EMFILE) or memory (ENOMEM,
- * ENOBUFS), so that the next call would fail too. Any other error concerns a single client that has
- * disconnected.
+ * ENOBUFS). After these results, the next call would fail too. Any other error concerns a single
+ * client that has disconnected.
  */
 export const exhaustedResults: ReadonlySet<number> = new Set([-12, -23, -24, -105])
 
@@ -93,8 +94,8 @@ export class SocketCalls {
   }
 
   /**
-   * Enables TCP_NODELAY and keepalive after one idle minute. Accepted sockets inherit these
-   * options.
+   * Enables TCP_NODELAY, and enables keepalive probes that start after one idle minute. Accepted
+   * sockets inherit these options.
    */
   tuneListener(fd: number): void {
     const { setsockopt } = this.#callees
@@ -183,13 +184,16 @@ export class SocketCalls {
     return this.readTo(fd, this.#buffer, length)
   }
 
-  /** Reads into other memory, at an address that `Memory.locate` has returned. */
+  /**
+   * Reads into the caller's memory instead of the shared buffer. `at` is an address from
+   * `Memory.locate`.
+   */
   readTo(fd: number, at: number, length: number): Result {
     // recv is faster than read(2), which goes through the file layer first.
     return this.#call(this.#callees.recv, fd, at, length)
   }
 
-  /** Sends from other memory, without a copy. */
+  /** Sends directly from the caller's memory, without copying the bytes to the shared buffer. */
   sendFrom(fd: number, at: number, length: number): Result {
     return this.#call(this.#callees.send, fd, at, length, sendFlags)
   }
@@ -200,8 +204,8 @@ export class SocketCalls {
   }
 
   /**
-   * Sends bytes by way of the shared buffer. They must fit into the buffer, and they overwrite the
-   * last read.
+   * Copies the bytes to the shared buffer and sends them. They must fit into the buffer, and they
+   * overwrite the data of the last read.
    */
   send(fd: number, bytes: Uint8Array): Result {
     this.#memory.bytes.set(bytes, this.#bufferAt)
@@ -264,7 +268,7 @@ export class SocketCalls {
     return resultOf(this.#syscalls.call(callee, a, b, c, d, e))
   }
 
-  /** Writes a socket address; returns its length. */
+  /** Writes a socket address and returns its length. */
   #writeName(host: string, port: number): number {
     const { bytes, view } = this.#memory
     const at = this.#nameAt

@@ -207,10 +207,10 @@ function addressBy(
 }
 
 /**
- * Takes a connection away from Node. It destroys the socket and returns a duplicate descriptor,
- * which the caller must close. The caller must also handle any data that Node has already read.
- * Throws `unavailable` if the socket is closed or no descriptor is free, and the connection is lost
- * in that case.
+ * Takes over a connection from Node. This function destroys the Node socket and returns a duplicate
+ * descriptor, which the caller must close. The caller must also handle any data that Node has
+ * already read. Throws `unavailable` if the socket is closed or no descriptor is free, and the
+ * connection is lost in that case.
  */
 export function takeDescriptor(socket: Socket): number {
   const fd = descriptorOf(socket)

@@ -1,5 +1,6 @@
-// Writes directly to the descriptor of a socket. For a small message, Node's stream costs as much as the system call.
-// The descriptor comes from a private field of the socket; see net/native/README.md.
+// Writes directly to the descriptor of a socket, bypassing Node's stream. For a small message, the
+// stream's overhead is as large as the cost of the system call. The descriptor comes from a private
+// field of the socket; see net/native/README.md.
 
 import type { Socket } from 'node:net'
 import { fastLibc } from '../../native/ffi.ts'

@@ -82,7 +82,8 @@ export class UdpSocket {
     this.#sendAt = memory.take(messageHeaderBytes)
     this.#sendHeader = memory.locate(this.#sendAt)
     this.#sendControlAt = memory.take(24)
-    // The control message of a batch: its length, SOL_UDP, UDP_SEGMENT, and the size of a piece.
+    // The control message of a GSO batch consists of its own length, SOL_UDP, UDP_SEGMENT and the
+    // size of each datagram.
     memory.setSize(this.#sendControlAt, 18)
     memory.view.setInt32(this.#sendControlAt + 8, SOL_UDP, true)
     memory.view.setInt32(this.#sendControlAt + 12, UDP_SEGMENT, true)
@@ -187,7 +188,8 @@ function openFamily(family: 4 | 6, options: UdpSocketOptions): Bound {
       setOption({ fd, level: IPPROTO_IPV6, name: IPV6_MTU_DISCOVER, value: PMTUDISC_PROBE })
     }
     setOption({ fd, level: IPPROTO_IP, name: IP_MTU_DISCOVER, value: PMTUDISC_PROBE })
-    // Beyond the system's limits where we may; if not, bursts are lost a little earlier.
+    // These options raise the buffer sizes above the system's limits. Without the necessary
+    // privilege they fail, and packets are then dropped a little earlier in a burst.
     setOption({ fd, level: SOL_SOCKET, name: SO_RCVBUFFORCE, value: receiveBytesMax })
     setOption({ fd, level: SOL_SOCKET, name: SO_SNDBUFFORCE, value: options.sendBytesMax })
     setOption({ fd, level: SOL_UDP, name: UDP_GRO, value: 1 })

@@ -25,8 +25,8 @@ import { formatResponseHead, type ReadRequest, readRequestHead } from './head.ts
 import { HeadCollector } from './head-collector.ts'
 
 /**
- * How long a task may stay silent after the client has half-closed. Such a client has usually
- * disconnected.
+ * How long the proxy waits for output from the task after the client has half-closed the
+ * connection. The wait is limited because such a client has usually disconnected.
  */
 const abandonedMsMax = 10_000
 
@@ -88,9 +88,15 @@ class Http1Client implements ClientConnection, ByteStreamUser {
   readonly #collector = new HeadCollector({ isStrict: true })
   readonly #body = new BodyReader()
   #state: 'head' | 'body' | 'waiting' | 'closed' = 'head'
-  /** The time since which a request head has been expected. It is undefined between requests. */
+  /**
+   * The time at which the wait for the current request head began. It is undefined between
+   * requests.
+   */
   #headAtMs: number | undefined
-  /** The time of the client's half-close, or of the task's most recent output after it. */
+  /**
+   * The time at which the client half-closed the connection. Any later output from the task updates
+   * this time.
+   */
   #endedAtMs: number | undefined
   #held: Buffer | undefined
   #isLast = false
@@ -278,8 +284,8 @@ class Http1Client implements ClientConnection, ByteStreamUser {
   }
 
   /**
-   * Keeps the buffer without copying it, so that thousands of pipelined requests are not copied
-   * once per request.
+   * Keeps the buffer without copying it. A buffer may hold thousands of pipelined requests, and
+   * would otherwise be copied again after each of them.
    */
   #hold(bytes: Buffer): void {
     this.#held = bytes
@@ -326,8 +332,8 @@ class Http1Client implements ClientConnection, ByteStreamUser {
 }
 
 /**
- * Adds Content-Length: 0 to an empty response that lacks it, as one from an HTTP/2 task may. The
- * client would otherwise wait for the connection to close.
+ * Adds Content-Length: 0 to an empty response that lacks this header, which can happen with an
+ * HTTP/2 task. The client would otherwise wait for the connection to close.
  */
 function missingLength(
   { method }: ClientRequest,

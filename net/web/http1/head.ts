@@ -50,18 +50,21 @@ const looseLines = /(?:[!#$%&'*+.^_`|~\w-]+:[\t -~\x80-\xff]*\r?\n)*\r?\n$/y
 const absoluteTarget = /^https?:\/\/([^/?]+)(.*)$/i
 /**
  * The host is limited to the length of a DNS name with a trailing dot, because each connection
- * keeps it in memory.
+ * keeps the host name in memory.
  */
 export const hostAndPort = /^(?:[\w.-]{1,254}|\[[\da-fA-F:.]{2,45}\])(?::\d{0,5})?$/
 /** Node's parser treats "chunked" followed by a tab as a different transfer coding. */
 const chunkedAndTab = /\ntransfer-encoding:[ \t]*chunked *\t/i
 const decimal = /^\d{1,15}$/
 const upgradeToken = /^[\w.-]{1,64}(?:\/[\w.-]{1,64})?$/
-/** Some servers store the length of a header name in one byte (CVE-2021-40346). */
+/**
+ * Longer header names are rejected, because some servers store the length of a header name in one
+ * byte (CVE-2021-40346).
+ */
 const nameBytesMax = 255
 /**
- * A substring keeps its whole parent string in memory, which the head budget cannot see. The parts
- * of a longer head are therefore copied.
+ * A substring keeps its whole parent string in memory, and the head budget does not count that
+ * memory. If a head is longer than this, its substrings are therefore copied.
  */
 const sharedTextMax = 8_192
 
@@ -192,8 +195,8 @@ function requestLength({ lengths, codings }: SortedFields, isOld: boolean): numb
 }
 
 /**
- * Returns the protocol of a permitted upgrade. h2c and its drafts (h2c-14) are excluded, because
- * the client could then send requests to the task that bypass the routes.
+ * Returns the protocol of a permitted upgrade. h2c and its drafts (h2c-14) are not permitted,
+ * because the client could then bypass the proxy's routes and send requests directly to the task.
  */
 function upgradeOf(sorted: SortedFields): string | undefined {
   const { upgrade } = sorted

@@ -1,6 +1,6 @@
-// An HTTP/1.1 connection to a task, which carries one request at a time. The connection is reused
-// only if both the request and the response ended as their heads announced. Unsolicited data from
-// the task closes it.
+// An HTTP/1.1 connection to a task. It carries one request at a time. The connection is reused only
+// if both the request and the response ended as their heads announced. The connection is closed if
+// the task sends data that was not requested.
 
 import type { ByteStream, ByteStreamUser, TaskConnection, TaskResponseSink } from '../connection.ts'
 import { type Fields, type RequestHead, type RequestSink, unknownLength } from '../message.ts'
@@ -161,7 +161,7 @@ class Http1Task implements TaskConnection, ByteStreamUser {
 
   #finish(turn: TaskRequest): void {
     this.turn = undefined
-    // Reading resumes so that the task's closing of the connection is noticed.
+    // Reading resumes so that the proxy notices if the task closes the connection.
     this.stream.resume()
     if (this.#isLast || !turn.isSent) this.retire()
     turn.response.end(this.#body.takeTrailers())

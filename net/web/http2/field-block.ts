@@ -16,8 +16,8 @@ import {
 } from '../message.ts'
 
 /**
- * The overhead of one field in an HTTP/1.1 head, and in the size of an HTTP/2 field list (RFC 9113,
- * 6.5.2).
+ * The bytes that each field takes in addition to its name and value. `lineBytes` applies to an
+ * HTTP/1.1 head, and `entryBytes` to the size of an HTTP/2 field list (RFC 9113, 6.5.2).
  */
 const lineBytes = 4
 const entryBytes = 32
@@ -95,8 +95,8 @@ export function parseRequestHead(block: FieldBlock): RequestHead | Refusal {
     return { status: 431, text }
   }
   if (!methods.has(method)) return { status: 501, text: 'this method is not supported' }
-  // For other schemes nghttp2 accepts any path, including one that HTTP/1.1 would read as a URL of
-  // another host.
+  // Only http and https are allowed. For other schemes, nghttp2 accepts any path, including a path
+  // that an HTTP/1.1 server would read as the URL of another host.
   if (block.scheme !== 'https' && block.scheme !== 'http') {
     return { status: 400, text: ':scheme must be http or https' }
   }
@@ -121,8 +121,8 @@ export function parseResponseHead(block: FieldBlock, method: string): ResponseHe
   if (block.isTooLarge || status < 100 || !Number.isSafeInteger(stated)) return undefined
   const hasNoBody =
     block.isEnd || method === 'HEAD' || status < 200 || status === 204 || status === 304
-  // Trailers may follow "content-length: 0", but a ResponseHead with length 0 cannot have any, so
-  // the length is left unknown.
+  // Trailers may follow "content-length: 0", but a ResponseHead with length 0 cannot have trailers.
+  // The length is therefore reported as unknown.
   if (!hasNoBody && stated === 0) return { status, reason: '', fields, length: unknownLength }
   if (stated !== unknownLength) fields.push('content-length', `${stated}`)
   return { status, reason: '', fields, length: hasNoBody ? 0 : stated }

@@ -85,8 +85,8 @@ const frameHeaderBytes = 9
 const sentBytesMax = 2 * headBytesMax
 const sentFieldsMax = 2 * fieldsMax
 /**
- * Output is flushed at about this size. The slack holds one more frame, and nghttp2's frames have
- * at most 16 kB.
+ * Output is flushed at about this size. The extra space (`outputSlackBytes`) holds one more frame,
+ * because nghttp2's frames have at most 16 kB.
  */
 const outputBytes = 64 * 1024
 const outputSlackBytes = 17 * 1024
@@ -219,8 +219,8 @@ export class Nghttp2Session {
   }
 
   /**
-   * Passes pending frames to `onOutput`, but no DATA frames if the output is full. If this returns
-   * false, the caller must call `close`.
+   * Passes pending frames to `onOutput`. DATA frames are held back if the output is full. If this
+   * returns false, the caller must call `close`.
    */
   send(isOutputFull: boolean): boolean {
     this.#enter()
@@ -236,7 +236,10 @@ export class Nghttp2Session {
     return this.#call(callees.nghttp2_session_want_read) !== 0
   }
 
-  /** Reports whether a new request is possible, which requires unused stream IDs and no GOAWAY. */
+  /**
+   * Reports whether a new request is possible. That requires an unused stream ID and a connection
+   * that has not seen a GOAWAY.
+   */
   allowsRequest(): boolean {
     return this.#call(callees.nghttp2_session_check_request_allowed) !== 0
   }
@@ -368,8 +371,8 @@ function pairs(): number {
 }
 
 /**
- * Writes both lists as an array of nghttp2_nv, which nghttp2 copies while lower-casing the names.
- * Returns the number of fields, or undefined if they do not fit.
+ * Writes both lists as an array of nghttp2_nv. nghttp2 later copies the array and converts the
+ * names to lower case. Returns the number of fields, or undefined if they do not fit.
  */
 function writePairs(first: Fields, fields: Fields): number | undefined {
   const total = first.length + fields.length
@@ -396,15 +399,15 @@ function makeOptions(): number {
   // Only one stream is opened until the peer announces its limit, because a refused request with a
   // body cannot be retried.
   batch.call(callees.nghttp2_option_set_peer_max_concurrent_streams, at, 1)
-  // This limit exceeds anything that `writePairs` accepts. nghttp2 would silently drop a larger
-  // head, and its stream would hang.
+  // The limit is set above any head that `writePairs` accepts, because nghttp2 silently drops a
+  // head that exceeds the limit, and the stream then hangs.
   batch.call(callees.nghttp2_option_set_max_send_header_block_length, at, 2 * sentBytesMax)
   return at
 }
 
 /**
- * Registers the callbacks. Each argument costs time, so unused ones are declared as int32 or
- * omitted from the end.
+ * Registers the callbacks. Converting an argument for JavaScript costs time, so unused arguments
+ * are declared as int32, and unused trailing arguments are omitted.
  */
 function makeCallbacks(): number {
   const at = made(batch.call(callees.nghttp2_session_callbacks_new, memory.locate(argumentAt)))
@@ -491,8 +494,8 @@ function onHeader(
 }
 
 /**
- * Reads a header value, which nghttp2 has zero-terminated. The fast UTF-8 decoder is correct for
- * ASCII, and other values are decoded as latin1.
+ * Reads a header value, which nghttp2 has zero-terminated. ASCII values are read with the fast
+ * UTF-8 decoder, and other values are decoded as latin1.
  */
 function readValue(address: bigint, size: number): string {
   const text = native.toString(address) ?? ''

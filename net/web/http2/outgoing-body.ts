@@ -1,5 +1,5 @@
-// Buffers the part of a stream's outgoing body that flow control or a full socket has held back,
-// together with its trailers.
+// Buffers the part of a stream's outgoing body that cannot be sent yet because of flow control or a
+// full socket. It also holds the trailers.
 
 import { ByteQueue } from '../byte-queue.ts'
 import type { Fields } from '../message.ts'
@@ -22,7 +22,10 @@ export class OutgoingBody implements BodySource {
     this.#queue.push(bytes)
   }
 
-  /** Like `push`, but reads the bytes in place until `keepBorrowed` copies the remainder. */
+  /**
+   * Like `push`, but does not copy the bytes. They are read from the caller's buffer until
+   * `keepBorrowed` copies the unsent remainder.
+   */
   borrow(bytes: Uint8Array): void {
     this.#borrowed = bytes
   }

@@ -1,12 +1,12 @@
 // One HTTP/2 connection with a client or a task. It connects a byte stream, nghttp2 and the HTTP/2
 // streams, and enforces the limits that nghttp2 leaves to the application.
 //
-//   onData:            nghttp2 parses and the streams record events -> the streams deliver the events
-//   end of the turn:   nghttp2 writes all output of the turn in one piece
+//   onData:                  nghttp2 parses and the streams record events -> the streams deliver them
+//   end of loop iteration:   nghttp2 writes all output of the iteration at once
 //
 // Memory is bounded by the stream windows (64 kB each, plus their growth), one body chunk per
-// stream, and overflowBytesMax. The connection's window is too large to ever be the limit, so one
-// stream cannot stall another.
+// stream, and overflowBytesMax. The connection's flow-control window is so large that it never runs
+// out, so one stream cannot stall another.
 
 import { present } from '../../../core/base/assert.ts'
 import type { ByteStream, ByteStreamUser } from '../connection.ts'
@@ -27,8 +27,9 @@ import { type HeadReader, Http2Stream, type StreamOwner } from './stream.ts'
 export const streamsMax = 100
 const connectionWindowBytes = 2 ** 30
 /**
- * Clients may be distant, and a 4 MB window allows 320 Mbit/s at a round trip of 100 ms. Tasks are
- * close, and often faster than their clients.
+ * The maximum stream windows. Clients may be distant, and a 4 MB window allows 320 Mbit/s at a
+ * round trip of 100 ms. Tasks need a smaller window, because they are close and often faster than
+ * their clients.
  */
 const clientWindowBytesMax = 4 * 2 ** 20
 const taskWindowBytesMax = 2 ** 20
@@ -41,11 +42,14 @@ const grownBytesMax = 8 * 2 ** 20
 const overflowBytesMax = 2 * 2 ** 20
 const writeBytesMin = 1024
 /**
- * A token bucket for streams that a client resets or causes to be reset or refused (CVE-2023-44487,
- * CVE-2025-8671). Such streams cost work but do not count toward the limit of 100. The bucket
- * refills every second and with each successful stream. An empty bucket only closes the connection
- * gracefully, because legitimate clients cancel requests too. If the same read overdraws it by a
- * full bucket, the connection is closed immediately.
+ * The size of a token bucket that limits failed streams (CVE-2023-44487, CVE-2025-8671). A stream
+ * fails if the client resets it, or causes the proxy to reset or refuse it. Such streams cost work
+ * but do not count toward the limit of 100 concurrent streams.
+ *
+ * Tokens are added every second and for each successful stream. When the bucket is empty, the
+ * connection is closed gracefully, because legitimate clients cancel requests too. If the data of
+ * the same socket read then causes another `failuresMax` failures, the connection is closed
+ * immediately.
  */
 const failuresMax = 500
 const failuresPerSecond = 50
@@ -73,7 +77,9 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
   /** The field block that is being read, and its stream. */
   #block: FieldBlock | undefined
   #blockId = 0
-  /** The time since which the preface or the rest of a field block has been expected. */
+  /**
+   * The time at which the wait for the connection preface, or for the rest of a field block, began.
+   */
   #headSinceMs: number | undefined
   #grownBytes = 0
   #failuresLeft = failuresMax
@@ -82,7 +88,7 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
   #overflowBytes = 0
   #isWindowShut = false
   #isRetired = false
-  /** There may be something to deliver or to send. */
+  /** True if there may be events to deliver or frames to send. */
   #hasWork = false
   #isScheduled = false
   #isBusy = false
@@ -129,8 +135,8 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
   retire(): void {
     if (this.#isRetired) return
     this.#isRetired = true
-    // A task gets its GOAWAY only after the last stream, because the frame would overtake requests
-    // that are still queued.
+    // A client gets the GOAWAY now. A task gets it only after the last stream has ended, because
+    // the GOAWAY would overtake requests that are still queued.
     if (this.isServer) this.native?.submitGoaway(this.#lastId)
     this.schedule()
   }
@@ -296,8 +302,9 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
     if (code !== undefined) this.#terminate(code)
     if (this.#failuresLeft < 0) this.retire()
     if (this.native?.hasQueuedFrames() === true) {
-      // nghttp2 closes a rejected stream only when its RST_STREAM or GOAWAY is sent. The frame is
-      // therefore sent now, even if the socket is full, before the stream can become a request.
+      // Queued frames are sent now, even if the socket is full. nghttp2 closes a rejected stream
+      // only when its RST_STREAM or GOAWAY is sent, and a stream that is still open could be
+      // forwarded as a request.
       this.#send()
       this.#closeIfDone()
     }
@@ -316,7 +323,8 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
     if (block.isTooLarge && this.isServer) this.#failuresLeft -= largeHeadFailures
     let stream = this.#streams.get(id)
     if (stream === undefined) {
-      // The peer may open new streams because the GOAWAY has not been sent yet.
+      // The peer can still open streams until the GOAWAY has been sent, so those streams are
+      // refused here.
       if (this.#isRetired) {
         this.native?.submitReset(id, errorCodes.refusedStream)
         return
@@ -344,7 +352,10 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
     }
   }
 
-  /** Resets the streams whose early response was completely sent at least a second ago. */
+  /**
+   * Resets the streams that were answered before their request ended, if the whole response was
+   * sent at least a second ago.
+   */
   #resetAnswered(): void {
     for (const [stream, hadLeft] of this.#answered ?? []) {
       if (hadLeft) {
@@ -379,8 +390,8 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
   }
 
   /**
-   * Cleans up after a bug and rethrows. The thread keeps running, so no stream may keep a reference
-   * to the shared read buffer.
+   * Cleans up after a bug and rethrows the error. The thread keeps running and will reuse the
+   * shared read buffer, so no stream may keep a reference to that buffer.
    */
   #endByFault(error: unknown): never {
     this.#terminate(errorCodes.internal)

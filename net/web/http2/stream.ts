@@ -17,12 +17,13 @@ import { OutgoingBody } from './outgoing-body.ts'
 /** The initial window size of HTTP/2 (RFC 9113, 6.9.2). */
 const firstWindowBytes = 65_535
 /**
- * Smaller writes are combined with other frames at the end of the turn. Larger writes are sent
- * immediately, without an extra copy.
+ * Smaller writes are combined with other frames at the end of the event loop iteration. Larger
+ * writes are sent immediately, without an extra copy.
  */
 const batchBytesMax = 16 * 1024
 /**
- * Allows 16 interim heads, the final head and trailers. Flow control does not limit interim heads.
+ * The limit allows 16 interim (1xx) heads, the final head and trailers. It is needed because flow
+ * control does not limit interim heads.
  */
 const fieldBlocksMax = 16 + 2
 
@@ -33,8 +34,8 @@ const fieldBlocksMax = 16 + 2
 export type HeadReader = (stream: Http2Stream, block: FieldBlock) => number | undefined
 
 /**
- * If the peer has a `refuse` method, it is called instead of `abort` when the remote side has not
- * processed the request.
+ * If the remote side has not processed the request, the peer's `refuse` method is called instead of
+ * `abort`, provided that the peer has this method.
  */
 type Peer = MessageSink & { readonly refuse?: () => void }
 
@@ -58,7 +59,7 @@ export interface StreamOwner {
   readonly awaitRoom: (stream: Http2Stream) => void
   /**
    * Resets the stream without an error, one or two seconds after its response has been sent. Most
-   * clients close the stream before that. The delay is needed because curl 7.88 drops a response
+   * clients close the stream before then. The delay is needed because curl 7.88 drops a response
    * that arrives together with the reset.
    */
   readonly resetAfterEnd: (stream: Http2Stream) => void
@@ -67,11 +68,14 @@ export interface StreamOwner {
   /** Removes a stream that is closed and has no data left to deliver. */
   readonly forget: (stream: Http2Stream) => void
   /**
-   * Delivers events and sends frames at the end of this turn. Outside a turn it may do so
-   * immediately, and peers may then be called.
+   * Delivers events and sends frames at the end of this event loop iteration. If no iteration is in
+   * progress, it may do so immediately, and may then call peers before it returns.
    */
   readonly schedule: () => void
-  /** Sends the pending frames. It calls no peer, so `schedule` must be called afterwards. */
+  /**
+   * Sends the pending frames. It does not deliver events to peers, so `schedule` must be called
+   * afterwards.
+   */
   readonly flush: () => void
 }
 
@@ -98,10 +102,13 @@ export class Http2Stream implements ResponseSink {
   #isDelivered = false
   #isPeerFull = false
   #windowBytes = firstWindowBytes
-  /** The bytes that the peer has accepted since it was last full, or since the window last grew. */
+  /**
+   * The number of bytes that the peer has accepted since the peer was last full, or since the
+   * window last grew.
+   */
   #flowedBytes = 0
   #fieldBlockCount = 0
-  /** `data` has returned false. */
+  /** True after the `data` method has returned false. */
   #isFull = false
   #hasRoomAgain = false
   #isAborted = false
@@ -225,7 +232,7 @@ export class Http2Stream implements ResponseSink {
   onClose(code: number): void {
     this.#closeCode = code
     this.body.clear()
-    // A request that is reset within the same read is never started.
+    // A request is never started if its head and its reset arrive in the same socket read.
     if (this.#session.isServer && !this.#hadHead) {
       this.#arrivals = this.#arrivals.filter((arrival) => !(arrival instanceof FieldBlock))
     }
@@ -285,8 +292,8 @@ export class Http2Stream implements ResponseSink {
   }
 
   /**
-   * Aborts the request after an early response. The task may never read the rest, and the client
-   * would then wait forever for a window update.
+   * Aborts the request after the task has responded before the end of the request. The task may
+   * never read the rest of the request, and the client would then wait forever for a window update.
    */
   #giveUpRequest(): void {
     const peer = this.#peer
@@ -330,7 +337,8 @@ export class Http2Stream implements ResponseSink {
     this.#session.native?.consume(this.id, bytes.length)
     this.#flowedBytes = this.#isPeerFull ? 0 : this.#flowedBytes + bytes.length
     if (this.#flowedBytes < this.#windowBytes / 2) return
-    // The peer is keeping up, so the window may be what limits the sender.
+    // The peer is keeping up with the data, so the window may be limiting the sender and should
+    // grow.
     this.#flowedBytes = 0
     if (this.#peer === undefined || this.#isReceived || this.isClosed) return
     this.#windowBytes = this.#session.growWindow(this.id, this.#windowBytes)

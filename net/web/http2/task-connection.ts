@@ -62,8 +62,8 @@ class Http2Task implements TaskConnection {
 }
 
 /**
- * Returns a sink for a request whose head is too large to send. It aborts later, because the
- * response must not be called during `send`.
+ * Returns a sink for a request whose head is too large to send. The response is aborted
+ * asynchronously, because its methods must not be called during `send`.
  */
 function unsendable(response: TaskResponseSink): RequestSink {
   const data = (): boolean => {

@@ -73,8 +73,8 @@ export class RegistryClient {
   }
 
   /**
-   * Fetches a manifest by tag or digest. Throws `not-found` with Docker's message, unauthenticated,
-   * `resource-exhausted` for a rate limit, unavailable or `damaged-data`.
+   * Fetches a manifest by tag or digest. Throws `not-found` with Docker's message,
+   * `unauthenticated`, `resource-exhausted` for a rate limit, `unavailable` or `damaged-data`.
    */
   async manifest(from: Repository, name: string, access: Access): Promise<Manifest> {
     const headers = { Accept: manifestTypes.join(', ') }
@@ -109,8 +109,8 @@ export class RegistryClient {
       const digest = answer.headers['docker-content-digest']
       return typeof digest === 'string' ? digest : undefined
     } catch (error) {
-      // Error responses are ignored here, because some registries do not support HEAD. The GET that
-      // follows returns a body with the reason.
+      // Error responses are ignored here, because some registries do not support HEAD. If the error
+      // is real, the GET that follows also fails, and its body gives the reason.
       const isUnanswered = hasCode(error, 'unavailable') && error.detail['status'] === undefined
       if (isUnanswered || !(error instanceof CodedError)) throw error
       return undefined
@@ -137,11 +137,11 @@ export class RegistryClient {
       } catch (error) {
         into.signal.throwIfAborted()
         const isWrong = hasCode(error, 'damaged-data')
-        // The partial file from an earlier attempt may be corrupt, for example after a power
-        // failure.
+        // Start again with an empty file, because the partial file from an earlier attempt may be
+        // corrupt, for example after a power failure.
         if (isWrong) await rm(into.path, { force: true })
-        // Only a new maximum size counts as progress, so a download that always fails at the same
-        // offset eventually stops.
+        // An attempt counts as progress only if the file has grown larger than ever before. A
+        // download that always fails at the same offset therefore stops eventually.
         const nowBytes = await sizeOf(into.path)
         failures = nowBytes > mostBytes ? 0 : failures + 1
         mostBytes = Math.max(mostBytes, nowBytes)

@@ -1,5 +1,6 @@
-// HTTP requests to registries, which are not trusted. This file follows redirects, decides which hosts may be used
-// without TLS, and makes sure that each host receives only its own credentials.
+// Sends HTTP requests to registries, which are not trusted. This file follows redirects, decides
+// which hosts may be used without TLS, and makes sure that each host receives only its own
+// credentials.
 
 import type { IncomingMessage } from 'node:http'
 import { defined } from '../../../../core/base/defined.ts'
@@ -15,7 +16,10 @@ export interface RegistryRequest {
   readonly headers?: Readonly<Record<string, string>>
   /** Returns the `Authorization` header for a URL. It is called again for the target of each redirect. */
   readonly authorizationFor?: (url: URL) => string | undefined
-  /** Sends a POST with this form, which only the first host may receive. */
+  /**
+   * The form to send with a POST. It may be sent only to the first host, and not to another host
+   * after a redirect.
+   */
   readonly form?: URLSearchParams | undefined
   readonly signal: AbortSignal
 }
@@ -35,7 +39,10 @@ interface Root {
 export const redirectsMax = 5
 /** A connection counts as dead when no byte has arrived for this long. */
 const silenceMsMax = 30_000
-/** The TLS probe needs a limit, because a firewall may drop packets to the HTTPS port of a plain registry. */
+/**
+ * The TLS probe needs a time limit, because a firewall may drop packets to the HTTPS port of a
+ * registry that uses plain HTTP.
+ */
 const probeMsMax = 10_000
 const redirects = new Set([301, 302, 303, 307, 308])
 /** These redirects preserve the method and the body. */
@@ -65,8 +72,9 @@ export class RegistryHttp {
       checkTarget(connection, { first, hasForm: form !== undefined && !isSameRegistry(url, first) })
       const answer = await this.#send(connection, url, { ...request, form })
       const status = answer.statusCode ?? 0
-      // The TLS failure may have been temporary, so probe again. A TLS port responds to plain HTTP with 400, a proxy
-      // with 5xx, and port 80 with any status.
+      // Plain HTTP may have been chosen because of a temporary TLS failure, so after an error TLS
+      // is probed again. Almost any error status can mean that plain HTTP was the wrong choice. A
+      // TLS port responds with 400, a proxy with 5xx, and port 80 with any status.
       if (url.protocol === 'http:' && status >= 400 && status !== 401) this.#forgetRoots(url)
       if (!redirects.has(status)) return { answer, url }
       answer.destroy()
@@ -141,7 +149,10 @@ export class RegistryHttp {
     }
   }
 
-  /** Drops the host's cached address, certificates and scheme, which may have caused the failure, and describes it. */
+  /**
+   * Returns an error that describes the failure. Also drops the host's cached address, certificates
+   * and scheme, because they may have caused the failure.
+   */
   #forget({ url, proxy }: RequestRoute, cause: unknown): CodedError {
     this.#connections.forget(url)
     const roots = this.#forgetRoots(url)
@@ -162,7 +173,10 @@ export function tooManyRedirects({ host }: URL): CodedError {
   return new CodedError('unavailable', `${host} redirected more than ${redirectsMax} times`)
 }
 
-/** Applies the list of insecure registries to a host. Throws `unavailable` if its name cannot be resolved. */
+/**
+ * Looks up a host in the list of insecure registries. Throws `unavailable` if the host name cannot
+ * be resolved.
+ */
 async function registryTrustOf(
   way: RequestRoute,
   { insecure, mirrors }: RegistryHttpOptions,
@@ -181,7 +195,10 @@ async function registryTrustOf(
   }
 }
 
-/** Reports whether `url` may receive the credentials of `first`: the host is the same, and TLS is not given up. */
+/**
+ * Reports whether `url` may receive the credentials of `first`. The host must be the same, and
+ * HTTPS must not be downgraded to HTTP.
+ */
 export function isSameRegistry(url: URL, first: URL): boolean {
   return url.host === first.host && (url.protocol === first.protocol || url.protocol === 'https:')
 }
@@ -195,7 +212,8 @@ function checkTarget(
   { first, hasForm }: { readonly first: URL; readonly hasForm: boolean },
 ): void {
   if (protocol !== 'https:' && !isInsecure) {
-    // The URL may also be that of a token service that the registry has named.
+    // The other host may be the target of a redirect, or a token service that the registry has
+    // named.
     const what =
       host === first.host
         ? `${protocol}//${host} is not encrypted`

@@ -28,8 +28,8 @@ export class RegistryMirrors {
   }
 
   /**
-   * Suspends all mirrors after a failed download, because any of them may have caused it. Reports
-   * whether any mirror was in use.
+   * Suspends all mirrors after a failed download, because any of them may have caused the failure.
+   * Reports whether any mirror was in use.
    */
   suspendAll(from: Repository): boolean {
     const asked = this.of(from)

@@ -36,8 +36,8 @@ export class RegistryRequests {
 
   /**
    * Requests a path relative to the repository, or to the API root if the repository path is empty.
-   * For a status other than 200 or 206, throws the error from `refusal`. Also throws `unavailable` or
-   * `forbidden`.
+   * For a status other than 200 or 206, throws the error from `refusalOf`. Also throws
+   * `unavailable` or `forbidden`.
    */
   async get(from: Repository, path: string, request: Request): Promise<RegistryResponse> {
     const misses: string[] = []
@@ -123,7 +123,8 @@ export class RegistryRequests {
       } finally {
         answer.destroy()
       }
-      // Each additional host that sends a challenge was reached through a redirect.
+      // Each additional host that sends a challenge was reached through a redirect, so the redirect
+      // limit also applies to the number of such hosts.
       if (answered.size > redirectsMax) throw tooManyRedirects(first)
       answered.add(url.origin)
       place = url

@@ -20,7 +20,7 @@ export interface Descriptor {
 /** The size limit for manifests and image configurations. */
 export const documentBytesMax = 4 * 1024 * 1024
 
-/** Returns the familiar name of a repository, without Docker Hub's default prefix. */
+/** Returns the short name of a repository, without Docker Hub's default prefix. */
 export function nameOf({ domain, path }: Repository): string {
   return domain === 'docker.io' ? path.replace(/^library\//, '') : `${domain}/${path}`
 }
@@ -69,9 +69,9 @@ export interface ErrorResponse {
 
 /**
  * Converts an error response to an error with Docker's message. `name` is the requested tag or
- * digest. The code is unauthenticated for invalid credentials, not-found for a missing or forbidden
- * image, and resource-exhausted for a rate limit. Otherwise it is unavailable, and the error's
- * detail contains the status.
+ * digest. The code is `unauthenticated` for invalid credentials, `not-found` for a missing or
+ * forbidden image, and `resource-exhausted` for a rate limit. Otherwise the code is `unavailable`,
+ * and the error's detail contains the status.
  */
 export function errorOfResponse(
   from: Repository,
@@ -85,7 +85,8 @@ export function errorOfResponse(
   // OAuth reports an invalid refresh token with status 400 (RFC 6749, 5.2).
   const isBadGrant = status === 400 && Buffer.from(refused.bytes).includes('"invalid_grant"')
   if ((status === 401 || isBadGrant) && login === 'refused') {
-    // core/spec/pull-faults.ts matches the phrase "does not take the login", also in older releases.
+    // Keep the phrase "does not take the login", because core/spec/pull-faults.ts matches it, also
+    // in older releases.
     const text = `${host} does not take the login${because || ': unauthorized'}: log in again`
     return new CodedError('unauthenticated', text)
   }

@@ -91,7 +91,8 @@ export class RegistryTokens {
       throw new CodedError('unavailable', `${url.host} did not specify a valid token service`)
     const scope = scopeOf(url, challenge.fields['scope'])
     const asked = new URLSearchParams({ service, scope })
-    // A login requests a refresh token, which can be stored and later revoked.
+    // A login requests a refresh token, which can be stored instead of the password and can be
+    // revoked later.
     if (url.pathname.endsWith('/v2/') && credentials !== undefined)
       asked.set('offline_token', 'true')
     const answer = await this.#ask(place, asked, { credentials, signal })
@@ -153,8 +154,9 @@ function repositoryIn({ pathname }: URL): string | undefined {
 }
 
 /**
- * Returns the scope to request. As in dockerd, it is derived from the URL, because a challenge may
- * contain a placeholder such as "repository:user/image:pull". The API root has no scope.
+ * Returns the scope to request. As in dockerd, the scope is derived from the URL, because the scope
+ * in a challenge may be a placeholder such as "repository:user/image:pull". The API root has no
+ * scope.
  */
 function scopeOf(url: URL, named = ''): string {
   const repository = repositoryIn(url)

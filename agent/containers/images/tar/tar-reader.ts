@@ -43,8 +43,8 @@ export interface TarEntry {
   readonly uid: number
   readonly gid: number
   /**
-   * The modification time in seconds since 1970. As in Docker, it is 0 if it is negative or
-   * overflows 64 bits in nanoseconds.
+   * The modification time in seconds since 1970. As in Docker, it is set to 0 if the time is
+   * negative, or is too large for a 64-bit count of nanoseconds.
    */
   readonly mtime: number
   /** The target of a symbolic or hard link. */
@@ -99,7 +99,10 @@ export class TarReader {
   #pax = new Map<string, Buffer>()
   /** The total size of the extended headers for the next member. */
   #additionBytes = 0
-  /** The offsets and sizes of a pax 0.0 sparse map, which repeats the same keys for each piece. */
+  /**
+   * The offsets and sizes of a pax 0.0 sparse map. That format repeats the same keys for each data
+   * segment.
+   */
   #sparsePairs: string[] = []
   /** A sparse member whose map continues in the next block. */
   #mapped: { readonly entry: TarEntry; readonly map: SparseReader } | undefined
@@ -124,8 +127,8 @@ export class TarReader {
         this.#paddingLeft -= part.length
         this.#handler.rest?.(part)
       } else if (this.#isEnded) {
-        // Bytes after the end marker are padding. `take` is called separately, because `rest?.()`
-        // would skip its argument if there is no handler.
+        // Bytes after the end marker are padding. `take` must run even if there is no handler, so
+        // it is not written as the argument of `rest?.()`, which would then not be evaluated.
         const padding = take(bytes.length)
         this.#handler.rest?.(padding)
       } else {
@@ -156,8 +159,8 @@ export class TarReader {
   }
 
   /**
-   * Skips the content of the current entry and returns the number of bytes that the caller must not
-   * push. Extended headers and sparse maps are never skipped.
+   * Skips the content of the current entry. Returns the number of bytes that the caller must skip
+   * in its input. Extended headers and sparse maps are never skipped.
    */
   skipContent(): number {
     if (this.#addition !== undefined || this.#mapped !== undefined) return 0

@@ -1,14 +1,15 @@
-// Reads the maps of sparse files in tar archives. Only the pieces between a file's holes are
-// stored. GNU tar has used four formats for the map of these pieces, and all are still in use:
+// Reads the maps of sparse files in tar archives. An archive stores only the data segments between
+// a file's holes. GNU tar has used four formats for the map of these segments, and all are still in
+// use:
 //
-//   old GNU   type S   four pieces in the header, and more in the following blocks
-//   pax 0.0   records  GNU.sparse.offset and .numbytes, one pair per piece
+//   old GNU   type S   four segments in the header, and more in the following blocks
+//   pax 0.0   records  GNU.sparse.offset and .numbytes, one pair per segment
 //   pax 0.1   record   GNU.sparse.map = "offset,size,offset,size"
 //   pax 1.0   content  lines of digits in the first blocks: count, offset, size, offset, size, ...
 
 import { CodedError } from '../../../../core/base/error.ts'
 
-/** The stored pieces of a sparse file, in order. The gaps between them read as zeros. */
+/** The stored data segments of a sparse file, in order. The gaps between them are read as zeros. */
 export interface SparseMap {
   /** The size of the file, including its holes. */
   readonly size: number
@@ -28,7 +29,7 @@ export interface SparseReader {
   readonly take: (block: Buffer) => SparseMap | undefined
 }
 
-/** The limit on pieces in one file. Real files have a few thousand. */
+/** The limit on data segments in one file. Real files have a few thousand. */
 const partsMax = 1_000_000
 /** The number of decimal digits in the largest 64-bit number. */
 const digitsMax = 20
@@ -102,7 +103,7 @@ function partsOf(words: readonly string[]): readonly SparsePart[] {
 }
 
 /**
- * Verifies that the pieces are in order, do not overlap and lie within the file, so that writers
+ * Verifies that the segments are in order, do not overlap and lie within the file, so that writers
  * can rely on the map.
  */
 function checkedMap(map: SparseMap): SparseMap {
@@ -115,7 +116,7 @@ function checkedMap(map: SparseMap): SparseMap {
   throw badMap(`its segments end at offset ${end}, but the file size is ${map.size}`)
 }
 
-/** Returns the total size of the stored pieces. */
+/** Returns the total size of the stored segments. */
 export function storedBytes({ parts }: SparseMap): number {
   return parts.reduce((sum, { size }) => sum + size, 0)
 }
@@ -130,7 +131,9 @@ export class SparseCursor {
     this.#parts = parts
   }
 
-  /** Returns the file offset of the next byte and the number of bytes left in its piece. */
+  /**
+   * Returns the file offset of the next byte and the number of bytes left in the current segment.
+   */
   next(): SparsePart {
     let part = this.#parts[this.#at]
     while (part !== undefined && this.#done === part.size) {

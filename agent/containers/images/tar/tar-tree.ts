@@ -44,7 +44,7 @@ const virtualTypes: ReadonlySet<number> = new Set(Object.values(virtualFileSyste
 
 /**
  * Reports whether the directory is on a virtual file system such as /proc or /sys. As in Docker,
- * its contents are not copied.
+ * the contents of such a directory are not copied.
  */
 export function isVirtualFileSystem(directory: LayerDirectory): boolean {
   return virtualTypes.has(statfsSync(`/proc/self/fd/${directory.here.fd}`).type)
@@ -84,8 +84,8 @@ export function* packTree(
   } else if (stat.isFile()) yield* fileMember(directory.place(name), head)
   else if (stat.isDirectory()) {
     const here = partsOf(directory.path)
-    // If a link has replaced the directory, it is skipped, because following it could recurse
-    // forever.
+    // If a link has replaced the directory in the meantime, the entry is skipped. Following the
+    // link could cause endless recursion.
     if (name !== '' && !directory.step(name)) return
     yield tarHeader({ ...head, type: 'directory', path: `${path}/` })
     if (isVirtualFileSystem(directory)) return

@@ -5,8 +5,8 @@
 //     --> pivot_root --> bind from there to the targets in the container --> staging tmpfs removed
 //
 // A container path can therefore lead only to files that the container may access anyway. A mount
-// is made read-only before it is attached, so it never has to be looked up again through a path
-// that may have changed.
+// is made read-only before it is attached. Doing so afterwards would require looking up the mount
+// again, through a path that may have changed.
 
 import {
   MNT_DETACH,
@@ -28,14 +28,15 @@ import { AT_FDCWD } from './syscalls.ts'
 /** A host path that is mounted in the container. */
 export interface HostSource {
   readonly source: string
-  /** A subpath of `source` to mount. Links in it must not lead outside `source`. */
+  /** A subpath of `source` to mount. Links in the subpath must not lead outside `source`. */
   readonly beneath?: string
   readonly isFile: boolean
   readonly isReadOnly: boolean
   /** Whether mounts below the source are included. */
   readonly isRecursive: boolean
   /**
-   * The propagation flag. MS_SLAVE makes later mounts on the host visible. The default is private.
+   * The propagation flag. With MS_SLAVE, file systems that the host mounts later become visible in
+   * the container. The default is private.
    */
   readonly propagation?: number
 }
@@ -43,11 +44,15 @@ export interface HostSource {
 export interface ImageMountPlan {
   /** The container's directory, which contains upper, work and root. */
   readonly directory: string
-  /** The directory that contains all layers. `layers` lists names in it, top layer first. */
+  /**
+   * The directory that contains all layers. `layers` lists subdirectories of this directory, top
+   * layer first.
+   */
   readonly layersDirectory: string
   readonly layers: readonly string[]
   /**
-   * Whether the container's files may be lost in a power failure. If so, overlayfs skips all syncs.
+   * Whether it is acceptable to lose the container's files in a power failure. If so, overlayfs
+   * skips all syncs.
    */
   readonly isDisposable: boolean
 }
@@ -68,8 +73,8 @@ const gatheredName = '.mounts'
 const gatheredPath = `/proc/self/fd/${dev}/${gatheredName}`
 
 /**
- * The path of a private null device that is used to mask files. The container cannot have replaced
- * it.
+ * The path of a private null device that is used to mask files. The container has no way to replace
+ * this device.
  */
 export const emptyFile = `/proc/self/fd/${gathered}/null`
 
@@ -119,7 +124,8 @@ export function mountImage(
   const { directory, layersDirectory, layers, isDisposable, isView = false } = plan
   const overlay = program.text('overlay')
   const path = program.text(`${directory}/root`)
-  // Layer paths are relative, because the kernel accepts only one page of mount options.
+  // Layer paths are relative to keep them short, because the mount options must fit in one memory
+  // page.
   program.callPath('chdir', [program.text(layersDirectory)])
   const lower = layers.map(escaped).join(':')
   const own = `${escaped(directory)}/upper`
@@ -145,8 +151,8 @@ function escaped(path: string): string {
 }
 
 /**
- * Binds each source to its `sourcePath`. This must happen while only the launcher has access to
- * /dev.
+ * Bind-mounts each source at its `sourcePath`. This must happen while only the launcher has access
+ * to the container's /dev.
  */
 export function gatherSources(program: ProgramBuilder, sources: readonly HostSource[]): void {
   const what = 'preparing the mount sources'
@@ -163,8 +169,8 @@ export function gatherSources(program: ProgramBuilder, sources: readonly HostSou
   const [directory, empty] = [program.text(`/proc/self/fd/${gathered}`), program.text(emptyFile)]
   const device = isMapped ? program.text('/dev/null') : empty
   program.callPath('mount', [device, empty, 0, MS_BIND, 0], { what })
-  // Otherwise a recursive bind of the host's root would include the staging tmpfs. Mounts inside
-  // the tmpfs can still be bound.
+  // The staging tmpfs is made unbindable, so that a recursive bind mount of the host's root does
+  // not include it. Mounts inside the tmpfs can still be bound.
   program.callPath('mount', [0, directory, 0, MS_UNBINDABLE, 0], { what })
   sources.forEach((source, index) => {
     gather(program, source, index)
@@ -178,7 +184,8 @@ function gather(program: ProgramBuilder, plan: HostSource, index: number): void 
   openHost(program, source, { flags: O_PATH, to: fd, what })
   hold(program, fd, fetched)
   if (beneath !== undefined) {
-    // Another container that shares the volume may be changing its links concurrently.
+    // The kernel must keep this lookup inside the volume, because another container that shares the
+    // volume may be changing links in it at the same time.
     const options = { to: fd, from: fetched, resolve: resolutions.beneath }
     openInside(program, beneath, { ...options, what: `volume subpath ${beneath}` })
     hold(program, fd, fetched)

@@ -5,7 +5,8 @@
 //   /v/x/new --> openat2 in the root, no magic links --> a descriptor --> mkdirat, mount, fchdir
 //
 // No other file may emit instructions for such paths (see scripts/test/tidy.ts). Linux before 5.6
-// has no openat2, so there a path is opened one component at a time and any link is rejected.
+// has no openat2. On such kernels, a path is opened one component at a time and any link is
+// rejected.
 
 import { posix } from 'node:path'
 import { defined } from '../../../../core/base/defined.ts'
@@ -57,7 +58,10 @@ export interface BindOptions {
 const procType = 0x9fa0
 const statfsBytes = 120
 const pathBytesMax = 4096
-/** A 32-bit word whose last byte is "/", the first character of a reachable path. */
+/**
+ * A 32-bit word whose last byte is "/". A path from getcwd starts with that character only if the
+ * directory is inside the root.
+ */
 const slashWord = 0x2f00_0000
 
 /** The RESOLVE_* flags of openat2(2). Magic links in /proc are always rejected. */
@@ -213,7 +217,7 @@ export function bindInside(program: ProgramBuilder, path: string, plan: BindOpti
 
 /**
  * Rejects a mount target that resolves to the root or into /proc. A mount in /proc could forge
- * kernel information that the runtime and later programs rely on.
+ * kernel information, which the runtime and programs started later rely on.
  */
 function checkTarget(program: ProgramBuilder, path: string): void {
   const [inProc, isRoot, fine] = [program.label(), program.label(), program.label()]
@@ -265,7 +269,7 @@ export function makeRootReadOnly(program: ProgramBuilder): void {
 
 /**
  * Changes the working directory. The caller should first close all other descriptors, so that the
- * path can reach only the container's files.
+ * path cannot lead out of the container through /proc/self/fd.
  */
 export function enterDirectory(
   program: ProgramBuilder,
@@ -274,7 +278,8 @@ export function enterDirectory(
 ): void {
   const options = { what: `chdir to ${path}`, ...defined({ onError }) }
   const [fd, first, done] = [program.variable(), program.variable(), program.label()]
-  // The limit on open files may already apply, so the high fixed descriptor numbers cannot be used.
+  // The container's limit on open files may already be in effect, and the fixed descriptor numbers
+  // may exceed that limit. They are therefore not used here.
   const from = openRoot(program, '/')
   const flags = O_PATH | openFlags(program.processor).directory
   openInside(program, path, { ...options, from, to: fd, flags })
@@ -307,7 +312,8 @@ export function execInside(
     const error = { onError: 'ignore', what, to: result } as const
     program.callPath('execve', [program.text(path), words, variables], error)
     program.subtract(result, -ENOENT, { onZero: next })
-    // The call is repeated so that its error is recorded.
+    // The first execve ignored its error. It is repeated with the normal error handling, so that
+    // the error is recorded.
     program.callPath('execve', [program.text(path), words, variables], { what })
     program.place(next)
   }

@@ -12,7 +12,10 @@ export const launchFiles = {
   log: 'log',
 } as const
 
-/** Returns the name of a log file by its age. Age 0 is the current file. */
+/**
+ * Returns the name of a log file by its age, which is the number of times that it has been rotated.
+ * Age 0 is the current file.
+ */
 export function logName(age: number): string {
   return age === 0 ? launchFiles.log : `${launchFiles.log}.${age}`
 }

@@ -1,6 +1,6 @@
-// Generates the launcher, a small program that starts a container, is the parent of its main
-// process, and writes its log. The launcher runs until the container exits, even if the agent
-// restarts.
+// Generates the launcher, a small program that starts a container. The launcher is the parent of
+// the container's main process and writes the container's log. It runs until the container exits,
+// even if the agent restarts.
 //
 //   agent -- spawn --> launcher --+-- clone --> main process of the container: root, user, execve
 //                                 |                 stdout, stderr: pipes, or a terminal
@@ -43,7 +43,9 @@ import { AT_FDCWD, type Processor } from './syscalls.ts'
 export interface LaunchPlan {
   readonly root: RootPlan
   readonly process: ProcessPlan
-  /** Files that the container's processes write "0" into to join its cgroups. */
+  /**
+   * The cgroup files. A process of the container joins the cgroups by writing "0" to these files.
+   */
   readonly procsFiles: readonly string[]
   /** By default, the container inherits the host's name. */
   readonly hostname?: string
@@ -51,7 +53,8 @@ export interface LaunchPlan {
   readonly network: 'own' | 'host'
   readonly isTty: boolean
   /**
-   * With 'held', standard input stays open but receives no data. With 'given', it is descriptor 4.
+   * With 'held', standard input stays open but receives no data. With 'given', standard input is
+   * the launcher's descriptor 4.
    */
   readonly input: 'none' | 'held' | 'given'
   readonly hasInit: boolean
@@ -61,8 +64,8 @@ export interface LaunchPlan {
 }
 
 /**
- * The launcher receives the network namespace, the input and the FIFO, followed by descriptors that
- * it only keeps open.
+ * The launcher receives descriptors for the network namespace, the input and the FIFO. It does not
+ * use any further descriptors that it receives, but keeps them open.
  */
 export const networkDescriptor = 3
 export const inputDescriptor = 4
@@ -250,8 +253,8 @@ export function joinCgroup(program: ProgramBuilder, procsFile: string): void {
 }
 
 /**
- * Sets the OOM score, so that the container does not inherit the agent's. A failure is ignored
- * unless a score was requested.
+ * Sets the OOM score, so that the container does not inherit the agent's score. A failure is
+ * ignored unless a score was requested.
  */
 export function setOomScore(program: ProgramBuilder, { oomScoreAdj }: ProcessPlan): void {
   writeHost(program, '/proc/self/oom_score_adj', {
@@ -262,8 +265,8 @@ export function setOomScore(program: ProgramBuilder, { oomScoreAdj }: ProcessPla
 }
 
 /**
- * Sets the AppArmor profile for the next execve of this process or its children. It must run while
- * the process is still privileged and sees the host's /proc.
+ * Sets the AppArmor profile for the next execve of this process or its children. This step must run
+ * while the process is still privileged and sees the host's /proc.
  */
 export function setProfile(program: ProgramBuilder, { profile }: ProcessPlan): void {
   if (profile === undefined) return
@@ -272,9 +275,10 @@ export function setProfile(program: ProgramBuilder, { profile }: ProcessPlan): v
 }
 
 /**
- * Switches the init process to its AppArmor profile immediately. The init never calls execve, and
- * processes can signal each other only within one profile. This must follow the mounts, which the
- * profile forbids. The path is safe because users cannot mount in /proc.
+ * Switches the init process to its AppArmor profile immediately, because init never calls execve.
+ * Init needs the profile, because processes can signal each other only within one profile. This
+ * step must come after the mounts, because the profile forbids mounting. The path is safe, because
+ * users cannot mount anything in /proc.
  */
 function takeProfile(program: ProgramBuilder, { profile }: ProcessPlan): void {
   if (profile === undefined) return
@@ -290,9 +294,10 @@ function profileStep(name: string): string {
 }
 
 /**
- * Switches the process to its SELinux context. This must follow the mounts. The switch does not
- * wait for execve, because a context change there clears the signal that kills the container with
- * its launcher. `write` selects the host's or the container's /proc.
+ * Switches the process to its SELinux context. This step must come after the mounts. The switch
+ * happens immediately instead of at execve. A context change during execve would clear the
+ * parent-death signal, which kills the container when its launcher dies. `write` selects the host's
+ * or the container's /proc.
  */
 export function takeContext(
   program: ProgramBuilder,
@@ -400,7 +405,8 @@ function becomeInit(program: ProgramBuilder, sync: ProgramValue): void {
   program.call('clone', [SIGCHLD, 0, 0, 0, 0], { to: pid, onZero: child })
   const signal = program.variable()
   const facts = program.space(128)
-  // The init must close its copy, or the launcher would not notice the child's execve.
+  // The launcher detects the child's execve when this socket closes, so the init process must close
+  // its copy.
   program.call('close', [sync])
   program.call('close_range', [3, 0xffff_ffff, 0], { onError: 'ignore' })
   program.place(again)

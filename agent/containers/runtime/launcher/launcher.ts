@@ -1,4 +1,4 @@
-// Starts launchers (see launch.ts) and reads their notifications in the agent.
+// Contains the agent's code for starting launchers (see launch.ts) and reading their notifications.
 
 import { closeSync, constants, openSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -39,8 +39,8 @@ export function openNotifyFifo(
 
 /**
  * Opens the FIFO of a running launcher, or returns undefined if the launcher has exited. A write
- * end is held until the reader is ready, so that no notification is lost. Other system errors are
- * thrown, because the container may still be running.
+ * end of the FIFO is kept open until the reader is ready, so that no notification is lost. Any
+ * other system error is thrown, because it does not prove that the container has exited.
  */
 export function findNotifyFifo(
   directory: string,
@@ -73,8 +73,8 @@ export function killLauncher(directory: string): boolean {
 }
 
 /**
- * Reports whether the process has this working directory, as a launcher does. The process ID alone
- * is not enough, because it may have been reused.
+ * Reports whether the process has this working directory, which identifies it as the container's
+ * launcher. The process ID alone is not enough, because it may have been reused.
  */
 function isIn(pid: number, directory: string): boolean {
   try {

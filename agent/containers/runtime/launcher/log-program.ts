@@ -4,8 +4,9 @@
 //   log      | seconds 8 | ns 8 | length 4 | stream 4 | bytes |
 //
 // A full log is rotated (log.1, log.2, ...), overwriting the oldest file. If the disk is full, the
-// record is dropped, so the container never waits for disk space. The container does wait for a
-// reader that must not miss output (`run` in the foreground) and has locked the oldest file.
+// record is dropped, so the container never waits for disk space. However, the container does wait
+// if a reader has locked the oldest file. Readers that must not miss output, such as `run` in the
+// foreground, take this lock.
 
 import { O_CLOEXEC, O_WRONLY } from '../../../../net/linux/constants.ts'
 import { headerBytes, readBytes } from '../log-record.ts'
@@ -77,8 +78,8 @@ export function writeLog(
     const [next, end, cut, whole] = labels(program)
     const found = program.variable()
     program.load4(waiting + index * 8 + 4, { to: found })
-    // If only the requested events are set, no data has arrived. A value of 0 marks a closed
-    // source.
+    // The loaded word holds both the requested and the returned events of the pollfd. If only the
+    // requested events are set, no data has arrived. A value of 0 marks a closed source.
     program.subtract(found, POLLIN, { onZero: next, onError: next })
     const { length } = record
     program.call('read', [source, buffer, readBytes], { to: length, onError: end, onZero: end })

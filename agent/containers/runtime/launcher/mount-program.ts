@@ -3,10 +3,10 @@
 //   image at DIRECTORY/root --> /proc, /sys and /dev --> mount sources collected (host-program.ts)
 //     --> host detached --> cgroups --> the user's mounts --> masks
 //
-// Paths in an image or volume are untrusted. A directory may be a link that points outside, and
-// another container that shares the volume can create such a link at any time. These paths are
-// therefore opened only inside the container's root (see inside-program.ts), after the host has
-// been detached.
+// Paths in an image or volume are untrusted. A path component may be a link that points outside the
+// container, and another container that shares the volume can create such a link at any time. These
+// paths are therefore opened only inside the container's root (see inside-program.ts), after the
+// host's file system has been detached.
 
 import { posix } from 'node:path'
 import type { DeviceNode } from '../security/devices.ts'
@@ -145,7 +145,8 @@ export function enterRoot(program: ProgramBuilder, plan: RootPlan, insideDev: ()
       bindInside(program, mount.target, { ...mount, source, what })
     } else mountInside(program, mount.target, mount)
   }
-  // The masks come after the user's mounts, which may include the host's /sys.
+  // The masks are applied after the user's mounts, so that they also take effect if the user mounts
+  // the host's /sys.
   if (!isPrivileged) for (const path of plan.maskedPaths) maskInside(program, path, emptyFile)
   removeStaging(program)
   makeDirectory(program, plan.workingDirectory)

@@ -2,9 +2,9 @@
 // privileges, and calling execve. The main process and exec processes share these steps.
 //
 // The order matters. Descriptors are closed before any container path is resolved. The seccomp
-// filter is installed while the process is still allowed to do so. Capabilities are dropped before
-// the user changes. The parent-death signal is set last, because the kernel clears it when the user
-// changes.
+// filter is installed while the process still has the privileges to install it. Capabilities are
+// dropped before the user changes. The parent-death signal is set last, because the kernel clears
+// that setting when the user changes.
 
 import { ENOSYS, O_CLOEXEC, SIGKILL } from '../../../../net/linux/constants.ts'
 import {
@@ -65,15 +65,15 @@ const capabilityVersion = 0x2008_0522
 const SECCOMP_SET_MODE_FILTER = 1
 const KEYCTL_JOIN_SESSION_KEYRING = 1
 /**
- * How many descriptors to close individually before Linux 5.9, which lacks close_range. The agent
- * leaks fewer than this.
+ * How many descriptors to close one by one on Linux before 5.9, which lacks close_range. The agent
+ * leaks fewer descriptors than this.
  */
 const descriptorsMax = 1_024
 const defaultPath = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
 
 /**
- * The signals that Node or the launcher ignores. They are reset, because programs expect the
- * default handlers.
+ * The signals that Node or the launcher ignores. Their handlers are reset, because programs expect
+ * the default handlers.
  */
 export const ignoredSignals = [1, 2, 3, 13, 15, 25, 32, 33] as const
 
@@ -116,8 +116,8 @@ export function closeFrom(program: ProgramBuilder, first: number): void {
 }
 
 /**
- * Applies the working directory, user, capabilities and seccomp filter. The pipes or terminal in
- * `streams` are given to the user, who could not open /dev/stdout otherwise.
+ * Applies the working directory, user, capabilities and seccomp filter. The user becomes the owner
+ * of the pipes or terminal in `streams`, because the program could not open /dev/stdout otherwise.
  */
 export function becomeUser(
   program: ProgramBuilder,
@@ -175,8 +175,8 @@ export function becomeUser(
 }
 
 /**
- * Joins a new session keyring. Otherwise only seccomp would keep the container from reading the
- * agent's keys.
+ * Joins a new session keyring. Otherwise the container would share the agent's keyring, and only
+ * seccomp would stop it from reading the keys there.
  */
 function leaveKeyring(program: ProgramBuilder): void {
   const [result, failed, done] = [program.variable(), program.label(), program.label()]

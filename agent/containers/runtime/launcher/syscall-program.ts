@@ -1,16 +1,13 @@
 // Builds a static executable of a few kilobytes from a table of instructions, most of which are
 // system calls.
 //
-// The parent process of a container must be small and must outlive the agent. It cannot be Node,
-// which cannot safely fork. The agent therefore generates a program for each container. All of them
-// contain the same 133-byte interpreter, which executes the table:
+// The parent process of a container must be small and must outlive the agent. Node cannot be that
+// parent, because Node cannot safely fork. The agent therefore generates a program for each
+// container. All of these programs contain the same 133-byte interpreter, which executes the table:
 //
 //   instruction:  operation | six arguments | address of the result | next if negative | next if zero
 //
 //   operation >= 0: that system call       -1: first minus second       -2, -3: the number at an address
-//
-//   0x400000  header, interpreter                        0x501000  instructions
-//   0x10000000  failed instruction, its result, variables, texts          0x20000000  buffers, all zeros
 //
 // Results are stored in variables. A variable that is used as an argument is first copied into the
 // instruction. After clone, parent and child execute the same table in separate memory, and the
@@ -130,7 +127,8 @@ export interface Program {
   readonly stepAt: (address: number) => string
 }
 
-// The assembler sources repeat instructionsBase, dataBase, instructionBytes and the operations.
+// The assembler sources contain copies of instructionsBase, dataBase, instructionBytes and the
+// operation numbers, which must match the values here.
 const codeBase = 0x400000
 const instructionsBase = 0x501000
 const dataBase = 0x1000_0000
@@ -304,8 +302,8 @@ export class ProgramBuilder {
   }
 
   #add(what: number, values: readonly Argument[], options: InstructionOptions): void {
-    // The instructions that copy variable arguments come first, so that a label before this call
-    // includes them.
+    // Extra instructions copy the variable arguments into this call. They are emitted first, so
+    // that a jump to a label before the call executes them too.
     const variables = values.map((value) => typeof value === 'object')
     const own = this.#count + variables.filter((isVariable) => isVariable).length
     values.forEach((value, index) => {

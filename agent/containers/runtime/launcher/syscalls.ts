@@ -2,8 +2,9 @@
 // seccomp filters use them.
 //
 // The numbers come from asm/unistd_64.h (x86-64) and asm-generic/unistd.h (arm64). Containers are
-// denied any call that is not listed. Add new calls in numeric order and without gaps, because only
-// calls above the highest listed number return ENOSYS.
+// denied any call that is not listed. Add new calls in numeric order and without gaps. Only calls
+// above the highest listed number return ENOSYS, so a call in a gap would be denied instead of
+// being reported as not implemented.
 
 import { CodedError } from '../../../../core/base/error.ts'
 import { table32 } from './syscalls-32.ts'

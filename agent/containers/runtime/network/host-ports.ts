@@ -83,8 +83,8 @@ function* numbersFor({ publishedPort = 0, lastPort }: PublishedHostPort): Iterab
 }
 
 /**
- * Starts listening, which is necessary to reserve a TCP port. No connection arrives, because the
- * firewall rules redirect them.
+ * Starts listening, which is necessary to reserve a TCP port. The socket receives no connections,
+ * because the firewall rules redirect them to the container.
  */
 function listening(fd: number): number {
   try {

@@ -44,8 +44,8 @@ export function updateHostsEntries(
 }
 
 /**
- * Returns the marker and the /etc/hosts lines for a container's running neighbors, or '' if it has
- * none.
+ * Returns the marker and the /etc/hosts lines for the other running containers on a container's
+ * networks, or '' if there are none.
  */
 export function hostsEntries(
   own: ResolvedConfig,
@@ -73,7 +73,8 @@ function linesOf({ id, name, endpoints }: ResolvedConfig, networks: readonly str
 
 /**
  * Replaces the text after the marker. The file is modified in place, because it is bind-mounted in
- * the container. The container can write to it, so a file that has grown too large is left alone.
+ * the container. The container can write to the file and make it arbitrarily large, so a file that
+ * exceeds the size limit is left unchanged.
  */
 function writeTail(path: string, tail: string): void {
   const before = readList(path)

@@ -16,7 +16,10 @@ export interface NetworkListOptions {
 export class NetworkList {
   readonly #options: NetworkListOptions
   readonly #known = new Map<NetworkId | undefined, RuntimeNetwork>()
-  /** Whether the file was unreadable, so that containers may use networks that are not listed. */
+  /**
+   * Whether the file was unreadable. If so, containers may be using networks that are not in the
+   * list.
+   */
   readonly #isLost: boolean
 
   constructor(options: NetworkListOptions) {
@@ -41,7 +44,8 @@ export class NetworkList {
 
   /**
    * Rebuilds lost networks from the containers found at startup. The default network may be missing
-   * even from an intact file, because it is saved in the background.
+   * even from an intact file, because that network is saved in the background and the write may not
+   * have finished.
    */
   rebuildLost(containers: readonly NetworkUser[]): void {
     const lost = networksOf(containers).filter(({ id }) => {

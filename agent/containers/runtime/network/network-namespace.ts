@@ -1,8 +1,8 @@
-// Creates a container's network namespace and the veth pairs that connect it to the bridges of its
-// networks.
+// Creates a container's network namespace and the veth pairs that connect the namespace to the
+// bridges of the container's networks.
 //
-// The agent creates the namespace before the container starts. The kernel removes it, with its veth
-// pairs, when the last process exits, so no cleanup is needed. The addresses come from the
+// The agent creates the namespace before the container starts. The kernel removes the namespace and
+// its veth pairs when the last process exits, so no cleanup is needed. The addresses come from the
 // container's stored config.
 
 import { CodedError } from '../../../../core/base/error.ts'
@@ -84,11 +84,11 @@ function addVethPair({ id, endpoint, number, fd }: VethPlan): void {
       peerNamespaceFd: fd,
       peerMac: endpoint.mac,
     })
-    // A bridge port needs no address. With IPv6 enabled, each port would add three routes and send
-    // announcements to all other ports.
+    // IPv6 is disabled, because a bridge port needs no address. With IPv6 enabled, each port would
+    // add three routes and send announcements to all other ports.
     setSysctl(`net/ipv6/conf/${name}/disable_ipv6`, '1')
-    // The alias names the bridge, so that the port can be reattached if the bridge is recreated.
-    // The kernel ignores an alias at creation.
+    // The alias holds the bridge's name, so that the port can be reattached if the bridge is
+    // recreated. The alias is set separately, because the kernel ignores it when a link is created.
     outside.setLink({ index, alias: bridge, isUp: true })
   } finally {
     outside.close()
@@ -100,7 +100,8 @@ function setUp({ network, addresses }: RuntimeEndpoint, number: number): void {
   const netlink = new Netlink()
   try {
     const index = netlink.link(`eth${number}`)?.index ?? 0
-    // Otherwise the interface would get a link-local address, and programs would try IPv6 in vain.
+    // IPv6 is disabled on an interface that has no IPv6 address. Otherwise the interface would get
+    // a link-local address, and programs would try IPv6 and fail.
     if (addresses.every((address) => !address.includes(':'))) {
       setSysctl(`net/ipv6/conf/eth${number}/disable_ipv6`, '1')
     }

@@ -1,7 +1,8 @@
 // Writes the nftables rules for this node's containers: masquerading, published ports and isolation
 // between networks. Each address family has one table. Ports are stored in maps, and bridges and
-// subnets in sets, so the number of rules does not grow with the number of networks. Only a new
-// prefix length needs new rules, and then the tables are rebuilt.
+// subnets are stored in sets, so the number of rules does not grow with the number of networks. New
+// rules are needed only for a subnet with a new prefix length, and in that case the tables are
+// rebuilt.
 
 import { firstIp, formatIp, parseCidr } from '../../../../core/base/address.ts'
 import { equal } from '../../../../core/base/equal.ts'
@@ -228,8 +229,8 @@ const toPublishedOnAddress: readonly NftExpression[] = [
 type AddRule = (chain: string, ...expressions: readonly NftExpression[]) => NftOperation
 
 /**
- * Returns the operations that recreate a table. It is added first, because deleting a missing table
- * would fail.
+ * Returns the operations that recreate a table. The table is added before it is deleted, because
+ * deleting a missing table would fail.
  */
 function recreateTable(table: NftTable): readonly NftOperation[] {
   return [
@@ -275,8 +276,8 @@ function subnetRules(prefix: number, rule: AddRule): readonly NftOperation[] {
   return [
     ...[subnets, homes].map(addSet),
     rule('postrouting', ...isOurs, ...leaves, masquerade),
-    // Masquerade hairpin traffic, so that replies between containers that use a published port also
-    // pass through the host.
+    // Masquerade hairpin traffic, in which one container reaches another through a published port.
+    // The replies then pass through the host too.
     rule('postrouting', ...isOurs, ...destinationWasChanged, masquerade),
   ]
 }

@@ -59,7 +59,8 @@ export function createBridgeNetwork(network: RuntimeNetwork): boolean {
     const mtu = mtuOf(network, netlink)
     const found = netlink.link(bridge)
     const link = found ?? netlink.addBridge({ name: bridge, mac: '02:42:53:4b:45:50', mtu })
-    // Otherwise a container could send router advertisements and become the host's router.
+    // Router advertisements are ignored on the bridge. Otherwise a container could send them and
+    // become the host's router.
     isChanged = setSysctl(`net/ipv6/conf/${bridge}/accept_ra`, '0')
     for (const { subnet, gateway } of subnets) {
       const cidr = `${gateway}/${subnet.split('/')[1]}`
@@ -75,8 +76,8 @@ export function createBridgeNetwork(network: RuntimeNetwork): boolean {
     netlink.close()
   }
   if (isInternal) return isChanged
-  // This makes published ports reachable at 127.0.0.1. The firewall rules keep containers away from
-  // that address.
+  // This setting makes published ports reachable at 127.0.0.1. The firewall rules prevent
+  // containers from reaching that address.
   return setSysctl(`net/ipv4/conf/${bridge}/route_localnet`, '1') || isChanged
 }
 
@@ -85,8 +86,9 @@ function isOverlay({ id, local }: RuntimeNetwork): boolean {
 }
 
 /**
- * Returns a network's MTU. Unless it was set explicitly, it is capped at the MTU of the host's
- * default route, because a remote server may never learn that its packets are too large.
+ * Returns a network's MTU. Unless the MTU was set explicitly, it is capped at the MTU of the host's
+ * default route. With a larger MTU, a remote server could send packets that are too large for that
+ * route, and might never learn that they were dropped.
  */
 export function mtuOf(network: RuntimeNetwork, netlink: Netlink): number {
   const isAsked = isOverlay(network) || network.local?.options[mtuOption] !== undefined
@@ -100,8 +102,8 @@ export function mtuOf(network: RuntimeNetwork, netlink: Netlink): number {
 }
 
 /**
- * Reattaches veth links that have lost their bridge, which each link names in its alias. Returns
- * how many were reattached.
+ * Reattaches veth links that have lost their bridge. Each link's alias holds the name of its
+ * bridge. Returns how many links were reattached.
  */
 export function attachPorts(bridges: readonly string[]): number {
   const netlink = new Netlink()

@@ -147,8 +147,8 @@ export class Networks {
   }
 
   /**
-   * Restores the host's forwarding settings if no container or overlay needs them. The next
-   * container enables them again.
+   * Restores the host's original forwarding settings if no container or overlay needs forwarding.
+   * Forwarding is enabled again for the next container.
    */
   releaseIfIdle(): void {
     if (this.#running.size > 0 || this.overlays().length > 0) return
@@ -287,7 +287,7 @@ export class Networks {
    */
   repair(): readonly string[] {
     // The networks of adopted containers were set up by an earlier agent, so they are not in
-    // `#raised` yet.
+    // `#configured` yet.
     const used = [...this.#running.values()].flatMap(({ config }) => config.endpoints)
     for (const { networkId } of used) {
       const network = this.find(networkId)
@@ -355,8 +355,8 @@ export class Networks {
   }
 
   /**
-   * Builds a container's resolv.conf. On an overlay it points to the gateway, where the agent
-   * serves DNS until it can do so inside the container.
+   * Builds a container's resolv.conf. On an overlay, the file points to the gateway. The agent
+   * serves DNS at that address until it can serve DNS inside the container.
    */
   #resolvConfOf({ dns, endpoints, network }: ResolvedConfig): string {
     const gateways = endpoints.flatMap(({ networkId }) => {

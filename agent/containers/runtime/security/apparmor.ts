@@ -1,10 +1,10 @@
-// Loads the AppArmor profile that confines containers. Without its own profile, a program in a
-// container would get the host's profile for its path. For example, mosquitto would get the host's
-// mosquitto profile and be unable to read its own files.
+// Loads the AppArmor profile that confines containers. Without this profile, a program in a
+// container would get the profile that the host defines for the program's path. For example,
+// mosquitto would get the host's mosquitto profile and be unable to read its own files.
 //
-// Like Docker's profile, this profile allows everything except mounts and writes to the parts of
-// /proc and /sys that belong to the host. The kernel keeps it until a reboot or until it is
-// unloaded.
+// Like Docker's profile, this profile allows everything except mounting, and writing to the parts
+// of /proc and /sys that belong to the host. The kernel keeps the profile until a reboot or until
+// the profile is unloaded.
 //
 // See apparmor.d(5), apparmor_parser(8) and linux/security/apparmor.
 
@@ -26,7 +26,8 @@ export interface AppArmor {
    * Returns the profile for a container's process, or undefined if there is none. Throws
    * `failed-precondition` if a named profile is requested on a host without AppArmor. For a running
    * container, `processFd` is the /proc directory of its main process. If an older agent started
-   * that process unconfined, exec processes are unconfined too, so that they can signal it.
+   * that process unconfined, exec processes are unconfined too, so that they can send signals to
+   * the main process.
    */
   readonly profileOf: (config: AppArmorSettings, processFd?: number) => ProcessProfile | undefined
   /**
@@ -61,8 +62,8 @@ const parserFlags = ['--replace', '--skip-cache']
 /** The longest time that the parser may block the agent. The watchdog allows 30 s. */
 const parseMsMax = 20_000
 /**
- * The delay before retrying a failed load. Without it, every start and health check would wait for
- * another attempt.
+ * The delay before retrying a failed load of the profile. Without the delay, every container start
+ * and health check would wait for another attempt.
  */
 const retryMs = 60_000
 
@@ -77,8 +78,9 @@ function thisHost(): AppArmorHost {
 }
 
 /**
- * Opens this machine's AppArmor support and starts loading the profile in the background, which
- * takes a second on a small board. A container that starts earlier waits for the profile.
+ * Opens this machine's AppArmor support and starts loading the profile in the background. Loading
+ * takes a second on a single-board computer. A container that starts during that time waits for the
+ * profile.
  */
 export function openAppArmor(
   { clock, log }: { readonly clock: Pick<Clock, 'steadyMs'>; readonly log: Log },

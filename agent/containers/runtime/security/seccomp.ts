@@ -1,9 +1,9 @@
 // Compiles the seccomp filters that restrict a container's system calls.
 //
-// The default filter matches Docker's. It allows every known call, except calls that need a
-// capability which the container lacks (see `gated`) and calls that no container needs. Newer calls
-// return ENOSYS, so that libraries fall back to older calls. A profile in Docker's JSON format
-// replaces the default.
+// The default filter matches Docker's. It allows every known call, with two exceptions: calls that
+// require a capability which the container lacks (see `gated`), and calls that no container needs.
+// Calls that are newer than the known calls return ENOSYS, so that libraries fall back to older
+// calls. A profile in Docker's JSON format replaces the default.
 //
 //   32-bit call?      -> the same policy with 32-bit numbers; with a custom profile, ENOSYS
 //   number in [a, b)? -> a binary search of about seven comparisons -> an action, or a check of the arguments
@@ -88,9 +88,10 @@ const closed = `
 const namespaceFlags = 0x7e02_0000n
 /**
  * The denied socket families: obsolete protocols, the kernel's ciphers (AF_ALG) and the hypervisor
- * (AF_VSOCK). On 32-bit x86, socketcall can bypass this check because it passes the family through
- * a pointer. As in Docker, socketcall stays allowed because the C library needs it (moby/profiles,
- * pull request 23). AppArmor and SELinux deny AF_ALG and AF_VSOCK instead.
+ * (AF_VSOCK). On 32-bit x86, socketcall can bypass this check, because it passes the family through
+ * a pointer, which a filter cannot follow. As in Docker, socketcall stays allowed because the C
+ * library needs it (moby/profiles, pull request 23). To close that gap, AppArmor and SELinux also
+ * deny AF_ALG and AF_VSOCK.
  */
 const closedFamilies = [12n, 19n, 20n, 23n, 25n, 34n, 37n, 38n, 40n]
 /** AF_MCTP is the highest known socket family. */
@@ -223,8 +224,8 @@ export function profileFilter(
     }
   }
   const defaultAction = actionOf(profile['defaultAction'], profile['defaultErrnoRet'])
-  // Custom profiles allow no 32-bit calls, because the 32-bit table is incomplete and could not
-  // express all their denials.
+  // Custom profiles allow no 32-bit calls. The table of 32-bit calls is incomplete, so a 32-bit
+  // filter could not include everything that a profile denies.
   return compile({ defaultAction, rules, last: Math.max(...rules.keys()) }, { processor })
 }
 
@@ -357,8 +358,8 @@ function compile(
 }
 
 /**
- * A run of call numbers that share the same instructions. It extends from `first` to the next
- * range.
+ * A range of call numbers that share the same instructions. It extends from `first` to the start of
+ * the next range.
  */
 interface Range {
   readonly first: number
@@ -411,7 +412,8 @@ function tree(ranges: readonly Range[]): readonly Instruction[] {
   }
   const left = tree(ranges.slice(0, middle))
   const right = tree(ranges.slice(middle))
-  // A conditional jump can skip at most 255 instructions.
+  // A conditional jump can skip at most 255 instructions, so a longer branch is skipped with an
+  // unconditional jump.
   const head =
     left.length <= 255
       ? [one(comparisons.atLeast, pivot.first, left.length)]

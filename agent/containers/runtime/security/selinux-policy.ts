@@ -1,11 +1,12 @@
-// Generates the SELinux module in CIL. It defines one domain for all containers, with about the
-// same permissions as the AppArmor profile. Files are not relabelled, so the domain may use almost
-// all file types, and namespaces determine which files it sees. It may not mount, load kernel
-// modules, write kernel parameters, change SELinux, or signal or trace host processes.
+// Generates the SELinux module in CIL. The module defines one domain for all containers, with about
+// the same permissions as the AppArmor profile. Files are not relabelled, so the domain may use
+// almost all file types, and namespaces determine which files a container sees. The domain may not
+// mount, load kernel modules, write kernel parameters, change SELinux, or signal or trace host
+// processes.
 //
 // Host policies differ in their classes and types. Each rule that might not apply is in its own
-// `optional` block, which SELinux drops if necessary. Permissions are specified by exclusion, so
-// that permissions added by later kernels are included.
+// `optional` block, which SELinux drops if necessary. Rules list the permissions to exclude instead
+// of the permissions to grant, so that permissions added by later kernels are granted too.
 //
 // See the CIL reference guide, and policy/modules/kernel in the reference policy and in Fedora's
 // policy.
@@ -18,16 +19,16 @@ export const containerType = 'skep_container_t'
 export interface PolicyModule {
   readonly text: string
   /**
-   * An alias of the domain that is unique to this version of the module. It shows whether this
-   * version is loaded.
+   * An alias of the domain. Each version of the module has its own alias, so the alias shows
+   * whether this version is loaded.
    */
   readonly stamp: string
 }
 
 const fileClasses = ['file', 'dir', 'lnk_file', 'chr_file', 'blk_file', 'sock_file', 'fifo_file']
 /**
- * The alg and vsock families are omitted. Seccomp denies them too, but cannot inspect socketcall on
- * 32-bit x86.
+ * The alg and vsock families are omitted, and are therefore denied. Seccomp denies them too, but a
+ * 32-bit x86 program can bypass seccomp with socketcall.
  */
 const socketFamilies = `tcp udp rawip icmp sctp dccp packet key tun unix_stream unix_dgram netlink appletalk
   atmpvc atmsvc ax25 bluetooth caif can decnet ieee802154 ipx irda isdn iucv kcm llc mctp netrom nfc phonet pppox

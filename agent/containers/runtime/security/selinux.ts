@@ -1,9 +1,9 @@
 // Confines containers with SELinux on hosts that use it. The container domain is defined by a
 // policy module (see selinux-policy.ts), which stays installed across reboots.
 //
-// To install a module, semodule compiles the host's whole policy, which takes minutes on a small
-// board. It therefore runs in the background, and only if the module is not loaded. Until then,
-// containers run in the agent's context.
+// To install a module, semodule compiles the host's whole policy, which takes minutes on a
+// single-board computer. The installation therefore runs in the background, and only if the module
+// is not loaded. Until it has finished, containers run in the agent's context.
 //
 // See semodule(8) and linux/security/selinux.
 
@@ -21,14 +21,14 @@ import { containerType, moduleName, policyModule } from './selinux-policy.ts'
 
 export interface Selinux {
   /**
-   * While the module is being installed, returns a promise that delays container starts by at most
-   * 20 s. Otherwise returns undefined.
+   * While the module is being installed, returns a promise to await before starting a container.
+   * The promise resolves within 20 s. At other times, returns undefined.
    */
   readonly pending: () => Promise<void> | undefined
   /**
    * Returns the context for a container's process, or undefined to keep the agent's context. For a
    * running container, `processFd` is the /proc directory of its main process. Exec processes get
-   * the same context, so that they can signal each other.
+   * the same context as the main process, so that all of them can signal each other.
    */
   readonly contextOf: (config: SelinuxSettings, processFd?: number) => string | undefined
   /**
@@ -61,10 +61,13 @@ export interface PolicyHost {
 
 /** semodule names a module after its file. */
 const moduleFile = `${moduleName}.cil`
-/** How long after the agent's startup containers wait for the module. */
+/** The longest time that containers wait for the module, measured from the agent's startup. */
 const holdMsMax = 20_000
 const semoduleMsMax = 30 * 60_000
-/** The delay before retrying a failed installation, which may cost minutes of CPU time. */
+/**
+ * The delay before retrying a failed installation. It is long, because each attempt may cost
+ * minutes of CPU time.
+ */
 const retryMs = 60 * 60_000
 const lockWaitMs = 5_000
 const namesMax = 3
@@ -163,16 +166,16 @@ export async function removeSelinuxModule(
   const { procDirectory } = host
   const isLoaded =
     host.isOn && host.isValid(withType(readContext(`${procDirectory}/self`), containerType))
-  // If only the file exists, a semodule process from the agent that just exited may still be
-  // installing it.
+  // The module file may exist although the module is not loaded. The agent that just exited may
+  // then have left a semodule process that is still installing the module.
   const wasTried = existsSync(join(directory, moduleFile)) && host.findSemodule() !== undefined
   if (!isLoaded && !wasTried) return
   const stays = (why: string): void =>
     say(
       `The SELinux module ${moduleName} was not removed: ${why}. Remove it later with "semodule --remove ${moduleName}".`,
     )
-  // Removing the domain would break another agent's containers. Zombies are ignored, and are
-  // recognized by their empty command line.
+  // Look for processes that still run in the domain, because removing it would break another
+  // agent's containers. Zombie processes, which have an empty command line, are ignored.
   const pid = readdirSync(procDirectory).find((name) => {
     const path = join(procDirectory, name)
     return isOurs(readContext(path)) && readTextIfAny(`${path}/cmdline`) !== ''
@@ -245,8 +248,9 @@ function passed(clock: Pick<Clock, 'after'>, ms: number): Promise<void> {
 }
 
 /**
- * Reports whether a container runs unconfined. Containers that may mount or load modules are
- * exempt, because they can do so under Docker and older agents.
+ * Reports whether a container runs unconfined. Containers with the capability to mount or to load
+ * modules are exempt. The domain would forbid these operations, although Docker and older agents
+ * allow them.
  */
 function isExempt({ capabilityAdd, isPrivileged, isLabelDisabled }: SelinuxSettings): boolean {
   const isTrusted = capabilityAdd.some((name) => /^(CAP_)?(ALL|SYS_ADMIN|SYS_MODULE)$/i.test(name))

@@ -54,8 +54,8 @@ export function findUser(
   return {
     uid: checkedId(uid),
     gid: ownGid,
-    // The primary group is included, so that a setgid program cannot shed it to bypass permissions
-    // that deny that group.
+    // The primary group is also listed as a supplementary group. Otherwise a process could drop
+    // that group by running a setgid program, and bypass permissions that deny access to the group.
     groups: [...new Set([ownGid, ...others])],
     home: home === '' ? '/' : home,
   }
