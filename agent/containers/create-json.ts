@@ -106,9 +106,9 @@ function hostConfigOf(config: ContainerConfig): JsonRecord {
     Isolation: config.isolation === 'default' ? undefined : config.isolation,
     Init: config.init,
     Sysctls: config.sysctls,
+    Privileged: config.isPrivileged || undefined,
     // Even for a privileged container, only the requested devices are listed, because the engine
     // rejects duplicate devices.
-    Privileged: config.isPrivileged || undefined,
     Devices: filled(
       devices.map(({ source, target, permissions }) => ({
         PathOnHost: source,

@@ -1,4 +1,4 @@
-// Updates the alert state (`Told`) when conditions begin or end and when targets respond. The state
+// Updates the alert state (`AlertState`) when conditions begin or end and when targets respond. The state
 // diagram is in core/object/alert.ts. Alerts that change together get the same timestamp
 // (`turnMs`), and are sent to each target as one message.
 

@@ -203,7 +203,7 @@ export class Host {
   readonly lab: Lab
   readonly #port: string
   readonly #root: string | undefined
-  /** The namespace of the NAT router in front of this host, if `hide` was called. */
+  /** The namespace of the NAT router in front of this host, if `putBehindNat` was called. */
   #router: string | undefined
   readonly #underlay: Underlay
   #init: Daemon | undefined

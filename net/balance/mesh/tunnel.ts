@@ -159,7 +159,7 @@ export class IngressTunnel implements PolledDescriptor {
   #at = inPlaceHeaderBytes
   #isFull = false
   /**
-   * `#fullAtMs` is the time at which the socket last became full. `#isThin` is true if the socket
+   * `#fullAtMs` is the time at which the socket last became full. `#isSlow` is true if the socket
    * stayed full for a long time.
    */
   #fullAtMs = 0
