@@ -26,12 +26,14 @@ export async function recoverSwarm({ api, flags, io }: CommandContext): Promise<
   for (const id of Forgotten) others.push(await objectName(api, 'node', id))
   const lines = [
     `This node ${isDryRun ? 'would become' : 'is now'} the only manager, in epoch ${Epoch}, with ${Services} services and ${Nodes} nodes.`,
-    `Its Raft log ends at entry ${Index}. The last ${Uncommitted} entries are not known to be committed, and ${will} be kept.`,
+    Uncommitted === 0
+      ? `Its Raft log ends at entry ${Index}.`
+      : `Its Raft log ends at entry ${Index}. The last ${Uncommitted} entries are not known to be committed, and ${will} be kept.`,
     `Changes that only the other managers had received ${isDryRun ? 'would be' : 'are'} lost.`,
     others.length === 0
       ? 'There is no other manager.'
       : `These nodes ${will} no longer be managers, and must leave the cluster and join it again: ${others.join(', ')}.`,
-    `Workers ${will} reconnect automatically.`,
+    `A worker ${will} reconnect automatically, unless both the worker and this node have a new address.`,
   ]
   for (const line of lines) writeLine(io.stdout, line)
   if (isDryRun)
