@@ -34,7 +34,7 @@ export interface Executor {
   readonly prepare: (task: Task, signal: AbortSignal) => Promise<{ readonly containerId: string }>
   /**
    * Starts the container and resolves when it is running, without waiting for a health check.
-   * Calling it again returns the same result. Throws `engine` with the engine's message ("starting
+   * Calling it again returns the same result. Throws an error with the code `engine` with the engine's message ("starting
    * container failed: ...").
    */
   readonly start: (task: Task, signal: AbortSignal) => Promise<Started>
@@ -77,7 +77,7 @@ export interface Executor {
   readonly watch: (signal: AbortSignal) => AsyncIterable<ExecutorEvent>
   /**
    * Creates the runtime's network for an overlay on an existing bridge, unless that network exists.
-   * It must be called before containers on the overlay are created. Throws `engine` or `conflict`,
+   * It must be called before containers on the overlay are created. Throws an error with the code `engine` or `conflict`,
    * and leaves nothing behind in that case.
    */
   readonly ensureNetwork: (plan: NetworkPlan, signal: AbortSignal) => Promise<void>

@@ -94,7 +94,7 @@ export function startTrimming(options: TrimOptions): () => void {
 
 /**
  * Collects garbage, trims malloc's heap and drops the clean pages of the executable. This takes
- * about 30 ms of CPU time and works only on Linux. Throws `internal` if a system call fails, which
+ * about 30 ms of CPU time and works only on Linux. Throws an error with the code `internal` if a system call fails, which
  * leaves the process unharmed.
  */
 export function releaseMemory(): Trimmed {

@@ -75,7 +75,7 @@ export class ManagerKeys {
     return new ManagerKeys(place, found.type === 'open' ? found.keys : undefined)
   }
 
-  /** All keys, for a backup. Throws `locked`. */
+  /** All keys, for a backup. Throws an error with the code `locked`. */
   get keys(): StoredManagerKeys {
     return this.#open()
   }

@@ -23,7 +23,7 @@ export interface LeaderSessionsOptions {
   readonly ownId: NodeId
   /** Reports whether the node exists in the cluster state. */
   readonly isKnown: (nodeId: NodeId) => boolean
-  /** Passes an event to the manager machine. */
+  /** Passes an event to the manager state machine. */
   readonly dispatch: (event: ManagerEvent) => void
   /** Reports whether this manager is the leader and no other leader can have been elected yet. */
   readonly isQuorate: () => boolean

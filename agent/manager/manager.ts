@@ -1,4 +1,4 @@
-// Assembles a manager from its parts: the Raft log on disk, the manager machine, the host that runs
+// Assembles a manager from its parts: the Raft log on disk, the manager state machine, the host that runs
 // the machine, and the handlers for other nodes. A node opens a manager when it creates a cluster,
 // starts with readable manager keys, is unlocked, or is promoted.
 

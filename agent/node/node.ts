@@ -244,7 +244,7 @@ export class ClusterNode {
   }
 
   /**
-   * Submits a command and resolves when it is committed. Throws `locked`, `not-a-manager`, `no-leader` or
+   * Submits a command and resolves when it is committed. Throws an error with the code `locked`, `not-a-manager`, `no-leader` or
    * the command's own error.
    */
   submit(command: Command): Promise<CommandAnswer> {
@@ -252,7 +252,7 @@ export class ClusterNode {
   }
 
   /**
-   * Returns a view with everything committed before this call. Throws `locked`, `not-a-manager` or
+   * Returns a view with everything committed before this call. Throws an error with the code `locked`, `not-a-manager` or
    * `no-leader`.
    */
   read(): Promise<View> {
@@ -260,14 +260,14 @@ export class ClusterNode {
   }
 
   /**
-   * Returns this manager's local view without contacting the leader. Throws `locked` or
+   * Returns this manager's local view without contacting the leader. Throws an error with the code `locked` or
    * `not-a-manager`.
    */
   stale(): { readonly view: View; readonly ageMs: number } {
     return this.#openedManager().leaderClient.stale()
   }
 
-  /** Returns the leader's clocks as of the last read. Throws `locked` or `not-a-manager`. */
+  /** Returns the leader's clocks as of the last read. Throws an error with the code `locked` or `not-a-manager`. */
   leaderTime(): LeaderTime {
     return this.#openedManager().leaderClient.leaderTime()
   }
@@ -281,7 +281,7 @@ export class ClusterNode {
     return { ...description.peek(), tasks: host.tasks(), cutOffMs: this.#session.cutOffMs }
   }
 
-  /** Streams the logs of tasks on any node. Throws `locked` or `not-a-manager`. */
+  /** Streams the logs of tasks on any node. Throws an error with the code `locked` or `not-a-manager`. */
   readLogs(
     tasks: readonly TaskId[],
     request: Pick<LogRequest, 'log' | 'signal' | 'onMissed'>,
@@ -290,7 +290,7 @@ export class ClusterNode {
     return this.#services.readLogs(tasks, request, () => machine.view)
   }
 
-  /** Opens a connection to another node's API. Throws `locked`, `not-a-manager` or `unavailable`. */
+  /** Opens a connection to another node's API. Throws an error with the code `locked`, `not-a-manager` or `unavailable`. */
   openApi(nodeId: NodeId, signal: AbortSignal): Promise<Duplex> {
     this.#openedManager()
     return this.#services.openApi(nodeId, signal)
@@ -344,14 +344,14 @@ export class ClusterNode {
 
   /**
    * Makes this node the only manager of a new epoch after quorum is lost, keeping its whole log.
-   * Throws `locked` or `not-a-manager`. Unless forced, throws `failed-precondition` if there is a leader.
+   * Throws an error with the code `locked` or `not-a-manager`. Unless forced, throws `failed-precondition` if there is a leader.
    */
   async recover(request: RecoverRequest): Promise<RecoveryPlan> {
     return this.#recovery.recover(this.#openedManager().machine, request)
   }
 
   /**
-   * Returns this manager's identity, keys and cluster state for a backup. Throws `locked`,
+   * Returns this manager's identity, keys and cluster state for a backup. Throws an error with the code `locked`,
    * `not-a-manager` or `no-leader`.
    */
   async backup(): Promise<BackupParts> {
@@ -457,7 +457,7 @@ export class ClusterNode {
     return this.#lifecycle.keys
   }
 
-  /** Returns the running manager. Throws `locked` or `not-a-manager`. */
+  /** Returns the running manager. Throws an error with the code `locked` or `not-a-manager`. */
   #openedManager(): Manager {
     if (this.isLocked) throw new CodedError('locked', swarmTexts.isLocked)
     if (this.#manager !== undefined) return this.#manager

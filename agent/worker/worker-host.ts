@@ -1,4 +1,4 @@
-// Runs the worker machine and performs its effects. The host runs executor operations, passes their
+// Runs the worker state machine and performs its effects. The host runs executor operations, passes their
 // results and container events to the machine, updates the published ports, and sends status
 // reports through the session.
 

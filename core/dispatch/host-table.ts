@@ -1,5 +1,5 @@
 // The host table contains everything that a node needs to serve host names on ports 80 and 443. The
-// worker machine builds it from the managers' assignments and its own tasks, and net/web serves it.
+// worker state machine builds it from the managers' assignments and its own tasks, and net/web serves it.
 
 import type { NodeId, TaskId } from '../base/id.ts'
 import type { HostRoute } from '../object/host-route.ts'

@@ -27,7 +27,7 @@ export interface MeshTask {
   readonly id: TaskId
   readonly nodeId: NodeId
   /**
-   * The port on which the task's container listens. It is present only if a host route needs the
+   * The port on which the task's container listens. It is present only if an HTTP route needs the
    * port and the port is known.
    */
   readonly port?: number

@@ -1,4 +1,4 @@
-// The context that all components of the manager machine share: Raft, the store, and functions for
+// The context that all components of the manager state machine share: Raft, the store, and functions for
 // emitting effects and running commands.
 
 import type { Log } from '../base/log-record.ts'

@@ -1,4 +1,4 @@
-// The inputs and outputs of the manager machine. Events describe things that have happened, and
+// The inputs and outputs of the manager state machine. Events describe things that have happened, and
 // effects are instructions to the host (agent/manager/manager-host.ts).
 
 import type { CodedError } from '../base/error.ts'

@@ -1,4 +1,4 @@
-// The manager machine combines Raft, the store, the controllers and the worker sessions into one
+// The manager state machine combines Raft, the store, the controllers and the worker sessions into one
 // pure state machine. It turns requests into log entries. Committed entries are applied to the
 // store, and produce responses for clients and assignments for nodes.
 //

@@ -6,7 +6,7 @@
 //                             v
 //                          rejected                    any state -> shutdown (on request)
 //
-// A driver is a plain object with pure functions. The worker machine passes events to it and asks
+// A driver is a plain object with pure functions. The worker state machine passes events to it and asks
 // it for the next step. The driver never loses track of a container, because the executor lists all
 // containers after every connection to the engine.
 

@@ -1,4 +1,4 @@
-// The inputs and outputs of the worker machine. Events describe things that have happened, and
+// The inputs and outputs of the worker state machine. Events describe things that have happened, and
 // effects are instructions to the host (agent/worker/worker-host.ts).
 
 import type { TaskId } from '../base/id.ts'

@@ -1,4 +1,4 @@
-// The worker machine keeps this node's containers in the state that the managers have assigned. Its
+// The worker state machine keeps this node's containers in the state that the managers have assigned. Its
 // events are assignments and container events. Its effects are executor operations, status reports,
 // and the ports and host names to serve. It never reads a clock and never waits.
 

@@ -111,7 +111,7 @@ export interface HostRoot {
   readonly key: string
 }
 
-/** The reverse proxy whose labels also define host routes, in addition to Skep's own labels. */
+/** The reverse proxy whose labels also define HTTP routes, in addition to Skep's own labels. */
 export type HostLabels = 'traefik' | 'caddy'
 
 export interface Cluster extends Meta<ClusterId> {

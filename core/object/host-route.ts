@@ -1,4 +1,4 @@
-// A host route is a host name, optionally with a path, under which a service is reachable on ports
+// An HTTP route is a host name, optionally with a path, under which a service is reachable on ports
 // 80 and 443. Routes are defined by the service's `skep.host*` labels, or by Traefik or Caddy
 // labels if the cluster is configured to read them.
 

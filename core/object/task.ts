@@ -78,7 +78,7 @@ export interface TaskStatus {
   /** The container's endpoints on overlay networks, as reported by the engine. */
   readonly endpoints?: readonly TaskEndpoint[]
   /**
-   * The ports on which the container listens. They are detected only if a host route specifies no
+   * The ports on which the container listens. They are detected only if an HTTP route specifies no
    * port.
    */
   readonly listening?: Listening

@@ -76,7 +76,7 @@ export function openTmpfs(): number {
 }
 
 /**
- * Unmounts the directory. Throws `internal` with the errno, which is EINVAL if nothing is mounted
+ * Unmounts the directory. Throws an error with the code `internal` with the errno, which is EINVAL if nothing is mounted
  * there.
  */
 export function unmount(directory: string): void {

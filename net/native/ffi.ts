@@ -365,7 +365,7 @@ export function cString(text: string): Buffer {
   return Buffer.from(`${text}\0`)
 }
 
-/** Closes a descriptor. Throws `internal` with EBADF for one that is not open. */
+/** Closes a descriptor. Throws an error with the code `internal` with EBADF for one that is not open. */
 export function closeFd(fd: number): void {
   checked(`close of descriptor ${fd}`, libc().close(fd))
 }

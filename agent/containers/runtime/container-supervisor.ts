@@ -96,7 +96,7 @@ export class ContainerSupervisor {
 
   /**
    * Starts the container and resolves when its program is running. On failure, marks the container
-   * as exited and throws `engine` with the reason.
+   * as exited and throws an error with the code `engine` with the reason.
    */
   async start(held: HeldContainer, input: number | undefined): Promise<void> {
     const { clock, files } = this.#options

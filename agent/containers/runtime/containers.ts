@@ -332,7 +332,7 @@ export class Containers {
   }
 
   /**
-   * Starts the container unless it is running, and resolves when its program runs. Throws `engine` on
+   * Starts the container unless it is running, and resolves when its program runs. Throws an error with the code `engine` on
    * failure, with Docker's message where one exists. If the program cannot be executed, the exit
    * code is 126 or 127. `input` is a descriptor for the standard input of a container without a
    * terminal.

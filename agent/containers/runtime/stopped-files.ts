@@ -67,7 +67,7 @@ function viewOf(path: string, end: () => void): ContainerFileView {
 }
 
 /**
- * Mounts and opens the files of a stopped container. Throws `engine` if the mount fails. The files of
+ * Mounts and opens the files of a stopped container. Throws an error with the code `engine` if the mount fails. The files of
  * a disposable container are read-only.
  */
 export async function viewFiles(

@@ -86,7 +86,7 @@ export interface TcpOptions {
 }
 
 /**
- * Applies the options to a socket, and enables fast retransmission of heartbeats. Throws `internal`
+ * Applies the options to a socket, and enables fast retransmission of heartbeats. Throws an error with the code `internal`
  * with the errno.
  */
 export function setTcpOptions(fd: number, options: TcpOptions): void {
@@ -98,13 +98,13 @@ export function setTcpOptions(fd: number, options: TcpOptions): void {
 }
 
 /**
- * Returns the kernel's smoothed round-trip time in milliseconds. Throws `internal` with the errno.
+ * Returns the kernel's smoothed round-trip time in milliseconds. Throws an error with the code `internal` with the errno.
  */
 export function roundTripMsOf(fd: number): number {
   return readInfo(fd).readUInt32LE(infoAt.rtt) / 1_000
 }
 
-/** Throws `internal` with the errno. */
+/** Throws an error with the code `internal` with the errno. */
 export function tcpInfoOf(fd: number): TcpInfo {
   const info = readInfo(fd)
   return {
