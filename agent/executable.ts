@@ -23,7 +23,8 @@ function load(program: string, code: Uint8Array): unknown {
   const source = Buffer.from(code.buffer, code.byteOffset, code.byteLength).toString('latin1')
   const cache = Buffer.from(getRawAsset(`${program}.cache`))
   const filename = `${program}.cjs`
-  // The cache is empty for the daemon, and after a cross-build without an emulator.
+  // The daemon has no V8 code cache. The other programs have none either if they were built for
+  // another architecture without an emulator.
   const script = new Script(source, cache.length === 0 ? filename : { filename, cachedData: cache })
   if (script.cachedDataRejected === true) process.emitWarning(`code cache of ${filename} rejected`)
   const module = { exports: {} }

@@ -1,5 +1,5 @@
-// Defines the interface through which the HTTP API uses the daemon. The daemon implements this
-// interface, so the routes do not depend on Raft or on executors.
+// Defines the interface through which the HTTP API uses the daemon. Because the routes use only
+// this interface, they do not depend on Raft or on the executors that run containers.
 
 import type { Duplex } from 'node:stream'
 import type { ClusterId, NodeId, TaskId } from '../../core/base/id.ts'
@@ -25,8 +25,8 @@ import type { ClusterUsage } from '../usage/cluster-usage.ts'
 
 export interface ControlApi {
   /**
-   * Returns this node's cluster membership state, which /info reports and which decides whether a
-   * request is allowed.
+   * Returns this node's cluster membership state. GET /info reports this state, and the routes use
+   * it to decide whether a request is allowed.
    */
   readonly state: () => LocalState
   /**
@@ -35,18 +35,20 @@ export interface ControlApi {
    */
   readonly read: () => Promise<View>
   /**
-   * Returns this manager's local view, which may be out of date. Also returns how long the manager
-   * has been without a leader. Throws `not-in-swarm`, `not-a-manager` or `locked`.
+   * Returns this manager's local copy of the cluster state, which may be out of date. Also returns
+   * how long the manager has been without a leader. Throws `not-in-swarm`, `not-a-manager` or
+   * `locked`.
    */
   readonly stale: () => { readonly view: View; readonly ageMs: number }
   /**
-   * Returns the leader's cluster time (used in object timestamps) and wall-clock time as of the
-   * last read. Throws the same errors as `stale`.
+   * Returns two clock values of the leader, as of the last call to `read`. `nowMs` is the cluster
+   * time, which is used in object timestamps. `wallMs` is the wall-clock time. Throws the same
+   * errors as `stale`.
    */
   readonly leaderTime: () => { readonly nowMs: number; readonly wallMs: number }
   /**
-   * Returns this machine's own status, even outside a cluster. With `isExamined`, all doctor checks
-   * run first.
+   * Returns this node's own status, even if the node is not in a cluster. If `isExamined` is true,
+   * the diagnostic checks of `agent doctor` run first.
    */
   readonly own: (how: { readonly isExamined: boolean }) => OwnNode
   /**
@@ -60,7 +62,7 @@ export interface ControlApi {
   readonly join: (request: JoinCall) => Promise<readonly string[]>
   /**
    * Implements POST /skep/recover, which makes this node the only manager. Throws
-   * `failed-precondition` if there is a leader.
+   * `failed-precondition` if the cluster still has a leader.
    */
   readonly recover: (request: RecoverCall) => Promise<RecoveryPlan>
   /**
@@ -70,7 +72,8 @@ export interface ControlApi {
   readonly backup: (unlockKey: string) => Promise<BackupAnswer>
   /**
    * Implements POST /skep/restore. This node takes the identity of the manager that is saved in the
-   * backup, and becomes the only manager. The cluster starts a new epoch.
+   * backup, and becomes the only manager. The cluster's epoch, which identifies each recovery,
+   * changes.
    */
   readonly restore: (request: RestoreCall) => Promise<NodeId>
   /** Implements POST /swarm/leave. */
@@ -82,7 +85,7 @@ export interface ControlApi {
   readonly unlock: (key: string) => Promise<void>
   /** Returns the unlock key as text, or '' if autolock is disabled. */
   readonly unlockKey: () => Promise<string>
-  /** Returns the worker and manager join tokens as of the last read. */
+  /** Returns the worker and manager join tokens, as of the last read of the cluster state. */
   readonly joinTokens: () => Promise<{ readonly worker: string; readonly manager: string }>
   /**
    * Returns the current Raft status of a manager. Returns undefined for a worker, or if the status
@@ -94,12 +97,12 @@ export interface ControlApi {
    */
   readonly watch: (listener: (applied: readonly Applied[]) => void) => () => void
   /**
-   * Streams the logs of tasks from the nodes where they run. Each entry names its task and includes
-   * its line ending, and entries that arrive together form one batch.
+   * Streams the logs of tasks from the nodes where they run. Each log entry names its task and
+   * includes its line ending. Entries that arrive together are yielded as one batch.
    *
-   * The stream finishes when all logs have been read (without `follow`) or when the signal aborts.
-   * Unreachable nodes are reported to `reader`. If the stream throws, the client sees the error
-   * after the preceding entries.
+   * The stream finishes when the signal aborts. Without `follow`, it also finishes when all logs
+   * have been read. Unreachable nodes are reported to `reader`. If the stream throws, the client
+   * receives the earlier entries first and then the error.
    */
   readonly logs: (
     tasks: readonly TaskId[],
@@ -107,8 +110,8 @@ export interface ControlApi {
     reader: LogFollower,
   ) => AsyncIterable<readonly TaskLogEntry[]>
   /**
-   * Records that the user has removed these local volumes, so that tasks may create new, empty
-   * ones. Throws `disk-full`.
+   * Records that the user has removed these local volumes on purpose. Tasks that used them are then
+   * allowed to create new, empty volumes. Throws `disk-full`.
    */
   readonly giveUpVolumes: (names: readonly string[]) => Promise<void>
   /**
@@ -134,8 +137,8 @@ export interface ControlApi {
   ) => Required<Extract<Command, { type: 'cluster.update' }>>['nextKey']
   /**
    * Allocates an endpoint on a cluster network for a standalone container. Returns undefined if the
-   * network does not exist or this node is not in a cluster. Throws if the leader rejects the
-   * request or this node cannot set up the network.
+   * network does not exist, or if this node is not in a cluster. Throws if the leader rejects the
+   * request, or if this node cannot set up the network.
    */
   readonly attach: (request: EndpointRequest) => Promise<ConnectedEndpoint | undefined>
   /** This agent's most recent log lines. */
@@ -187,14 +190,14 @@ export interface ControlApi {
 
 export interface OwnNode {
   /**
-   * The node object, built only from local information. Fields that are normally set by managers
-   * have their default values.
+   * This node's Node object, built only from local information. Fields that are normally set by
+   * managers have their default values.
    */
   readonly node: Node
   readonly tasks: readonly Task[]
   /**
-   * The time since a manager last responded. It is undefined while a manager is reachable, and
-   * outside a cluster.
+   * The time since a manager last responded to this node. The value is undefined if a manager is
+   * reachable, or if this node is not in a cluster.
    */
   readonly cutOffMs: number | undefined
 }
@@ -223,8 +226,8 @@ export interface LocalState {
 export interface JoinCall {
   readonly token: string
   /**
-   * The managers' addresses as host[:port]. If the list is empty, the addresses in the token are
-   * used.
+   * The managers' addresses as host[:port]. If the list is empty, the addresses in the join token
+   * are used.
    */
   readonly remoteAddresses: readonly string[]
   readonly listenAddress?: string
@@ -241,7 +244,10 @@ export interface LogFollower {
 /** Describes a node whose logs could not be read completely. */
 export interface UnavailableLog {
   readonly nodeId: NodeId
-  /** A task on that node. The warning about the missing logs is attributed to this task. */
+  /**
+   * One task on the node whose logs are missing. The warning about the missing logs is sent as a
+   * log line of this task.
+   */
   readonly taskId: TaskId
   readonly reason: string
 }
@@ -262,9 +268,16 @@ export interface RestoreCall {
 export interface RecoverCall {
   /** Whether to return the recovery plan without carrying it out. */
   readonly isDryRun: boolean
-  /** Whether to recover even if there is a leader, and to let nodes of any epoch reconnect. */
+  /**
+   * Whether to force the recovery. A forced recovery runs even if the cluster has a leader. It also
+   * lets nodes reconnect regardless of their epoch, which identifies the last recovery that they
+   * know of.
+   */
   readonly isForced: boolean
-  /** The new address as ip[:port]. By default, the address does not change. */
+  /**
+   * The new address that this node advertises to other nodes, as ip[:port]. By default, the address
+   * does not change.
+   */
   readonly advertiseAddress?: string
 }
 

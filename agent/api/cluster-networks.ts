@@ -63,8 +63,9 @@ export function fromView(view: View): readonly ClusterNetwork[] {
 }
 
 /**
- * Returns a placeholder ingress network without addresses. Skep needs no such network, because
- * every node proxies published ports itself, but Docker clients expect to find one.
+ * Returns a placeholder for Docker's ingress network, without addresses. The placeholder exists
+ * only because Docker clients expect to find that network. Skep does not need it, because every
+ * node proxies published ports itself.
  */
 export function ingressNetwork(view: View): Network | undefined {
   const cluster = view.cluster()

@@ -1,5 +1,5 @@
-// Converts changes of the cluster's state to `docker events` events. The log calls listeners for
-// each new event and, like Docker, keeps the last 256 events for `--since`.
+// Converts changes of the cluster's state to the events that `docker events` shows. The event log
+// calls its listeners for each new event. Like Docker, it keeps the last 256 events for `--since`.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { Node } from '../../core/object/node.ts'
@@ -38,8 +38,9 @@ export interface EventLog {
 }
 
 /**
- * Selects optional kinds of event. Docker has no task or alert events, so a client receives them
- * only on request. These events are retained separately from the other events, with the same limit.
+ * Selects whether task events and alert events are included. Docker has no such events, so a client
+ * receives them only if it asks for them. They are retained in a separate history, which has the
+ * same size limit as the history of other events.
  */
 export interface EventKinds {
   readonly hasTasks: boolean
@@ -139,8 +140,8 @@ export function eventOf(applied: Applied, nowMs: number): ClusterEvent | undefin
   const { before, after } = applied
   const object = after ?? before
   if (object === undefined || object.kind === 'task' || object.kind === 'cluster') return undefined
-  // Volume records produce no cluster event, because the node that holds a volume already reports
-  // the volume's creation and removal.
+  // A change to the managers' record of a volume produces no cluster event. The node that stores
+  // the volume already sends events when the volume is created or removed.
   if (object.kind === 'attachment' || object.kind === 'volume' || object.kind === 'login') {
     return undefined
   }
@@ -211,7 +212,10 @@ function changed(
   }
 }
 
-/** The filters that match a prefix of the object's ID or name, regardless of the event type. */
+/**
+ * The filters whose value is compared with the start of the object's ID or name. They apply to
+ * events of every type.
+ */
 const nameFilters = [
   'daemon',
   'container',

@@ -19,8 +19,9 @@ import { readFlag } from './http/request-context.ts'
 const lineBytesMax = 1024 * 1024
 
 /**
- * Past cluster events are held back so that they can be merged with the engine's past events in
- * time order. They are released when the engine has sent nothing for this long.
+ * How long the engine must be silent before its replay of past events counts as finished. Until
+ * then, past cluster events are held back, so that the two sets of events can be merged in time
+ * order.
  */
 const replayQuietMs = 100
 
@@ -28,8 +29,8 @@ const replayQuietMs = 100
 const retryMs = 1_000
 
 /**
- * The longest delay that setTimeout supports, about 24 days. A client that waits longer has to
- * reconnect.
+ * The longest delay that setTimeout supports, about 24 days. A client whose `until` time is further
+ * away has to reconnect.
  */
 const timerMsMax = 2 ** 31 - 1
 
@@ -170,9 +171,9 @@ function timeOf(line: string): number {
 }
 
 /**
- * Copies the engine's events until its stream closes. If the engine is unreachable at first,
- * retries until the client disconnects or `until` is reached. If the engine's stream breaks, the
- * cluster's events end too.
+ * Copies the engine's events to the client until the engine's stream closes. If the first
+ * connection attempt fails, the function retries until the client disconnects or `until` is
+ * reached. If an established stream breaks, the stream of cluster events is ended too.
  */
 async function copyEngine(call: ClusterRequestContext, merge: Merge): Promise<void> {
   if (call.api.engine.socketPath === undefined) return
@@ -221,7 +222,8 @@ async function copyOnce(
       return
     }
     copyLines(answer, merge).then(
-      // Without `until`, the stream ends only when the engine stops.
+      // Without `until`, the engine's stream ends only when the engine stops, so its end counts as
+      // a failure.
       () => resolve(call.query.get('until') ? 'ended' : 'broken'),
       () => resolve('broken'),
     )

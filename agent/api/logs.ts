@@ -70,7 +70,10 @@ function readOptions(call: ClusterRequestContext): LogOptions {
   }
 }
 
-/** Parses `?tail=`, and returns undefined for all lines. Throws `bad-request`. */
+/**
+ * Parses `?tail=`, the number of log lines to show. Returns undefined if the client wants all
+ * lines. Throws `bad-request`.
+ */
 export function readTail(text: string): number | undefined {
   if (text === '' || text === 'all') return undefined
   if (/^-\d+$/.test(text)) {
@@ -165,9 +168,9 @@ function formatOf(
 }
 
 /**
- * Writes a warning to stderr that names the nodes whose logs are missing. Clients require every
- * line to name a source task, and abort on any other kind of frame. The warning is therefore
- * attributed to a task on the first of these nodes.
+ * Writes a warning to the stderr stream of the response. The warning names the nodes whose logs are
+ * missing. Docker's clients abort unless every log line names the task that produced it. The
+ * warning is therefore sent as a log line of a task on the first of these nodes.
  */
 async function warnOf(
   call: ClusterRequestContext,
@@ -248,7 +251,7 @@ async function follow(call: ClusterRequestContext, asked: LogRequest): Promise<v
   }
 }
 
-/** Reports whether the task has got far enough to have produced logs. */
+/** Reports whether the task has reached a state in which it may have produced logs. */
 function hasBegun(task: Task): boolean {
   return stateRank(task.status.state) >= stateRank('running')
 }
@@ -272,7 +275,7 @@ export function formatEntry(
 
 const fixedTimeLength = '2026-01-02T03:04:05.123456789Z'.length
 
-/** Pads the fraction to nine digits so that timestamps line up. */
+/** Pads the fractional seconds to nine digits, so that all timestamps have the same width. */
 function fixedTime(time: string): string {
   if (time.length === fixedTimeLength) return time
   const match = /^([^.Z+]*)(?:\.(\d+))?(Z|[+-]\d\d:\d\d)$/.exec(time)
@@ -280,8 +283,8 @@ function fixedTime(time: string): string {
 }
 
 /**
- * Formats the entry's source and the log driver's attributes as sorted, URL-escaped key=value
- * pairs.
+ * Formats the log entry's node, service and task IDs and the log driver's attributes. The result is
+ * a sorted list of URL-escaped key=value pairs.
  */
 function formatDetails(entry: TaskLogEntry, serviceId: string): string {
   if (entry.details === undefined) {

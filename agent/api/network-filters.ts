@@ -67,8 +67,9 @@ function matchesPattern(filters: QueryFilters, name: string, text: string): bool
 }
 
 /**
- * Returns the predicate for `network prune` and `container prune`. An object matches if it is older
- * than `until`, has the `label` labels and lacks the `label!` labels.
+ * Returns the predicate for `network prune` and `container prune`. A matching object is older than
+ * the `until` filter, has the labels given by the `label` filter, and lacks the labels given by the
+ * `label!` filter.
  */
 export function matchesPrune(
   filters: QueryFilters,

@@ -1,5 +1,6 @@
 // Implements the /networks routes. Clients see the cluster's networks and the engine's networks as
-// one list. The engine's bridges that carry overlay networks on this node are hidden.
+// one list. On this node, each overlay network uses a bridge network in the engine. Those bridge
+// networks are hidden from clients.
 //
 //   a name matches -> a cluster network    handled here, with the engine's details of the underlying bridge
 //                  -> an engine network    forwarded to the engine
@@ -128,8 +129,8 @@ export async function removeNetwork(call: ClusterRequestContext): Promise<void> 
 }
 
 /**
- * POST /networks/prune removes unused cluster networks and then unused engine networks, except for
- * overlay bridges.
+ * POST /networks/prune removes unused cluster networks and then unused engine networks. It does not
+ * prune the engine's bridge networks that the agent created for overlay networks.
  */
 export async function pruneNetworks(call: ClusterRequestContext): Promise<void> {
   const text = call.query.get('filters') ?? ''
@@ -211,9 +212,9 @@ type Found =
   | { readonly type: 'engine'; readonly network: EngineNetwork }
 
 /**
- * Finds a network by ID, name or ID prefix. Throws `not-found`, or `bad-request` if the match is
- * ambiguous. If the request makes a change and this manager's view may be out of date, throws
- * `no-leader` instead.
+ * Finds a network by ID, name or ID prefix. Throws `not-found`, or `bad-request` if several
+ * networks match. For a request that changes something, `no-leader` replaces these errors if this
+ * manager's copy of the cluster state may be out of date.
  */
 async function findNetwork(call: ClusterRequestContext, scope: string): Promise<Found> {
   const term = param(call)
@@ -254,8 +255,8 @@ async function findNetwork(call: ClusterRequestContext, scope: string): Promise<
 }
 
 /**
- * Lists the engine's networks. An unreachable engine is reported in `fault`, so that cluster
- * networks can still be listed.
+ * Lists the engine's networks. If the engine is unreachable, the error is returned in `fault`
+ * instead of being thrown, so that the caller can still list the cluster networks.
  */
 async function reachableNetworks(
   call: ClusterRequestContext,
@@ -269,7 +270,10 @@ async function reachableNetworks(
   }
 }
 
-/** Returns the local containers on the bridge, in the engine's format. */
+/**
+ * Returns the local containers that are connected to the bridge network `helper`, in the engine's
+ * JSON format.
+ */
 async function containersOf(call: ClusterRequestContext, helper: EngineNetwork): Promise<unknown> {
   const { engine } = call.api
   const answer = await engine.json({}, { path: `/networks/${helper.id}` })

@@ -22,8 +22,8 @@ import { readView } from './read-view.ts'
 import { nodeTls } from './tls.ts'
 
 /**
- * How many times a demotion is tried while a new manager catches up with the Raft log. The attempts
- * take 15 seconds in total.
+ * The maximum number of attempts to demote a manager while another, newly promoted manager is still
+ * receiving the Raft log. The attempts take 15 seconds in total.
  */
 const countedTries = 150
 const countedPollMs = 100
@@ -53,8 +53,8 @@ function format(call: ClusterRequestContext, view: View, node: Node): unknown {
     ...defined({ manager }),
     ...(cluster === undefined ? {} : { tls: nodeTls(backend, cluster, node) }),
   })
-  // UnavailablePorts is the standard name. DeafPorts is kept because clients from earlier releases
-  // read that field.
+  // The response has the same value in two fields. UnavailablePorts is the current name. DeafPorts
+  // is the former name, which clients from earlier releases still read.
   const fields = record(document)
   return { ...fields, ...defined({ UnavailablePorts: fields['DeafPorts'] }) }
 }

@@ -1,6 +1,6 @@
-// Provides the view of the store for read-only routes. While there is no leader, these routes serve
-// this manager's local state and mark the response as stale. A client can opt out with a request
-// header.
+// Provides the cluster state for read-only routes. While there is no leader, these routes serve
+// this manager's local copy of the state and mark the response as stale. A client can refuse stale
+// data with a request header.
 //
 //   Skep-Stale: 5120          response: there has been no leader for this many milliseconds
 //   Skep-Read: strict         request: fail with status 503 instead of returning stale data
@@ -13,16 +13,16 @@ export const staleHeader = 'Skep-Stale'
 const waitedFor: readonly string[] = ['no-leader', 'timeout']
 
 /**
- * Returns a view for reading. Throws the errors of ControlApi.read, or `unavailable` if a strict
- * read is not possible.
+ * Returns the cluster state for a read-only route. Throws the errors of ControlApi.read. Throws
+ * `unavailable` if the client sent `Skep-Read: strict` and only stale data is available.
  */
 export async function readView(call: ClusterRequestContext): Promise<View> {
   return (await readKnown(call)).view
 }
 
 /**
- * Works like `readView`, and sets `doubt` if the view may be stale. A stale view must not be used
- * to reject a change.
+ * Works like `readView`, and sets `doubt` if the returned cluster state may be out of date. Callers
+ * must not reject a user's change on the basis of such a state.
  */
 export async function readKnown({
   api,
@@ -37,7 +37,7 @@ export async function readKnown({
       throw new CodedError('unavailable', error.message, { cause: error })
     }
     const { view, ageMs } = api.backend.stale()
-    // A manager that has not replayed its log yet has no state to serve.
+    // A manager that has not replayed its Raft log yet has no cluster state to serve.
     if (view.cluster() === undefined) throw error
     response.setHeader(staleHeader, ageMs)
     return { view, doubt: error }

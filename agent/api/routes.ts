@@ -1,6 +1,6 @@
 // The table of API routes that the agent serves itself. Other requests are forwarded to the
-// container engine. Paths that belong to the cluster are never forwarded, because the engine's own
-// swarm must never respond in place of this cluster.
+// container engine. Requests for cluster paths, such as /services, are never forwarded. The engine
+// may be in a Docker swarm, and would then respond for that swarm instead of the Skep cluster.
 
 import type { ApiContext } from './cluster-context.ts'
 import { streamEvents } from './events.ts'
@@ -56,13 +56,15 @@ import { inspectTask, listTasks } from './tasks.ts'
 type Shared = { readonly api: ApiContext }
 
 /**
- * These modules are loaded on demand, so that an agent never loads them if its cluster has no host
- * names.
+ * The modules for HTTP host names (`agent host`) are loaded on demand. An agent never loads them if
+ * its cluster does not use that feature.
  */
 const hosts = () => import('./skep/hosts.ts')
 const acme = () => import('./skep/acme.ts')
 const hostLabels = () => import('./skep/host-labels.ts')
-/** The usage routes are also loaded only on the first request. */
+/**
+ * The module with the resource usage routes is loaded on the first request for one of these routes.
+ */
 const usage = () => import('./skep/usage.ts')
 const alerts = () => import('./skep/alerts.ts')
 

@@ -92,8 +92,8 @@ function handlersOf<Found extends Secret | Config>(kind: Kind<Found>): Handlers 
     create: async (call) => {
       const { backend } = call.api
       const body = await readJson(call)
-      // This call throws on a node that is not a manager. The call comes first, so that the client
-      // gets that error instead of a validation error.
+      // This call throws if the node is not a manager. It runs before the request is validated, so
+      // that the client learns about the wrong node first.
       backend.stale()
       const { id } = await backend.submit(kind.create(body))
       sendJson(call, 201, { ID: id })

@@ -137,8 +137,9 @@ async function negotiateVersion(api: ApiContext, asked: string | undefined): Pro
 }
 
 /**
- * Sets Docker's standard response headers and two Skep headers. With the Skep headers, the agent's
- * CLI needs neither a ping nor a call to /info. The engine takes about 10 ms to respond to /info.
+ * Sets Docker's standard response headers and two Skep headers. The Skep headers save the agent's
+ * CLI a ping and a request for /info. That matters because the engine takes about 10 ms to respond
+ * to /info.
  */
 function setHeaders(api: ApiContext, response: ServerResponse): void {
   const facts = api.engine.known()

@@ -70,15 +70,15 @@ export async function inspectService(call: ClusterRequestContext): Promise<void>
 }
 
 /**
- * Caches the JSON of each service. Objects in the store are immutable, so an entry never becomes
- * stale.
+ * Caches the JSON of each Service object. A cached value never becomes stale, because the store
+ * replaces a changed object instead of modifying it.
  */
 const jsonOf = new WeakMap<Service, string>()
 
 /** Returns the result of `formatService` as JSON text, using the cache if possible. */
 function formatText(service: Service, counts: ServiceCounts | undefined): string {
   // Task counts are normally appended to the end of the cached JSON. That does not work for a job,
-  // because Docker puts the job's status after the counts.
+  // because Docker's JSON has the job's status after the counts.
   if (counts !== undefined && service.job !== undefined) {
     return JSON.stringify(formatService(service, counts))
   }
@@ -108,7 +108,8 @@ function format(call: ClusterRequestContext, service: Service): unknown {
 function withDefaults(service: Service): Service {
   const { spec } = service
   const { task } = spec
-  const { windowNs: _, ...restart } = defaultRestart // Omit the window instead of showing it as 0.
+  // Omit the restart window instead of showing it as 0.
+  const { windowNs: _, ...restart } = defaultRestart
   const filled: ServiceSpec = {
     ...spec,
     task: {
@@ -128,12 +129,12 @@ function withDefaults(service: Service): Service {
 export async function createService(call: ClusterRequestContext): Promise<void> {
   const { backend } = call.api
   const body = await readJson(call)
-  // This call throws on a node that is not a manager. The call comes first, so that the client gets
-  // that error instead of a validation error.
+  // This call throws if the node is not a manager. It runs before the request is validated, so that
+  // the client learns about the wrong node first.
   const known = backend.stale()
   const asked = parseServiceSpec(body)
-  // An up-to-date view is needed only to resolve networks, which may have been created a moment
-  // ago.
+  // The latest cluster state is needed only if the spec names networks, because a network may have
+  // been created a moment ago.
   const view = asked.task.networks.length > 0 ? await backend.read() : known.view
   const spec = await withNetworkIds(call, view, asked)
   const registryAuth = readAuth(call)
@@ -178,9 +179,9 @@ export async function updateService(call: ClusterRequestContext): Promise<void> 
 }
 
 /**
- * Submits a service spec. A spec with host names may cause the cluster's first request to the ACME
- * server. Such a spec goes through `submitWithTerms`, which warns the user about the server's terms
- * of service.
+ * Submits a service spec. If the spec has host names, the cluster may contact the ACME server for
+ * the first time to get certificates. Such a spec is submitted with `submitWithTerms`, which warns
+ * the user about the server's terms of service.
  */
 async function submitSpec(
   { api: { backend } }: ClusterRequestContext,
@@ -268,7 +269,8 @@ async function networkId(
 }
 
 /**
- * Returns the ID that the service's image has on this node, unless the image is pinned to a digest.
+ * Returns the ID that the service's image has on this node. The result is empty if the image is
+ * pinned to a digest or is not found.
  */
 async function localImage(
   call: ClusterRequestContext,

@@ -39,9 +39,9 @@ export async function initSwarm(call: ClusterRequestContext): Promise<void> {
 }
 
 /**
- * The default address pool if the engine is also in a Docker swarm. A swarm allocates subnets from
- * 10.0.0.0 upward. This pool starts far above those subnets, because the engine rejects overlapping
- * networks.
+ * The default address pool if the engine is also in a Docker swarm. The engine rejects overlapping
+ * networks, and a swarm allocates subnets from 10.0.0.0 upward. This pool therefore starts far
+ * above the swarm's subnets.
  */
 const poolBesideSwarm = ['10.128.0.0/9']
 
@@ -93,7 +93,7 @@ export async function restoreSwarm(call: ClusterRequestContext): Promise<void> {
 }
 
 const backupKeyHeader = 'Skep-Key'
-/** This limit is enough for a cluster with 100,000 tasks. */
+/** The maximum size of a backup file. It is enough for a cluster with 100,000 tasks. */
 const backupBytesMax = 512 * 1024 * 1024
 
 function headerText(request: IncomingMessage, name: string): string {

@@ -59,7 +59,8 @@ async function pingEngine(call: ClusterRequestContext): Promise<EnginePing> {
   const { engine } = call.api
   if (engine.socketPath === undefined) return {}
   try {
-    // HEAD avoids waiting for a body. Docker supports it from 18.09 on.
+    // Use HEAD, so that there is no response body to wait for. Docker supports HEAD /_ping from
+    // version 18.09 on.
     const answer = await engine.json(
       {},
       { method: 'HEAD', path: '/_ping', timeoutMs: pingTimeoutMs },
@@ -151,8 +152,9 @@ export async function info(call: ClusterRequestContext): Promise<void> {
 }
 
 /**
- * Returns a warning if HTTPS keys are missing. The keys are missing on a locked manager. They are
- * also missing after a restart of a node that is not allowed to store them on disk.
+ * Returns a warning if this node lacks private keys for HTTPS. That happens on a manager that is
+ * still locked. It also happens after a restart if the node is not allowed to store the keys on
+ * disk.
  */
 function missingKeyWarnings(backend: ControlApi): readonly string[] {
   const [first, ...more] = backend.namesWithoutKey().toSorted()

@@ -11,8 +11,8 @@ import type { View } from '../../core/store/view.ts'
 import type { ControlApi } from './backend.ts'
 
 /**
- * Caches the result per cluster key, so that listing nodes does not sign a certificate for each
- * node.
+ * Caches the TLSInfo of each cluster key. Building a TLSInfo requires signing a certificate, which
+ * would otherwise be repeated for every node in a list.
  */
 const tlsOfKeys = new WeakMap<Cluster['key'], TlsInfo>()
 
@@ -32,7 +32,8 @@ export function clusterTls(backend: Pick<ControlApi, 'trustRoot'>, cluster: Clus
 
 /**
  * Returns a node's TLSInfo. If the node still trusts an earlier cluster key, the root certificate
- * is empty, because the certificate can no longer be signed with that key.
+ * in the result is empty. That certificate would have to be signed with the earlier key, which is
+ * no longer possible.
  */
 export function nodeTls(
   backend: Pick<ControlApi, 'trustRoot' | 'issuerKey'>,

@@ -14,17 +14,17 @@ const defaultPort = 2377
 const inward = /^(lo|docker|br-|veth|virbr|cni|flannel|skep0|sk-|st-|sv[0-9a-f]{8}|tap|tun)/
 
 /**
- * Reports whether other machines may be able to reach the interface. Container interfaces of any
- * engine are excluded.
+ * Reports whether other machines might be able to reach this network interface. The result is false
+ * for interfaces that a container engine has created.
  */
 export function isExternalInterface(name: string): boolean {
   return !inward.test(name)
 }
 
 /**
- * Parses a locally supplied "host:port", "[v6]:port", "host" or interface name, with `port` as the
- * default port. Use `parseNodeAddress` for addresses that come from other nodes. Throws
- * `invalid-argument`.
+ * Parses an address that was given on this machine: "host:port", "[v6]:port", "host" or the name of
+ * a network interface. `port` is the default port. Use `parseNodeAddress` for addresses that come
+ * from other nodes. Throws `invalid-argument`.
  */
 export function parseHostPort(text: string, port: number = defaultPort): HostPort {
   const match = /^\[([^\]]+)\](?::(\d+))?$/.exec(text) ?? /^([^:]*)(?::(\d+))?$/.exec(text)
@@ -49,8 +49,8 @@ export function formatHostPort({ host, port }: HostPort): string {
  * name is returned unchanged.
  */
 function resolveInterface(name: string): string {
-  // Skip the lookup for IP addresses. Listing the interfaces takes as long as a whole API request,
-  // and gets slower with each container.
+  // An IP address is not an interface name, so skip the lookup. The lookup is slow: listing the
+  // interfaces takes as long as a whole API request, and each container makes it slower.
   if (/^[\d.]+$|:/.test(name)) return name
   const addresses = networkInterfaces()[name]
   if (addresses === undefined) return name

@@ -1,6 +1,7 @@
-// Implements a rate limit with one token bucket per node. It limits how often a worker can make the
-// managers write to the Raft log or resend its full state. The limits are far above normal use, and
-// keep a misbehaving worker from overloading the managers.
+// Implements a rate limit with one token bucket per node. It limits how often a worker can cause
+// expensive work on the managers, such as writing to the Raft log or resending the worker's full
+// state. The limits are far above normal use. They keep a misbehaving worker from overloading the
+// managers.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
@@ -15,8 +16,8 @@ export interface Rate {
 }
 
 /**
- * Returns a function that takes one token from a node's bucket, and returns false if the bucket is
- * empty.
+ * Returns a function that takes one token from a node's bucket. That function returns false if the
+ * bucket is empty.
  */
 export function createAllowance(
   clock: Pick<Clock, 'steadyMs'>,
@@ -33,8 +34,8 @@ export function createAllowance(
 }
 
 /**
- * Works like `createAllowance`, but throws `resource-exhausted`. `what` describes the action in the
- * message, such as "opens sessions".
+ * Works like `createAllowance`, but the returned function throws `resource-exhausted` if the limit
+ * is exceeded. `what` describes the action in the error message, such as "opens sessions".
  */
 export function createLimit(
   clock: Pick<Clock, 'steadyMs'>,

@@ -3,25 +3,25 @@
 
 /**
  * The oldest API version that the agent serves. An engine must also support at least this version.
- * Older releases of Traefik always use this version.
+ * The version is still needed because older releases of Traefik always use it.
  */
 export const apiVersionMin = '1.24'
 
 /**
- * The agent offers at least this version, even with an older engine. Docker 29's client requires
- * 1.44, and supports a service's OOM score only from 1.46 on.
+ * The agent offers at least this API version, even if its engine is older. Docker 29's client
+ * requires 1.44, and it can set the OOM score of a service only with 1.46 or newer.
  */
 export const apiVersionFloor = '1.46'
 
 /** The newest version that the agent's own routes support. */
 export const apiVersionNewest = '1.52'
 
-/** The version of the built-in engine. */
+/** The API version of the built-in engine. */
 export const ownEngineVersion = apiVersionFloor
 
 /**
- * The newest version that the agent uses in requests to Docker, except for individual fields that
- * need a newer one.
+ * The newest API version that the agent normally uses in requests to Docker. A request uses a newer
+ * version only if one of its fields requires that.
  */
 export const dockerVersionMax = '1.44'
 
@@ -33,8 +33,8 @@ export const commandVersionMax = '1.50'
  * `b`. "1.9" is older than "1.41".
  */
 export function compareVersions(a: string, b: string): number {
-  // Scan the strings instead of splitting them, because every request compares versions several
-  // times.
+  // Scan the strings instead of splitting them, which is faster. Speed matters because every API
+  // request compares versions several times.
   for (let left = 0, right = 0; left < a.length || right < b.length; ) {
     const [leftEnd, rightEnd] = [endOfPart(a, left), endOfPart(b, right)]
     const difference = Number(a.slice(left, leftEnd)) - Number(b.slice(right, rightEnd))

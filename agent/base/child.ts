@@ -31,7 +31,8 @@ export function connectProgram(
   child.stdout.on('data', (bytes) => {
     if (!stream.push(bytes)) child.stdout.pause()
   })
-  // Ignore a broken pipe, because the exit status that follows is more informative.
+  // Ignore a broken pipe. It means that the child process is exiting, and the exit status explains
+  // the failure better.
   child.stdin.on('error', () => undefined)
   child.on('error', (error) => stream.destroy(explain(error)))
   child.on('close', (code) => {
@@ -60,9 +61,9 @@ export interface ProgramOptions {
 const outputBytesMax = 1024 * 1024
 
 /**
- * Runs a program with the given input and returns its output. `failure` describes any failure. The
- * program is killed if it exceeds the timeout or the output limit. Its stderr is inherited unless
- * `isQuiet` is set.
+ * Runs a program with the given input and returns its output. If the program fails, the result's
+ * `failure` field says why. The program is killed if it exceeds the timeout or the output limit.
+ * Its stderr is inherited unless `isQuiet` is set.
  */
 export function runProgram(
   [program, ...args]: readonly [string, ...string[]],

@@ -20,14 +20,14 @@ export interface Clock {
   readonly after: (ms: number, callback: () => void) => () => void
   /**
    * Defers a callback until all events of this event loop iteration have been handled, so that work
-   * from many sockets can be batched. Callbacks run in order, before the loop blocks again. If the
-   * first callback is deferred from within an `after` timer, the deferred callbacks run directly
-   * after that timer.
+   * from many sockets can be batched. Deferred callbacks run in order, before the event loop waits
+   * for new events. There is one exception. If the first of them was deferred by the callback of an
+   * `after` timer, they all run as soon as that callback returns.
    */
   readonly soon: (callback: () => void) => void
   /**
-   * Works like `soon`, but one iteration later. That iteration handles pending events without
-   * blocking.
+   * Works like `soon`, but runs the callback one event loop iteration later. That extra iteration
+   * handles the events that are already pending, and does not wait for new ones.
    */
   readonly nextTurn: (callback: () => void) => void
   /** Returns bytes from the system's random number generator. */
@@ -46,7 +46,9 @@ let deferred: (() => void)[] = []
 let deferredToNextTurn: (() => void)[] = []
 let isInTimer = false
 
-/** Runs the deferred callbacks, including any that they defer with `soon`. */
+/**
+ * Runs the deferred callbacks. Callbacks that are added with `soon` during this call are run too.
+ */
 function runDeferred(): void {
   for (let at = 0; at < deferred.length; at++) deferred[at]?.()
   deferred = deferredToNextTurn
@@ -59,8 +61,8 @@ function deferSoon(callback: () => void): void {
 }
 
 /**
- * Runs a timer callback and then the work that it deferred. This saves an idle agent one event loop
- * iteration per heartbeat.
+ * Runs a timer callback, and then immediately runs the callbacks that it deferred. Otherwise an
+ * idle agent would need an extra event loop iteration for every heartbeat.
  */
 function runTimer(callback: () => void): void {
   if (deferred.length > 0) return callback()
@@ -74,20 +76,22 @@ function runTimer(callback: () => void): void {
 }
 
 /**
- * The offsets of the wall clock and the boot clock from the monotonic clock, as of the last uptime
- * reading.
+ * How far the wall clock and the boot clock (CLOCK_BOOTTIME) were ahead of the monotonic clock when
+ * the system uptime was last read.
  */
 const aheadMs = { date: Number.NaN, boot: -Infinity }
 /**
- * The tolerance for detecting a wall-clock jump. Date.now() is rounded, and is read slightly after
- * the monotonic clock.
+ * The wall clock counts as having jumped only if it shifts by more than this against the monotonic
+ * clock. Small shifts are normal, because Date.now() is rounded and is read slightly after the
+ * monotonic clock.
  */
 const sameDateMs = 5
 
 /**
- * Avoids reading the uptime on every call, because that requires a file read. The boot clock and
- * the monotonic clock diverge only during a suspend, which also makes the wall clock jump. The
- * uptime is therefore read again only after such a jump.
+ * Returns the time since boot, including time spent in suspend. Reading the system uptime requires
+ * a file read, so the value is normally derived from the monotonic clock. The two diverge only
+ * during a suspend, and a suspend also makes the wall clock jump. The uptime is therefore read
+ * again only after such a jump.
  */
 function bootMs(): number {
   const steadyMs = performance.now()
@@ -123,9 +127,9 @@ export const systemClock: Clock = {
   after: (ms, callback) => {
     const timer = setTimeout(runTimer, Math.min(Math.max(0, ms), timerMsMax), callback)
     timer.unref()
-    // Call ref() before clearing the timer. Node keeps one list of timers for each duration.
-    // Without ref(), Node would keep the empty list and wake up needlessly when the duration has
-    // passed.
+    // Call ref() before clearing the timer. Node keeps one list of timers for each duration, and
+    // does not delete an empty list when an unreferenced timer is cleared. That leftover list would
+    // wake the process needlessly.
     return () => clearTimeout(timer.ref())
   },
   soon: deferSoon,

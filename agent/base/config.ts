@@ -31,12 +31,13 @@ export interface DaemonConfig {
   readonly listenAddress: string
   readonly advertiseAddress: string
   /**
-   * Lists which addresses were set by flags. An address that is not listed has a default value
-   * derived from this machine.
+   * Says whether the listen address and the advertised address were set by flags. An address that
+   * is not listed here has a default value, which depends on this machine.
    */
   readonly given: readonly ('listen' | 'advertise')[]
   /**
-   * The bit of the packet mark that is used for published ports, or undefined for the default bit.
+   * The bit of the kernel's packet mark (fwmark) that Skep uses for traffic of published ports. It
+   * is undefined if the default bit is used.
    */
   readonly markBit?: number
   /**
@@ -140,7 +141,10 @@ function parseMark(value: string): number {
   )
 }
 
-/** Parses --metrics-addr. `taken` holds the socket and port that the agent already uses. */
+/**
+ * Parses --metrics-addr. `taken` holds the socket path and the port that the agent already uses,
+ * and that the metrics server therefore cannot use.
+ */
 function parseMetricsAddress(
   value: string,
   taken: { readonly socketPath: string; readonly port: number },

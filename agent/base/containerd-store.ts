@@ -9,9 +9,10 @@ export function isContainerdStore(driverStatus: readonly (readonly unknown[])[])
 }
 
 /**
- * Finds an unpack error in the output of an image load, and returns the line and its "IMAGE:
- * reason" part. The containerd store reports an image as loaded even if unpacking failed, and
- * mentions the error only in the text output (see LoadImage in moby).
+ * Searches the output of an image load for an error in unpacking the image. Returns the line with
+ * the error and its "IMAGE: reason" part. The search is needed because Docker's containerd image
+ * store reports success even if unpacking failed. The error appears only in the text output (see
+ * LoadImage in moby).
  */
 export function findUnpackFailure(
   said: string,

@@ -1,10 +1,10 @@
-// Disables core dumps for the daemon, because its memory contains keys. A resource limit is not
-// enough, because the kernel ignores the limit when it pipes a dump to a program named in
+// Disables core dumps for the daemon, because its memory contains private keys. A limit on the core
+// file size is not enough. The kernel ignores that limit when it pipes a dump to a program named in
 // core_pattern (see core(5)). This file therefore uses PR_SET_DUMPABLE, which covers all threads.
 //
-// Child processes become dumpable again at exec. However, they inherit the core size limit, which
-// the systemd unit sets to 0. This file lifts that limit, so that containers dump core according to
-// the host's core_pattern, as they do with Docker.
+// A child process can dump core again after it calls exec. However, it inherits the limit on the
+// core file size, which the systemd unit sets to 0. This file removes that limit, so that
+// containers dump core according to the host's core_pattern, as they do with Docker.
 
 import { PR_SET_DUMPABLE } from '../../net/linux/constants.ts'
 import { checked, libc } from '../../net/native/ffi.ts'

@@ -1,7 +1,7 @@
-// Gives clearer, standard names to log events whose names in earlier releases are hard to
-// understand. Programs may parse the old names, so the logger (log.ts) keeps the old name and
-// appends the standard name as the last field of the line. Give a new event a clear name instead of
-// adding it to this table.
+// Maps the hard-to-understand names of some log events to clearer, standard names. Other programs
+// may depend on the old names, so the logger (log.ts) still writes the old name. It appends the
+// standard name as the last field of the line. Give a new event a clear name instead of adding it
+// to this table.
 
 /** Maps the name that an event had in earlier releases to its standard name. */
 export const standardEventNames: ReadonlyMap<string, string> = new Map([

@@ -27,8 +27,8 @@ export function createLog(options: LoggerOptions): Log {
     if (logLevels.indexOf(level) > most) return
     const atMs = options.nowMs()
     const time = formatTime(atMs)
-    // In JSON, the key `event` already holds the name from earlier releases, so the standard name
-    // needs its own key.
+    // In JSON output, the key `event` keeps the event's name from earlier releases. The newer,
+    // standard name of the event therefore needs a separate key.
     const standardEvent = standardEventNames.get(event)
     const text =
       options.format === 'json'

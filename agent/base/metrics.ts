@@ -25,8 +25,8 @@ export interface Sample {
 }
 
 /**
- * Describes a metric that has one sample per row. A row for which `value` returns undefined has no
- * sample.
+ * Describes a metric that is computed from a list of rows, such as nodes. Each row gives one
+ * sample, unless `value` returns undefined for that row.
  */
 export interface Column<Row> {
   readonly name: string
@@ -44,8 +44,8 @@ export function single(metric: Omit<Metric, 'samples'>, value: number): Metric {
 }
 
 /**
- * Builds metrics from a table. Columns with the same name form one metric and must have different
- * labels.
+ * Builds metrics from a table, with one sample for each row and column. Columns with the same name
+ * are merged into one metric, so their labels must differ.
  */
 export function tabulate<Row>(
   columns: readonly Column<Row>[],

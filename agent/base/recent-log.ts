@@ -12,8 +12,8 @@ export interface RecentLog {
 }
 
 /**
- * This limit allows about a thousand lines. They cover about an hour during an incident, or weeks
- * of normal operation.
+ * The maximum total length of the retained log lines, which is about a thousand lines. That many
+ * lines cover about an hour during an incident, or weeks of normal operation.
  */
 const textLengthMax = 128 * 1024
 

@@ -12,9 +12,9 @@ export function dial(options: NetConnectOpts): Socket {
 }
 
 /**
- * Reports whether a process listens on a unix socket. If connecting fails with a code that is not
- * in `notListeningCodes`, the result is still true. Such an error comes from a daemon that is busy
- * or denies access.
+ * Reports whether a process listens on a unix socket. The result is false only if connecting fails
+ * with one of the `notListeningCodes`. Any other error means that a daemon is listening, but is
+ * busy or denies access.
  */
 export function isListening(path: string): Promise<boolean> {
   return new Promise((resolve) => {

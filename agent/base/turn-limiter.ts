@@ -1,6 +1,6 @@
-// Limits how many callers proceed in one event loop iteration. The remaining callers proceed in
-// order in later iterations. The total time for a burst of callers does not increase, and urgent
-// work such as Raft heartbeats can run between the iterations.
+// Limits how many callers proceed in one event loop iteration. The remaining callers wait, and
+// proceed in order in later iterations. Urgent work such as Raft heartbeats can then run between
+// the iterations. Handling all callers takes no longer than it would without the limit.
 
 import type { Clock } from './clock.ts'
 
@@ -11,7 +11,8 @@ export function createTurnLimiter(clock: Pick<Clock, 'after'>, most: number): ()
   const next = (): void => {
     const now = waiting.splice(0, most)
     passed = now.length
-    // Keep scheduling until there is an iteration in which no caller proceeds.
+    // Run again in the next event loop iteration to reset the count of callers. Stop after an
+    // iteration in which no caller was let through.
     if (passed > 0) clock.after(0, next)
     for (const go of now) go()
   }

@@ -22,20 +22,24 @@ export function libraryVersions(): Readonly<Record<'NodeVersion' | 'OpenSSL' | '
 }
 
 /**
- * The highest state level that this agent supports. Increase it when you add an object kind, or a
- * field that older agents must not drop (see core/store/level.ts).
+ * The highest state level that this agent supports. The state level is the version number of the
+ * cluster state's format. Increase it when you add a kind of object, or a field that older agents
+ * must not drop (see core/store/level.ts).
  */
 export const stateLevel: number = 3
 
 /**
- * Returns the feature name that represents a state level in an agent's handshake. Level 1 needs no
- * feature name.
+ * Returns the feature name with which an agent announces, in its connection handshake, that it
+ * supports a state level (a version of the cluster state's format). Level 1 needs no feature name.
  */
 export function levelFeature(level: number): string {
   return `state-${level}`
 }
 
-/** The state level features that this agent advertises. */
+/**
+ * The feature names with which this agent announces the versions of the cluster state's format that
+ * it supports.
+ */
 export const levelFeatures: readonly string[] = Array.from({ length: stateLevel - 1 }, (_, index) =>
   levelFeature(index + 2),
 )

@@ -209,7 +209,10 @@ export interface ServiceSpecJson {
   readonly Mode?: ModeJson
   readonly UpdateConfig?: UpdateConfigJson
   readonly RollbackConfig?: UpdateConfigJson
-  /** The location of the service's networks before API 1.25. */
+  /**
+   * Before API 1.25, a service's networks were listed in this field instead of in the task
+   * template.
+   */
   readonly Networks?: TaskSpecJson['Networks']
   readonly EndpointSpec?: EndpointSpecJson
 }
@@ -239,8 +242,8 @@ export interface IngressJson {
       readonly Slot?: number
       readonly NodeID?: string
       /**
-       * The number of connections for which the task saw a node's address instead of the client's,
-       * by reason.
+       * The number of connections in which the task saw a node's IP address instead of the
+       * client's. The counts are grouped by reason.
        */
       readonly HiddenClients?: Readonly<Record<string, number>>
     })[]
@@ -314,7 +317,10 @@ export interface NodeSpecJson {
   readonly Availability?: string
 }
 
-/** A Skep extension to the JSON of a node and of `info` that identifies the agent's version. */
+/**
+ * Identifies the agent's version. Skep adds this object to the JSON of a node and to the response
+ * of /info.
+ */
 export interface AgentJson {
   readonly Version?: string
   readonly Commit?: string

@@ -1,10 +1,10 @@
 // All commands use this client to call the Docker Engine API. The client sends and receives JSON.
-// An error response becomes a CodedError with Docker's text, in which Docker's commands are
-// replaced by the matching `agent` commands.
+// An error response becomes a CodedError with Docker's message. If the message suggests a `docker`
+// command, the matching `agent` command is shown instead.
 //
 // The API version is negotiated once. Normally the client calls /_ping, as Docker does. If the
-// command's first request is a GET, the client saves that round trip by sending the request without
-// a version in its path. The daemon then responds with its newest version. If that version is newer
+// command's first request is a GET, the client skips the ping and sends the request without a
+// version in its path. The daemon then responds with its newest version. If that version is newer
 // than the client's, the request is repeated with the client's version.
 
 import { defined } from '../../core/base/defined.ts'
@@ -170,9 +170,8 @@ export class ApiClient {
   }
 
   /**
-   * The time since the leader last responded, if a response came from a manager without a leader.
-   * The value is the largest Skep-Stale header of all responses, or undefined if all responses were
-   * up to date.
+   * How long the manager that answered had been without a leader. The value is the largest
+   * Skep-Stale header of all responses, or undefined if all responses were up to date.
    */
   get staleMs(): number | undefined {
     return this.#staleMs
@@ -186,8 +185,9 @@ export class ApiClient {
     try {
       return await this.#client.send(request)
     } catch (error) {
-      // Only connection errors are reported as an unreachable agent. The errno alone is not enough
-      // to tell, because reading the request body can also fail with ENOENT.
+      // Report the agent as unreachable only if the error has the code `unavailable`, which marks a
+      // connection error. Checking the errno would not be enough, because ENOENT can mean either a
+      // missing socket or a missing file for the request body.
       if (!hasCode(error, 'unavailable')) throw error
       throw connectFailure(this.host, error.cause) ?? error
     }

@@ -29,8 +29,8 @@ export interface CliInput {
   readonly readLine: () => Promise<string>
   readonly readSecretLine: () => Promise<string>
   /**
-   * Copies all input to the target, including the end of input, until the returned function is
-   * called.
+   * Copies the input to `target`, and ends `target` when the input ends. Call the returned function
+   * to stop copying.
    */
   readonly pipe: (target: Writable) => () => void
   /**
@@ -96,9 +96,9 @@ export interface ArchivedLayer {
 export interface ImageArchives {
   /**
    * Reads the images from a file ('-' means standard input) or a stream. When the source is a
-   * stream, the layers in `needless` may be skipped. From a multi-platform image, the function
-   * selects the variant for `machine`, which is an architecture name as printed by `uname -m`. Call
-   * `close` afterwards.
+   * stream, the function is allowed to skip the layers in `needless`. From a multi-platform image,
+   * the function selects the variant for `machine`, which is an architecture name as printed by
+   * `uname -m`. Call `close` afterwards.
    */
   readonly open: (
     source: string | AsyncIterable<Uint8Array>,
@@ -109,7 +109,7 @@ export interface ImageArchives {
    * recipient already has.
    */
   readonly write: (image: ArchivedImage, without: ReadonlySet<string>) => AsyncIterable<Uint8Array>
-  /** Compresses a stream for transfer over a slow link. */
+  /** Compresses a stream for transfer over a slow network connection. */
   readonly pack: (
     bytes: AsyncIterable<Uint8Array>,
     form: 'gzip' | 'zstd',
@@ -141,9 +141,10 @@ export interface CliIo {
    */
   readonly readFile: (path: string, sizeBytesMax?: number) => Promise<Uint8Array>
   /**
-   * Creates a file that only its owner can read, unless `mode` allows more. The `make` callback may
-   * be slow, so the function first checks that the file can be created. Throws if the file exists,
-   * and never leaves a partial file.
+   * Creates a file with the contents that the `make` callback returns. Only the owner can read the
+   * file, unless `mode` allows more. Because `make` can be slow, the function checks that the file
+   * can be created before it calls `make`. Throws if the file exists, and never leaves a partial
+   * file.
    */
   readonly writeFile: (
     path: string,

@@ -33,8 +33,8 @@ const programName = 'agent'
 const columnsDefault = 80
 
 /**
- * Global flags may precede the command. They may also follow it, unless the command has a flag with
- * the same name.
+ * The global flags, which are accepted before the command name. They are also accepted after the
+ * command name, unless the command has its own flag with the same name.
  */
 export const globalFlags: readonly Flag[] = [
   {
@@ -65,7 +65,10 @@ export function runCli(
   return invoke({ argv, io, loadCommands, connect: (host) => new ApiClient(host) })
 }
 
-/** Works like `runCli` for API commands only, and uses `connect` to reach the agent. */
+/**
+ * Works like `runCli`, but offers only the commands that call the API. It uses `connect` to reach
+ * the agent.
+ */
 export function runCliAt(
   connect: () => ApiClient,
   line: Pick<Invocation, 'argv' | 'io'>,

@@ -35,19 +35,19 @@ export interface CliCommand {
   readonly arguments: ArgumentRule
   readonly flags: readonly Flag[]
   /**
-   * If false, flag parsing stops at the first argument, because the remaining words form another
-   * command line.
+   * Whether flags are allowed after arguments. If false, flag parsing stops at the first argument,
+   * because the remaining words are a command to run in a container.
    */
   readonly isInterspersed?: boolean
   readonly isHidden?: boolean
   /** If true, running the command without flags prints its help. */
   readonly isHelpWithoutFlags?: boolean
   /**
-   * If true, the command starts the daemon when necessary. Flags are then checked against the API
-   * version only after the daemon has started.
+   * Whether the command starts the daemon when necessary. For such a command, the check that the
+   * daemon's API version supports the given flags is delayed until the daemon is running.
    */
   readonly isAgentStarter?: boolean
-  /** Throws if the arguments break a rule other than their count. */
+  /** Throws if the arguments are invalid. The number of arguments is checked elsewhere. */
   readonly checkArguments?: (args: readonly string[], command: ResolvedCommand) => void
   /**
    * Runs the command and resolves with its exit code, where undefined means 0. Throws CodedError on

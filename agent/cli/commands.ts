@@ -1,7 +1,7 @@
-// The table of all commands that are API clients. Each group keeps its own table next to its code.
-// A group's table is loaded when the command line names the group, and a command's code is loaded
-// when the command runs. Commands that act on the local machine are listed in
-// agent/local/local-commands.ts.
+// The table of all commands that are API clients. Each command group, such as `agent service`,
+// keeps its own table next to its code. A group's table is loaded when the command line names the
+// group, and a command's code is loaded when the command runs. Commands that act on the local
+// machine are listed in agent/local/local-commands.ts.
 
 import type { AnyCommand, CommandGroup } from './command.ts'
 

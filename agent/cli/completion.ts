@@ -100,7 +100,8 @@ interface Candidate {
 const files: readonly Candidate[] = [{ value: ':files' }]
 
 /**
- * Prints the candidates for the last word. Failures, such as an unreachable agent, print nothing.
+ * Prints the completion candidates for the last word. Nothing is printed after a failure, for
+ * example if the agent is unreachable.
  */
 export async function completeWords(io: CliIo, request: CompletionRequest): Promise<void> {
   const cursor = await readCursor(request)
@@ -133,7 +134,10 @@ interface CursorPosition {
    * bash passes `--name` and `=` as separate words.
    */
   readonly prefix: string
-  /** The commands that may follow. The list is empty once the line names a complete command. */
+  /**
+   * The subcommands that are valid at the cursor. The list is empty once the line names a complete
+   * command.
+   */
   readonly commands: readonly AnyCommand[]
   readonly command: CliCommand | undefined
   readonly flags: readonly Flag[]
@@ -281,7 +285,8 @@ const lists: Readonly<Record<string, (api: ApiClient) => Promise<readonly string
       (one) => one.RepoTags?.[0],
     ),
   NETWORK: (api) => namesAt<NetworkJson>(api, '/networks', (one) => one.Name),
-  // This key is the placeholder SERVICE.SLOT, from which `argumentsOf` has removed the dot.
+  // This key stands for the placeholder SERVICE.SLOT in a usage line. It has no dot, because
+  // `argumentsOf` removes dots before the lookup.
   SERVICESLOT: async (api) => {
     const signal = AbortSignal.timeout(waitMsMax)
     const filters = formatFilters({ 'desired-state': ['running'] })

@@ -10,7 +10,7 @@ interface Hint {
   readonly commands: readonly string[]
   /** A pattern for one line of the error, after IDs have been replaced with names. */
   readonly pattern: RegExp
-  /** Returns the hint. It receives the groups of the pattern. */
+  /** Returns the hint. The arguments are the capture groups of `pattern`. */
   readonly text: (...groups: readonly string[]) => string
 }
 
@@ -72,12 +72,15 @@ const hints: readonly Hint[] = [
 const commandsWithIds = /^(?:node \w+|network \w+|recover)$/
 
 /**
- * Part of Docker's advice to a user who tries to make a manager leave the cluster. Skep has a
- * dedicated recovery command to suggest instead.
+ * Part of Docker's error message when a manager tries to leave the cluster. The CLI replaces this
+ * advice, because Skep has a dedicated command for recovery.
  */
 const dockerRecovery = 'reinitialize it with `--force-new-cluster`'
 
-/** Returns the error message of a command with names instead of IDs, and a hint below each known error. */
+/**
+ * Returns an improved error message for a failed command. IDs are replaced with names, and a hint
+ * is added below each known error.
+ */
 export async function explainError(
   { api, path }: Pick<CommandContext, 'api' | 'path'>,
   message: string,

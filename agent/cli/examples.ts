@@ -177,7 +177,10 @@ const examples: Readonly<Record<string, readonly string[]>> = {
   'volume rm': ['volume rm shop_pgdata', 'volume rm --force shop_pgdata'],
 }
 
-/** Returns the examples for a command such as "agent service ls". A group has no examples. */
+/**
+ * Returns the examples for a command such as "agent service ls". A command group such as "agent
+ * service" has no examples.
+ */
 export function examplesOf(path: string): readonly string[] {
   const [program = '', ...words] = path.split(' ')
   const name = words.join(' ')

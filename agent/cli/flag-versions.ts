@@ -5,7 +5,7 @@ import type { ApiClient } from './api.ts'
 import { exitError } from './command.ts'
 import type { FlagValues } from './flags/flags.ts'
 
-/** Every daemon supports API versions up to this one. */
+/** Every daemon supports this API version, so flags that need no newer version are not checked. */
 const versionAlways = '1.25'
 
 /** Throws if a flag on the command line requires a newer API version than the daemon has. */

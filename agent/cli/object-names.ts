@@ -1,5 +1,5 @@
-// Looks up the names of nodes, networks, services and tasks, for messages in which the API has only IDs.
-// A name is only a convenience, so the ID is kept if the lookup fails.
+// Looks up the names of nodes, networks, services and tasks, for API messages that contain only
+// IDs. If a lookup fails, the message keeps the ID.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { ApiClient } from './api.ts'
@@ -13,7 +13,10 @@ const lookupMsMax = 5_000
  */
 const idPattern = /(?:\b(network|service|task) )?\b([0-9a-z]{25})\b/g
 
-/** Replaces the IDs in a message with names. An ID without a kind is looked up as a node. */
+/**
+ * Replaces the IDs in a message with names. An ID is treated as a node ID unless it follows the
+ * word "network", "service" or "task".
+ */
 export async function withNames(api: ApiClient, message: string): Promise<string> {
   let text = message
   for (const [, kind = 'node', id = ''] of message.matchAll(idPattern)) {

@@ -1,5 +1,5 @@
-// The API commands that do not belong to a group. This file is loaded only if the first word of the
-// command line is not a group from commands.ts.
+// The API commands that do not belong to a command group such as `agent service`. This file is
+// loaded only if the first word of the command line is not one of the groups in commands.ts.
 
 import { type CliCommand, exactly } from './command.ts'
 import { loginCommands } from './logins/login-commands.ts'

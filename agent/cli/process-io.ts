@@ -45,14 +45,14 @@ const terminatingSignals = ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT', 'SIGUSR2']
 const exitCodeOfPipe = 141
 
 /**
- * Output up to this size is written directly to the descriptor. The size is half of a pipe's
- * capacity, so the write does not block.
+ * Output up to this size is written straight to the file descriptor, without a Node stream. The
+ * size is half of a pipe's capacity, so the write does not block.
  */
 const directBytesMax = 32 * 1024
 
 /**
- * Returns an output that opens its Node stream lazily. Opening the stream takes milliseconds, so
- * short output bypasses it.
+ * Returns a CliOutput that opens its Node stream only when necessary. Opening the stream takes
+ * milliseconds, so short output is written straight to the file descriptor.
  */
 function outputOf(fd: number, open: () => NodeJS.WriteStream): CliOutput {
   let opened: NodeJS.WriteStream | undefined
@@ -89,8 +89,9 @@ function outputOf(fd: number, open: () => NodeJS.WriteStream): CliOutput {
 }
 
 /**
- * Returns the number of bytes written, or 0 on an error. After an error, the caller writes to the
- * Node stream instead. The stream gets the same error, and handles it by waiting or exiting.
+ * Writes to the file descriptor, and returns the number of bytes written, or 0 on an error. After
+ * an error, the caller repeats the write through the Node stream. That write gets the same error,
+ * and then either waits or exits the process.
  */
 function tryWrite(fd: number, text: string | Uint8Array): number {
   try {
@@ -178,7 +179,8 @@ const signalExitCodes = { SIGHUP: 129, SIGINT: 130, SIGTERM: 143 } as const
 async function saveFile(path: string, bytes: AsyncIterable<Uint8Array>): Promise<void> {
   const files = await import('node:fs/promises')
   const found = await files.stat(path).catch(() => undefined)
-  // A pipe or a device is written to directly instead of being replaced.
+  // Only a regular file is replaced. If the path is a pipe or a device, the data is written into
+  // it.
   const isPlain = found === undefined || found.isFile()
   const partial = isPlain ? `${path}.${process.pid}.part` : path
   const forget = (): void => {
@@ -240,8 +242,8 @@ function processInput(): CliInput {
 }
 
 /**
- * How long a prompt waits when standard input is not a terminal. A longer wait would not help,
- * because piped input arrives either immediately or never.
+ * How long a prompt waits for an answer when standard input is not a terminal. A longer wait would
+ * not help, because piped input arrives either immediately or never.
  */
 const answerMsMax = 10_000
 

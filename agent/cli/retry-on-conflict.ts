@@ -9,8 +9,8 @@ import { messageOf } from './command.ts'
 const triesMax = 5
 
 /**
- * Calls `run`, which reads the object and sends the update. `run` may be repeated, so it must have
- * no side effects before the update is accepted.
+ * Calls `run`, which reads the object and sends the update. `run` is called again after a version
+ * conflict, so it must have no side effects before the update is accepted.
  */
 export async function retryOnConflict<T>(run: () => Promise<T>): Promise<T> {
   for (let tries = 1; ; tries++) {

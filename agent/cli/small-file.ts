@@ -4,7 +4,7 @@
 import type { CliIo } from './cli-io.ts'
 import { invalid } from './flags/invalid.ts'
 
-/** A handwritten file is never larger than this limit. */
+/** The maximum size of a file that is read into memory. Handwritten files are never this large. */
 const fileBytesMax = 4 * 1024 * 1024
 
 /**

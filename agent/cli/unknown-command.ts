@@ -5,7 +5,10 @@ import type { CodedError } from '../../core/base/error.ts'
 import { similarNames } from '../../core/base/similar.ts'
 import { type AnyCommand, exitError } from './command.ts'
 
-/** Each row has the mistaken commands, without the leading "agent", and the hint for them. */
+/**
+ * Each row lists commands that users might type by mistake, and the hint to show for them. The
+ * commands are written without the leading "agent".
+ */
 export const mistakes: readonly (readonly [commands: readonly string[], hint: string])[] = [
   [
     ['run', 'create', 'service run'],
@@ -73,7 +76,10 @@ export const mistakes: readonly (readonly [commands: readonly string[], hint: st
   ],
 ]
 
-/** Returns the error for a word that is not a command of the group, such as "agent" or "agent node". */
+/**
+ * Returns the error for an unknown subcommand of a command group. Examples of groups are "agent"
+ * and "agent node".
+ */
 export function unknownCommand(
   group: { readonly path: string; readonly commands: readonly AnyCommand[] },
   word: string,

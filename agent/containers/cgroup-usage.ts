@@ -1,6 +1,7 @@
-// Finds the cgroup mounts and reads the resource usage of a cgroup, in versions 1 and 2 (see
-// cgroup-v1/*.rst and cgroup-v2.rst in the kernel). The cgroup may belong to Docker or to the
-// agent. A value is undefined if its controller is missing or the container has just exited.
+// Finds the cgroup mounts and reads the resource usage of a cgroup. Both cgroup v1 and v2 are
+// supported (see cgroup-v1/*.rst and cgroup-v2.rst in the kernel). The cgroup may belong to Docker
+// or to the agent. A usage value is undefined if its cgroup controller is missing or the container
+// has just exited.
 
 import { readTextIfAny } from '../../net/linux/text-file.ts'
 

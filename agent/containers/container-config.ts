@@ -20,7 +20,10 @@ export interface ContainerConfig extends Omit<ContainerSpec, 'secrets' | 'config
   readonly domainname?: string
   /** The files of the container's secrets and configs. */
   readonly files: readonly PlacedFile[]
-  /** Whether the container runs only once, so that its files need not survive a power failure. */
+  /**
+   * Whether the container runs only once. The files of such a container do not need to survive a
+   * power failure.
+   */
   readonly isDisposable?: boolean
 
   readonly devices: readonly ContainerDevice[]
@@ -99,6 +102,8 @@ export interface ContainerEndpoint {
 export interface PublishedHostPort extends PortConfig {
   /** The host address to bind. By default, the port is bound on all addresses. */
   readonly hostAddress?: string
-  /** The end of a port range. Any free port from `publishedPort` to `lastPort` may be used. */
+  /**
+   * The end of a port range. The runtime chooses any free port from `publishedPort` to `lastPort`.
+   */
   readonly lastPort?: number
 }

@@ -15,10 +15,12 @@ import type {
 } from './container-config.ts'
 
 /**
- * States how the request carries each field of `ContainerConfig`. A new field causes a compile
- * error until it has a row here. create-json.test.ts checks the rows. A `round-trip` field must
- * survive formatting and parsing. A `one-way` field must change the request, and an `omitted` field
- * must not change it.
+ * States how each field of `ContainerConfig` is represented in Docker's create request. A new field
+ * causes a compile error until it has a row here. create-json.test.ts checks each row:
+ *
+ * - A `round-trip` field must keep its value when the request is formatted and parsed again.
+ * - A `one-way` field must affect the request.
+ * - An `omitted` field must not affect the request.
  */
 export const requestFields: Readonly<
   Record<keyof ContainerConfig, 'round-trip' | 'one-way' | 'omitted'>
@@ -57,10 +59,11 @@ export const requestFields: Readonly<
   hosts: 'round-trip',
   dns: 'round-trip',
   logDriver: 'round-trip',
-  files: 'one-way', // The files become bind mounts.
+  files: 'one-way', // The files of secrets and configs become bind mounts in the request.
   isolation: 'one-way', // Only Docker's engine uses this field.
   name: 'omitted', // The name is a query parameter.
-  // The caller adds the endpoints, because each engine has its own network IDs.
+  // The caller adds the network endpoints to the request, because each container engine has its own
+  // network IDs.
   endpoints: 'omitted',
   isDisposable: 'omitted', // Only the embedded runtime uses this field.
 }
@@ -94,8 +97,8 @@ export function formatCreateRequest(config: ContainerConfig): JsonRecord {
 function hostConfigOf(config: ContainerConfig): JsonRecord {
   const { devices, dns, logDriver, mounts = [], network } = config
   return defined({
-    // The engine must not restart the container, because the worker restarts tasks. If both did so,
-    // two copies of the task would run.
+    // The container engine must not restart the container, because Skep's worker already restarts
+    // tasks. If both did so, two copies of the task would run.
     RestartPolicy: { Name: 'no' },
     NetworkMode: network === 'own' ? 'bridge' : network,
     PortBindings: portBindings(config.ports),
@@ -200,7 +203,10 @@ function portKey({ targetPort, protocol }: PublishedHostPort): string {
   return `${targetPort}/${protocol}`
 }
 
-/** Converts to seconds and rounds up, so that a task never gets less time than it was promised. */
+/**
+ * Converts nanoseconds to whole seconds. The result is rounded up, so that a task never gets less
+ * time than was configured.
+ */
 export function wholeSeconds(ns: number): number {
   return Math.ceil(Math.max(ns, 0) / nsPerSecond)
 }

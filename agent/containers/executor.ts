@@ -23,19 +23,19 @@ export interface Executor {
     signal: AbortSignal,
   ) => Promise<Omit<NodeDescription, 'runtime' | 'agentVersion'>>
   /**
-   * Creates the task's container without starting it, unless the container already exists. It pulls
-   * the image according to Swarm's rules (registry first, then a local image) and creates the
-   * volumes that the task may create.
+   * Creates the task's container without starting it, unless the container already exists. As in
+   * Swarm, the image is pulled from the registry, and a local image is the fallback. Volumes are
+   * created too, if the task is allowed to create them.
    *
    * Throws `not-found` ("No such image: X"), `invalid-argument` or `engine` if the task must be
-   * rejected; no container remains in that case. Throws `unavailable` if the engine is unreachable
+   * rejected. No container remains in that case. Throws `unavailable` if the engine is unreachable
    * or a volume is missing.
    */
   readonly prepare: (task: Task, signal: AbortSignal) => Promise<{ readonly containerId: string }>
   /**
    * Starts the container and resolves when it is running, without waiting for a health check.
-   * Calling it again returns the same result. Throws an error with the code `engine` with the engine's message ("starting
-   * container failed: ...").
+   * Calling it again returns the same result. On failure, throws an error that has the code
+   * `engine` and the engine's message ("starting container failed: ...").
    */
   readonly start: (task: Task, signal: AbortSignal) => Promise<Started>
   /**
@@ -63,8 +63,8 @@ export interface Executor {
   /** Lists the running and stopped containers that have this node's label. */
   readonly list: (signal: AbortSignal) => Promise<readonly ExistingContainer[]>
   /**
-   * Yields batches of timestamped stdout and stderr entries in order, until the log is exhausted or
-   * the signal aborts.
+   * Yields batches of timestamped stdout and stderr entries in order, until the log ends or the
+   * signal aborts.
    */
   readonly logs: (
     id: TaskId,
@@ -76,9 +76,9 @@ export interface Executor {
    */
   readonly watch: (signal: AbortSignal) => AsyncIterable<ExecutorEvent>
   /**
-   * Creates the runtime's network for an overlay on an existing bridge, unless that network exists.
-   * It must be called before containers on the overlay are created. Throws an error with the code `engine` or `conflict`,
-   * and leaves nothing behind in that case.
+   * Creates the container runtime's network for an overlay, unless that network exists. The network
+   * uses an existing bridge. Call this before creating containers on the overlay. On failure,
+   * throws an error with the code `engine` or `conflict`, and leaves nothing behind.
    */
   readonly ensureNetwork: (plan: NetworkPlan, signal: AbortSignal) => Promise<void>
   /**
@@ -96,8 +96,9 @@ export interface Executor {
   /** The named volumes on this node's disks. */
   readonly volumes: NamedVolumes
   /**
-   * Removes the commands and environment variables of tasks from the disk, or writes them back. The
-   * Docker executor lacks this method, because Docker stores that data itself.
+   * If `isHiding` is true, removes the commands and environment variables of tasks from the disk.
+   * Otherwise, writes them back. The Docker executor lacks this method, because Docker stores that
+   * data itself.
    */
   readonly hide?: (isHiding: boolean) => Promise<void>
   /**
@@ -118,8 +119,8 @@ export interface NamedVolumes {
   /** Yields the list of volumes after each change, until the signal aborts. */
   readonly watch: (signal: AbortSignal) => AsyncIterable<ListedVolumes>
   /**
-   * Records that the user has removed these volumes on this node, so that tasks may create them
-   * again. Throws `disk-full`.
+   * Records that the user has removed these volumes on this node, so that tasks are allowed to
+   * create them again. Throws `disk-full`.
    */
   readonly forget: (names: readonly string[]) => Promise<void>
 }
@@ -138,8 +139,8 @@ export interface StandaloneRuntime {
   /** Reports whether the runtime has a local (non-cluster) network with this name or ID. */
   readonly hasOwnNetwork: (name: string, signal: AbortSignal) => Promise<boolean>
   /**
-   * Connects a container to an overlay, with the addresses that a manager has assigned. Throws
-   * `engine`.
+   * Connects a container to an overlay, using the addresses that a manager has assigned. On
+   * failure, throws an error with the code `engine`.
    */
   readonly connect: (
     container: string,
@@ -242,7 +243,7 @@ export interface ExistingContainer {
 
 export type ExecutorEvent =
   | { readonly type: 'exited'; readonly taskId: TaskId; readonly exit: Exit }
-  /** The container exited and was started again by something other than the worker. */
+  /** The container exited and was restarted by something other than Skep, such as a user. */
   | { readonly type: 'restarted'; readonly taskId: TaskId; readonly started: Started }
   | { readonly type: 'health'; readonly taskId: TaskId; readonly health: ContainerHealth }
   /** The engine's socket has become unreachable. */

@@ -57,7 +57,8 @@ export function createImagePulls(options: {
   ): Promise<FoundImage | undefined> => {
     const key = JSON.stringify(image)
     for (let other = searches.get(key); other !== undefined; other = searches.get(key)) {
-      // If the other caller's search was aborted, this caller must search again.
+      // If this caller was waiting for another caller's image search and that search was aborted,
+      // this caller must search again.
       const isOver = await untilAborted(
         other.then(() => true).catch(() => false),
         signal,
@@ -101,8 +102,8 @@ export function createImagePulls(options: {
 }
 
 /**
- * Returns the result for a task that does not query a registry, which is a failure unless the image
- * is present.
+ * Returns the pull result for a task that does not query a registry. The result is a failure unless
+ * the image is already on this node.
  */
 function resultWithoutPull({ spec }: Task, found: FoundImage | undefined): PullResult {
   if (found !== undefined) return {}
@@ -138,9 +139,9 @@ function sentCredentials(header: string | undefined): RegistryLogin | undefined 
 }
 
 /**
- * Resolves an image name without a registry. The name is resolved to the image that had this name
- * when the service was created. Returns undefined if the caller should use the local image of that
- * name, if there is one.
+ * Finds an image without using a registry. It looks for the image that had this name when the
+ * service was created, and fetches that image from another node if necessary. Returns undefined if
+ * the caller should use whichever local image has this name.
  */
 async function withoutRegistry(
   image: ImageReference,

@@ -42,8 +42,8 @@ export interface LocalImages {
 }
 
 /**
- * Returns the names to give an image that was requested as `image`. These are the tag and the
- * digest reference. The digest reference is omitted if the digest is the image ID.
+ * Returns the names to give an image that was requested as `image`: the name with its tag, and the
+ * name with its digest. The name with the digest is omitted if that digest is the image ID.
  */
 export function namesFor(image: ImageReference, id: string): readonly string[] {
   const { digest, ...named } = image

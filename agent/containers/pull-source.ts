@@ -22,8 +22,8 @@ export interface PullSource {
   readonly find: (image: ImageReference, signal: AbortSignal) => Promise<FoundImage | undefined>
   /**
    * Pulls an image and calls `onAnswer` when the registry first responds. A registry error is
-   * returned as the outcome. Throws `unavailable` if the engine is unreachable, or the signal's
-   * abort reason.
+   * returned in the result instead of being thrown. Throws `unavailable` if the engine is
+   * unreachable, or the signal's abort reason.
    */
   readonly pull: (
     wanted: WantedImage,

@@ -1,7 +1,6 @@
-// Coordinates pulls from registries. Tasks that need the same image share one pull. After a
-// registry was found unreachable, images that are already present are used for one minute without
-// querying that registry. Otherwise each task on an offline node would wait several seconds for a
-// failing lookup.
+// Coordinates pulls from registries. Tasks that need the same image share one pull. If a registry
+// is unreachable, it is not queried during the next minute for images that are already on this
+// node. Otherwise each task on an offline node would wait several seconds for a lookup that fails.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -10,7 +9,10 @@ import { createSemaphore } from '../../net/base/semaphore.ts'
 import type { Clock } from '../base/clock.ts'
 import type { PullResult, PullSource, WantedImage } from './pull-source.ts'
 
-/** How long an unreachable registry is skipped for images that are already present. */
+/**
+ * After a registry was found unreachable, local copies of its images are used for this long without
+ * querying it.
+ */
 const unreachableMs = 60_000
 /** How long to wait for a registry's first response before using the local image. */
 const firstResponseMsMax = 3_000
@@ -91,8 +93,8 @@ export class RegistryPulls {
     if (!this.#isUnreachable(image.domain)) {
       log('info', 'image.local-used', { ...image, reason: failure })
     }
-    // Do not blame the registry if the pull is still queued, because such a pull has not contacted
-    // the registry yet.
+    // The registry is marked as unreachable only if the pull has started. A pull that is still
+    // queued has not contacted the registry yet.
     if (pull.isBegun) this.#markUnreachable(image.domain)
     return { failure }
   }

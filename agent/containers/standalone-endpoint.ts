@@ -5,7 +5,7 @@ import type { NetworkId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { list, number, record, text } from '../../core/base/loose-json.ts'
 
-/** A request for an endpoint of a container that is about to be created. */
+/** A request for a network endpoint, made before its container is created. */
 export interface EndpointRequest {
   /** The ID or name of the network. */
   readonly network: string
@@ -31,9 +31,9 @@ export interface DisconnectRequest {
 }
 
 export interface ConnectedEndpoint {
-  /** The engine's ID of the network. */
+  /** The ID that the container engine uses for the network. */
   readonly engineId: string
-  /** The engine's name of the network. */
+  /** The name that the container engine uses for the network. */
   readonly name?: string
   /** The address at which the agent serves DNS on this network. */
   readonly gateway?: string

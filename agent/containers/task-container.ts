@@ -43,8 +43,8 @@ export interface TaskFiles {
   /** Removes the files of a task whose container has exited, if there are any. */
   readonly remove: (id: TaskId) => Promise<void>
   /**
-   * Removes the files that an earlier agent left behind. Keeps the files of the given tasks, and
-   * the files that were written since startup.
+   * Removes the secret and config files that a previous run of the agent left behind. Keeps the
+   * files of the given tasks, and the files that were written since startup.
    */
   readonly sweep: (kept: ReadonlySet<TaskId>) => Promise<void>
 }
@@ -91,7 +91,10 @@ export function imageOf(spec: Pick<ContainerSpec, 'image'>): string {
   return `${name}${tag === undefined ? '' : `:${tag}`}${digest === undefined ? '' : `@${digest}`}`
 }
 
-/** Returns the container's labels. Swarm's and Skep's labels override the user's. */
+/**
+ * Returns the container's labels. The labels that Swarm and Skep define override user labels with
+ * the same key.
+ */
 function labelsOf(task: Task, nodeId: NodeId): Labels {
   return {
     ...task.spec.container.labels,

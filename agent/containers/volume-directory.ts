@@ -1,6 +1,6 @@
-// Compares the directory of a named volume with the volume's stored record. If a disk is not
-// mounted, the directory is empty or missing. Inode numbers and creation times are used to detect
-// that case.
+// Detects that the disk of a named volume is not mounted, in which case the volume's directory is
+// empty or missing. To do so, this file compares the directory's inode number and creation time
+// with the values that the agent stored earlier.
 
 import { lstat, opendir, stat } from 'node:fs/promises'
 import { dirname } from 'node:path'
@@ -17,7 +17,10 @@ export interface KnownVolume {
   /** Identifies the directory that contains all volumes, in the same way as `folderId`. */
   readonly rootId: string
   readonly hadFiles: boolean
-  /** The tasks that have already used their permission to create the volume. */
+  /**
+   * The managers can permit a task to create the volume once. This lists the tasks that have
+   * already used that permission.
+   */
   readonly tasks: readonly string[]
   /**
    * Present if no task has used the volume yet. Such a volume may be removed and recreated freely.
@@ -36,7 +39,8 @@ export type DirectoryState =
   /** `isRemoved` means that the whole volume is missing, not only its data directory. */
   | { readonly type: 'absent'; readonly rootId: string; readonly isRemoved: boolean }
   /**
-   * The agent cannot see the engine's directories, so it must rely on the engine's list of volumes.
+   * The container engine's directories are not visible to the agent, so the agent must rely on the
+   * engine's list of volumes.
    */
   | { readonly type: 'hidden' }
 
@@ -50,8 +54,8 @@ export function isPresent(
 }
 
 /**
- * Reports whether the volume was removed without the agent's knowledge, as opposed to being on an
- * unmounted disk.
+ * Reports whether the volume was removed without the agent's knowledge. Returns false if the
+ * volume's disk is only unmounted.
  */
 export function isRemoved({ rootId }: KnownVolume, observed: DirectoryState): boolean {
   return observed.type === 'absent' && observed.isRemoved && observed.rootId === rootId

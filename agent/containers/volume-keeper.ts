@@ -62,11 +62,14 @@ export interface VolumeSource {
 
 export interface FoundVolume {
   readonly name: string
-  /** The directory that was created with the volume. It is absent or '' if there is none. */
+  /**
+   * The directory whose creation time counts as the volume's creation time. The field is absent or
+   * '' if there is no such directory.
+   */
   readonly home?: string
   /**
-   * The directory with the volume's files. It is absent if the files are mounted only while a
-   * container runs.
+   * The directory that contains the volume's files. The field is absent if the files are mounted
+   * only while a container runs.
    */
   readonly directory?: string
   /**
@@ -104,21 +107,21 @@ export type PlacedVolumes = ReadonlyMap<string, KnownVolume>
 interface Survey {
   readonly listed: ReadonlyMap<string, FoundVolume>
   readonly there: ReadonlySet<string>
-  /** The volumes that were on this node and whose disk is not mounted. */
+  /** The volumes that this node had earlier, but whose disk is not mounted now. */
   readonly missing: readonly string[]
 }
 
 const retryMs = 2_000
 /**
- * The initial delay before the directories are checked again, in case a disk was mounted or a new
- * volume has received files. The delay doubles after each check.
+ * The initial delay before the volume directories are checked again. The checks detect that a disk
+ * was mounted or that a new volume has received files. The delay doubles after each check.
  */
 const lookMsMin = 1_000
 const missingLookMsMax = 10_000
 const emptyLookMsMax = 10 * 60_000
 /**
- * How many task IDs are recorded for each volume. Older IDs are not needed, because those tasks can
- * no longer be on this node.
+ * The maximum number of task IDs that are recorded for each volume. Older IDs are dropped, because
+ * those tasks can no longer be on this node.
  */
 const tasksMax = 32
 
@@ -134,8 +137,8 @@ export class VolumeKeeper implements NamedVolumes {
   readonly #mutex = createSemaphore(1)
   #listed: ReadonlyMap<string, FoundVolume> = new Map()
   /**
-   * The volumes whose files this engine cannot find, because another engine created them or the
-   * data directory has changed.
+   * The volumes whose files the current container engine cannot find. Either another engine created
+   * them, or the engine's data directory has changed.
    */
   readonly #foreign = new Set<string>()
   /** The creation times of the listed volumes. */
@@ -143,7 +146,10 @@ export class VolumeKeeper implements NamedVolumes {
   /** The list that was last reported to a caller. */
   #lastReported: ListedVolumes | undefined
   #lookMs = lookMsMin
-  /** Triggers another check. If `isToList` is true, the engine is queried too. */
+  /**
+   * Triggers another check of the volume directories. If `isToList` is true, the container engine
+   * is also asked for its list of volumes.
+   */
   #wake: (isToList: boolean) => void = () => undefined
   #cancelLook: (() => void) | undefined
 
@@ -263,7 +269,10 @@ export class VolumeKeeper implements NamedVolumes {
     return placed
   }
 
-  /** Throws for the first volume that is absent and that the task may not create. */
+  /**
+   * Throws if a volume does not exist and the task has no permission to create it. The error names
+   * the first such volume.
+   */
   #checkPermission(
     id: TaskId,
     { volumes, survey }: { readonly volumes: readonly TaskVolume[]; readonly survey: Survey },
@@ -273,8 +282,9 @@ export class VolumeKeeper implements NamedVolumes {
     for (const { name, isNew } of volumes) {
       if (survey.there.has(name) || this.#removedByUser.has(name)) continue
       if (!isNew || isDiskAway || missing.includes(name)) throw missingError(name)
-      // A task that has already used its permission to create the volume must fail. The managers do
-      // not grant the permission again, so the replacement task will wait for the volume.
+      // A task is permitted to create a volume only once, so it fails if it has already done so and
+      // the volume is gone. The managers do not grant the permission again, so the replacement task
+      // waits until the volume is back.
       const isUsed = this.#known.get(name)?.tasks.includes(id) === true
       if (isUsed) throw missingError(name, 'failed-precondition')
     }
@@ -293,8 +303,8 @@ export class VolumeKeeper implements NamedVolumes {
   }
 
   /**
-   * Records new or recreated volumes that no task has used. Volumes with inaccessible directories
-   * are skipped, because their loss could not be detected.
+   * Records new or recreated volumes that no task has used. A volume is skipped if the agent cannot
+   * access its directory, because the agent could not detect the loss of that volume.
    */
   async #noteUnclaimed(): Promise<void> {
     const found = new Map<string, KnownVolume>()
@@ -369,7 +379,8 @@ export class VolumeKeeper implements NamedVolumes {
       known !== undefined && known.unclaimed === undefined
     const own = [...there].filter((name) => isOwn(this.#known.get(name)))
     const all = [...new Set([...own, ...this.#removedByUser, ...there])]
-    // Other volume drivers may allow longer names than the managers accept.
+    // Omit names that are too long for the managers. Third-party volume drivers may allow such
+    // names.
     const cut = (names: readonly string[]): readonly string[] =>
       names
         .filter(({ length }) => length <= limits.volumeNameCharactersMax)
@@ -427,14 +438,14 @@ export class VolumeKeeper implements NamedVolumes {
   }
 
   /**
-   * Syncs a new volume's directory. Otherwise a power failure could leave a record without a
-   * directory, and the volume would count as missing forever.
+   * Syncs a new volume's directory to disk. Otherwise, after a power failure, the agent's record of
+   * the volume could exist without the directory. The volume would then count as missing forever.
    */
   async #sync(directory: string): Promise<void> {
     const { memory } = this.#options
     for (const each of [directory, dirname(directory), dirname(dirname(directory))]) {
-      // Errors are ignored, because a directory that the agent cannot access is never reported as
-      // missing.
+      // Errors are ignored. If the agent cannot access a directory, it never reports that volume as
+      // missing, so the sync is not needed.
       await memory?.files.disk.syncDirectory(each).catch(() => undefined)
     }
   }

@@ -53,8 +53,8 @@ import { nodeMetrics } from './metrics.ts'
 import { ownNode } from './own-node.ts'
 
 /**
- * How long the list of missing kernel features is cached, so that clients that poll do not repeat
- * the probes.
+ * How long the list of missing kernel features is cached. Without the cache, every request from a
+ * polling client would probe the kernel again.
  */
 const lacksKeptMs = 60_000
 
@@ -95,8 +95,8 @@ export class LocalControlApi implements ControlApi {
       return {
         ...common,
         ...(failure === undefined ? { state: 'inactive' } : { state: 'error', error: failure }),
-        // Parse the address only in this branch, because resolving an interface name requires
-        // listing all interfaces.
+        // The address is parsed only in this branch because parsing can be slow. Resolving an
+        // interface name requires listing all network interfaces.
         nodeAddress: parseHostPort(this.#options.config.advertiseAddress).host,
         isManager: false,
         remoteManagers: [],
@@ -181,8 +181,8 @@ export class LocalControlApi implements ControlApi {
 
   async backup(unlockKey: string): Promise<BackupAnswer> {
     const node = this.#local.member()
-    // Validate the key first. The cluster records a backup as soon as the backup begins, so an
-    // invalid key would otherwise leave a record of a backup that was never made.
+    // Validate the unlock key before the backup begins. The cluster records a backup as soon as it
+    // begins, so a later failure would leave a record of a backup that was never made.
     const given = unlockKey === '' ? undefined : parseUnlockKey(unlockKey)
     const parts = await node.backup()
     const inUse = node.stale().view.cluster()?.unlockKey
@@ -302,8 +302,8 @@ export class LocalControlApi implements ControlApi {
         rest: (this.#options.embedded?.lacks() ?? []).map((what) => `Containers: ${what}`),
       }
     }
-    // Blocked ports are not cached, because a user who has just published or opened a port expects
-    // to see the result.
+    // The warnings about blocked ports are not cached. A user who has just published a port or
+    // opened it in the firewall expects current warnings.
     return [...this.#lacks.ofNetworks, ...this.#closedPorts(), ...this.#lacks.rest]
   }
 

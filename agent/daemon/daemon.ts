@@ -165,7 +165,8 @@ async function startParts(
 }
 
 /**
- * Reports whether this machine is in a cluster. An unreadable identity file counts as membership.
+ * Reports whether this machine is in a cluster. Also returns true if the identity file exists but
+ * is unreadable.
  */
 async function isMember({ stateDirectory }: DaemonConfig): Promise<boolean> {
   try {

@@ -27,7 +27,7 @@ export interface Embedded {
   readonly makeExecutor: (nodeId: NodeId, given: GivenToExecutor) => Executor
   /** The local images, which other nodes may fetch. */
   readonly images: LocalImages
-  /** Returns a message for each container feature that this machine lacks. */
+  /** Returns a message for each feature that containers need and that this machine lacks. */
   readonly lacks: () => readonly string[]
   /**
    * Restores the host's network settings after the node has left its cluster, unless containers are

@@ -1,5 +1,5 @@
-// Generates, installs and removes the init script for sysvinit and OpenRC. The script does in shell
-// code what the systemd unit declares.
+// Generates, installs and removes the init script for sysvinit and OpenRC. The script implements
+// the same behaviour as the agent's systemd unit.
 
 import { execFileSync } from 'node:child_process'
 import { existsSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
@@ -32,8 +32,8 @@ export interface InitScriptPlan extends ServicePlan {
 }
 
 const headers: Readonly<Record<ScriptInit, string>> = {
-  // With these dependencies, containers are stopped while networks, mounts and Docker are still
-  // available.
+  // The script declares dependencies so that, at shutdown, containers are stopped while networks,
+  // mounts and Docker are still available.
   sysvinit: `#!/bin/sh
 ### BEGIN INIT INFO
 # Provides:          ${scriptName}

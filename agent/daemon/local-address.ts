@@ -41,8 +41,9 @@ export function ownAddresses(request: OwnAddressFlags, configured: Addresses): O
 }
 
 /**
- * Returns the daemon's advertise address. If that address has the same port as the daemon's listen
- * address, the port is replaced with the requested listen port.
+ * Returns the default advertise address, which comes from the daemon's configuration. If the
+ * configuration uses the same port for advertising and listening, the result has the port of
+ * `listen` instead.
  */
 function defaultAdvertise(configured: Addresses, listen: HostPort): string {
   const { host, port } = parseHostPort(configured.advertise)
@@ -52,7 +53,7 @@ function defaultAdvertise(configured: Addresses, listen: HostPort): string {
 
 /** Resolves an IP address or interface name, which must not have a port. */
 function dataPathAddress(text: string): string {
-  // Port 1 is a sentinel that reveals whether the text contained a port.
+  // Port 1 is passed as the default. If the result has any other port, the text contained a port.
   const { host, port } = localAddress(text, { port: 1, refusal: swarmTexts.badDataPath })
   if (port === 1 && !/^[0.:]+$/.test(host)) return host
   throw new CodedError('bad-request', `${swarmTexts.badDataPath}: ${text}`)

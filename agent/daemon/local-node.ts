@@ -38,7 +38,7 @@ export class LocalNode {
   #node: ClusterNode | undefined
   #failure: string | undefined
   /**
-   * The identity is reused for each attempt to join, so that the managers do not register this
+   * Every attempt to join uses the same node ID and keys, so that the managers do not register this
    * machine several times.
    */
   #joiningNode: JoiningNode | undefined
@@ -81,7 +81,8 @@ export class LocalNode {
   }
 
   /**
-   * Opens the node stored in the state directory. Unreadable state is reported instead of thrown.
+   * Opens the node that is stored in the state directory. If the stored state is unreadable, this
+   * method reports the problem and does not throw.
    */
   async resume(): Promise<void> {
     const { stateDirectory, damages } = this.#options
@@ -184,7 +185,8 @@ export class LocalNode {
       else if (this.#failure === undefined) {
         throw new CodedError('not-in-swarm', swarmTexts.notPart)
       } else {
-        // Require --force, because the unreadable node may be the cluster's only manager.
+        // Require --force, because this node may be the cluster's only manager. Its state is
+        // unreadable, so that cannot be checked.
         if (!force) throw new CodedError('unavailable', this.#failure)
         await discardUnreadableState(stateDirectory, damages)
       }
@@ -236,7 +238,7 @@ export class LocalNode {
   }
 }
 
-/** Converts addresses to the form stored in a node's identity. */
+/** Converts addresses to the form in which a node's identity file stores them. */
 function identityOf({ listenOn, advertise, dataPath }: OwnAddresses): {
   readonly listenOn: string
   readonly address: string

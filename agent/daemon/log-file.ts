@@ -46,8 +46,8 @@ export function boundLogFile(options: LogFileOptions): (bytes: number) => void {
 }
 
 /**
- * Reports whether `path` refers to the file. Returns false after an error such as denied access,
- * because the daemon reports such errors during its startup.
+ * Reports whether `path` refers to `file`. Returns false on any error, such as denied access. The
+ * error can be ignored here, because the daemon reports it during startup.
  */
 function isAt(file: Stats, path: string): boolean {
   try {

@@ -17,7 +17,10 @@ import { checked, libc, MADV_DONTNEED } from '../../net/native/ffi.ts'
 import { collectGarbage } from '../../net/native/garbage.ts'
 import type { Clock } from '../base/clock.ts'
 
-/** A mapping of the executable whose pages can safely be dropped at any time. */
+/**
+ * A memory mapping of the executable. Its pages are unmodified, so they can safely be dropped at
+ * any time.
+ */
 export interface CleanMapping {
   readonly address: bigint
   readonly sizeBytes: bigint
@@ -42,14 +45,14 @@ export interface TrimOptions {
 /** The interval between checks for idleness. */
 export const idleCheckMs = 10_000
 /**
- * The agent counts as idle if it uses less than 4% of a CPU core. An idle leader of five nodes uses
- * 1% to 2%.
+ * The agent counts as idle if it uses less than 4% of a CPU core. For comparison, the idle leader
+ * of a five-node cluster uses 1% to 2%.
  */
 const quietCpuMs = idleCheckMs / 25
 /**
- * Memory is released again once the agent has used this much CPU time. Releasing costs about 30 ms
- * of CPU time, so it should not happen more often. An idle leader reaches this amount after a few
- * minutes.
+ * Memory is released again after the agent has used this much CPU time since the last release. The
+ * threshold is high because each release costs about 30 ms of CPU time. An idle leader reaches it
+ * after a few minutes.
  */
 const workCpuMs = 3_000
 
@@ -57,8 +60,8 @@ const headPattern = /^([0-9a-f]+)-([0-9a-f]+) (\S{4}) [0-9a-f]+ \S+ (\d+)\s+(.*)
 const anonymousPattern = /^Anonymous:\s+(\d+) kB$/
 
 /**
- * Checks every ten seconds, and releases memory in the first idle interval after startup and after
- * each burst of work. Returns a function that stops the checks.
+ * Checks every ten seconds whether the agent is idle. Memory is released when the agent first
+ * becomes idle after startup or after a burst of work. Returns a function that stops the checks.
  */
 export function startTrimming(options: TrimOptions): () => void {
   const cpuUsedMs = options.cpuUsedMs ?? ownCpuMs
@@ -93,9 +96,9 @@ export function startTrimming(options: TrimOptions): () => void {
 }
 
 /**
- * Collects garbage, trims malloc's heap and drops the clean pages of the executable. This takes
- * about 30 ms of CPU time and works only on Linux. Throws an error with the code `internal` if a system call fails, which
- * leaves the process unharmed.
+ * Collects garbage, trims malloc's heap and drops the unmodified pages of the executable. This
+ * takes about 30 ms of CPU time and works only on Linux. Throws an error with the code `internal`
+ * if a system call fails. The process can safely continue after that error.
  */
 export function releaseMemory(): Trimmed {
   const rssBytesBefore = process.memoryUsage.rss()

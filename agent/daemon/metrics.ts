@@ -6,7 +6,7 @@ import type { HostStats } from '../../net/balance/ingress.ts'
 import { type Column, type Metric, single, tabulate } from '../base/metrics.ts'
 import { version } from '../base/version.ts'
 
-/** Returns all metrics of a node. A node outside a cluster has no port metrics. */
+/** Returns all metrics of a node. A node outside a cluster has no metrics for published ports. */
 export function nodeMetrics(node: {
   readonly ports: readonly PortReport[]
   readonly hosts: readonly HostStats[]

@@ -19,9 +19,15 @@ export type Repairer = () => readonly string[]
 export interface RepairLoopOptions {
   readonly clock: Pick<Clock, 'after' | 'steadyMs'>
   readonly log: Log
-  /** Returns the current repairers. A repairer that fails does not block the others. */
+  /**
+   * Returns the functions that currently repair kernel settings. If one function fails, the others
+   * still run.
+   */
   readonly repairers: () => readonly Repairer[]
-  /** Calls `onChange` whenever a setting may have been removed. Throws `unavailable`. */
+  /**
+   * Calls `onChange` whenever a kernel network setting might have been removed. Throws
+   * `unavailable`.
+   */
   readonly watch: (onChange: () => void) => void
 }
 
@@ -32,14 +38,14 @@ export interface RepairLoopOptions {
 const settleMs = 200
 const lookMsMax = 60_000
 /**
- * The minimum pause between checks. The pause doubles after each repair, in case another program
- * keeps undoing the repairs.
+ * The minimum pause between checks. The pause doubles after each repair, so that the agent uses
+ * little CPU time if another program keeps undoing the repairs.
  */
 const pauseMsMin = 1_000
 /**
- * The pause is at least this multiple of the last check's duration, up to `restMsMax`. This limits
- * the CPU time spent on checks, which the agent's own changes also trigger, and which get slower
- * with each container and network.
+ * The pause between checks is at least the last check's duration times this factor, up to
+ * `restMsMax`. This limits the CPU time spent on checks. A limit is needed because the agent's own
+ * changes also trigger checks, and checks get slower with each container and network.
  */
 const pauseFactor = 50
 const restMsMax = 10_000
@@ -84,8 +90,8 @@ export function startRepairLoop({ clock, log, repairers, watch }: RepairLoopOpti
         repaired.push(...repair())
       } catch (error) {
         if (!isOfSystem(error)) throw error
-        // The next check may succeed, for example if the kernel was out of memory or /proc/sys was
-        // not writable.
+        // Record the error and continue. Errors such as a lack of kernel memory or a read-only
+        // /proc/sys may be gone by the next check.
         failures.push(error.message)
       }
     }

@@ -14,7 +14,7 @@ export type RuntimeKind = 'docker' | 'embedded'
 const fileName = 'runtime-kind'
 
 export interface ChoiceOptions {
-  /** Whether the state directory contains a cluster node. */
+  /** Whether the state directory contains the state of a cluster member. */
   readonly isMember: boolean
   readonly files: DurableFiles
   readonly log: Log
@@ -49,8 +49,8 @@ function parseKind(text: string): RuntimeKind {
 }
 
 /**
- * Infers the previous runtime if none is recorded, as on older nodes. Only the built-in runtime
- * stores containers and images in the state directory.
+ * Infers which container runtime this node used before, for older nodes that did not record it.
+ * Only the built-in runtime stores containers and images in the state directory.
  */
 function guess(stateDirectory: string, files: DurableFiles): RuntimeKind {
   return files.list(join(stateDirectory, 'runtime'))?.length === 0 ? 'docker' : 'embedded'

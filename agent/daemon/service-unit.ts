@@ -24,8 +24,8 @@ const newPath = `${unitPath}.new`
  */
 const packagedPath = `/usr/lib/systemd/system/${unitName}`
 /**
- * The timeout for querying systemd's state. It must exceed the 5 s that a slow machine can need
- * during shutdown, and stay below the 30 s that the watchdog allows.
+ * The timeout for querying systemd's state. It must exceed 5 s, because a slow machine can take
+ * that long during shutdown. It must stay below 30 s, which is the timeout of systemd's watchdog.
  */
 const stateMsMax = 15_000
 /** The directory in which `systemctl enable` links the unit. */
@@ -127,8 +127,8 @@ export function installUnit(command: readonly string[]): void {
   const text = unitText(command)
   const isPackaged = existsSync(packagedPath) && readFileSync(packagedPath, 'utf8') === text
   if (!isPackaged || existsSync(unitPath)) writeUnit(text)
-  // This command also reloads all units. Reloading takes a long time on a slow machine, so there is
-  // no separate reload.
+  // `systemctl enable` also reloads all units. A separate `daemon-reload` is omitted, because each
+  // reload takes a long time on a slow machine.
   systemctl('enable', '--now', unitName)
   for (const directory of [dirname(unitPath), wantsPath]) {
     const fd = openSync(directory, 'r')

@@ -66,8 +66,9 @@ function startLineOf(pid: number): string {
 }
 
 /**
- * Returns the socket of the agent that uses the state directory. Throws `invalid-argument` if `named`
- * belongs to a different agent, so that a command never stops or removes the wrong agent.
+ * Returns the socket of the agent that uses the state directory. Throws `invalid-argument` if the
+ * socket given as `named` belongs to a different agent. This check keeps a command from stopping or
+ * removing the wrong agent.
  */
 export async function socketOfAgent(
   stateDirectory: string,
@@ -144,8 +145,8 @@ function visiblePid(stateDirectory: string): number | undefined {
 
 /**
  * Returns the ID of the process that holds the state directory's lock, or 0 if that process is in
- * another PID namespace. The ID comes from the kernel, because the ID in a PID file may belong to
- * another process by now.
+ * another PID namespace. The kernel is asked for the ID. A PID file would be unreliable, because
+ * its ID may have been reused by another process.
  */
 function daemonPid(stateDirectory: string): number | undefined {
   const fd = openLock(stateDirectory)

@@ -10,14 +10,15 @@ import { notifyService } from '../../net/linux/service-notify.ts'
 import type { Clock } from '../base/clock.ts'
 
 /**
- * The minimum time that the event loop may hang before the agent is restarted. Machines of normal
- * speed use this minimum.
+ * The minimum watchdog timeout. If the event loop hangs for longer than the timeout, systemd
+ * restarts the agent. Only slow machines get a longer timeout.
  */
 const silenceMsMin = 30_000
 /** The maximum timeout, which equals the time that the unit allows for startup. */
 const silenceMsMax = 300_000
 /**
- * The timeout as a multiple of the startup CPU time, so that slow machines get a longer timeout.
+ * The watchdog timeout is the CPU time of the agent's startup times this factor, so that slow
+ * machines get a longer timeout.
  */
 const silenceStarts = 5
 /**

@@ -4,8 +4,8 @@
 import type { Finding } from '../../core/object/node.ts'
 
 /**
- * The facts that the rules check. A fact that cannot be determined is absent and produces no
- * finding.
+ * The facts about this machine that `agent doctor` checks. If a fact cannot be determined, its
+ * field is absent and no problem is reported for it.
  */
 export interface MachineFacts {
   readonly isRoot: boolean
@@ -52,8 +52,8 @@ type Rule = (facts: MachineFacts) => Finding | undefined
 
 const MB = 1024 * 1024
 /**
- * With less free space than the first limit, writes to the Raft log will soon fail. With less than
- * the second limit, a typical image does not fit.
+ * With less free disk space than `freeBytesLeast`, writes to the Raft log will soon fail. With less
+ * than `freeBytesSmall`, a typical image does not fit.
  */
 const freeBytesLeast = 100 * MB
 const freeBytesSmall = 1024 * MB
@@ -190,8 +190,8 @@ function plain(warning: string): string {
 }
 
 /**
- * Splits a warning of the form "problem: remedy". A one-word prefix before a colon is part of the
- * problem.
+ * Splits a warning of the form "problem: remedy". If only one word precedes a colon, the warning is
+ * not split at that colon.
  */
 function splitSentence(sentence: string): Finding {
   const [, text = sentence, remedy = ''] = /^(.*? .*?): (.+)$/.exec(sentence) ?? []

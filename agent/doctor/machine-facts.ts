@@ -48,8 +48,8 @@ export async function readMachineFacts(at: MachinePaths): Promise<MachineFacts> 
 }
 
 /**
- * Reads the facts that do not depend on the caller or on running processes. A running agent reads
- * them periodically.
+ * Reads the facts about this machine that depend neither on the current user nor on running
+ * processes. A running agent reads them periodically.
  */
 export function readStaticFacts(
   stateDirectory: string,
@@ -96,8 +96,8 @@ function hasModule(name: string, directory: string): boolean {
 }
 
 /**
- * Returns the disabled controllers. With cgroup v1, the line of an enabled controller in
- * /proc/cgroups ends in 1.
+ * Returns the required cgroup controllers that are disabled. With cgroup v1, the line of an enabled
+ * controller in /proc/cgroups ends in 1.
  */
 function missingControllers(): readonly string[] {
   const unified = readTextIfAny('/sys/fs/cgroup/cgroup.controllers')

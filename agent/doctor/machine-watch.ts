@@ -1,6 +1,7 @@
-// Provides the doctor's findings and the disk usage for a node's description. This code has no
-// timer, and is called whenever the description is checked. Every change to the description costs a
-// Raft log entry, so the same object is returned until something significant changes.
+// Provides the findings of `agent doctor` and the disk usage for the description that a node sends
+// to the managers. This code has no timer, and is called whenever the description is checked. Every
+// change to the description costs a Raft log entry. To avoid needless entries, the same object is
+// returned until something significant changes.
 
 import { existsSync, statfsSync } from 'node:fs'
 import { defined } from '../../core/base/defined.ts'
@@ -32,7 +33,8 @@ export interface MachineWatch {
    */
   readonly look: () => MachineState
   /**
-   * Repeats all checks for an interactive request, and includes the given warnings of the agent.
+   * Repeats all checks immediately, at a user's request. The result includes the given warnings of
+   * the agent.
    */
   readonly examine: (agentWarnings: readonly string[]) => MachineState
 }
@@ -58,7 +60,8 @@ export function createMachineWatch(options: MachineWatchOptions): MachineWatch {
   let examinedAtMs = -Infinity
   const findingsOf = (agentWarnings: readonly string[], isFull: boolean): readonly Finding[] => {
     const lasting = readStaticFacts(stateDirectory)
-    // The free-space rule is disabled for a full disk, so that the problem is not reported twice.
+    // A full disk is already reported separately. Pretend that free space is unlimited, so that the
+    // free-space check does not report it again.
     const disk = isFull ? { ...lasting.disk, freeBytes: Infinity } : lasting.disk
     const running = { isRoot: true, agent: 'answers', docker: 'absent', closedPorts: [] } as const
     return examine({ ...lasting, ...running, disk, init, agentWarnings }).slice(

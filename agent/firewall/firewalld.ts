@@ -17,9 +17,12 @@ const ownNames = /(?:skep0|sk-[\w-]{1,12})(?=\0)/g
 const asking = { input: '', timeoutMs: 120_000, isQuiet: true }
 
 export class Firewalld {
-  /** The bridges that this process has added to the zone. */
+  /** The bridges that this process has added to firewalld's "trusted" zone. */
   #trusted: readonly string[] = []
-  /** The most recently requested bridges. An earlier request may still be in progress. */
+  /**
+   * The bridges that the latest call to `trust` asked for. An earlier call may still be in
+   * progress.
+   */
   #wanted: readonly string[] = []
   #isAsked = false
 

@@ -76,8 +76,8 @@ export class Forwarding {
   /** The number of rules that were last written to Skep's table. */
   #ruleCount = 0
   /**
-   * The state of other firewalls after Skep's last change, or undefined if Skep does not modify
-   * them.
+   * A summary of other firewalls' forward chains, taken after Skep last changed them. It is
+   * undefined if Skep does not modify other firewalls.
    */
   #others: string | undefined
   readonly #firewalld = new Firewalld()
@@ -92,7 +92,7 @@ export class Forwarding {
     this.#original = loadOriginal(path)
   }
 
-  /** Sets the complete list of bridges whose containers may reach the outside. */
+  /** Sets the complete list of bridges whose containers are allowed to reach external networks. */
   guard(bridges: readonly string[]): void {
     this.#bridges = bridges
     this.#writeRules()
@@ -110,9 +110,9 @@ export class Forwarding {
 
   #switchOn(versions: readonly IpVersion[]): boolean {
     const closed = versions.filter((version) => readSysctl(switches[version]) === '0')
-    // The list includes `default`, whose setting new links inherit. If Docker has already enabled
-    // forwarding since this boot, the list of links that was saved during the previous boot is used
-    // instead.
+    // Find the network interfaces whose accept_ra setting may need to change. They include
+    // `default`, whose setting new interfaces inherit. If IPv6 forwarding is already enabled, for
+    // example by Docker after a reboot, use the list of interfaces that was saved earlier.
     const links = closed.includes(6)
       ? listSysctls(links6).map((link) => `${links6}/${link}${listens}`)
       : Object.keys(this.#original).filter((name) => name.endsWith(listens))
@@ -149,9 +149,9 @@ export class Forwarding {
   }
 
   /**
-   * Restores the host's original settings. If another engine's containers now depend on forwarding,
-   * forwarding and the protective rules stay enabled until the next boot. Returns the IP versions
-   * for which forwarding stays enabled.
+   * Restores the host's original settings. If containers of another container engine now depend on
+   * forwarding, forwarding and Skep's filter rules stay enabled until the next boot. Returns the IP
+   * versions for which forwarding stays enabled.
    */
   close(): readonly IpVersion[] {
     this.#opened = []
@@ -230,9 +230,11 @@ export class Forwarding {
       write([inputKind('bridge')])
     } catch (error) {
       if (!(error instanceof CodedError)) throw error
-      // Docker's networks work without nftables. In that case only Docker's own rules apply.
+      // Docker's networks work on a kernel without nftables. On such a kernel, Skep adds no rules
+      // and only Docker's own rules apply.
       if (!linuxFeatures().hasNftables) return 0
-      // Linux before 5.1 cannot match by link type, so the existing bridges are matched by name.
+      // Before Linux 5.1, a rule cannot match interfaces by type, so the existing bridges are
+      // matched by name.
       write(others.ofEngines.map(({ name }) => inputInterface(name)))
     }
     return countRules([table])
@@ -282,7 +284,10 @@ function ownRules(version: IpVersion): readonly NftOperation[] {
   ])
 }
 
-/** Returns the rules that block all other forwarding on a host that was not a router before. */
+/**
+ * Returns the rules that drop forwarded traffic unrelated to containers. They are used on a host
+ * that was not a router before Skep enabled forwarding.
+ */
 function outsideRules(
   version: IpVersion,
   { ofLan, ofEngines }: { readonly ofLan: readonly string[]; readonly ofEngines: readonly Match[] },
@@ -300,8 +305,8 @@ function outsideRules(
 }
 
 /**
- * Classifies all bridges except `own`. A bridge with a physical port belongs to the LAN, and its
- * traffic counts as external.
+ * Sorts all bridges except `own` into LAN bridges and bridges of container or VM engines. A bridge
+ * with a physical port belongs to the LAN, and its traffic counts as external.
  */
 function otherBridges(own: readonly string[]): Record<'ofLan' | 'ofEngines', readonly Link[]> {
   const names = new Set(own)

@@ -46,7 +46,8 @@ export function acceptForwarded(bridges: readonly string[]): void {
           })),
         ])
       } catch (error) {
-        // The owner of a table may have locked it against other programs.
+        // Ignore the error, because the program that owns the nftables table may have locked it
+        // against changes.
         if (!(error instanceof CodedError)) throw error
       }
     }
@@ -105,16 +106,17 @@ function commandFor(nftables: Nftables, [first, ...more]: readonly NftBaseChain[
   if (chain !== 'INPUT') {
     return (port) => `nft insert rule ${family} ${table} ${chain} th dport ${port} accept`
   }
-  // Suggest an iptables command here instead of an nft command. If nft adds a rule to a table of
-  // iptables, iptables can no longer read that table.
+  // Suggest an iptables command here instead of an nft command. If nft adds a rule to a table that
+  // iptables manages, iptables can no longer read that table.
   const rule = (port: number, protocol: string): string =>
     `iptables -I INPUT -p ${protocol} --dport ${port} -j ACCEPT`
   return (port) => `${rule(port, 'tcp')}; ${rule(port, 'udp')}`
 }
 
 /**
- * Returns other programs' chains at this hook that reject unmatched traffic. They do so by policy
- * or with a final catch-all rule, as RHEL's iptables service does.
+ * Returns other programs' chains at this netfilter hook that reject all traffic that no rule
+ * accepts. A chain does this either through its default policy or with a final catch-all rule.
+ * RHEL's iptables service uses such a rule.
  */
 function strictChains(nftables: Nftables, hook: 'forward' | 'input'): readonly NftBaseChain[] {
   const refusesAll = (chain: NftBaseChain): boolean =>
@@ -132,7 +134,7 @@ function namedPorts(nftables: Nftables, table: NftTable): readonly PortRange[] {
     try {
       return nftables.portsIn(table, set)
     } catch (error) {
-      // The set is missing while its owner rewrites the rules.
+      // An nftables set can be missing briefly while the program that owns it rewrites its rules.
       if (hasErrno(error, 'ENOENT')) return []
       throw error
     }

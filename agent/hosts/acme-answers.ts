@@ -41,11 +41,14 @@ const orderStates = ['pending', 'ready', 'processing', 'valid', 'invalid'] as co
 const problemPrefix = 'urn:ietf:params:acme:error:'
 /** The length of URLs is limited, because account and order URLs are stored in the Raft log. */
 const urlMax = 1_024
-/** The limit is small because each order contains only one host name. */
+/**
+ * The maximum number of authorizations in an ACME order. It is small because each order contains
+ * only one host name.
+ */
 const authorizationsMax = 4
 /**
- * The limit on Retry-After. It is slightly more than the longest rate limit of Let's Encrypt, which
- * lasts one week.
+ * The maximum Retry-After delay that is accepted. It is slightly more than one week, which is the
+ * longest rate limit period of Let's Encrypt.
  */
 const retryAfterMsMax = 8 * 86_400_000
 const tooMany = { problem: 'rateLimited', detail: 'too many requests' }
@@ -124,8 +127,8 @@ export function readRefusal(answer: AuthorityAnswer): OrderFailure {
 }
 
 /**
- * Returns the Retry-After delay (RFC 9110, 10.2.3). The header holds either seconds or a date. A
- * date is compared with the server's clock.
+ * Returns the Retry-After delay (RFC 9110, 10.2.3). The header holds either seconds or a date. For
+ * a date, the delay is computed from the server's current time, not from the local clock.
  */
 export function readRetryAfterMs(answer: AuthorityAnswer): number | undefined {
   const value = answer.headers['retry-after'] ?? ''

@@ -42,7 +42,7 @@ export interface NewOrder {
   readonly identifier: 'dns' | 'ip'
   /** The certificate profile, which is requested only if the server offers it. */
   readonly profile?: string
-  /** The renewal ID of the certificate that the new certificate replaces. */
+  /** The ID, as defined in RFC 9773, of the certificate that the new certificate replaces. */
   readonly replaces?: string
 }
 
@@ -53,8 +53,8 @@ export interface NewOrder {
 const badNoncesMax = 20
 const noncesKeptMax = 16
 /**
- * The longest Retry-After delay that the client handles by waiting. With a longer delay, the step
- * fails and the delay is recorded in the Raft log.
+ * The client waits and retries if the Retry-After delay is at most this long. With a longer delay,
+ * the operation fails and the delay is recorded in the Raft log.
  */
 const busyMsMax = 10_000
 const busyTriesMax = 3

@@ -41,13 +41,14 @@ const pollMsMin = 50
 const pollMsMax = 3_000
 const retryAfterMsMax = 30_000
 /**
- * Some CAs keep retrying a challenge (RFC 8555, 8.2). After this many polls, about 20 s, their last
- * error is treated as final.
+ * Some CAs keep retrying a failed challenge (RFC 8555, 8.2). After this many polls, which take
+ * about 20 s, the CA's last error is treated as final.
  */
 const patientPolls = 12
 /**
- * After these problems, the `core` layer retries the same order. An invalid order cannot be
- * retried, so if such a problem has invalidated the order, the order is reported as lost instead.
+ * The ACME problem types after which the `core` layer retries the same order. An invalid order
+ * cannot be retried. If one of these problems has made the order invalid, the failure is therefore
+ * reported as `order-lost`.
  */
 const transientProblems = ['serverInternal', 'rateLimited', 'badNonce']
 

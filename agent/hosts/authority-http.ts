@@ -21,8 +21,8 @@ const limits: OutboundLimits = {
   answerBytesMax: 64 * 1024,
   // Let's Encrypt may take several seconds to finalize an order.
   answerMsMax: 30_000,
-  // The number of hosts is limited, because the server's responses can contain URLs on arbitrary
-  // hosts.
+  // The maximum number of hosts that the client keeps connections to. A limit is needed because the
+  // ACME server's responses can contain URLs on arbitrary hosts.
   hostsMax: 4,
 }
 

@@ -50,8 +50,8 @@ const httpPort = 80
 export class AuthorityJobs {
   readonly #options: AuthorityJobsOptions
   /**
-   * Serializes account registrations. The job of every pending host name registers the same account
-   * key, and some CAs reject concurrent registrations.
+   * Serializes ACME account registrations. Each host name that needs a certificate has its own job,
+   * and all jobs register the same account key. Some CAs reject concurrent registrations.
    */
   readonly #registrations = createSemaphore(1)
   #line: AcmeConnections | undefined

@@ -35,11 +35,14 @@ export interface CertificateJobsOptions {
 
 /** The retry interval while there is no leader or the disk is full. */
 const againMs = 1_000
-/** If a finished job is still listed after this time, the job runs again. */
+/**
+ * If a job has finished but the cluster state still lists it as needed after this time, the job
+ * runs again.
+ */
 const repeatMs = 30_000
 /**
- * Limits concurrent checks, because the checks of a thousand host names may be due at the same
- * time.
+ * The maximum number of concurrent DNS and renewal checks. The checks for a thousand host names may
+ * be due at the same time.
  */
 const watchesAtOnceMax = 4
 /** The longest delay before retrying a failed request for renewal information. */
@@ -57,9 +60,9 @@ export class CertificateJobs {
   readonly #running = new Map<string, AbortController>()
   readonly #watches = createSemaphore(watchesAtOnceMax)
   /**
-   * The monotonic time of the next check, by renewal ID. The time is stored outside the job,
-   * because each new renewal window creates a new job, which would otherwise check again
-   * immediately.
+   * The monotonic time at which the CA is next asked for renewal information, keyed by the
+   * certificate's renewal ID. The time must outlive the job, because each new renewal window
+   * creates a new job. That job would otherwise ask the CA again immediately.
    */
   readonly #nextAdviceMs = new Map<string, number>()
   #authority: Promise<AuthorityJobs> | undefined
@@ -78,7 +81,7 @@ export class CertificateJobs {
     this.#options.clock.soon(() => this.#follow())
   }
 
-  /** Aborts all jobs. Another manager resumes them, or this manager does after a restart. */
+  /** Aborts all jobs. They are resumed by another manager, or by this manager after it restarts. */
   close(): void {
     this.#isClosed = true
     this.#cancelWake?.()
@@ -141,8 +144,8 @@ export class CertificateJobs {
       await this.#submit(command, signal)
     } catch (error) {
       if (!hasCode(error, 'invalid-argument')) throw error
-      // The leader rejected the CA's data. Record a failure, because repeating the request would
-      // give the same result.
+      // The leader rejected the data that the CA returned. Record a failure, because asking the CA
+      // again would give the same data.
       const fault = makeProblem({ problem: 'malformed', detail: error.message })
       const { name, turn } = job
       await this.#submit({ type: 'certificate.failed', name, turn, fault }, signal)
@@ -156,9 +159,9 @@ export class CertificateJobs {
     const askAgainIn = (ms: number): void => {
       if (isAdvice) this.#nextAdviceMs.set(job.renewalId, clock.steadyMs() + ms)
     }
-    // A DNS job waits before its first check, because DNS was just queried when the attempt failed.
-    // Without the wait, a host name with rotating DNS records would always seem to have changed,
-    // and would be retried constantly.
+    // A job that watches DNS waits before its first check, because DNS was just queried when the
+    // certificate request failed. Without the wait, rotating DNS records would always look like a
+    // change, and the certificate would be requested again constantly.
     const adviceMs = isAdvice ? (this.#nextAdviceMs.get(job.renewalId) ?? 0) - clock.steadyMs() : 0
     await clock.sleep(isAdvice ? Math.max(0, adviceMs) : job.everyMs, signal)
     try {

@@ -33,8 +33,8 @@ export interface ChallengeCheck {
  */
 const nodesMax = 32
 /**
- * How long a slow node may take to start its web thread. A node that never responds delays each
- * order by this time.
+ * How long to wait for a slow node to start the thread that serves HTTP. A node that never responds
+ * delays each certificate order by this time.
  */
 const waitMsMax = 10_000
 /**

@@ -1,7 +1,7 @@
 // Recognizes host names and addresses that are reserved for documentation (RFC 2606, RFC 5737, RFC
-// 3849, RFC 9637). Let's Encrypt would reject them, so Skep never requests certificates for them
-// there. A user who tries an example from the manual or runs a test therefore creates no account
-// and accepts no terms of service.
+// 3849, RFC 9637). Let's Encrypt would reject them, so Skep never asks Let's Encrypt for such
+// certificates. As a result, running a test or an example from the manual does not create a Let's
+// Encrypt account or accept its terms of service.
 
 import { containsIp, parseCidr, parseIp } from '../../core/base/address.ts'
 import { defaultAcme } from '../../core/object/cluster.ts'

@@ -6,8 +6,8 @@ import type { Cluster } from '../../core/object/cluster.ts'
 import { type CertificateRole, encodeCertificate } from '../../net/secure/certificate.ts'
 
 /**
- * Signs a certificate for a node's key. The certificate proves only identity. Permissions come from
- * the member table.
+ * Signs a certificate for a node's key. The certificate proves only the node's identity. The node's
+ * permissions come from the cluster's signed table of members.
  */
 export function certify(
   cluster: Cluster,
@@ -18,8 +18,8 @@ export function certify(
     readonly key: Uint8Array
     readonly nowMs: number
     /**
-     * Whether this is the new key of a key rotation. That key is not in any member table yet, and
-     * its certificate marks it as newer than the existing keys.
+     * Whether the key to certify is the new key of a key rotation. No member table lists that key
+     * yet, so its certificate marks it as newer than the node's existing keys.
      */
     readonly isNext?: boolean
     /**

@@ -39,11 +39,16 @@ export interface NodeIdentity {
   readonly clusterKey: Uint8Array
   /** Earlier cluster keys, newest first. Certificates may still be signed with them. */
   readonly formerKeys: readonly Uint8Array[]
-  /** The chain of signatures from the earlier cluster keys to the current key. */
+  /**
+   * The chain of signatures that leads from the earlier cluster keys to the current key. Each key
+   * has signed its successor.
+   */
   readonly successions: readonly Succession[]
   /** The encoded certificate for this node's worker key. */
   readonly certificate: Uint8Array
-  /** The cluster epoch that this node follows. */
+  /**
+   * The cluster epoch that this node belongs to. Each recovery of the cluster starts a new epoch.
+   */
   readonly epoch?: Epoch
   /**
    * The daemon's addresses at the time when the node joined. They are used to detect a later
@@ -135,8 +140,8 @@ export async function discardUnreadableState(directory: string, damages: Damages
 }
 
 /**
- * This marker exists while `init`, `join` or `restore` is creating a node. As long as it exists,
- * the node's state is not yet valid.
+ * Returns the path of a marker file that exists while `init`, `join` or `restore` is creating a
+ * node. As long as the file exists, the node's state is not yet valid.
  */
 function unfinishedPathOf(directory: string): string {
   return `${directory}/unfinished`
@@ -166,8 +171,9 @@ export async function eraseUnfinished(directory: string): Promise<boolean> {
 }
 
 /**
- * Reports whether the node's state was written long after the marker. Skep's first release ignores
- * the marker, so a user who downgraded may have created a cluster while the marker still existed.
+ * Reports whether the node's state was written long after the marker file for an unfinished node
+ * was created. This can happen after a downgrade to Skep's first release. That release ignores the
+ * marker, so it can create a valid cluster and leave the marker in place.
  */
 function wasUsedSinceMarker(directory: string): boolean {
   const begunMs = statSync(unfinishedPathOf(directory)).mtimeMs

@@ -67,14 +67,14 @@ export interface KeyRotationOptions {
 }
 
 /**
- * A key is rotated at a random point between these fractions of its maximum age, so that nodes do
- * not all rotate together.
+ * A key is rotated when its age reaches a random fraction of the maximum age, so that nodes do not
+ * all rotate together. These are the bounds of that fraction.
  */
 const earliestPart = 0.5
 const latestPart = 0.8
 /**
- * The key's age is checked at least this often, because a timer cannot wait for months and the
- * clock may be changed.
+ * The key's age is checked at least this often. A single long timer would not work, because a timer
+ * cannot wait for months and the system clock may be changed.
  */
 const checkMsMax = 3_600_000
 const retryMsMin = 5_000
@@ -96,7 +96,9 @@ export class KeyRotation {
    * rapid retries.
    */
   #retryAtMs = -Infinity
-  /** Whether the next key is presented to peers because they have rejected the current key. */
+  /**
+   * Whether this node presents its new key to peers, because they have rejected its current key.
+   */
   #showsNext = false
   #isRotating = false
   #isClosed = false
@@ -137,8 +139,8 @@ export class KeyRotation {
   }
 
   /**
-   * Handles a peer's rejection of the current key. Returns true if a rotation has already created
-   * the next key, which is then presented from now on.
+   * Handles a peer's rejection of the current key. If a rotation has already created a new key, the
+   * node presents that key from now on, and this method returns true.
    */
   refused(): boolean {
     this.#showsNext = !this.#showsNext && this.hasNext()

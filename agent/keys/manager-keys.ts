@@ -22,7 +22,7 @@ import {
 import type { RaftStorage } from '../storage/raft-storage.ts'
 import { keysFor } from './node-keys.ts'
 
-/** The storage that the data keys encrypt. */
+/** The Raft storage, which is encrypted with the data keys. */
 export interface SealedStorage extends Pick<RaftStorage, 'changeKey'> {
   readonly stats: () => Pick<ReturnType<RaftStorage['stats']>, 'keyIds'>
 }
@@ -118,9 +118,9 @@ export class ManagerKeys {
   }
 
   /**
-   * Saves the manager's next key. An existing next key is kept even if it was stored unencrypted,
-   * because the cluster may already have recorded that key. A second rotation then replaces the
-   * exposed key. Throws `disk-full`.
+   * Saves the new manager key of a key rotation. If a new key was saved earlier, that key is kept,
+   * because the cluster may already have recorded it. It is kept even if it was stored unencrypted,
+   * in which case a second rotation replaces it. Throws `disk-full`.
    */
   saveNext(next: NextKey): Promise<void> {
     return this.#put((keys) => {
@@ -184,8 +184,8 @@ export class ManagerKeys {
           ? this.#unlockKey === undefined
           : this.#unlockKey !== undefined && isEqual(unlockKey, this.#unlockKey)
       if (isSame) return false
-      // After a change of the unlock key, even a manager key that was stored encrypted counts as
-      // exposed, because the old unlock key can decrypt earlier copies of the file.
+      // After the unlock key changes, the manager key counts as exposed, even if it was always
+      // stored encrypted. The old unlock key can still decrypt earlier copies of the key file.
       const { hiddenKey: _open, ...keys } = addDataKey(this.#open())
       await this.#save(keys, unlockKey)
       return true

@@ -20,7 +20,9 @@ export interface NodeCertificatesOptions {
   readonly nodeKeys: NodeKeys
   /** Returns the manager state machine while this node is a manager. */
   readonly machine: () => ManagerMachine | undefined
-  /** Reopens the session, which delivers a new certificate. */
+  /**
+   * Reopens the session with a manager. The manager sends a new certificate when the session opens.
+   */
   readonly renewSession: () => void
   readonly clock: Pick<Clock, 'nowMs' | 'after'>
   readonly log: Log
@@ -70,8 +72,9 @@ export class NodeCertificates {
         ? {}
         : { manager: { ...before, certificate: manager ?? before.certificate } }),
     }
-    // A manager signs its certificates again, with the index of the member table that lists its new
-    // key. Peers that still have an older table then accept the new key.
+    // A manager signs its own certificates again. They now contain the log index of the member
+    // table that lists the new key. A peer with an older table can see that its table is outdated,
+    // and accepts the new key.
     await this.setIdentity({ ...next, ...this.#signOwn(next.clusterKey, next) })
   }
 
@@ -101,8 +104,8 @@ export class NodeCertificates {
   }
 
   /**
-   * Accepts the certificate that a session delivered. Retries later if the manager did not know the
-   * new cluster key yet.
+   * Accepts the certificate that a manager sent when the session opened. If that manager did not
+   * know the new cluster key yet, the certificate is requested again later.
    */
   async takeCertificate(certificate: Uint8Array | undefined): Promise<void> {
     const { machine, nodeKeys, renewSession, clock } = this.#options

@@ -51,8 +51,8 @@ export interface Trust extends TrustPolicy {
 }
 
 /**
- * Creates a Trust without a member table for the given cluster keys, newest first. A later cluster
- * key is accepted if its predecessor has signed it.
+ * Creates a Trust that has no member table yet. The cluster keys must be given newest first. A
+ * newer cluster key is accepted later if the key before it has signed it.
  */
 export function createTrust(
   clusterKeys: readonly Uint8Array[],

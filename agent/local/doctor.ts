@@ -52,8 +52,8 @@ export async function findingsWithoutAgent(places: DoctorPlaces): Promise<readon
  */
 export async function worstProblem(places: DoctorPlaces): Promise<string | undefined> {
   const facts = await readMachineFacts({ ...places, agentWarnings: [] })
-  // The agent is treated as absent, so that a socket that a killed agent left behind is not
-  // reported as a problem.
+  // Check the machine as if no agent existed. Otherwise a leftover socket from a killed agent would
+  // be reported as a problem.
   const [worst] = examine({ ...facts, agent: 'absent' })
   if (worst?.level !== 'fault') return undefined
   return `${worst.text}. Suggested fix: ${worst.remedy} (run "agent doctor" for all checks)`
@@ -162,7 +162,10 @@ async function taskStates(api: ApiClient): Promise<string> {
   }
 }
 
-/** Masks credentials in URLs, because engines report their proxy URL including its password. */
+/**
+ * Masks credentials in URLs, because container engines include the password when they report their
+ * proxy URL.
+ */
 function withoutPasswords(text: string): string {
   return text.replace(/(\b[a-z][a-z0-9+.-]*:\/\/)[^\s/@"]+@/gi, '$1***@')
 }

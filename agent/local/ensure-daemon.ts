@@ -39,8 +39,8 @@ export interface EnsureDaemonOptions {
  */
 const startMsMax = 20_000
 /**
- * The time limit for startup, as long as the daemon process that was started first is still alive.
- * Starting can take a minute on a busy single-board computer.
+ * The time limit for the daemon's startup. It applies only while the original daemon process is
+ * still alive. Starting can take a minute on a busy single-board computer.
  */
 const slowStartMsMax = 300_000
 
@@ -60,7 +60,8 @@ export async function ensureDaemon(options: EnsureDaemonOptions): Promise<boolea
   const { flags, clock, say } = options
   const socketPath = (flags.socket ?? defaultSocket).replace(/^unix:\/\//, '')
   if (await isListening(socketPath)) return false
-  // The flags are validated first, because a service would keep a mistyped flag permanently.
+  // Validate the flags first. Otherwise a mistyped flag would be written permanently into the
+  // service definition.
   await options.check(parseDaemonConfig(formatDaemonFlags(flags)))
   const command = daemonCommand(flags)
   const service = serviceFor(options)
@@ -108,10 +109,11 @@ export async function checkPort(listenOn: string, { stateDirectory }: DaemonConf
   if (!hasIdentity(stateDirectory)) await checkListening(parseHostPort(listenOn))
 }
 
-/** Undoes `ensureDaemon` after the machine has failed to become a node. */
+/** Undoes `ensureDaemon` after `init`, `join` or `restore` has failed. */
 export async function undoEnsureDaemon(options: EnsureDaemonOptions): Promise<void> {
   const { flags, clock, say } = options
-  // A service that this command did not install belongs to another agent and must stay.
+  // Remove the boot service only if this command installed it. Any other service belongs to another
+  // agent.
   if (typeof serviceFor(options) !== 'string') removeBootService()
   await stopDaemon(flags['state-dir'] ?? defaultStateDirectory, clock)
   say('Stopped the agent that this command started.')

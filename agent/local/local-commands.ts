@@ -1,5 +1,6 @@
-// The commands that act on the local machine directly, for example to start, check or remove its
-// agent. The commands that only call the API are in agent/cli.
+// The commands that need more than the agent's API, because they act on the local machine. For
+// example, they start, check or remove its agent. The commands that only call the API are in
+// agent/cli.
 
 import { CodedError, hasCode } from '../../core/base/error.ts'
 import { systemClock } from '../base/clock.ts'
@@ -100,8 +101,8 @@ const joinCommandRow: CliCommand = {
     return {
       run: joinByToken,
       check: async (call) => void parseJoinToken(joinRequest(call).JoinToken),
-      // After a timeout, a manager may still process the request. The agent keeps running, so that
-      // the manager recognizes a retry as coming from the same node.
+      // After a timeout, a manager may still process the join request. The agent keeps running so
+      // that a retry uses the same node identity, which the manager recognizes.
       isOpen: (error) => hasCode(error, 'timeout', 'unavailable'),
     }
   }),
@@ -360,8 +361,8 @@ interface StartingCommand {
    */
   readonly needsPort?: boolean
   /**
-   * Reports whether the request may still succeed after this error. If so, the agent keeps running
-   * so that it remembers the request.
+   * Reports whether the request might still succeed despite this error. If so, the agent is left
+   * running so that it remembers the request.
    */
   readonly isOpen?: (error: unknown) => boolean
 }

@@ -62,7 +62,8 @@ export const localFiles: LocalFiles = {
         const path = renamed(entry.path)
         // The destination directory itself is not modified.
         if (path === '') return
-        // The layer writer would treat a ".wh." name as a whiteout, which deletes another file.
+        // The files are extracted by the code for image layers. That code would treat a ".wh." name
+        // as a whiteout, which is an instruction to delete another file.
         if (/(^|\/)\.wh\.[^/]*$/.test(path)) {
           const text = `${entry.path} cannot be copied because its name begins with .wh.; use - as the destination to get a tar archive`
           throw new CodedError('invalid-argument', text)

@@ -125,8 +125,8 @@ function eraseHostNetwork(stateDirectory: string, say: (line: string) => void): 
 
 /** Removes the files that the agent keeps in memory for its tasks. */
 async function eraseTaskFiles(stateDirectory: string, socketDirectory: string): Promise<void> {
-  // Without the node ID, this agent's files cannot be distinguished from those of another agent in
-  // the same directory.
+  // The node ID is needed to tell this agent's task files from those of another agent that uses the
+  // same directory.
   const identity = await loadIdentity(stateDirectory).catch(() => undefined)
   if (identity === undefined) return
   const directory = join(socketDirectory, 'tasks')

@@ -42,7 +42,8 @@ export function startAlerts({ machine, host, clock, log, onFatal }: AlertsOption
   const stopWatching = host.watch((applied) => {
     if (applied.some(({ after }) => needsAlerts(after))) load().catch(onFatal)
   })
-  // Objects restored from a snapshot do not trigger the watcher, so check the current state too.
+  // The watcher is not called for objects that are restored from a snapshot, so also check the
+  // objects that are already in the store.
   if ([host.view.cluster(), ...host.view.all('secret')].some(needsAlerts)) load().catch(onFatal)
   return {
     tell: ({ deliveryId, target, message }) => {
@@ -60,8 +61,9 @@ export function startAlerts({ machine, host, clock, log, onFatal }: AlertsOption
 }
 
 /**
- * Reports whether the object is an alert target or holds leftover delivery state. Such state
- * remains if a leader of an older version removed the targets, and it must be cleared.
+ * Reports whether the object is an alert target or holds leftover state about alert deliveries.
+ * Such state is left over if the targets were removed while an older agent was the leader. The
+ * alert code must then be loaded to clear it.
  */
 function needsAlerts(object: ClusterObject | undefined): boolean {
   if (object?.kind === 'cluster') return object.told !== undefined

@@ -1,8 +1,8 @@
 // Merges consecutive Raft appends to the same member into one message. With many writers, all
 // appends from one event loop iteration then share one message and one response. While a message is
 // in flight, further appends wait for its response and are then sent together. This is worthwhile
-// because an extra message costs both sides far more than an extra entry. Even on a slow link,
-// appends wait at most 2 ms.
+// because a separate message costs the sender and the receiver far more than one more log entry in
+// an existing message. Even on a slow network, appends wait at most 2 ms.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -122,7 +122,7 @@ export class AppendBatcher {
       if (!mayWait) this.#send(to, queue)
       else {
         queue.cancelWait ??= this.#options.clock.after(answerWaitMs, () => {
-          // The response was lost or the link is slow, so stop waiting.
+          // The response was lost or the network is slow, so stop waiting for it.
           queue.unanswered = undefined
           this.#send(to, queue)
         })

@@ -45,8 +45,8 @@ const readCertificates = struct<KeyCertificates>('certificates', {
 })
 
 /**
- * Creates the client side of key rotation. A manager handles its own requests. A worker sends them
- * to the manager that holds its session.
+ * Creates the client side of key rotation. A manager handles its own requests. A worker sends its
+ * requests to the manager with which it has a session.
  */
 export function createCertificateService(options: {
   readonly ownId: NodeId
@@ -115,9 +115,9 @@ export function certificateHandlers(
 }
 
 /**
- * Rejects an attempt to obtain a manager key with a worker key. A locked manager keeps its worker
- * key unencrypted on disk, where anyone with access to the disk could read it. That key must
- * therefore not grant manager access.
+ * Rejects a request to change the manager key if the node authenticated with its worker key. Even
+ * with autolock, the worker key is stored unencrypted, so anyone with access to the disk can read
+ * it. The worker key must therefore not grant manager access.
  */
 function checkMayChangeManagerKey({ role, nodeId }: MemberPeer, { manager }: NodePublicKeys): void {
   if (manager === undefined || role === 'manager') return

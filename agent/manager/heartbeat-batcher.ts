@@ -1,10 +1,11 @@
-// Batches the heartbeats that a gateway manager relays to the leader. With one request every 50 ms,
-// the leader's cost is the same whether a gateway has ten workers or a thousand.
+// Batches the workers' heartbeats that a manager relays to the leader. Such a manager is called a
+// gateway. It sends at most one request every 50 ms, so the leader's cost is the same whether the
+// gateway has ten workers or a thousand.
 //
 // The first heartbeat after a pause is sent immediately. Otherwise a gateway with few workers would
-// set a timer to wait for further heartbeats that never come. The exception is a gateway to which
-// the leader has assigned a heartbeat slot (core/dispatch/heartbeat-slot.ts). Its heartbeats do
-// arrive together, so the batcher waits briefly for them.
+// set a timer to wait for further heartbeats that never come. There is one exception. The leader
+// can ask all nodes to send their heartbeats at the same moment (core/dispatch/heartbeat-slot.ts).
+// The heartbeats then arrive together, so the batcher waits briefly to collect them.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
@@ -29,13 +30,14 @@ interface Waiting {
 }
 
 /**
- * The minimum time between requests. It is small compared with the heartbeat grace period of
- * several seconds.
+ * The minimum time between two batches of heartbeats. It is small compared with the grace period
+ * for late heartbeats, which is several seconds.
  */
 const intervalMs = 50
 /**
- * Heartbeats should reach the gateway this long before it must relay them for its heartbeat slot. A
- * smaller margin would not work, because timers are not precise enough.
+ * The leader can ask for heartbeats at a fixed moment in each period. Workers' heartbeats should
+ * reach the relaying manager this long before it must send them on. A smaller margin would not
+ * work, because timers are not precise enough.
  */
 const gatherMs = 4
 

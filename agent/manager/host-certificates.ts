@@ -37,7 +37,8 @@ export function startHostCertificates(options: HostCertificatesOptions): HostCer
     })
     if (isNews) changed()
   })
-  // Objects restored from a snapshot do not trigger the watcher, so check the current state too.
+  // The watcher is not called for objects that are restored from a snapshot, so also check the
+  // objects that are already in the store.
   changed()
   return {
     close: () => {

@@ -22,8 +22,8 @@ import type { LeaderClient } from './leader-client.ts'
 const kind = 'image.permit'
 const nameTextMax = 512
 /**
- * The timeout for the permit request. It must be shorter than 4 s, because after that time the
- * requesting node gives up and tries another node.
+ * The timeout for asking a manager whether a node is allowed to copy an image. It must be shorter
+ * than 4 s, because the node that wants the image then gives up and tries another node.
  */
 const askMsMax = 2_000
 
@@ -82,7 +82,8 @@ function isMadeOf({ spec, imageId }: Task, asked: ImageReference): boolean {
   const image = parseImage(spec.container.image)
   if (image?.domain !== asked.domain || image.path !== asked.path) return false
   const { tag = 'latest', digest } = asked
-  // A digest also matches the ID that the image name resolved to when the service was created.
+  // A requested digest can also be the task's image ID. That ID was resolved from the image name
+  // when the service was created.
   if (digest !== undefined) return digest === image.digest || digest === imageId
   return tag === (image.tag ?? 'latest')
 }

@@ -26,8 +26,8 @@ import { clusterOf } from './session-welcome.ts'
 import { createTokenCheck, type TokenCheck } from './token-check.ts'
 
 /**
- * The request of a joining node. The node chooses its own random ID, so a repeated request refers
- * to the same node.
+ * The request of a joining node. The node chooses its own random ID, so the managers can recognize
+ * a repeated request.
  */
 export interface JoinRequestMessage {
   readonly nodeId: NodeId
@@ -41,7 +41,10 @@ export interface JoinRequestMessage {
   /** The node's address without a port. If it is empty, the connection's remote address is used. */
   readonly address: string
   readonly availability: 'active' | 'pause' | 'drain'
-  /** The highest state level that the node's agent supports. The default is 1. */
+  /**
+   * The highest version of the managers' stored data that the node's agent supports. The default is
+   * 1.
+   */
   readonly stateLevel?: number
 }
 
@@ -93,7 +96,10 @@ export interface JoinServiceParts {
   readonly log: Log
 }
 
-/** These two timeouts must fit within the 4.5 s that the joining node waits in total. */
+/**
+ * The sum of these two timeouts must be less than 4.5 s, which is how long the joining node waits
+ * for a response.
+ */
 const probeMsMax = 1_500
 const answerMsMax = 2_500
 

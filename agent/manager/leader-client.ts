@@ -60,7 +60,10 @@ const readAnswer = struct<CommandAnswer & { readonly index: number }>('answer', 
 interface IndexReply {
   readonly reachable: readonly string[]
   readonly index: number
-  /** The leader's clocks. They are ignored unless both are numbers. */
+  /**
+   * The times on the leader's cluster clock and wall clock. They are ignored unless both are
+   * numbers.
+   */
   readonly nowMs: unknown
   readonly wallMs: unknown
 }
@@ -78,11 +81,13 @@ export class LeaderClient {
   readonly #options: LeaderClientOptions
   /** The time at which this manager lost its leader, or undefined while a leader is known. */
   #lostAtMs: number | undefined
-  /** The Raft members that the leader could reach at the last read. */
+  /**
+   * The Raft members that the leader reported as reachable in its last response to a read request.
+   */
   #reachable: readonly string[] | undefined
   /**
-   * The offsets of a remote leader's clocks from the local monotonic clock, measured at the last
-   * read.
+   * How far the leader's clocks are ahead of the local monotonic clock. The offsets are measured at
+   * each read request to a remote leader.
    */
   #ahead: LeaderTime | undefined
 
@@ -113,8 +118,9 @@ export class LeaderClient {
   }
 
   /**
-   * Returns a view that includes everything committed before this call. With `isPatient`, it waits
-   * for a leader as long as a command would, even if the leader was lost long ago.
+   * Returns a view of the cluster state that includes everything committed before this call.
+   * Normally the call fails immediately if there has been no leader for a long time. With
+   * `isPatient`, it still waits for a leader, with the same timeout as a command.
    */
   read({ isPatient }: { readonly isPatient: boolean } = { isPatient: false }): Promise<View> {
     const { host, clock } = this.#options
@@ -169,8 +175,8 @@ export class LeaderClient {
   }
 
   /**
-   * Reports whether the leader could reach this Raft member at the last read. Returns undefined if
-   * that is unknown.
+   * Reports whether the leader listed this Raft member as reachable in its last response to a read
+   * request. Returns undefined if that is unknown.
    */
   isReachable(memberId: string): boolean | undefined {
     if (this.#options.leader().type === 'none') return undefined

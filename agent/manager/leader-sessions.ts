@@ -25,7 +25,10 @@ export interface LeaderSessionsOptions {
   readonly isKnown: (nodeId: NodeId) => boolean
   /** Passes an event to the manager state machine. */
   readonly dispatch: (event: ManagerEvent) => void
-  /** Reports whether this manager is the leader and no other leader can have been elected yet. */
+  /**
+   * Reports whether this manager is the leader and is certain that no newer leader has been
+   * elected.
+   */
   readonly isQuorate: () => boolean
   /** Returns the interval at which nodes must send heartbeats. */
   readonly heartbeatMs: () => number
@@ -44,8 +47,8 @@ interface LeaderSession {
   readonly gateway: NodeId
   readonly id: string
   /**
-   * Identifies the agent process that holds the session. The value changes whenever the node's
-   * agent restarts. `earlier` lists the processes that held a session before.
+   * Identifies the run of the node's agent that opened the session. The value changes whenever that
+   * agent restarts. `earlier` lists the values of its previous runs.
    */
   readonly incarnation: string
   readonly earlier: readonly string[]
@@ -53,7 +56,7 @@ interface LeaderSession {
   seq: number
 }
 
-/** How many earlier incarnations of a node's agent are remembered. */
+/** The maximum number of previous runs of a node's agent that the leader remembers. */
 const earlierMax = 8
 
 export class LeaderSessions {
@@ -135,8 +138,8 @@ export class LeaderSessions {
   }
 
   /**
-   * Returns the message for these assignments and the gateway to send it to, or undefined if the
-   * node has no session.
+   * Returns the message for these task assignments, and the manager that relays messages to the
+   * node. Returns undefined if the node has no session.
    */
   nextAssignment(
     nodeId: NodeId,
@@ -176,9 +179,9 @@ export class LeaderSessions {
 }
 
 /**
- * Returns the earlier incarnations of this node's agent. Throws `permission-denied` if
- * `incarnation` is one of them. A replaced agent process that reconnects is still running, which
- * means that two agents use copies of the same state directory.
+ * Returns the IDs of the previous runs of this node's agent. Throws `permission-denied` if
+ * `incarnation` is one of them. In that case, an old agent process is still running although a
+ * newer one has replaced it. This means that two agents use copies of the same state directory.
  */
 function earlierStarts(
   session: LeaderSession | undefined,

@@ -1,7 +1,7 @@
-// Runs the manager's state machine and performs its effects. After each step, this host starts the
+// Runs the manager's state machine and performs its effects. After each step, this code starts the
 // disk writes and immediately sends the messages that do not depend on those writes. It notifies
-// the machine when a write is durable. The host also responds to requests and runs the machine's
-// timer.
+// the state machine when a write is durable. It also responds to requests and runs the state
+// machine's timer.
 
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
@@ -25,7 +25,7 @@ import type { View } from '../../core/store/view.ts'
 import type { Clock } from '../base/clock.ts'
 import { createRequestBatcher } from './request-batcher.ts'
 
-/** The storage operations that the host needs. */
+/** The storage operations that are needed to run the manager's state machine. */
 export interface ManagerStorage {
   /** Resolves when the operation is durable. Operations complete in order. */
   readonly save: (operation: StorageOperation) => Promise<void>
@@ -45,7 +45,9 @@ export interface ManagerHostOptions {
   readonly send: (outgoing: Outgoing) => void
   readonly assign: (nodeId: NodeId, assignments: Assignments) => void
   readonly endSession: (nodeId: NodeId) => void
-  /** Sends an alert notification. Required once alert handling has been added to the machine. */
+  /**
+   * Sends an alert notification. Required once alert handling has been added to the state machine.
+   */
   readonly tell?: (effect: NotifyEffect) => void
   /** Called when the leader changes or is lost, and when this manager becomes ready to lead. */
   readonly onLeader: () => void
@@ -75,9 +77,9 @@ const requestMsMax = 10_000
  */
 const joinedBytesMax = 64 * 1024
 /**
- * This margin is added to each timer. The event loop counts whole milliseconds from the start of
- * its iteration, so without the margin half of the timers would fire early and cause a useless
- * wake-up.
+ * This margin is added to each timer. Node counts whole milliseconds from the start of the event
+ * loop iteration, so a timer can fire slightly early. Without the margin, half of the timers would
+ * do so and cause a useless wake-up.
  */
 const timerSlackMs = 1
 
@@ -94,9 +96,12 @@ export class ManagerHost {
   readonly #indexWaiters = new Set<{ readonly index: number; readonly settle: () => void }>()
   #lastRequestId = 0
   #lastSave: Promise<void> = Promise.resolve()
-  /** The latest durable operation that has not yet been reported to the machine. */
+  /**
+   * The latest storage operation that is on disk but has not yet been reported to the state
+   * machine.
+   */
   #persisted: number | undefined
-  /** The ID of the snapshot that the machine is waiting for. */
+  /** The ID of the snapshot that the state machine is waiting for. */
   #readingId: string | undefined
   #isStepping = false
   #isClosed = false
@@ -105,7 +110,7 @@ export class ManagerHost {
   #tickedAtMs: number
   /** The cached tick length. It is cleared whenever the store changes. */
   #knownTickMs: number | undefined
-  /** The timer for the machine's earliest deadline. `dueMs` is on the monotonic clock. */
+  /** The timer for the state machine's earliest deadline. `dueMs` is on the monotonic clock. */
   #timer: { readonly dueMs: number; readonly cancel: () => void } | undefined
   /**
    * Cancels the timer for the oldest request's deadline. That request may have completed in the
@@ -136,9 +141,9 @@ export class ManagerHost {
   }
 
   /**
-   * The leader wakes for Raft once every `ticks` ticks. Returns the offset of those wake-ups within
-   * that period, on the monotonic clock. The result stays the same as long as the leader keeps the
-   * period.
+   * The leader wakes up for Raft periodically, once every `ticks` ticks. Returns the monotonic time
+   * of those wake-ups modulo the period. The result is constant as long as the period does not
+   * change.
    */
   phaseMs(ticks: number): number {
     const tickMs = this.#tickMs
@@ -150,7 +155,7 @@ export class ManagerHost {
     this.dispatch({ type: 'started', nowMs: this.#options.clock.nowMs() })
   }
 
-  /** Passes events to the machine in order and performs the resulting effects. */
+  /** Passes events to the state machine in order and performs the resulting effects. */
   dispatch(...events: readonly ManagerEvent[]): void {
     if (this.#isClosed) return
     this.#pendingEvents.push(...events)
@@ -158,8 +163,8 @@ export class ManagerHost {
     this.#isStepping = true
     try {
       for (let next = this.#pendingEvents.shift(); next; next = this.#pendingEvents.shift()) {
-        // A tick event carries its own count. Every other event is given the ticks that have
-        // elapsed since the previous event.
+        // A `ticked` event already contains the number of elapsed ticks. For any other event, count
+        // the ticks that have elapsed since the previous event.
         const ticks = next.type === 'ticked' ? 0 : this.#countTicks()
         for (const effect of this.#options.machine.step(next, ticks)) this.#carryOut(effect)
         if (this.#pendingEvents.length === 0) this.#saveAll()
@@ -364,8 +369,8 @@ export class ManagerHost {
   }
 
   /**
-   * Reports a durable write to the machine. If one sync completes several operations, only the last
-   * operation is reported.
+   * Tells the state machine that a write is on disk. If one sync completes several operations, only
+   * the last operation is reported.
    */
   #sendPersisted(operation: number): void {
     const isFirst = this.#persisted === undefined
@@ -408,8 +413,9 @@ export class ManagerHost {
         this.dispatch({ type: 'snapshotRead', nowMs: clock.nowMs(), snapshotId: id, objects })
       },
       (error: unknown) => {
-        // A read error is fatal only if the machine is still waiting for this snapshot. A snapshot
-        // that has been replaced may already have been deleted.
+        // A read error is fatal only if the state machine is still waiting for this snapshot.
+        // Otherwise the error is harmless, because a newer snapshot may have replaced this one and
+        // caused its deletion.
         if (!this.#isClosed && this.#readingId === id) this.#options.onFatal(error)
       },
     )
@@ -428,9 +434,10 @@ export class ManagerHost {
   }
 
   /**
-   * Sets the single timer for the machine's next deadline. An existing timer is kept if the
-   * deadline has only moved later. Node also wakes for cancelled timers, so replacing the timer
-   * would cause an extra wake-up each time a heartbeat postpones a follower's election timeout.
+   * Sets the single timer for the state machine's next deadline. If the deadline has moved to a
+   * later time, the existing timer is kept. Each heartbeat postpones a follower's election timeout
+   * in this way. Replacing the timer every time would cause extra wake-ups, because Node also wakes
+   * up for cancelled timers.
    */
   #setTimer(): void {
     const dueMs = this.#dueMs()
@@ -448,7 +455,7 @@ export class ManagerHost {
     this.#timer = { dueMs, cancel }
   }
 
-  /** Returns the machine's earliest deadline on the monotonic clock. */
+  /** Returns the state machine's earliest deadline on the monotonic clock. */
   #dueMs(): number {
     const { machine, clock } = this.#options
     const { wakeAtMs, wakeTicks } = machine

@@ -47,9 +47,10 @@ export async function findManagerKeys(
 }
 
 /**
- * Describes an unreadable file of a manager, and gives exactly one remedy. The remedy is normally
- * `managerRemedy`. An error that has the code `not-supported` or sets `detail.hasOwnRemedy` keeps
- * its own advice instead, for example when a newer agent wrote the file.
+ * Describes an unreadable file of a manager, with exactly one piece of advice for the operator. The
+ * advice is normally `managerRemedy`. If the error has the code `not-supported` or sets
+ * `detail.hasOwnRemedy`, the error's own advice is used instead. An example is a file that a newer
+ * agent wrote.
  */
 export function managerDamage(defaultPath: string, error: unknown): Damage {
   const detail = error instanceof CodedError ? error.detail : {}
@@ -82,7 +83,8 @@ export interface ManagerLifecycleOptions
   readonly managerHandlers: () => readonly Handlers[]
   readonly onApplied: (applied: readonly Applied[]) => void
   /**
-   * Called after autolock is enabled or disabled, which changes what the worker may store on disk.
+   * Called after autolock is enabled or disabled. That setting determines which data the worker is
+   * allowed to store on disk.
    */
   readonly onSealed: () => Promise<void>
   /**
@@ -113,8 +115,8 @@ export class ManagerLifecycle {
   #keys: ManagerKeys | undefined
   #manager: Manager | undefined
   /**
-   * Whether this manager has caught up with the cluster, so that the key settings in its store are
-   * current.
+   * Whether this manager has caught up with the Raft log. Only then are the autolock settings in
+   * its store known to be current.
    */
   #isCaughtUp = false
   #lastSealing: Promise<void> = Promise.resolve()
@@ -152,8 +154,8 @@ export class ManagerLifecycle {
   }
 
   /**
-   * Creates manager keys after a promotion. Their certificate arrives with the next session
-   * welcome.
+   * Creates manager keys after a promotion. A manager sends their certificate when this node next
+   * opens a session.
    */
   async makeKeys(): Promise<void> {
     if (this.#keys !== undefined) return
@@ -251,7 +253,8 @@ export class ManagerLifecycle {
         await onSealed()
       }
       await keys.sealData(manager.storage)
-      // A snapshot that is being received keeps using the old data key, so try again later.
+      // An old data key is still in use, for example by a snapshot that is being received. Try
+      // again later to discard that key.
       if (keys.dataKeys.length > 1) this.#followLater()
     } catch (error) {
       // The manager was closed in the meantime. The work resumes the next time that the manager

@@ -192,8 +192,8 @@ export class Manager {
       dispatch: (event) => this.host.dispatch(event),
       ...sessionWelcome({ nodeId, trust, machine, peers, clock, tables: this.#tableUpdates }),
     })
-    // Nodes compute their lease and key lifetime from settings in the session welcome. A welcome is
-    // sent only when a session opens, so nodes must open new sessions when those settings change.
+    // Nodes compute their lease and key lifetime from cluster settings. They receive these settings
+    // only when they open a session, so all sessions must be reopened when the settings change.
     this.host.watch((applied) => {
       if (changesWelcome(applied)) this.router.leaderChanged()
     })
@@ -278,7 +278,7 @@ export class Manager {
   }
 }
 
-/** Reports whether the changes affect the settings that nodes receive in the session welcome. */
+/** Reports whether the changes affect the settings that nodes receive when they open a session. */
 function changesWelcome(applied: readonly Applied[]): boolean {
   const periods = (object: ClusterObject | undefined): readonly number[] =>
     object?.kind === 'cluster'
@@ -349,9 +349,9 @@ export function openIdleLog(
 }
 
 /**
- * Writes the initial log of a new manager, replacing the log of any earlier attempt. Call this
- * before the identity file marks the node as a manager. A manager that starts without a log is
- * assumed to have lost its log, and never votes. Throws `disk-full`.
+ * Writes the initial Raft log of a new manager, replacing the log of any earlier attempt. Call this
+ * before the identity file marks the node as a manager. Otherwise the manager could start without a
+ * log. It would then assume that its log was lost, and would never vote. Throws `disk-full`.
  */
 export async function beginLog(
   initialState: Restored,

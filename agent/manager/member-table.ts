@@ -45,9 +45,9 @@ export interface MemberTablePublisher {
 /** Changes within this period are sent to the members as one message. */
 const sendDelayMs = 100
 /**
- * The longest delay before a table is published. Only the largest tables reach this limit. It is
- * shorter than the time that the leader waits to learn of a node that joined through another
- * manager.
+ * The maximum delay before a member table is published. Only the largest tables reach this limit.
+ * It must be shorter than the time that the leader waits for a newly joined node to appear in the
+ * table.
  */
 const publishDelayMsMax = 500
 const rowsPerMs = 4
@@ -82,8 +82,9 @@ export function createMemberTablePublisher(
     cancelPublish?.()
     cancelPublish = undefined
     // Send pending changes first, so that the removal is sent as a separate change. Otherwise a
-    // join and a removal of the same node would cancel out, and nodes that learned of that node
-    // from their session welcome would never see its removal.
+    // join and a removal of the same node would cancel out. Other nodes may already know that node
+    // from the table that they received when their session opened, and they would never see its
+    // removal.
     if (isAnyRemoved) send()
     const machine = manager()?.machine
     if (machine !== undefined) publishTable(machine, trust, { isAnyRemoved })
@@ -105,7 +106,10 @@ export function createMemberTablePublisher(
     if (leftMs <= 0) now()
     else cancelPublish = clock.after(leftMs, now)
   }
-  /** Sends the changes since the last call to the nodes whose sessions this manager holds. */
+  /**
+   * Sends the member table's changes since the last call to all nodes that have a session with this
+   * manager.
+   */
   const send = (): void => {
     nextSend?.cancel()
     nextSend = undefined
@@ -117,8 +121,8 @@ export function createMemberTablePublisher(
     manager()?.router.sendToAll('session.table', tableChange(before, { table, signed }))
   }
   /**
-   * Schedules `send`. Only changes that grant rights wait for the longer pause, never changes that
-   * revoke rights.
+   * Schedules `send`. While workers are joining, their table updates are sent after a longer pause.
+   * Changes that revoke a node's permissions never wait for that pause.
    */
   const sendSoon = (): void => {
     const nowMs = clock.steadyMs()
@@ -154,8 +158,8 @@ export function createMemberTablePublisher(
 }
 
 /**
- * Caches the last signed table of each machine, so that nodes that join in the same commit share
- * one table.
+ * Caches the last signed member table of each manager state machine. Nodes that join in the same
+ * commit then share one table.
  */
 const lastSigned = new WeakMap<ManagerMachine, SignedTable>()
 
@@ -191,9 +195,9 @@ function publishTable(
   const [newest] = trust.clusterKeys()
   const isSigned = newest !== undefined && equal(newest, cluster.key.publicKey)
   if (known !== undefined) {
-    // If a node both joined and was removed since the last table, the rows are unchanged. A new
-    // table is still needed, because the last table is older than the node's certificate and so
-    // does not prove that the node was removed.
+    // If a node both joined and was removed since the last member table, the rows are unchanged,
+    // but a new table is still needed. The last table is older than the node's certificate, so
+    // peers could assume that the node is missing only because it is new.
     const isSame = !isAnyRemoved && known.epoch === table.epoch && equal(known.rows, table.rows)
     if ((isSame && isSigned) || !isNewerTable(table, known)) return
   }

@@ -1,7 +1,7 @@
 // Prevents collisions between node tags. Overlay networks identify a node by its tag, which is a
-// short hash of its ID. A joining node chooses its own ID, so it could search for an ID that has
-// the same tag as a member. Its tag is therefore checked against the tags of all members. The tags
-// are computed at the first join and then cached.
+// short hash of its ID. A joining node chooses its own ID, so a malicious node could pick an ID
+// whose tag equals that of a member. The tag of a joining node is therefore checked against the
+// tags of all members. The tags are computed at the first join and then cached.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'

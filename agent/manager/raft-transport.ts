@@ -36,7 +36,7 @@ export interface RaftTransportOptions {
   /** Returns the current Raft membership, which includes the members' addresses. */
   readonly membership: () => Membership | undefined
   readonly peers: () => Pick<Peers, 'send' | 'request' | 'setAddresses' | 'peer'>
-  /** Returns the state level of the data in the log. */
+  /** Returns the format version (state level) of the data in the Raft log. */
   readonly level: () => number
   readonly readPiece: SnapshotSenderOptions['readPiece']
   readonly receive: (from: MemberId, message: Message) => void
@@ -52,7 +52,8 @@ interface Received {
 const messageKind = 'raft'
 const pieceKind = 'raft.piece'
 /**
- * This timeout allows a 512 KiB chunk to arrive at 9 kB/s. A cluster cannot work on a slower link.
+ * This timeout is long enough to transfer a 512 KiB snapshot chunk at 9 kB/s. A cluster cannot work
+ * on a slower network.
  */
 const pieceTimeoutMs = 60_000
 
@@ -149,8 +150,8 @@ export class RaftTransport {
   }
 
   /**
-   * Reports whether the node's agent supports the state level of the Raft log. Returns undefined
-   * until the node has sent its hello message.
+   * Reports whether the node's agent supports the format version (state level) of the data in the
+   * Raft log. Returns undefined until the node has sent its hello message.
    */
   #isUpToDate(nodeId: NodeId): boolean | undefined {
     const level = this.#options.level()

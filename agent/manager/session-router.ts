@@ -56,8 +56,7 @@ export interface SessionRouterOptions extends LeaderSessionsOptions {
   /** Throws if the node's epoch is not compatible with this manager's epoch. */
   readonly checkEpoch: (nodeId: NodeId, open: SessionOpen) => void
   /**
-   * Returns the parts of the session welcome that come from the gateway rather than from the
-   * leader.
+   * Returns the fields that this manager adds to the leader's response when a node opens a session.
    */
   readonly welcome: (nodeId: NodeId, open: SessionOpen) => Omit<SessionWelcome, keyof Admission>
   /** Reports whether the member table lists a manager key for the node. */
@@ -72,18 +71,18 @@ export interface SessionRouterOptions extends LeaderSessionsOptions {
 }
 
 /**
- * The most sessions that are opened in one event loop iteration. Opening this many takes about 20
- * ms.
+ * The maximum number of sessions that are opened in one event loop iteration. Opening this many
+ * takes about 20 ms.
  */
 const opensAtOnce = 20
 /**
- * The rate at which a node may open sessions is limited, because the node is sent all published
- * ports of the cluster for each new session.
+ * Limits how often a node can open sessions. Each new session is expensive, because the node is
+ * sent all published ports of the cluster.
  */
 const opensOfNode = { what: 'opens sessions', most: 30, perMinute: 60 }
 /**
- * Each report can add a log entry. The limit is high because hundreds of containers that start
- * together are reported individually.
+ * Limits the rate of a node's status reports, because each report can add a Raft log entry. The
+ * limit is high because hundreds of containers can start together, and each is reported separately.
  */
 const reportsOfNode = { most: 3_000, perMinute: 3_000 }
 /** Reports that list volumes have a lower limit, because each one can write a thousand objects. */
@@ -111,7 +110,7 @@ const readRelayedLeave = struct('relay', { nodeId: id<NodeId>, isShutDown })
 
 export class SessionRouter {
   readonly #options: SessionRouterOptions
-  /** The sessions for which this manager is the gateway. */
+  /** The sessions of the nodes that are connected to this manager. */
   readonly #attached = new Map<NodeId, string>()
   readonly #leaderSessions: LeaderSessions
   readonly #relayHeartbeat: ReturnType<typeof createHeartbeatBatcher>
@@ -152,8 +151,8 @@ export class SessionRouter {
     // request says.
     const isLocked = key === 'worker' && isManager(nodeId)
     checkEpoch(nodeId, open)
-    // Register the session before the leader learns of it, because the leader immediately sends
-    // assignments through this gateway.
+    // Register the session before the leader learns of it, because the leader immediately sends the
+    // node's task assignments through this manager.
     this.#attached.set(nodeId, open.session)
     const admission = await this.#atLeader(
       () => this.#leaderSessions.accept(nodeId, open, { gateway: ownId, isLocked }),
@@ -193,7 +192,10 @@ export class SessionRouter {
     )
   }
 
-  /** Sends assignments to a node through its gateway. Only the leader calls this. */
+  /**
+   * Sends task assignments to a node through the manager that the node is connected to. Only the
+   * leader calls this.
+   */
   assign(nodeId: NodeId, assignments: Assignments): void {
     const next = this.#leaderSessions.nextAssignment(nodeId, assignments)
     if (next === undefined) return
@@ -221,7 +223,7 @@ export class SessionRouter {
     }
   }
 
-  /** Sends a message to every node whose gateway is this manager. */
+  /** Sends a message to every node that has a session with this manager. */
   sendToAll(kind: string, body: unknown): void {
     const { ownId, peers } = this.#options
     const others = [...this.#attached.keys()].filter((nodeId) => nodeId !== ownId)
@@ -261,7 +263,10 @@ export class SessionRouter {
     throw new CodedError('no-leader', 'this manager is not the leader')
   }
 
-  /** Returns the handlers for the requests that nodes send to their gateway. */
+  /**
+   * Returns the handlers for the session requests that nodes send to the manager they are connected
+   * to.
+   */
   #nodeRequests(): Readonly<Record<string, RequestHandler>> {
     const checkOpens = createLimit(this.#options.clock, opensOfNode)
     return {
@@ -286,7 +291,7 @@ export class SessionRouter {
     }
   }
 
-  /** Returns the handlers for the requests that gateways send to the leader. */
+  /** Returns the handlers for the session requests that other managers relay to the leader. */
   #relayRequests(): Readonly<Record<string, RequestHandler>> {
     return {
       'relay.open': {
@@ -328,8 +333,8 @@ export class SessionRouter {
           const report = readSessionReport(body)
           const isAllowed = report.volumes === undefined ? mayReport : mayReportVolumes
           if (isAllowed(peer.nodeId)) this.report(peer.nodeId, report)
-          // The report is dropped. To recover it, make the node open a new session, because a node
-          // resends all reports in a new session.
+          // The report exceeds the rate limit and is dropped. Ask the node to open a new session,
+          // which makes it resend all reports.
           else peers.send(peer.nodeId, 'session.moved', { session: report.session })
         },
       },

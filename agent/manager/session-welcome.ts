@@ -69,8 +69,8 @@ export function clusterOf(machine: Pick<ManagerMachine, 'view'>): Cluster {
 }
 
 /**
- * Issues a manager certificate if the node has the manager role and its agent supports the state
- * level in use.
+ * Issues a manager certificate if the node has the manager role and its agent supports the current
+ * format version of the managers' data.
  */
 function managerCertificate(
   id: NodeId,
@@ -85,9 +85,9 @@ function managerCertificate(
 }
 
 /**
- * Reports whether this key may get a manager certificate. The member table must list the node as a
- * manager, because joining nodes send their token secret to any holder of such a certificate. A
- * node that already has a different manager key must rotate that key through
+ * Reports whether this key is allowed to get a manager certificate. The member table must list the
+ * node as a manager. This matters because joining nodes trust any holder of such a certificate with
+ * their join token. A node that already has a different manager key must rotate that key through
  * certificate-service.ts.
  */
 function mayHaveManagerCertificate(id: NodeId, key: Uint8Array, trust: Trust): boolean {
@@ -134,8 +134,9 @@ function nextTable(ms: number, { trust, clock }: SessionWelcomeOptions): Promise
 }
 
 /**
- * Sends an incremental table update as an ordinary `session.table` message. Returns the full table
- * for the welcome, or an empty array if none is needed.
+ * Brings a node's member table up to date when its session opens. An incremental update is sent as
+ * a separate `session.table` message. If the node needs the full table, that table is returned.
+ * Otherwise the result is an empty array.
  */
 function sendTable(
   id: NodeId,
@@ -143,16 +144,17 @@ function sendTable(
   { nodeId, tables, peers }: SessionWelcomeOptions,
 ): Uint8Array {
   const { table, change } = tables.updateFor(id, open)
-  // This manager's own worker shares its member table and needs no update.
+  // The worker in this process uses the same member table as the manager, so it needs no update.
   if (change !== undefined && id !== nodeId) peers.send(id, 'session.table', change)
   return table
 }
 
 /**
- * Checks that the node's epoch is compatible with this manager's epoch. A worker may move to a new
- * epoch that a recovery created directly from the worker's epoch. A manager that was left out of
- * the recovery may not move, because it may have acknowledged entries that the recovery discarded.
- * Throws `conflict`, or `permission-denied` with `isExpelled` for such a manager.
+ * Checks that the node's epoch is compatible with this manager's epoch. Each recovery of the
+ * cluster starts a new epoch. A worker is allowed to move from its epoch to the one that
+ * immediately follows it. A manager that was left out of the recovery is not, because it might have
+ * acknowledged log entries that the recovery discarded. Throws `conflict`, or `permission-denied`
+ * with `isExpelled` for such a manager.
  */
 function checkEpoch(
   id: NodeId,

@@ -33,8 +33,9 @@ interface Run {
   /** The added rows in order, each with the index of the first table that contains it. */
   readonly joined: { readonly index: number; readonly row: MemberRow }[]
   /**
-   * For each node, the index of the table on which its last update was based. If the node
-   * reconnects with that same index, it could not apply the update.
+   * For each node, the index of the member table that the node had when it was last sent an
+   * incremental update. If the node reconnects with the same index, it has failed to apply that
+   * update.
    */
   readonly offered: Map<NodeId, number>
 }

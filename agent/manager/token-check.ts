@@ -22,7 +22,10 @@ export interface TokenCheck {
   readonly atRequest: (secret: string) => Promise<CertificateRole>
 }
 
-/** Requests within this period share one read. The first request after a pause does not wait. */
+/**
+ * Join requests within this period share one read of the cluster state from the leader. The first
+ * request after a pause does not wait.
+ */
 const gatherMs = 20
 /** The leader is assumed to be reachable for this long after its last response. */
 const answeredMsMax = 200
@@ -46,8 +49,8 @@ export function createTokenCheck(
     return read()
   }
   /**
-   * Never reuses a read that has already started, because the token may have been rotated since
-   * then.
+   * Reads the cluster state for several join requests at once. A request never shares a read that
+   * has already started, because the join token may have been rotated since then.
    */
   const sharedRead = (): Promise<View | undefined> => {
     const leftMs = askedAtMs + gatherMs - clock.steadyMs()

@@ -1,5 +1,5 @@
 // Reports to the managers that a user has removed a volume through a node's own socket (`docker
-// volume rm`). The user has given up the data, so tasks that use the volume no longer have to run
+// volume rm`). The data was deleted on purpose, so tasks that use the volume no longer have to run
 // on that node. A lost report is harmless, because the node also remembers the removal and creates
 // a new volume for the next task.
 //

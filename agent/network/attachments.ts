@@ -50,7 +50,7 @@ export interface Attached {
   readonly network: OverlayNetwork
 }
 
-/** An update to the container of an attachment. */
+/** Updated information about a container that is attached to a network. */
 export interface AttachmentChange {
   readonly id: AttachmentId
   readonly containerId?: string

@@ -62,8 +62,8 @@ export interface ContainerNetworkConfig {
   /** The search domains for short names (`--dns-search`). The default is the host's list. */
   readonly search?: readonly string[]
   /**
-   * Whether the container is also on local engine networks, whose names only the engine's resolver
-   * knows.
+   * Whether the container is also on local networks of the container engine. Only the engine's DNS
+   * resolver can resolve names on those networks.
    */
   readonly hasEngineNames?: boolean
 }
@@ -95,11 +95,11 @@ export class ContainerDns {
   readonly #server: DnsServer
   #networks: readonly NetworkState[]
   /**
-   * The contents of the VIP maps for each network. It is undefined if the maps are missing or their
-   * contents are unknown.
+   * For each network, the contents of the nftables maps that translate virtual IPs to task
+   * addresses. The field is undefined if the maps are missing or their contents are unknown.
    */
   #plans: readonly VipPlan[] | undefined
-  /** Conntrack flows to removed tasks that still have to be deleted. */
+  /** The conntrack entries that still have to be deleted because they point to removed tasks. */
   #stale: readonly FlowFilter[] = []
   /**
    * The gateway addresses whose port 53 is redirected to this server. It is undefined if there is
@@ -140,8 +140,9 @@ export class ContainerDns {
   }
 
   /**
-   * Returns the data from which DNS queries are currently answered. If the VIP maps are missing,
-   * queries do not wait for them, and service names resolve to task addresses.
+   * Returns the data from which DNS queries are currently answered. If the nftables maps for
+   * virtual IPs are missing, service names resolve to task addresses instead, without waiting for
+   * the maps.
    */
   view(): ZoneView {
     return { networks: this.#networks, hasVips: this.hasVips }
@@ -162,7 +163,7 @@ export class ContainerDns {
     return inNamespace(this.#namespace, () => openUdpSocket(address))
   }
 
-  /** Whether any flows to removed tasks still have to be deleted. */
+  /** Whether any conntrack entries that point to removed tasks still have to be deleted. */
   get hasStaleFlows(): boolean {
     return this.#stale.length > 0
   }
@@ -176,7 +177,8 @@ export class ContainerDns {
     const filters = this.#stale
     this.#stale = []
     if (this.#isStopped || filters.length === 0) return true
-    // Keep the flows of a task that has become a backend again in the meantime.
+    // Keep a task's conntrack entries if the task has become a backend of the virtual IP again in
+    // the meantime.
     const isGone = ({ originalDestination = '', replySource = '' }: FlowFilter): boolean =>
       this.#plans?.some((plan) => plan.get(originalDestination)?.backends.includes(replySource)) !==
       true
@@ -213,9 +215,10 @@ export class ContainerDns {
   }
 
   /**
-   * Stops serving DNS when the agent exits but the container keeps running. The VIP maps stay so
-   * that traffic continues. Call `leave` afterwards. With several containers, call `stop` on all of
-   * them before the first `leave`, so that the agent waits for the kernel only once.
+   * Stops serving DNS when the agent exits but the container keeps running. The nftables maps for
+   * virtual IPs stay, so that traffic continues. Call `leave` afterwards. With several containers,
+   * call `stop` on all of them before the first `leave`. The agent then waits only once for the
+   * kernel to finish the changes.
    */
   stop(): void {
     this.#stop(removeRedirect)
@@ -243,8 +246,8 @@ export class ContainerDns {
     closeNamespace(this.#namespace)
   }
 
-  // Opens the DNS sockets and installs the redirect and the maps. Falls back to port 53 if the
-  // redirect fails.
+  // Opens the DNS sockets, and installs the nftables rules that redirect DNS queries and translate
+  // virtual IPs. If the redirect cannot be installed, the sockets listen on port 53 instead.
 
   #enter(): DnsSockets {
     const open = (port: number): DnsSockets =>
@@ -272,9 +275,9 @@ export class ContainerDns {
   }
 
   /**
-   * Returns the gateway addresses whose DNS traffic is redirected. The list is empty if queries are
-   * forwarded to the engine's resolver. That resolver queries the gateways, so a redirect would
-   * create a loop.
+   * Returns the gateway addresses whose DNS traffic is redirected to this server. The list is empty
+   * if this server forwards queries to the container engine's resolver. That resolver sends its own
+   * queries to the gateways, so a redirect would create a loop.
    */
   #redirectedGateways(): readonly string[] {
     return this.place.hasEngineNames === true ? [] : gatewaysOf(this.#networks)

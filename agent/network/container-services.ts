@@ -32,8 +32,8 @@ import { hostResolvConf } from './host-resolvers.ts'
 /** The interval at which failed kernel operations are retried if nothing else changes. */
 const retryMs = 5_000
 /**
- * After deleting flows for this long, the loop yields to other work before it continues with the
- * next namespace.
+ * After deleting conntrack entries for this long, the loop yields to other work before it continues
+ * with the next network namespace.
  */
 const forgettingMsMax = 2
 
@@ -78,7 +78,10 @@ type Asking = Pick<ContainerNetworkConfig, 'taskId' | 'resolvers' | 'search' | '
 /** The resolver addresses whose DNS traffic is redirected to this agent inside a container. */
 const redirected: ReadonlySet<string> = new Set(usualResolvers)
 
-/** A container that sends queries to a gateway before it is attached. */
+/**
+ * A container that sends DNS queries to a network's gateway address before the agent has set up DNS
+ * in its namespace.
+ */
 interface UnattachedContainer {
   readonly respond: DnsResponder
   readonly isAttached: PromiseWithResolvers<void>
@@ -91,7 +94,9 @@ class NodeServices {
   readonly #forwarder: Forwarder
   readonly #hostResolvConf: () => ResolvConf
   readonly #containers = new Map<string, ContainerDns>()
-  /** Containers that could not be attached yet and will be retried. */
+  /**
+   * The containers in which DNS and virtual IPs could not be set up yet. The setup will be retried.
+   */
   readonly #waiting = new Map<string, ContainerNetworkConfig>()
   readonly #unattached = new Map<string, UnattachedContainer>()
   readonly #vips = new Map<NetworkId, NetworkVips>()
@@ -204,7 +209,10 @@ class NodeServices {
     }
   }
 
-  /** Deletes stale flows one namespace at a time, and yields to other work if that takes long. */
+  /**
+   * Deletes stale conntrack entries, one network namespace at a time. Yields to other work if that
+   * takes long.
+   */
   #forgetSoon(): void {
     this.#cancelForgetting?.()
     this.#cancelForgetting = undefined
@@ -258,9 +266,9 @@ class NodeServices {
   }
 
   /**
-   * Returns the responder for queries that an endpoint sends to a gateway. These queries may come
-   * from the engine's resolver, so forwarding them to that resolver could create a loop and is
-   * never done.
+   * Returns the responder for DNS queries that a container sends to a network's gateway address.
+   * These queries are never forwarded to the container engine's resolver. They may have come from
+   * that resolver, so forwarding could create a loop.
    */
   #responderOf(id: string): DnsResponder {
     const known = this.#unattached.get(id)

@@ -32,8 +32,8 @@ export class GatewayDns {
   }
 
   /**
-   * Starts and stops servers so that exactly the gateways of these networks are served. An address
-   * that is already in use is logged once.
+   * Starts and stops DNS servers so that there is one for each gateway address of these networks,
+   * and no others. If an address is already in use, the error is logged once.
    */
   update({ networks }: OverlayState): void {
     this.#networks = networks
@@ -61,7 +61,7 @@ export class GatewayDns {
     const respond = (query: Uint8Array, client: DnsClient): ReturnType<DnsResponder> =>
       this.#respond(id, query, client)
     try {
-      // The bridge does not need to have this address yet.
+      // The sockets can be bound even if the bridge does not have this address yet.
       const sockets = openDnsSockets({ host: gateway, port: dnsPort })
       this.#servers.set(gateway, serveDns({ ...sockets, respond, log: this.#options.log }))
       this.#refused.delete(gateway)

@@ -10,7 +10,8 @@ import { type Route, RT_TABLE_MAIN } from '../../net/linux/netlink/route.ts'
 import { isOverlayLink } from './overlay-links.ts'
 
 /**
- * The most addresses that a node reports. More addresses would not make the node easier to reach.
+ * The maximum number of addresses that a node reports. More addresses would not make the node
+ * easier to reach.
  */
 const addressesMax = 8
 /**

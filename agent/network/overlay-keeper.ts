@@ -55,11 +55,14 @@ export interface OverlayKeeper {
    */
   readonly engineFound: () => void
   /**
-   * Restores link settings that other programs have removed, and returns a description of each
-   * repair.
+   * Restores settings of network devices that other programs have removed, and returns a
+   * description of each repair.
    */
   readonly repair: () => readonly string[]
-  /** Closes the keeper but leaves all devices in place for the next agent. */
+  /**
+   * Stops managing the overlay networks, but leaves all network devices in place for the next run
+   * of the agent.
+   */
   readonly close: () => Promise<void>
   /**
    * Removes all overlay networks when the node leaves its cluster. The containers must already be
@@ -93,8 +96,8 @@ export interface OverlayKeeperOptions {
 }
 
 /**
- * The default MTU of an overlay network. Its encapsulated packets fit, with some margin, into any
- * underlying network with an MTU of 1500.
+ * The default MTU of an overlay network. After encapsulation, a packet of this size still fits into
+ * an MTU of 1500, with some margin.
  */
 export const defaultMtu = 1380
 /**
@@ -170,17 +173,17 @@ class Keeper {
     for (const id of networks) {
       const ensure = (): Promise<void> =>
         this.#inOrder(id, async () => {
-          // Wait for the network's devices inside the queue, because the previous operation in the
-          // queue may have removed them.
+          // Wait for the network's devices as part of this queued operation. Waiting earlier would
+          // not be enough, because the previous operation in the queue may remove them.
           await this.#followed(id)
           await this.#ensure(id, signal)
         })
       try {
         await ensure()
       } catch (error) {
-        // An obsolete network may still hold the subnet, so remove obsolete networks and retry. The
-        // cleanup may have to remove this same network, so it must run outside this network's
-        // queue.
+        // An obsolete network may still be using the subnet, so remove obsolete networks and retry.
+        // The cleanup may have to remove this network too, which uses this network's operation
+        // queue. The cleanup must therefore run outside that queue.
         if (!this.#hasUnwanted()) throw error
         await this.#sweep()
         await ensure()
@@ -265,9 +268,9 @@ class Keeper {
   }
 
   async #run(): Promise<void> {
-    // Yield so that `#following` is assigned before the loop runs. `#following` must be cleared
-    // exactly when no work is left. Otherwise a later change would wait for a loop that has already
-    // finished.
+    // Yield first, so that the caller assigns `#following` before this method can finish and clear
+    // it. `#following` must be undefined whenever no loop is running. Otherwise a later change
+    // would wait for a loop that has already finished.
     await undefined
     try {
       while (this.#isDirty && !this.#closing.signal.aborted) {

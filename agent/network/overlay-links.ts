@@ -45,8 +45,8 @@ export interface NetworkLinks {
   /** The TAP device. The data plane takes ownership of it and closes it. */
   readonly tap: Tap
   /**
-   * Sets the complete list of containers on other nodes. Entries for any other container are
-   * removed.
+   * Sets the complete list of containers on other nodes. The kernel's neighbour and forwarding
+   * entries for all other containers are removed.
    */
   readonly setRemotes: (endpoints: readonly OverlayEndpoint[]) => void
   /**
@@ -127,8 +127,8 @@ function create(
         setSysctl(`net/ipv6/conf/${name}/accept_ra`, '0'),
         masked.length > 0 && repairMasquerade6(name, masked),
         repairLinks(netlink, { bridge: here, port, tap }),
-        // Repair the entries last, because the kernel deletes a device's entries when the device
-        // goes down.
+        // Repair the neighbour and forwarding entries last, after the devices are up. The kernel
+        // deletes these entries when a device goes down.
         remotes.repair(),
       ]
       return changes.includes(true) ? 'repaired' : 'whole'
@@ -177,8 +177,8 @@ function attachTap(netlink: Netlink, { bridge, tap }: { bridge: Link; tap: Tap }
     index,
     hasLearning: false,
     hasFlood: false,
-    // Broadcasts are passed to the data plane, which filters them because most must not reach other
-    // nodes.
+    // Let the bridge send broadcasts to the data plane. The data plane filters them, because most
+    // broadcasts must not reach other nodes.
     hasBroadcastFlood: true,
     hasMulticastFlood: true,
     hasNeighborSuppress: true,
@@ -187,9 +187,10 @@ function attachTap(netlink: Netlink, { bridge, tap }: { bridge: Link; tap: Tap }
 }
 
 /**
- * Masquerades IPv6 traffic that leaves the overlay through this node, because responses would not
- * arrive otherwise. Docker versions before 27 do not masquerade IPv6 traffic. Each network has one
- * nftables table, and every call recreates that table.
+ * Masquerades IPv6 traffic that leaves the overlay network through this node. Without masquerading,
+ * responses could not return to the container. Skep adds these rules because Docker versions before
+ * 27 do not masquerade IPv6 traffic. Each network has one nftables table, and every call recreates
+ * that table.
  */
 function masquerade6(bridge: string, subnets: readonly string[]): void {
   const table = { family: 'ip6', table: bridge } as const
@@ -221,7 +222,7 @@ function repairMasquerade6(bridge: string, subnets: readonly string[]): boolean 
 
 function removeMasquerade6(bridge: string): void {
   const table = { family: 'ip6', table: bridge } as const
-  // Add the table first, so that deleting it cannot fail.
+  // Deleting a missing nftables table would fail, so the table is added first.
   runNft([
     { type: 'add-table', ...table },
     { type: 'delete-table', ...table },

@@ -87,7 +87,10 @@ interface LocalAttachment {
 class Keeper {
   readonly #options: StandaloneContainersOptions
   readonly #closing = new AbortController()
-  /** Attachments that have been allocated but do not yet appear in a container's settings. */
+  /**
+   * The network attachments whose addresses have been allocated but do not yet appear in any
+   * container's settings.
+   */
   readonly #pending = new Set<AttachmentId>()
   /**
    * The attachments whose containers currently get DNS from this agent, each with the container's
@@ -95,8 +98,8 @@ class Keeper {
    */
   readonly #served = new Map<string, string>()
   /**
-   * The attachments that had no container at the last check, each with the time at which its
-   * container was first found missing.
+   * The network attachments whose container was missing at the last check. Each value is the time
+   * at which the container was first found missing.
    */
   readonly #missing = new Map<AttachmentId, number>()
   #state: OverlayState = emptyOverlay
@@ -208,7 +211,8 @@ class Keeper {
   }
 
   /**
-   * Waits for the assignment that contains the network, which arrives after the leader's response.
+   * Waits until this node has received the network's configuration. It arrives with the node's
+   * assignments, after the leader has responded to the attach request.
    */
   async #known({ id, name }: OverlayNetwork): Promise<void> {
     const { clock } = this.#options
@@ -275,7 +279,10 @@ class Keeper {
     }
   }
 
-  /** Starts and stops DNS and VIP service so that exactly the running containers have it. */
+  /**
+   * Starts serving DNS and virtual IPs for the running containers, and stops serving them for all
+   * other containers.
+   */
   #serve(found: readonly StandaloneContainer[]): void {
     const { keeper } = this.#options
     const running = new Map<string, string>()

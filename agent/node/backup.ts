@@ -36,7 +36,7 @@ import { levelOfObjects } from '../storage/state-level.ts'
 
 /** The header that precedes the cluster objects in a backup. */
 interface BackupHead {
-  /** The state level of the objects. */
+  /** The format version (state level) of the cluster objects in the backup. */
   readonly format: number
   readonly agentVersion: string
   readonly madeAtMs: number
@@ -93,7 +93,8 @@ export async function restoreBackup(
   const [first, ...objects] = decodeBackup(key, bytes)
   const head = checkHead(first)
   const log = `${directory}/raft`
-  // Check for an existing Raft log before its keys are overwritten.
+  // Check for an existing Raft log first. The restore would overwrite the keys that decrypt that
+  // log.
   if (existsSync(log) && readdirSync(log).length > 0) {
     throw new CodedError(
       'conflict',
@@ -155,8 +156,9 @@ async function writeManager(
 }
 
 /**
- * Returns the saved cluster's unlock key. With autolock, the restored keys must never be written
- * unencrypted, because data can be recovered from a disk even after it is overwritten.
+ * Returns the unlock key of the cluster in the backup. With autolock, the restored keys must be
+ * encrypted with it from the first write. Overwriting them later would not be safe, because
+ * overwritten data can be recovered from a disk.
  */
 function unlockKeyIn(objects: readonly unknown[]): Uint8Array | undefined {
   const all = objects as readonly ClusterObject[]
@@ -164,8 +166,8 @@ function unlockKeyIn(objects: readonly unknown[]): Uint8Array | undefined {
 }
 
 /**
- * Checks only the format version. Successful decryption already proves that an agent wrote the
- * header.
+ * Checks only the format version of the backup's header. The other fields can be trusted, because
+ * successful decryption proves that an agent wrote them.
  */
 function checkHead(value: unknown): BackupHead {
   const head = value as BackupHead

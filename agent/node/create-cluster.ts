@@ -127,7 +127,8 @@ async function awaitLeader(node: ClusterNode, clock: NodeOptions['clock']): Prom
     } catch (error) {
       if (!hasCode(error, 'no-leader', 'timeout') || clock.steadyMs() > deadlineMs) throw error
     }
-    // The read may fail immediately, so sleep to give the election time to run.
+    // A failed read can return immediately. Sleep before retrying, so that the election has time to
+    // run.
     await clock.sleep(lookMs)
   }
 }

@@ -102,8 +102,9 @@ export async function joinCluster(
     else await beginLog(initialState, { directory, dataKeys: managerKeys.dataKeys, clock })
     await saveMembers(directory, grant.table)
     await saveIdentity(directory, identity)
-    // Mark the state as complete before opening the node. Incomplete state is erased when the agent
-    // next starts, which must not happen once the node may have voted.
+    // Mark the node's state on disk as complete before opening the node. The agent erases
+    // incomplete state when it next starts. Once the node is open, it may vote in Raft, and its
+    // state must then never be erased.
     await markFinished(directory)
     const keys = isManager ? { nodeKeys, managerKeys } : { nodeKeys }
     node = new ClusterNode(options, { identity, ...keys })

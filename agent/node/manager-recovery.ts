@@ -78,8 +78,8 @@ export class ManagerRecovery {
     if (keys?.isLocked !== true) throw new CodedError('conflict', 'swarm is not locked')
     await keys.unlock(key)
     await rotation.followTable()
-    // Clear the rejections that were received while the manager was locked, because they do not
-    // indicate a problem with the manager's log.
+    // Other nodes may have rejected this manager while it was locked. Clear that error, because it
+    // does not indicate a problem with the manager's Raft log.
     membership.managerTrouble = undefined
     await openManager().catch((error: unknown) => this.#reportUnreadableLog(error))
     onUnlocked()

@@ -102,7 +102,7 @@ export class Membership {
     return this.#lastChange
   }
 
-  /** Handles the welcome message of a newly opened session. */
+  /** Handles the response that a manager sends when this node opens a session. */
   welcomed(welcome: SessionWelcome): void {
     const { trust, certificates, rotation, lifecycle, log } = this.#options
     this.#refusers.clear()
@@ -141,8 +141,8 @@ export class Membership {
     // The node may have been demoted while it was offline, and even promoted again with a new Raft
     // member ID.
     const isOver = manager !== undefined && !this.#isStillManager()
-    // Do not create new keys for a manager whose keys are unreadable. With new keys, the manager
-    // would forget the votes in its old log.
+    // Do not create new keys for a manager whose keys are unreadable. New keys could not decrypt
+    // its old Raft log, so the manager would forget how it has voted.
     const hasKeys = lifecycle.keys !== undefined || manager !== undefined
     if (member === undefined) this.#expel(`this node (${nodeId}) was removed from the cluster`)
     else if (member.role === 'manager' && !hasKeys) this.change(() => this.#prepareManager())
@@ -176,13 +176,14 @@ export class Membership {
     }
     this.#refusers.add(by)
     this.managerTrouble = error.message
-    // The node is expelled only if a majority of the managers reject it, because a single manager
-    // may be out of date or in another epoch.
+    // The node treats itself as expelled only if a majority of the managers reject it. One
+    // rejection is not enough, because that manager may have outdated state or belong to another
+    // epoch of the cluster.
     if (this.#refusers.size * 2 > this.#otherManagers().length) this.#expel(error.message)
   }
 
   /**
-   * Called when Raft stops this member because the member was removed, is outdated or was
+   * Called when Raft stops this node's manager because it was removed, is outdated or was
    * superseded.
    */
   managerStopped(reason: StopReason): void {
@@ -211,7 +212,8 @@ export class Membership {
   }
 
   /**
-   * Creates manager keys after a promotion. Their certificate arrives in the next session welcome.
+   * Creates manager keys after a promotion. A manager sends their certificate when this node next
+   * opens a session.
    */
   async #prepareManager(): Promise<void> {
     await this.#options.lifecycle.makeKeys()

@@ -95,8 +95,8 @@ export class DescriptionKeeper {
   }
 
   /**
-   * Returns the description for local display. It does not query the kernel or mark the description
-   * as sent.
+   * Returns the node's description for local display. Unlike `describe`, it does not query the
+   * kernel, and does not record that the description was sent to the managers.
    */
   peek(): Described | undefined {
     if (this.#engine === undefined) return undefined
@@ -125,7 +125,10 @@ export class DescriptionKeeper {
     })
   }
 
-  /** Handles an engine that has appeared or restarted by querying it until it responds. */
+  /**
+   * Called when the container engine has become reachable or has restarted. Queries the engine
+   * until it responds.
+   */
   engineFound(): void {
     this.#cancelFault?.()
     this.#cancelFault = undefined
@@ -133,8 +136,8 @@ export class DescriptionKeeper {
   }
 
   /**
-   * Reports a lost engine as a node failure, but only after a delay, because containers may survive
-   * a restart of the engine.
+   * Called when the container engine has become unreachable. The node reports a failure only after
+   * a delay, because the engine may just be restarting while its containers keep running.
    */
   engineLost(reason: string): void {
     const { clock, onChange } = this.#options
@@ -144,7 +147,10 @@ export class DescriptionKeeper {
     })
   }
 
-  /** Polls whether this node can listen on its published ports, for as long as it has any. */
+  /**
+   * Checks periodically whether this node can listen on its published ports. The checks stop when
+   * the node has no published ports.
+   */
   watchPorts(): void {
     const { clock, ports, onChange } = this.#options
     this.#cancelPortCheck ??= clock.after(portCheckMs, () => {

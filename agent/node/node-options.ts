@@ -16,8 +16,8 @@ import type { Damages } from '../storage/damage.ts'
 export interface NodeOptions {
   readonly stateDirectory: string
   /**
-   * The state directory and the engine's data directories. Of the disks that hold these
-   * directories, the node reports the fullest.
+   * The state directory and the container engine's data directories. They may be on different
+   * disks, and the node reports the usage of the fullest disk.
    */
   readonly diskDirectories: readonly string[]
   /** The daemon's addresses. `given` lists the addresses that were set by flags. */

@@ -267,7 +267,10 @@ export class ClusterNode {
     return this.#openedManager().leaderClient.stale()
   }
 
-  /** Returns the leader's clocks as of the last read. Throws an error with the code `locked` or `not-a-manager`. */
+  /**
+   * Returns the leader's clocks, as measured during the last read request to the leader. Throws an
+   * error with the code `locked` or `not-a-manager`.
+   */
   leaderTime(): LeaderTime {
     return this.#openedManager().leaderClient.leaderTime()
   }
@@ -305,8 +308,8 @@ export class ClusterNode {
   }
 
   /**
-   * Records that the user has removed these local volumes, so that tasks may create new, empty
-   * ones. Throws `disk-full`.
+   * Records that the user has removed these local volumes. Tasks are then allowed to create empty
+   * volumes with the same names. Throws `disk-full`.
    */
   async giveUpVolumes(names: readonly string[]): Promise<void> {
     await this.#worker.executor.volumes.forget(names)
@@ -357,9 +360,9 @@ export class ClusterNode {
   async backup(): Promise<BackupParts> {
     const { leaderClient, machine } = this.#openedManager()
     await leaderClient.read()
-    // Record the backup before copying the state, so that a restored cluster knows about the
-    // backup. A leader that runs an older version or has a full disk rejects this command. Such a
-    // rejection must not prevent the backup.
+    // Record the backup in the cluster state before copying that state, so that a restored cluster
+    // knows about the backup. The leader rejects this command if it runs an older version or its
+    // disk is full. The backup continues in that case.
     await leaderClient.submit({ type: 'cluster.backedUp' }).catch((error: unknown) => {
       this.#options.log('info', 'backup.not-noted', { reason: reasonOf(error) })
     })
@@ -408,9 +411,9 @@ export class ClusterNode {
   }
 
   /**
-   * Handles a machine shutdown. Containers are stopped before the managers are notified, because
-   * the managers start replacement tasks immediately, and those tasks may write to the same
-   * storage. Never throws. Call `close` afterwards.
+   * Handles a machine shutdown. Containers are stopped before the managers are notified. The
+   * managers start replacement tasks immediately, and the old and new tasks must not write to the
+   * same storage at once. Never throws. Call `close` afterwards.
    */
   async shutDown(signal: AbortSignal): Promise<void> {
     const { log } = this.#options
@@ -695,8 +698,9 @@ export class ClusterNode {
 
   async #followSealing(): Promise<void> {
     await this.#worker.followLock()
-    // Open a new session, so that the managers resend all data that the worker may now store. The
-    // new session also triggers the rotation of the manager key.
+    // The autolock setting has changed, so the worker may be allowed to store more data on disk.
+    // Open a new session, so that the managers resend that data. The new session also triggers the
+    // rotation of the manager key.
     this.#session.renew()
   }
 

@@ -171,7 +171,10 @@ export class PeerServices {
   }
 }
 
-/** Determines which nodes hold the tasks' logs, and which of those nodes are worth waiting for. */
+/**
+ * Determines which nodes hold the tasks' logs, and whether to wait for each of those nodes if it is
+ * unreachable.
+ */
 function logTargets(
   ids: readonly TaskId[],
   view: () => View,

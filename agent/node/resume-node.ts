@@ -33,8 +33,8 @@ export async function resumeNode(options: NodeOptions): Promise<ClusterNode | un
     try {
       node.trust.take(members, { isOwn: true })
     } catch (error) {
-      // This is not fatal. A manager rebuilds the table from its log, and a worker receives it
-      // again.
+      // An invalid member table is not fatal. A manager rebuilds the table from its Raft log, and a
+      // worker receives it again from a manager.
       if (!(error instanceof CodedError)) throw error
       options.log('warn', 'members.unreadable', { reason: error.message })
     }
@@ -49,9 +49,10 @@ export function addressesOf({ configured }: Pick<NodeOptions, 'configured'>): Ad
 }
 
 /**
- * Returns the identity updated to the daemon's current addresses. A changed flag always takes
- * effect. Without a flag, the address follows the machine's address, unless a different address was
- * requested at init or join.
+ * Returns the node's identity, updated with the daemon's current addresses. A changed address flag
+ * always takes effect. Without a flag, the node's address changes when the machine's address
+ * changes. The exception is an address that was explicitly set to a different value at init or
+ * join.
  */
 export function followConfiguration(
   identity: NodeIdentity,
@@ -84,8 +85,8 @@ export function followConfiguration(
 }
 
 /**
- * Updates an address after the machine's own address has changed from `before` to `now`. The
- * address is updated only if it used the old host. A custom port is preserved.
+ * Returns the address to use after the machine's own address has changed from `before` to `now`.
+ * `inUse` is updated only if its host is the same as in `before`. A custom port is preserved.
  */
 function followMachine(inUse: string, before: string, now: string): string {
   const [own, old, fresh] = [parseHostPort(inUse), parseHostPort(before), parseHostPort(now)]

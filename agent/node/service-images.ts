@@ -58,7 +58,8 @@ export function createServiceImages(options: {
     const wanted = imagesOfServices(view)
     await images.keep(new Set(wanted.keys()))
     for (const id of missedAtMs.keys()) if (!wanted.has(id)) missedAtMs.delete(id)
-    // On a metered link, images are transferred only to nodes whose tasks need them.
+    // If the cluster is configured for metered network traffic, an image is transferred only to
+    // nodes whose tasks need it.
     const isMetered = view.cluster()?.spec.labels[trafficProfileLabel] === 'metered'
     if (!isMetered) await fetchMissing(wanted)
   }

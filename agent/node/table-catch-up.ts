@@ -30,8 +30,8 @@ export interface TableCatchUpOptions {
 
 export interface TableCatchUp {
   /**
-   * If there is no leader, requests the table from peers that have a manager certificate but are
-   * not in the local table.
+   * If there is no leader, requests a newer member table from unknown managers. These are peers
+   * that have a manager certificate but are not in this node's member table.
    */
   readonly ask: () => void
   readonly handlers: Pick<PeerHandlers, 'requests'>

@@ -5,7 +5,7 @@ import { getCACertificates } from 'node:tls'
 import { parentPort } from 'node:worker_threads'
 import { present } from '../../core/base/assert.ts'
 
-// Duplicates are removed, because every certificate in the list makes each use of the list slower.
-// The system directory lists most certificates twice, and Node has its own copies.
+// Remove duplicates, because a longer list of CA certificates is slower to use. Duplicates are
+// common: the system directory lists most certificates twice, and Node has its own copies.
 const all = new Set([...getCACertificates('default'), ...getCACertificates('system')])
 present(parentPort, 'the port to the main thread').postMessage([...all])

@@ -16,18 +16,26 @@ import { connectBySocks } from './socks.ts'
 /** The settings of this machine that apply to all outbound connections. */
 export interface ConnectionSettings {
   readonly proxies: ProxySettings
-  /** The default is Docker's directory. */
+  /**
+   * The directory of per-host certificates. The default is Docker's directory, /etc/docker/certs.d.
+   */
   readonly certificatesDirectory?: string
 }
 
-/** The rules that each user of a connection pool chooses for itself. */
+/** The connection settings that differ between the callers that create a connection pool. */
 export interface ConnectionPolicy {
   readonly isKeptAlive: boolean
   /** A socket is closed after it has been idle for this long, because a router may have silently dropped it. */
   readonly idleMsMax: number
-  /** The pool is emptied before it would exceed this number of origins. */
+  /**
+   * The maximum number of origins in the connection pool. If one more origin is needed, the pool is
+   * emptied first.
+   */
   readonly originsMax?: number
-  /** Decides whether a host may be used without a valid certificate. By default, no host may. */
+  /**
+   * Decides whether connections to a host are allowed without a valid certificate. By default, a
+   * valid certificate is always required.
+   */
   readonly trustOf?: (way: RequestRoute) => Promise<HostTrust>
 }
 
@@ -135,8 +143,8 @@ export async function sendRequest(
     )
   }
   const response = new Promise<IncomingMessage>((resolve, reject) => {
-    // Add an error listener, because Node briefly has none while it returns a socket to the HTTP
-    // agent's pool.
+    // Add an error listener to the socket. While Node returns a socket to the HTTP agent's pool,
+    // the socket briefly has no listener, and an error would crash the process.
     call.on('socket', ignoreErrors).on('response', resolve).on('error', reject).end(body)
   })
   try {

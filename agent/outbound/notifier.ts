@@ -64,8 +64,8 @@ export class Notifier {
 }
 
 /**
- * Removes the host name from an error message, because for some services the host name is the
- * secret. Messages never contain other parts of the URL.
+ * Removes the URL's host name from an error message, because some alert services use a secret host
+ * name. Error messages never contain other parts of the URL.
  */
 function withoutHost(reason: string, url: URL): string {
   const { host, port } = hostAndPortOf(url)

@@ -50,8 +50,8 @@ export interface OutboundLimits {
    */
   readonly answerBytesMax: number
   /**
-   * The number of hosts is limited, because each host needs its own copy of the trusted root
-   * certificates.
+   * The maximum number of hosts to keep connections to. Each host uses memory for its own copy of
+   * the trusted root certificates.
    */
   readonly hostsMax: number
 }
@@ -104,8 +104,8 @@ export class OutboundHttp {
   }
 
   /**
-   * Returns a short reason for a failure. It omits the server and this manager, because the
-   * surrounding message already names them.
+   * Returns a short reason for a failed request. The reason does not name the server or this
+   * manager, because the caller's message already names both.
    */
   #reasonOf(error: unknown, url: URL): string {
     if (error instanceof CodedError) return error.message

@@ -65,7 +65,8 @@ export function isUnknownSigner(code: string): boolean {
 /** Reports whether the server responded to a TLS handshake in plain text. */
 function isPlainAnswer(error: unknown): boolean {
   const code = codeOf(error)
-  // If the failure occurs during a write, only the error's text identifies it.
+  // If the TLS failure occurs during a write, its code is only the generic EPROTO, so the error
+  // message must be checked.
   const isInText = code === 'EPROTO' && reasonOf(error).includes('wrong version number')
   return isInText || /^ERR_SSL_(WRONG_VERSION|PACKET_LENGTH)/.test(code)
 }

@@ -19,15 +19,16 @@ export interface HostTrust {
   /** Whether plain HTTP and unverified certificates are allowed. */
   readonly isInsecure: boolean
   /**
-   * Set if the host may be used insecurely only because of its current IP addresses. Connections
-   * must then use exactly these addresses, which prevents DNS rebinding.
+   * Set if insecure connections to the host are allowed only because of the IP addresses that its
+   * name currently resolves to. Connections must then use exactly these addresses, which prevents
+   * DNS rebinding.
    */
   readonly addresses?: readonly string[]
 }
 
 /**
- * Decides whether a host may be used insecurely. `isDialled` means that the agent, not a proxy,
- * resolves the name. Throws if the DNS lookup fails.
+ * Decides whether plain HTTP and unverified certificates are allowed for a host. `isDialled` means
+ * that the agent, not a proxy, resolves the host name. Throws if the DNS lookup fails.
  */
 export async function trustOf(
   url: URL,
@@ -35,7 +36,7 @@ export async function trustOf(
 ): Promise<HostTrust> {
   const { host, port } = hostAndPortOf(url)
   const bracketed = url.hostname
-  // An entry without a port matches only the default port.
+  // An insecure registry that is listed without a port matches only the default port.
   const names = [`${bracketed}:${port}`, ...(url.port === '' ? [bracketed] : [])]
   if (host === 'localhost' || names.some((name) => insecure.includes(name))) {
     return { isInsecure: true }

@@ -22,12 +22,12 @@ const refusals = [
   ...['the host is unreachable', 'the host refused the connection', 'the connection timed out'],
 ]
 /**
- * The length of an address, by address type. A domain name is not listed, because it is preceded by
- * its own length.
+ * The length of an address in bytes, by SOCKS address type. The type for domain names is omitted,
+ * because each domain name starts with a length byte.
  */
 const addressBytes: Readonly<Record<number, number>> = { 1: 4, 4: 16 }
 
-/** Makes the agent connect through the proxy. TLS is tunnelled to the destination. */
+/** Makes the HTTP agent connect through the SOCKS proxy. TLS is tunnelled to the destination. */
 export function connectBySocks(agent: Agent, proxy: URL): void {
   const connect = agent.createConnection.bind(agent)
   agent.createConnection = (options, done) => {

@@ -58,18 +58,19 @@ const pauseMs = 3_000
 const refusedPauseMs = 60_000
 const checkMs = 2_000
 /**
- * A tunnel is pinged after this many checks without incoming data (4 s), and is closed after 12 s
- * without data. Peer connections use the same timeouts.
+ * A tunnel is pinged after this many periodic checks without incoming data, which take 4 s. It is
+ * closed after 12 s without data. Other connections between nodes use the same timeouts.
  */
 const silentChecksToPing = 2
 const silentChecksMax = 6
 /**
- * The dialing side closes a tunnel after this many checks without a client, which is one minute.
+ * The node that dialed a tunnel closes it after this many periodic checks without a client. These
+ * checks take one minute.
  */
 const idleChecksMax = 30
 /**
- * The most tunnels to one node. Each side may have dialed one tunnel, and further tunnels may have
- * been opened with other keys. Each tunnel uses 1 MB of memory.
+ * The maximum number of tunnels to one node. Each of the two nodes can dial one tunnel, and more
+ * tunnels can exist that were opened with other keys. Each tunnel uses 1 MB of memory.
  */
 const tunnelsOfNodeMax = 6
 /** How long existing clients may keep using a tunnel after the other node has rotated its key. */
@@ -106,8 +107,8 @@ export function createIngressConnections(options: IngressConnectionsOptions): In
 }
 
 /**
- * Dials the nodes that clients need. It makes one attempt at a time for each node, and pauses after
- * a failure.
+ * Opens tunnels to the nodes that clients of published ports need to reach. It makes one attempt at
+ * a time for each node, and pauses after a failure.
  */
 class TunnelDialer {
   readonly dial: (nodeId: NodeId) => Promise<void>
@@ -156,7 +157,7 @@ interface PooledTunnel {
   readonly tunnel: IngressTunnel
   readonly connection: PortsConnection
   readonly nodeId: NodeId
-  /** The value of `tunnel.heard` at the last check. */
+  /** The tunnel's count of reads (`tunnel.heard`) at the last check. */
   heard: number
   silentChecks: number
   idleChecks: number
@@ -209,8 +210,8 @@ class TunnelPool {
   }
 
   /**
-   * Closes tunnels whose key no longer belongs to a member. A tunnel whose key was only rotated is
-   * drained instead.
+   * Closes the tunnels whose peer authenticated with a key that no longer belongs to a cluster
+   * member. If the peer has merely rotated its key, existing clients are allowed to finish first.
    */
   recheck(): void {
     const { trust, clock } = this.#options

@@ -36,8 +36,8 @@ export const meshKinds = { connect: 'mesh.connect', datagrams: 'mesh.datagrams' 
 const textMax = 64
 const datagramBytesMax = 65_507
 /**
- * The most bytes of datagrams that may be waiting for one stream or buffered inside it. Further
- * datagrams are dropped.
+ * The maximum total size of the datagrams that are queued for one stream or buffered inside it.
+ * Further datagrams are dropped.
  */
 const waitingBytesMax = 256 * 1024
 
@@ -97,8 +97,8 @@ export function meshHandlers(options: {
         from: ['manager', 'worker'],
         handle: async (_peer, stream) => {
           const to = readTarget(stream.header)
-          // Connect to the task first. This call throws if the task does not exist, and at this
-          // point nothing needs to be cleaned up.
+          // Connect to the task before setting up anything else. If the task does not exist, this
+          // call throws, and there is nothing to clean up yet.
           const toTask = ingress.carryDatagrams(to, {
             onMessage: (data) => toClient.send(data),
             onFailed: () => toClient.close(),

@@ -50,7 +50,7 @@ export async function* mergeEntries(
   }
 }
 
-/** The most memory that is used to find the newest lines. */
+/** The maximum number of bytes to buffer while searching for the newest log lines. */
 const heldBytesMax = 16 * 1024 * 1024
 /** The estimated memory overhead of a line in addition to its text. */
 const lineBytes = 200
@@ -140,8 +140,8 @@ function headAt(source: Source, entries: readonly TaskLog[], at: number): Head |
 }
 
 /**
- * Replaces the first head and restores the heap order, in which element n precedes elements 2n+1
- * and 2n+2.
+ * Replaces the top element of the heap and restores the heap order. In that order, element n sorts
+ * before elements 2n+1 and 2n+2.
  */
 function sink(heads: Head[], head: Head): void {
   let at = 0
@@ -159,9 +159,9 @@ function sink(heads: Head[], head: Head): void {
 }
 
 /**
- * Yields batches from all logs as they arrive, reading at most one batch ahead in each log. The
- * pending read of a quiet log is awaited only once. Awaiting it again for every line of the other
- * logs would leak memory.
+ * Yields batches from all logs as they arrive, reading at most one batch ahead in each log. Each
+ * pending read is awaited only once. If a log is quiet, its read stays pending, and awaiting it
+ * again for every line of the other logs would leak memory.
  */
 async function* interleave(sources: readonly Source[]): AsyncIterable<readonly TaskLog[]> {
   const ready: {

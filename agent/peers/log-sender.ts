@@ -71,7 +71,8 @@ async function sendLines(
     bundle = []
     bundleBytes = 0
     written = stream.write(encodeLogLines(lines))
-    written.catch(() => undefined) // A write error is thrown when the next line is sent.
+    // The error is not lost here. It is thrown when the next line is sent.
+    written.catch(() => undefined)
   }
   for await (const entries of logs) {
     for (const entry of entries) {

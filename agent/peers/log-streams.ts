@@ -32,7 +32,10 @@ export interface NodeLogRequest {
   readonly signal: AbortSignal
 }
 
-/** The timeout for a node's response. Its stream must arrive within twice this time. */
+/**
+ * The timeout for a node's response to a log request. The node must open its log stream within
+ * twice this time.
+ */
 const answerMsMax = 3_000
 const gatewayMsMax = 1_500
 const ticketTextMax = 64

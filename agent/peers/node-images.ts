@@ -56,19 +56,20 @@ export interface NodeImages extends Neighbors {
   readonly check: NonNullable<RelayRow['check']>
 }
 
-/** How many nodes are asked concurrently, and how many in total. */
+/** The maximum numbers of nodes that are asked for an image: concurrently, and in total. */
 const askedMax = 8
 const askedInAllMax = 64
 /** How long a node may take to report whether it has the image. */
 const answerMsMax = 4_000
 /**
- * How many images a node sends concurrently. Other requesters wait, and may try a node that has
- * received the image in the meantime.
+ * The maximum number of images that a node sends concurrently. Further requesters wait. They can
+ * then try another node that has received the image in the meantime.
  */
 const sentMax = 3
 /**
- * The time budget for a transfer from a worker. The budget shrinks while the request waits in the
- * worker's queue, and while data arrives more slowly than `bytesPerMsMin`.
+ * Limits how long an image download from a worker can be delayed. Time that the request spends in
+ * the worker's queue counts toward this limit. So does time that is lost while data arrives more
+ * slowly than `bytesPerMsMin`.
  */
 const waitMsMax = 60_000
 const bytesPerMsMin = 4
@@ -105,7 +106,10 @@ interface ImageOffer {
   readonly nodeId: NodeId
   readonly role: 'manager' | 'worker'
   readonly stream: MuxStream
-  /** The data that was read together with the first byte. */
+  /**
+   * The image data that arrived together with the stream's first byte, which only confirms that the
+   * node has the image.
+   */
   readonly head: Uint8Array
 }
 
@@ -142,7 +146,7 @@ class ImageFetcher {
         left = left.slice(askedMax)
         continue
       }
-      // Cancel the other offers.
+      // Cancel the requests to the other nodes that were asked for the image.
       for (const each of asked) {
         each.then((other) => other !== offer && other.stream.reset()).catch(() => undefined)
       }

@@ -47,7 +47,10 @@ export interface LogRequest {
   /** Called at most once for each node whose logs could not be read completely. */
   readonly onMissed: (missed: {
     readonly nodeId: NodeId
-    /** One of the node's tasks, which represents all of them. */
+    /**
+     * The ID of one of the node's tasks. The failure is reported for this task, but applies to all
+     * tasks of the node.
+     */
     readonly taskId: TaskId
     readonly reason: string
   }) => void
@@ -69,7 +72,7 @@ export interface NodeLogs {
   }
 }
 
-/** How long to wait for the next line of a log that is not being followed. */
+/** The timeout for receiving the next log line. It does not apply with `--follow`. */
 const silentMsMax = 15_000
 /** The delay before reconnecting to a node that was lost while its logs were being followed. */
 const retryMs = 1_000
@@ -177,7 +180,7 @@ async function* readOnce(
   const asked = new Set(tasks)
   try {
     const all = decodeLogLines(stream)
-    // A followed log has no timeout, because it may be quiet for days.
+    // With `--follow` there is no timeout, because a task may write nothing for days.
     for await (const lines of log.follow ? all : withIdleTimeout(all, { stream, nodeId, clock })) {
       yield lines.flatMap((line) => (asked.has(line.taskId) ? [{ ...line, nodeId }] : []))
     }
@@ -224,7 +227,10 @@ function isRetried(error: CodedError): boolean {
   return ['unavailable', 'timeout', 'no-leader'].includes(error.code)
 }
 
-/** Returns a selection that resumes each log at the last line received. */
+/**
+ * Returns the log options for reconnecting to a node, so that each log resumes at the last line
+ * received.
+ */
 function resumed(log: LogSelection, lastTime: ReadonlyMap<TaskId, string>): LogSelection {
   const times = [...lastTime].map(([id, time]) => [id, Date.parse(time)] as const)
   const first = times.reduce((least, [, ms]) => Math.min(least, ms), Infinity)

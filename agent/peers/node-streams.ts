@@ -58,8 +58,9 @@ export interface NodeStreams {
 export interface RelayRow {
   readonly from: StreamHandler['from']
   /**
-   * Authorizes the original sender. The relay must do this, because the destination sees the
-   * relaying manager as the sender. Throws the error to send back.
+   * Checks that the node that opened the stream is authorized. The relaying manager must do this,
+   * because the destination sees only that manager as the sender. An error that this function
+   * throws is sent back to the node.
    */
   readonly check?: (peer: MemberPeer, header: unknown) => Promise<void>
 }
@@ -145,8 +146,8 @@ class StreamOpener {
   }
 
   /**
-   * Opens the next hop of a relayed stream. The stream goes through a second manager only if the
-   * node is not connected and cannot be dialed.
+   * Opens a stream from this relaying manager toward the destination node. A second manager is used
+   * only if the destination is not connected to this manager and cannot be dialed.
    */
   async openOnward(nodeId: NodeId, request: StreamRequest): Promise<MuxStream> {
     const { peers } = this.#options
@@ -172,8 +173,8 @@ class StreamOpener {
     const { ownId, peers, managers, isManager } = this.#options
     const others = managers().filter((id) => id !== ownId)
     const search = { kind: kinds.where, timeoutMs: answerMsMax, signal }
-    // A worker relays through a manager that it is already connected to. A manager searches for the
-    // node's gateway.
+    // A worker relays the stream through a manager that it is already connected to. A manager
+    // searches for another manager that is connected to the destination node.
     const gateway = isManager()
       ? await findGateway(nodeId, { peers, managers: others, ...search })
       : others.find((id) => peers.peer(id) !== undefined)
@@ -192,8 +193,8 @@ async function relay(
 ): Promise<void> {
   const { peer, stream, relayable } = asked
   const { nodeId, kind, header } = readRelayHeader(stream.header)
-  // The destination sees the relaying manager as the sender. The relay must therefore check the
-  // role itself, or a worker could open streams that are reserved for managers.
+  // The destination sees the relaying manager as the sender, so this manager must check the role of
+  // the real sender. Otherwise a worker could open streams that are reserved for managers.
   const row = relayable.get(kind)
   if (row?.from.includes(peer.role) !== true) {
     throw new CodedError('permission-denied', `${kind} is not relayed for a ${peer.role}`)

@@ -38,8 +38,8 @@ export function asDuplex(stream: MuxStream, head: Uint8Array): Duplex {
       done()
     },
     destroy(error, done) {
-      // Node destroys a Duplex once both directions have ended. The last bytes may still be queued
-      // then, so do not reset the stream.
+      // Node also destroys a Duplex after both directions have ended normally. Do not reset the
+      // stream in that case, because its last bytes may still be waiting to be sent.
       if (error !== null || !isEnded || !isPeerEnded) stream.reset()
       done(error)
     },

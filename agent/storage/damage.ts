@@ -39,7 +39,10 @@ export interface Damage {
 }
 
 interface SetAsideFile {
-  /** The file's new path. The warning disappears once no file exists there. */
+  /**
+   * The path to which the damaged file was renamed. The warning about the file disappears once
+   * nothing exists at this path.
+   */
   readonly path: string
   readonly text: string
 }
@@ -52,7 +55,7 @@ export interface DamagesOptions {
 }
 
 const mark = '.damaged'
-/** The most damaged copies that are kept of one file. */
+/** The maximum number of damaged copies of one file that are kept. */
 const copiesMax = 1_000
 
 export class Damages {

@@ -31,13 +31,13 @@ export interface DiskFile {
   /** Reads `count` bytes from `position`, or fewer at the end of the file. */
   readonly read: (position: number, count: number) => Promise<Uint8Array>
   /**
-   * Writes all bytes synchronously, so keep the data small. If it throws, any part may have been
-   * written.
+   * Writes all bytes synchronously. This blocks the event loop, so keep the data small. After an
+   * error, an unknown part of the data may have been written.
    */
   readonly writeNow: (position: number, bytes: Uint8Array) => void
   /** Like `writeNow`, but runs in the thread pool. */
   readonly write: (position: number, bytes: Uint8Array) => Promise<void>
-  /** Truncates the file, or extends it with a hole. */
+  /** Truncates or extends the file. The extended part is sparse and reads as zeros. */
   readonly resize: (sizeBytes: number) => Promise<void>
   /** Resolves when everything written so far is durable. Never retry a failed sync. */
   readonly sync: () => Promise<void>

@@ -88,8 +88,8 @@ export class DurableFiles {
   }
 
   /**
-   * Creates several files in one directory, in order, so that each exists only if the preceding
-   * ones do. Throws `disk-full`.
+   * Creates several files in one directory, in order. Even after a crash, a file exists only if all
+   * preceding files exist. Throws `disk-full`.
    */
   async create(files: readonly (readonly [path: string, text: string])[]): Promise<void> {
     const encoded = files.map(([path, text]) => [path, Buffer.from(text)] as const)

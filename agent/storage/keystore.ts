@@ -63,11 +63,13 @@ export interface StoredManagerKeys {
   /** The manager's static X25519 key for the Noise handshake. */
   readonly managerKey: KeyPair
   readonly next?: NextKey
-  /** The public part of the newest manager key that has only ever been stored encrypted. */
+  /**
+   * The public key of the newest manager key pair that has never been written to disk unencrypted.
+   */
   readonly hiddenKey?: Uint8Array
   /**
-   * The Ed25519 key that signs member tables. It is undefined until it arrives with the initial log
-   * or from a leader.
+   * The Ed25519 key that signs member tables. It is undefined until this manager has received it,
+   * either in its initial Raft log or from a leader.
    */
   readonly clusterKey: KeyPair | undefined
   /** The data keys, newest first. */
@@ -193,14 +195,17 @@ export async function removeManagerKeys(place: KeyLocation): Promise<void> {
   await place.disk.syncDirectory(place.directory)
 }
 
-/** Returns the keys with a new data key in front. This is step 1 of a rotation. */
+/**
+ * Returns the keys with a new data key at the front of the list. This is the first step of rotating
+ * the data key.
+ */
 export function addDataKey(keys: StoredManagerKeys): StoredManagerKeys {
   return { ...keys, dataKeys: [makeDataKey(), ...keys.dataKeys] }
 }
 
 /**
- * Returns the keys without the old data keys that no stored data needs. This is step 3 of a
- * rotation.
+ * Returns the keys without the old data keys that no stored data needs. This is the last step of
+ * rotating the data key.
  */
 export function dropDataKeys(
   keys: StoredManagerKeys,

@@ -44,7 +44,8 @@ export async function lockDirectory(directory: string): Promise<DirectoryLock> {
     database = lockFile(path)
   }
   try {
-    // This file is used only for the error message above, and may name a process that has exited.
+    // Record which process holds the lock. This file is used only for the error message that
+    // another agent shows, so it may name a process that has exited.
     writeVolatile(holderPath, `process ${process.pid} on ${hostname()}\n`)
   } catch {
     // A full disk must not keep the agent from starting.

@@ -52,8 +52,9 @@ export function createLockingStore(options: LockingStoreOptions): LockingStore {
   const openWhole = (): WorkerStore => createWorkerStore({ ...options, directory: memoryDirectory })
   let whole = openWhole()
   let last: StoredWorkerMemory | undefined
-  // The result is memoized so that unchanged sites yield the same object. The store rewrites a file
-  // whenever it receives a different object.
+  // Removes private keys and password hashes from the configuration of the web sites. The result is
+  // memoized, because the store rewrites a file whenever it receives a new object, even one with
+  // the same content.
   const clearOnce = memoized((sites: SiteState) => applySites(noSites, redactSites(sitesOf(sites))))
 
   const store = (memory: StoredWorkerMemory): void => {

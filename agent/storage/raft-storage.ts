@@ -5,14 +5,15 @@
 //   install  --> snapshots: completed, synced --> log: installed --> snapshots: adopted
 //   hardState, entries, compactTo --> log
 //
-// The log is authoritative: a staged snapshot takes effect when the log records it. A crash at any
-// point therefore leaves either the old log or the new snapshot.
+// The log is authoritative: a snapshot received from the leader takes effect only when the log
+// records it. After a crash at any point, the member therefore has either the old log or the new
+// snapshot.
 //
-// A snapshot is a sequence of MessagePack frames. The first frame names the format, and the rest
-// are the store's objects. The format number is the objects' state level (core/store/level.ts), so
-// an agent that does not support the level rejects the whole snapshot instead of reading part of
-// it. For the same reason, the state directory is marked with a level before any data of that level
-// is written.
+// A snapshot is a sequence of MessagePack frames. The first frame holds the format number, and the
+// other frames hold the store's objects. The format number is the state level, which is the version
+// of the objects' format (core/store/level.ts). An agent that does not support that level rejects
+// the whole snapshot instead of reading part of it. For the same reason, a level is recorded in the
+// state directory before any data of that level is written.
 
 import { CodedError, hasCode } from '../../core/base/error.ts'
 import type { Restored, Snapshot, SnapshotHead, StorageOperation } from '../../core/raft/types.ts'
@@ -34,7 +35,7 @@ import { damaged, type LogState } from './wal-record.ts'
 const chunkBytesWanted = 64 * 1024
 /** The size limit for one store object. The limits on secrets and configs are much lower. */
 const valueBytesMax = 16 * 1024 * 1024
-/** A snapshot's format is found within this many bytes of its start. */
+/** The number of bytes at the start of a snapshot that must be read to find its format number. */
 const startBytes = 32
 
 export interface RaftStorageOptions extends WalOptions, Pick<SnapshotStoreOptions, 'olderKept'> {
@@ -54,7 +55,9 @@ export interface RaftStorage {
    * first.
    */
   readonly restored: Restored | undefined
-  /** The highest state level of the data that is stored or about to be stored. */
+  /**
+   * The highest state level (data format version) of the data that is stored or about to be stored.
+   */
   readonly level: number
   /** Saves the initial state of a member that creates, joins or recovers a cluster. */
   readonly begin: (restored: Restored) => Promise<void>
@@ -76,14 +79,14 @@ export interface RaftStorage {
     range: { readonly offset: number; readonly count: number },
   ) => Promise<Uint8Array>
   /**
-   * Re-encrypts all stored data with the first key. A snapshot that is being received keeps its old
-   * key, so the other keys are needed for as long as `stats` lists them. Throws `disk-full`, after
-   * which the call can be retried.
+   * Re-encrypts all stored data with the first key in `keys`. A snapshot that is being received
+   * stays encrypted with its old key. The caller must therefore keep each old key for as long as
+   * `stats` lists it. Throws `disk-full`, after which the call can be retried.
    */
   readonly changeKey: (keys: DataKeys) => Promise<void>
   /**
-   * Retries blocked writes and reports whether the disk has space. The host calls it periodically
-   * after `onSpace(true)`.
+   * Retries blocked writes and reports whether the disk has space. Call it periodically after
+   * `onSpace(true)` has reported a full disk.
    */
   readonly retrySpace: () => Promise<boolean>
   readonly stats: () => RaftStorageStats
@@ -117,11 +120,11 @@ class MemberStorage implements RaftStorage {
   #last: Promise<void> = Promise.resolve()
   #slow: Promise<void> | undefined
   #level = 1
-  /** The level with which the state directory is currently marked. */
+  /** The state level (data format version) that is currently recorded in the state directory. */
   #markedLevel = 0
   /**
-   * The index of the installed snapshot at which the log starts, if any. That snapshot is needed to
-   * reopen the log.
+   * The index of the snapshot that was installed in place of the earlier log, if the log still
+   * starts there. The log cannot be reopened without that snapshot.
    */
   #installedIndex: number | undefined
   /** The first bytes of the snapshot that is being received. */
@@ -197,13 +200,14 @@ class MemberStorage implements RaftStorage {
   }
 
   async takeSnapshot(head: SnapshotHead, values: readonly unknown[]): Promise<Snapshot> {
-    // An entry can be applied before it is on this member's disk, and may even still be queued
-    // behind a snapshot install. Wait until the entry is written, because a snapshot must not
-    // become durable before its entries.
+    // Raft can apply an entry before the entry is on this member's disk. The write may even still
+    // be queued behind the installation of a snapshot. Wait for the write, because a snapshot must
+    // not become durable before the entries that it covers.
     await this.#last
     await this.#wal.save({})
     const level = levelOfObjects(values)
-    // Log entries have normally raised the state level already. A restored backup is the exception.
+    // Normally, the state level (data format version) was already raised when the log entries were
+    // saved. A snapshot from a restored backup is the exception.
     if (level > this.#markedLevel) {
       this.#level = level
       await this.#mark()
@@ -295,8 +299,8 @@ class MemberStorage implements RaftStorage {
         this.#stagedStart = Buffer.concat(start)
       }
     }
-    // After a restart, Raft may install a snapshot that is already stored. Only the log is
-    // discarded in that case.
+    // After a restart, Raft may install a snapshot that is already stored. In that case, the
+    // installation only has to discard the log.
     const isStaged = install !== undefined && !this.#has(install.id)
     if (isStaged) {
       await this.#retryWhileDiskFull(() => this.#snapshots.complete(install))
@@ -312,8 +316,9 @@ class MemberStorage implements RaftStorage {
   }
 
   /**
-   * Once a newer snapshot exists, compacts the log past the installed snapshot, so that the
-   * installed snapshot can be pruned.
+   * The log depends on the installed snapshot at which it starts. Once a newer snapshot exists,
+   * this method compacts the log past the installed snapshot, so that the installed snapshot can be
+   * deleted.
    */
   async #leaveInstalled(): Promise<void> {
     const index = this.#installedIndex
@@ -323,8 +328,8 @@ class MemberStorage implements RaftStorage {
   }
 
   /**
-   * Marks the state directory with the current level before data of that level is stored. Throws
-   * `not-supported` or `disk-full`.
+   * Records the current state level (data format version) in the state directory, before data of
+   * that level is stored. Throws `not-supported` or `disk-full`.
    */
   async #mark(): Promise<void> {
     const { known, mark } = this.#options.levels
@@ -394,10 +399,10 @@ class MemberStorage implements RaftStorage {
       this.#installedIndex = installed.index
       const isNewer = snapshots.list().some(({ snapshot }) => snapshot.index > installed.index)
       if (!this.#has(installed.id)) {
-        // The installed snapshot can be missing for two reasons. If a newer snapshot exists, Skep's
-        // first release pruned the installed one, which it did once two newer ones existed (and
-        // then failed to start). Otherwise, a crash occurred after the log recorded the snapshot
-        // but before the file was renamed.
+        // The installed snapshot can be missing for two reasons. If a newer snapshot exists, the
+        // installed snapshot was deleted by Skep's first release. That release deleted it once two
+        // newer snapshots existed, and then failed to start. If no newer snapshot exists, a crash
+        // occurred after the log recorded the snapshot but before the file was renamed.
         if (isNewer) await this.#leaveInstalled()
         else await snapshots.adopt(installed.id)
       }

@@ -27,12 +27,15 @@ export const sectorBytes = 512
 const sectorHeadBytes = 12
 const sectorBodyBytes = sectorBytes - sectorHeadBytes
 /**
- * Segments are small to suit flash storage. The whole log of a quiet cluster fits in four of them.
+ * Segments are small to suit flash storage. The whole log of a cluster with few changes fits in
+ * four segments.
  */
 export const segmentBytes = 4 * 1024 * 1024
 export const segmentSectors = segmentBytes / sectorBytes
 const lengthBytes = 4
-/** The largest record, which fills a whole segment except for the header. */
+/**
+ * The maximum size of a record. A record of this size fills a whole segment except for the header.
+ */
 export const recordBytesMax = (segmentSectors - 1) * sectorBodyBytes - lengthBytes
 const headFormat = 1
 const generationMax = 2 ** 32 - 1
@@ -113,10 +116,16 @@ function sumOf(view: DataView, start: number, sector: number): number {
 
 /** The contents of a segment file in memory, for reading. */
 export interface SegmentImage {
-  /** The generation in the header sector. It is 0 if the file was never used. */
+  /**
+   * The generation number in the header sector, which increases each time the file is reused. It is
+   * 0 if the file was never used.
+   */
   readonly generation: number
   readonly state: (sector: number) => SectorState
-  /** Returns the record number in a written sector. */
+  /**
+   * Returns the number of the record that a sector belongs to. The sector must be in the state
+   * `written`.
+   */
   readonly recordAt: (sector: number) => number
   /** Returns the declared length of the record that starts at a written sector. */
   readonly lengthAt: (sector: number) => number
@@ -171,7 +180,7 @@ export function readImage(bytes: Uint8Array): SegmentImage {
   }
 }
 
-/** Formats the header sector for a generation. */
+/** Formats the header sector of a segment with the given generation number. */
 export function formatHead(generation: number, head: Omit<SegmentHead, 'format'>): Uint8Array {
   assert(generation >= 1 && generation <= generationMax, 'a generation is 1 to 2^32 - 1')
   const full: SegmentHead = { format: headFormat, ...head }

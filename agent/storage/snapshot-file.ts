@@ -162,8 +162,8 @@ export class SnapshotWriter {
 }
 
 /**
- * Yields the snapshot's bytes in verified chunks. Throws `damaged-data`, possibly after the last
- * chunk if the overall hash is wrong.
+ * Yields the snapshot's bytes in verified chunks. Throws `damaged-data`. If the hash of the whole
+ * snapshot is wrong, the error is thrown only after the last chunk.
  */
 export async function* readSnapshot(
   disk: Disk,
@@ -190,7 +190,10 @@ export async function* readSnapshot(
   }
 }
 
-/** Reads a range of the snapshot's bytes, or fewer bytes at the end. Throws `damaged-data`. */
+/**
+ * Reads a range of the snapshot's bytes. The result is shorter if the range extends past the end of
+ * the snapshot. Throws `damaged-data`.
+ */
 export async function readSnapshotRange(
   disk: Disk,
   { path, keyId, snapshot }: StoredSnapshot,
@@ -270,8 +273,8 @@ function parseFrame(bytes: Uint8Array, want: WantedFrame): Uint8Array {
 }
 
 /**
- * Identifies a finished snapshot file by reading its start and its end. Throws `damaged-data` or
- * `not-supported`.
+ * Reads the metadata of a finished snapshot file from the start and the end of the file. Throws
+ * `damaged-data` or `not-supported`.
  */
 export async function readSnapshotEnds(
   disk: Disk,

@@ -70,19 +70,20 @@ export interface SnapshotStore {
    */
   readonly make: (head: SnapshotHead, chunks: Chunks) => Promise<Snapshot>
   /**
-   * Stages a received chunk. Offset 0 starts a new snapshot, and any other chunk must continue the
-   * staged data. Throws `disk-full`, after which the same chunk can be retried.
+   * Writes a received chunk to the staging file. Offset 0 starts a new snapshot, and any other
+   * chunk must start where the previous chunk ended. Throws `disk-full`, after which the same chunk
+   * can be retried.
    */
   readonly stage: (piece: StagedPiece) => Promise<void>
   /**
-   * Finishes and syncs the staged snapshot without listing it yet. Throws `damaged-data` and
-   * discards the staged data if it does not match. Throws `disk-full`, after which it can be
-   * retried.
+   * Finishes and syncs the received snapshot, but does not add it to `list` yet. If the received
+   * data does not match `snapshot`, discards the data and throws `damaged-data`. Throws
+   * `disk-full`, after which the call can be retried.
    */
   readonly complete: (snapshot: Snapshot) => Promise<void>
   /**
-   * Adds the completed staged snapshot to the list. Call it after the log has recorded the snapshot
-   * as installed.
+   * Adds the received snapshot to `list`. Call it after `complete`, once the log has recorded the
+   * snapshot as installed.
    */
   readonly adopt: (snapshotId: string) => Promise<void>
   /** Yields a snapshot's bytes in verified chunks. Throws `damaged-data`. */
@@ -97,8 +98,8 @@ export interface SnapshotStore {
   /** Removes old snapshots, keeping at least the newest two and those in use. */
   readonly prune: (inUse: readonly string[]) => Promise<void>
   /**
-   * Re-encrypts the existing snapshots with the first key, and uses that key for new ones. Throws
-   * `disk-full`.
+   * Re-encrypts the existing snapshots with the first key in `keys`, and uses that key for new
+   * snapshots. Throws `disk-full`.
    */
   readonly changeKey: (keys: DataKeys) => Promise<void>
   /** Returns the IDs of the data keys that the stored and staged snapshots need. */
@@ -107,8 +108,8 @@ export interface SnapshotStore {
 }
 
 /**
- * Opens the snapshot directory, creating it if needed. A completed staged snapshot is kept for
- * `adopt`.
+ * Opens the snapshot directory, creating it if needed. A snapshot that was completely received
+ * before a restart is kept, so that `adopt` can still add it to the list.
  */
 export async function openSnapshots(options: SnapshotStoreOptions): Promise<SnapshotStore> {
   const { disk, directory, log } = options

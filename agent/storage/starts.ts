@@ -1,9 +1,10 @@
-// Detects a Raft log that has been replaced by an older copy. The file `starts` records how often
-// this member was started and how far its log had progressed. If the log is behind that record, the
-// member may have forgotten a vote.
+// Detects a Raft log that has been replaced by an older copy. The file `starts` records how many
+// times this member was started and how far its log had progressed. If the log is behind the
+// recorded position, the member may have forgotten a vote that it cast.
 //
-// Restoring the whole state directory defeats this check. The other managers detect that case
-// through the incarnation number, which increases at each start.
+// This check cannot detect that the whole state directory was replaced by an older copy. The other
+// managers detect that case through the member's incarnation number, which increases at each
+// startup.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { HardState } from '../../core/raft/types.ts'
@@ -12,7 +13,7 @@ import { loadState, saveState } from './files.ts'
 
 /** The result of comparing this startup of the member with the previous startup. */
 export interface Start {
-  /** How often the member has been started, including this time. */
+  /** The number of times that the member has been started, including this time. */
   readonly count: number
   /**
    * If the log is older than it was at the previous startup, this field describes the evidence.
@@ -32,8 +33,8 @@ interface StartRecord {
 
 /**
  * Compares the log's position with its position at the previous startup, and durably records this
- * startup. `hardState` is undefined if no log exists yet. If the log is behind, the old record is
- * kept until `forgetStarts` is called.
+ * startup. `hardState` is undefined if no log exists yet. If the log's position has moved
+ * backwards, the record of the previous startup is kept until `forgetStarts` is called.
  */
 export async function recordStart(
   disk: Disk,

@@ -64,9 +64,9 @@ export async function openStateDirectory(
 }
 
 /**
- * Writes the state level that an agent must support to open the directory. Call it before writing
- * data of a higher level, and after removing all such data. Throws `disk-full`, leaving the level
- * unchanged.
+ * Records the state level (data format version) that an agent must support to open the directory.
+ * To raise the level, call this before writing data of the higher level. To lower the level, call
+ * this after removing all such data. Throws `disk-full`, leaving the level unchanged.
  */
 export async function markStateDirectory(
   disk: Disk,

@@ -6,17 +6,23 @@ import type { Entry } from '../../core/raft/types.ts'
 import type { Change } from '../../core/store/change.ts'
 
 /**
- * The level that this agent supports, and the function that records the level in use in the state
- * directory.
+ * Holds the highest state level (data format version) that this agent supports. It also has a
+ * function that records the cluster's current level in the state directory.
  */
 export interface LevelKeeper {
-  /** The highest supported level. Data above this level is neither stored nor read. */
+  /**
+   * The highest state level that this agent supports. Data of a higher level is neither stored nor
+   * read.
+   */
   readonly known: number
   /** Records the level and resolves when it is durable. Throws `disk-full`. */
   readonly mark: (level: number) => Promise<void>
 }
 
-/** Returns the highest level that any of these entries activates, or 1 if none does. */
+/**
+ * Returns the highest state level to which any of these Raft entries raises the cluster, or 1 if no
+ * entry sets a level.
+ */
 export function levelOfEntries(entries: readonly Entry[] = []): number {
   let level = 1
   for (const entry of entries) {
@@ -29,7 +35,7 @@ export function levelOfEntries(entries: readonly Entry[] = []): number {
   return level
 }
 
-/** Returns the level in use, given all objects of the store. */
+/** Returns the cluster's current state level, given all objects of the store. */
 export function levelOfObjects(objects: readonly unknown[]): number {
   return objects.reduce<number>((level, object) => Math.max(level, levelOfObject(object)), 1)
 }

@@ -1,6 +1,6 @@
-// Loads the write-ahead log. It finds the segments, verifies their sectors, distinguishes a torn
-// tail from damage, and replays the records. It never writes. The writer in wal.ts makes repairs
-// once loading has succeeded.
+// Loads the write-ahead log. This file finds the segments, verifies their sectors and replays the
+// records. It distinguishes a torn tail (a last record that a crash left incomplete) from damage.
+// It never writes. The writer in wal.ts makes repairs once loading has succeeded.
 
 import { present } from '../../core/base/assert.ts'
 import { open } from '../../net/secure/crypto.ts'
@@ -25,7 +25,7 @@ import {
   type WalRecord,
 } from './wal-record.ts'
 
-/** The writer's record of a segment that is in use. */
+/** The information that the log writer keeps about a segment that is in use. */
 export interface LiveSegment {
   readonly path: string
   readonly generation: number
@@ -39,7 +39,7 @@ export interface LiveSegment {
   readonly keyId: string
 }
 
-/** A range of sectors, such as a torn record that must be zeroed. */
+/** A range of sectors, such as the sectors of a partly written record that must be zeroed. */
 export interface SectorRange {
   readonly from: number
   readonly to: number
@@ -56,16 +56,19 @@ export interface LoadedLog {
   readonly leftovers: readonly string[]
   /** The sector of the last segment at which the next record starts. */
   readonly nextSector: number
-  /** The sectors of the last segment that hold a torn record. */
+  /** The sectors of the last segment that hold a torn (partly written) record. */
   readonly torn: SectorRange | undefined
   /**
-   * The last record, or the header if there are no records. It must be rewritten and synced before
-   * it is trusted.
+   * The sectors of the last record, or of the header if there are no records. They may not be
+   * durable yet, so they must be rewritten and synced.
    */
   readonly tail: SectorRange
 }
 
-/** With `acceptLossAtTail`, a damaged last record is discarded as if it were torn. */
+/**
+ * With `acceptLossAtTail`, a damaged last record is discarded as if a crash had interrupted its
+ * write.
+ */
 export interface LoadOptions {
   readonly disk: Disk
   readonly directory: string
@@ -217,8 +220,8 @@ function openSegment(
 
 /**
  * Decrypts a record, or returns undefined if no key works. All keys are tried, because a segment
- * can contain records with different keys. After a crash during key rotation, older agents used the
- * new key to append to the existing segment.
+ * written by an older agent can contain records with different keys. After a crash during key
+ * rotation, such agents used the new key to append to the existing segment.
  */
 function openRecord(
   sealed: Uint8Array,
@@ -256,8 +259,9 @@ function findRecord(
 }
 
 /**
- * Classifies an incomplete record at `sector`. Returns the torn range, returns undefined if the log
- * ends cleanly there, or throws `damaged-data`.
+ * Classifies an incomplete record at `sector`. If a crash interrupted the write, returns the
+ * record's sectors. If the log ends cleanly at `sector`, returns undefined. Otherwise throws
+ * `damaged-data`.
  */
 function findTornTail(
   { path, image }: Found,

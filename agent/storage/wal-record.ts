@@ -52,7 +52,10 @@ export interface WalRecord {
   readonly checkpoint?: Checkpoint
   readonly operations?: readonly Uint8Array[]
   readonly piece?: WalPiece
-  /** Segments with a lower generation can be reused. */
+  /**
+   * Segment files whose generation number is lower than this value are no longer needed and can be
+   * reused.
+   */
   readonly firstGeneration?: number
 }
 
@@ -185,8 +188,9 @@ function checkCheckpoint(value: unknown, place: WalLocation): Checkpoint {
 }
 
 // Authenticated encryption proves that Raft produced these values, so a shallow check is enough.
-// Decoding omits keys whose value was undefined. Raft always sets two keys even if they are
-// undefined, so the checks below add those keys back.
+// Properties whose value was undefined are missing after decoding. Raft's objects have two
+// properties that are always present, even when undefined, so the checks below add those properties
+// back.
 
 function checkHardState(value: unknown, place: WalLocation): HardState {
   const fields = fieldsOf(value, place)
@@ -280,7 +284,8 @@ export function createLogReader(): WalReader {
   }
   const apply = (record: WalRecord, place: WalLocation): void => {
     const { checkpoint, piece } = record
-    // Earlier segments may have been freed, so a checkpoint repeats their state.
+    // A checkpoint repeats the state from the earlier segments, because those segments may have
+    // been freed.
     if (checkpoint !== undefined) {
       hardState = checkpoint.hardState
       installed = checkpoint.installed

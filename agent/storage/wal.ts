@@ -1,22 +1,23 @@
 // The write-ahead log, which makes Raft's state durable before Raft acknowledges it.
 //
 // Operations that are saved together become one numbered record with one fdatasync (group commit).
-// The next record is written only after that sync. If any part of record 8 is readable, record 7
-// was therefore durable, and this rule distinguishes a torn tail from damage.
+// The next record is written only after that sync. For example, if any part of record 8 is
+// readable, then record 7 must have been durable. This rule distinguishes damage from a torn tail,
+// which is a last record that a crash left incomplete.
 //
 //   save(op) ---> queue ---> [ one record: write, fdatasync ] ---> resolved, in order
 //                   ^------------- operations that arrive meanwhile share the next record
 //
 // When the log is opened, a record may lack a sector because the sector is blank or left over from
 // an earlier use of the file. If no later record follows, this is a torn tail. The record was never
-// synced or acknowledged, so it is zeroed and the log continues there. If a later record or segment
-// follows, or the sector fails its checksum, the log is damaged and opening fails with the file and
-// offset. Data is never discarded silently.
+// synced or acknowledged, so it is zeroed and the next record is written in its place. If a later
+// record or segment follows, or the sector fails its checksum, the log is damaged. Opening the log
+// then fails with an error that names the file and offset. Data is never discarded silently.
 //
-// Conflicting entries are not removed from the file. Instead, entries that start at an index
-// replace all earlier entries from that index on when the log is replayed. Each segment starts with
-// a checkpoint of all state except entries, so an old segment can be freed once its entries are no
-// longer needed.
+// Conflicting Raft entries are not removed from the file. Instead, when the log is replayed, an
+// entry with index N replaces all previously written entries with index N or higher. Each segment
+// starts with a checkpoint of all state except entries, so an old segment can be freed once its
+// entries are no longer needed.
 //
 // Snapshot contents are handled in snapshots.ts and keys in keystore.ts. Entries are opaque to this
 // file.
@@ -52,21 +53,25 @@ import {
 } from './wal-record.ts'
 
 /**
- * Operations share a record up to this size. Encrypting a larger record would block the event loop
- * for too long.
+ * Several operations are combined into one record until the record reaches this size. Encrypting a
+ * larger record would block the event loop for too long.
  */
 const recordBytesWanted = 256 * 1024
-/** A larger operation is split into fragments of this size, with one record for each fragment. */
+/**
+ * An operation that exceeds this size is split into fragments of this size, with one record for
+ * each fragment.
+ */
 const pieceBytes = 1024 * 1024
-/** The most freed segments that are kept for reuse. Any others are removed. */
+/** The maximum number of freed segments that are kept for reuse. Any others are removed. */
 const sparesMax = 3
 /** Preallocation writes this many zero bytes at a time, in the thread pool. */
 const zeroBytes = 512 * 1024
-/** The most operations that can be queued. Raft's own limits are much lower. */
+/** The maximum number of queued operations. Raft's own limits are much lower. */
 const queueMax = 65_536
 
 /**
- * The options for `openWal`. `onFatal` is called once, when the state of the disk becomes unknown.
+ * The options for `openWal`. `onFatal` is called once, when an error makes it impossible to know
+ * what is on the disk.
  */
 export interface WalOptions {
   readonly disk: Disk
@@ -74,15 +79,18 @@ export interface WalOptions {
   readonly keys: DataKeys
   readonly log: Log
   /**
-   * Runs a callback at the end of the current event loop iteration. Without it, writing starts
-   * immediately.
+   * Runs a callback at the end of the current event loop iteration. If this option is absent,
+   * writing starts immediately.
    */
   readonly soon?: (callback: () => void) => void
   /** Called when the process must exit because the log can no longer guarantee durability. */
   readonly onFatal: (error: CodedError) => void
   /** Called when there is no space for the next segment, and again when space is available. */
   readonly onSpace: (isFull: boolean) => void
-  /** Treats a damaged last record as torn and discards it, which loses the data in that record. */
+  /**
+   * Discards a damaged last record as if a crash had interrupted its write. The data in that record
+   * is lost.
+   */
   readonly acceptLossAtTail?: boolean
 }
 
@@ -116,13 +124,13 @@ export interface Wal {
    */
   readonly compact: (index: number) => Promise<void>
   /**
-   * Re-encrypts the log with the first key, and uses that key from now on. The other keys are
-   * needed to read the old records.
+   * Re-encrypts the log with the first key in `keys`, and uses that key from now on. The other keys
+   * are needed to read the old records.
    */
   readonly changeKey: (keys: DataKeys) => Promise<void>
   /**
-   * Retries writing and reports whether the disk has space. The host calls it periodically while
-   * the disk is full.
+   * Retries writing and reports whether the disk has space. Call it periodically while the disk is
+   * full.
    */
   readonly retrySpace: () => Promise<boolean>
   readonly stats: () => WalStats
@@ -353,9 +361,9 @@ class LogWriter implements Wal {
   }
 
   /**
-   * Re-encrypts the log by rewriting all entries into unused files, as a single operation. The
-   * rewrite is therefore atomic, and no sector encrypted with an older key remains. Throws
-   * `disk-full`, after which the call can be retried.
+   * Re-encrypts the log by rewriting all entries into unused files, so that no sector encrypted
+   * with an older key remains. The entries are written as a single log operation, which makes the
+   * rewrite atomic. Throws `disk-full`, after which the call can be retried.
    */
   async #seal(keys: DataKeys): Promise<void> {
     const { disk, directory } = this.#options
@@ -500,12 +508,14 @@ class LogWriter implements Wal {
     this.#wantSpare()
   }
 
-  /** Returns the oldest generation in use. */
+  /** Returns the generation number of the oldest segment in use. */
   #oldest(): number {
     return (this.#older[0] ?? present(this.#current, 'the current segment')).generation
   }
 
-  /** Returns the oldest generation that is still needed after an operation. */
+  /**
+   * Returns the generation number of the oldest segment that is still needed after an operation.
+   */
   #firstNeeded({ after, isInstall }: { after: Checkpoint; isInstall: boolean }): number {
     const needed = this.#older.find((segment) => segment.lastIndex > after.compactedTo)
     const current = present(this.#current, 'the current segment').generation
@@ -522,8 +532,8 @@ class LogWriter implements Wal {
   }
 
   async #trimSpares(): Promise<void> {
-    // The directory is not synced, because a file that reappears after a crash simply becomes a
-    // spare again.
+    // The directory is not synced after the removal. If a removed file reappears after a crash, it
+    // simply becomes a spare segment again.
     for (const path of this.#spares.splice(sparesMax)) await this.#options.disk.remove(path)
   }
 
@@ -559,8 +569,8 @@ class LogWriter implements Wal {
     } catch (error) {
       log('warn', 'wal.no-space', { path, error: reasonOf(error) })
       await disk.remove(path).catch(() => undefined)
-      // While a new log is being created, there is no queue that could wait for space, so fail
-      // instead.
+      // Normally, queued writes wait until the disk has space. A log that is still being created
+      // has no queue, so fail instead.
       if (this.#current === undefined) {
         throw isNoSpace(error) ? this.#noSpace(reasonOf(error)) : ioError(path, error)
       }

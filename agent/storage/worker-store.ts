@@ -1,7 +1,7 @@
-// Stores this node's assignments on disk, so that it can run its tasks after a restart without a
-// manager. The files are encrypted with keys derived from the node's storage key. Writes are
-// delayed by a second, because a power failure in that time only means starting from the previous
-// state.
+// Stores this node's assignments on disk, so that the node can run its tasks after a restart
+// without a manager. The files are encrypted with keys derived from the node's storage key. Writes
+// are delayed by a second. If the power fails during that second, the node simply starts from the
+// previously saved state.
 //
 //   assignments   the tasks                             written often
 //   files         the secrets and configs they need     written when the set changes
@@ -9,8 +9,9 @@
 //   mesh          the tasks behind published ports      written on changes, at most twice a minute
 //   sites         host names and their certificates     written on changes; removed if there are none
 //
-// Secrets that the cluster forbids storing offline are omitted, so their tasks wait for a manager.
-// An unreadable file is renamed, and the managers send its contents again.
+// The cluster can forbid storing secrets on a worker's disk. Such secrets are omitted, so after a
+// restart their tasks wait for a manager. An unreadable file is renamed, and the managers send its
+// contents again.
 
 import { defined } from '../../core/base/defined.ts'
 import { equal } from '../../core/base/equal.ts'
@@ -62,8 +63,8 @@ export interface StoredWorkerMemory {
   /** The routing mesh state. Pass the same object while it is unchanged, to avoid a write. */
   readonly mesh: MeshChange
   /**
-   * The host names, if there are any. Pass the same object while they are unchanged, to avoid a
-   * write.
+   * The host names that the cluster serves, if there are any. Pass the same object while they are
+   * unchanged, to avoid a write.
    */
   readonly sites?: SiteState
 }
@@ -88,13 +89,14 @@ export interface WorkerStore {
 
 const delayMs = 1_000
 /**
- * The delay before a failed write is retried. A retry is needed because the disk may still hold
- * data that is no longer allowed there.
+ * The delay before a failed write is retried. A retry is needed because the old file may contain
+ * data that must no longer be stored on disk.
  */
 const retryMs = 10_000
 /**
- * The routing mesh is saved rarely. It changes whenever any task in the cluster changes, and the
- * saved copy serves only as an initial guess at startup.
+ * The delay before the routing mesh state is saved. The delay is long because that state changes
+ * whenever any task in the cluster changes. An outdated copy is acceptable, because it serves only
+ * as an initial guess at startup.
  */
 const meshDelayMs = 30_000
 

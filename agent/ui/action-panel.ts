@@ -120,8 +120,8 @@ function outcome(view: View, { output, result, undo }: Panel): Content {
     h(
       'div',
       { class: 'keys' },
-      // Undo is also offered while the command runs. If the new tasks cannot start, the command
-      // waits for them forever.
+      // Undo is offered even while the command is still running, because the command never finishes
+      // if the new tasks cannot start.
       undo &&
         output !== '' &&
         result !== 'failed' &&

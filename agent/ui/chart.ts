@@ -60,8 +60,8 @@ export function chart(view: View, plan: Chart): Tree {
     formatTimeOfDay(endMs - (last - index) * stepMs, view.clock, 'minutes')
   const highest = Math.max(0, ...points.map((point) => point ?? 0))
   const most = Math.max(highest, now ?? 0)
-  // A limit far above the data is left out of the scale, because including it would flatten the
-  // line.
+  // If the resource limit is far above the data, the vertical axis does not extend to the limit.
+  // Otherwise the line would look flat.
   const top = roundUp(
     Math.max(most, unit.axisMin, limit !== undefined && limit < most * 3 ? limit : 0),
   )

@@ -21,10 +21,13 @@ export interface RequestOptions {
   readonly signal?: AbortSignal
 }
 
-/** Holds the key if the browser has disabled localStorage. */
+/** Holds the authentication key if the browser has disabled localStorage. */
 let unstoredKey: string | undefined
 
-/** Exchanges the secret of a link for a key, which all tabs of this browser then share. */
+/**
+ * Exchanges the secret of a login link for an authentication key, which all tabs of this browser
+ * then share.
+ */
 export async function redeemLink(secret: string): Promise<void> {
   const { key } = await fetchJson<KeyResponse>(paths.key, { body: { secret } satisfies KeyRequest })
   try {

@@ -1,7 +1,7 @@
 // Defines the responses that supplement the overview: a service's configuration, schedules, stacks,
 // volumes and domains. Like protocol.ts, this file is imported by both the web UI and `agent ui`.
 
-/** The response type of each detail route. */
+/** Maps each HTTP route that supplements the cluster overview to its response type. */
 export interface Details {
   readonly config: ServiceConfig
   readonly schedules: readonly Schedule[]

@@ -40,7 +40,8 @@ function drawChildren(parent: Element, children: Tree['children']): void {
 
 /**
  * Removes the elements whose keys are no longer present, and returns the remaining keyed elements.
- * If the obsolete elements were removed later, every element after them would have to be moved.
+ * Removal comes first to avoid work: otherwise, every element after an obsolete element would have
+ * to be moved in front of it.
  */
 function keepKeyed(parent: Element, children: Tree['children']): Map<unknown, ChildNode> {
   const keyed = new Map<unknown, ChildNode>()

@@ -31,8 +31,9 @@ export function streamQueryOf(place: Place): StreamQuery {
 }
 
 /**
- * Follows the main stream. If the stream breaks, this function reports an `end` line and
- * reconnects, because an ssh tunnel may recover.
+ * Reads the main stream of updates from the server. If the stream breaks, this function reports an
+ * `end` line and reconnects. Reconnecting is useful because the connection may use an ssh tunnel
+ * that recovers.
  */
 export async function followStream(
   query: StreamQuery,
@@ -66,7 +67,7 @@ export async function followStream(
     }
     if (signal.aborted) return
     take({ type: 'end', message: refused?.message ?? '' })
-    // Retrying is pointless after a 401, because the user needs a new link.
+    // Retrying is pointless after a 401, because the user needs a new login link.
     if (refused?.status === 401) return
     await pause(waitMs)
     waitMs = Math.min(2 * waitMs, retryMs.max)
@@ -104,8 +105,8 @@ export function pollFor(place: Place, poller: Poller): void {
 }
 
 /**
- * Returns the names of the details (details.ts) that a screen needs. A worker cannot provide any
- * details.
+ * Returns the names of the additional responses (see details.ts) that a screen needs. A worker node
+ * cannot provide any of them.
  */
 export function detailsFor(
   place: Place,

@@ -33,8 +33,8 @@ interface Rendition {
 }
 
 /**
- * The eight terminal colours. Black becomes grey and white becomes the default colour, because each
- * would be invisible in one theme.
+ * The eight terminal colours. Black becomes grey and white becomes the default colour, because
+ * black is invisible in the dark theme and white in the light theme.
  */
 const colours = ['grey', 'red', 'green', 'yellow', 'blue', 'magenta', 'cyan', undefined]
 

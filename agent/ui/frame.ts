@@ -45,7 +45,8 @@ export function frame(view: View, place: Place, silentMs: number): Content {
       ? overview.Cluster.Notice
       : `${asSentence(grey)} This data is ${formatAge(silentMs)} old.`
   const skip = (event: Event): void => {
-    // Following the link would change the URL fragment, which selects the screen.
+    // Prevent the browser from following the link. That would change the URL fragment and therefore
+    // switch to another screen.
     event.preventDefault()
     document.getElementById('main')?.focus()
   }

@@ -62,7 +62,8 @@ export function volumeList(view: View): Content {
     const href = view.statuses.nodes.get(shortId(nodeId))?.href
     return href === undefined ? node : h('a', { href }, node)
   }
-  // A service name cannot contain a dot, so the service is the part of a task name before the dot.
+  // A service name cannot contain a dot, so the part of a task name before the dot is the service
+  // name.
   const taskItem = (task: string): Tree =>
     h('li', { class: 'mono' }, serviceLink(task.split('.')[0] ?? '', task))
   const usersCell = ({ tasks }: Volume): Content =>

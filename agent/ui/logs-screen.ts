@@ -15,14 +15,14 @@ import type { View } from './view.ts'
 import { formatTimeOfDay } from './words.ts'
 
 /**
- * A scroll position within this distance of the bottom counts as the bottom. The value only allows
- * for rounding. A busy log scrolls to the bottom on every frame, so with a larger value the user
- * could not start to scroll up.
+ * A scroll position within this distance of the bottom counts as the bottom. The value is just
+ * large enough to cover rounding errors. A busy log scrolls to the bottom on every frame, so a
+ * larger value would undo the user's attempts to scroll up.
  */
 const endPixels = 3
 /**
- * Events up to this long before the first log line are shown too, because the events that started a
- * task occur slightly before the task's first log line.
+ * How far before the first log line events are still shown. The events that started a task occur
+ * slightly before the task's first log line.
  */
 const eventsBeforeMs = 10_000
 

@@ -20,8 +20,8 @@ const shapes: Readonly<Record<Tone, string>> = {
 }
 
 /**
- * Renders the icon of a tone. It is hidden from screen readers, because the adjacent text has the
- * same meaning.
+ * Renders the icon of a severity level (tone). The icon is hidden from screen readers, because the
+ * adjacent text has the same meaning.
  */
 export function mark(tone: Tone): Tree {
   const props = {
@@ -32,18 +32,18 @@ export function mark(tone: Tone): Tree {
   return h('svg', props, h('path', { d: shapes[tone] }))
 }
 
-/** Returns the CSS class for text in the given tone. */
+/** Returns the CSS class for text with the given severity (tone). */
 export function colourOf(tone: Tone): 'bad' | 'warn' | 'move' | undefined {
   if (tone === 'well' || tone === 'told') return undefined
   return tone === 'wait' ? 'warn' : tone
 }
 
-/** Returns the CSS class for a box in the given tone. */
+/** Returns the CSS class for a box with the given severity (tone). */
 export function boxOf(tone: Tone): string | undefined {
   return colourOf(tone) && `is-${colourOf(tone)}`
 }
 
-/** Returns a sort key that puts the most severe tone first. */
+/** Returns a sort key that puts the highest severity first. */
 export function rankOf(tone: Tone): number {
   return Object.keys(shapes).indexOf(tone)
 }

@@ -15,7 +15,8 @@ import { formatPercent } from './words.ts'
 
 const unfoldedNodesMax = 12
 /**
- * The number of squares that fit into a node's box. A node with more tasks shows a count instead.
+ * The number of squares, one per task, that fit into a node's box. A node with more tasks shows a
+ * count instead.
  */
 const squaresMax = 12
 

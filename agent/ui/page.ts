@@ -27,7 +27,7 @@ let local: Local = {}
  */
 const asking = new Map<Loop, { readonly what: string; readonly stop: AbortController }>()
 let running: AbortController | undefined
-/** The reason why the opened link could not be exchanged for a key. */
+/** The reason why the login link could not be exchanged for an authentication key. */
 let linkFailure: string | undefined
 let isBuyingKey = false
 let isDrawingDue = false
@@ -42,8 +42,9 @@ function take(line: StreamLine): void {
   const told =
     line.type === 'end' ? { ...line, message: linkFailure ?? (line.message || ended) } : line
   known = applyLine(known, told, Date.now())
-  // Without a leader, the statuses are recomputed for every line, because the usage data then
-  // determines which managers are unreachable.
+  // While the cluster has no leader, the usage data determines which managers are shown as
+  // unreachable. Any stream line can then change the statuses, so they are recomputed for every
+  // line.
   if (line.type === 'overview' || known.overview?.Cluster.IsStale) statuses = undefined
   drawSoon()
 }
@@ -82,7 +83,8 @@ function drawNow(): void {
   statuses ??= statusesOf(overview, known.usage)
   chooseLogs(statuses)
   const isGrey = staleReason(known) !== undefined
-  // The clock stops while the data is stale, so that the displayed ages stop too.
+  // While the data is stale, the page's current time is frozen, so that the displayed ages stop
+  // increasing.
   const nowMs = (isGrey ? known.heardAtMs : Date.now()) + known.leaderAheadMs
   const clock = { nowMs, utcOffsetMs: overview.Cluster.UtcOffsetMs }
   const view: View = { known, overview, statuses, clock, local, set, run }
@@ -110,8 +112,8 @@ function chooseLogs({ services }: Statuses): void {
 }
 
 /**
- * Moves the focus after the focused element was removed. The panel itself gets the focus instead of
- * one of its buttons, because a key that the user is still holding down would press a focused
+ * Moves the focus after the focused element was removed. The action panel itself gets the focus,
+ * not one of its buttons. The user may still be holding down a key, which would press a focused
  * button.
  */
 function refocus(): void {
@@ -207,7 +209,8 @@ async function arrive(): Promise<void> {
 
 /**
  * Removes a login link's secret from the address bar, and exchanges the secret for an
- * authentication key. If the link was already used, an earlier key may still be valid.
+ * authentication key. If the link was already used, the exchange fails, but the browser may still
+ * have a valid key from an earlier login.
  */
 async function openLink(secret: string): Promise<void> {
   history.replaceState(null, '', formatPlace(place))

@@ -40,8 +40,8 @@ export const paths = {
 export const keyHeader = 'skep-key'
 
 /**
- * Matches the 96-bit secret in a link's fragment. Fragments that select a screen begin with a
- * slash, so they never match.
+ * Matches the 96-bit secret in the URL fragment of a login link. Fragments that select a screen
+ * begin with a slash, so they never match.
  */
 export const secretPattern = /^[\w-]{16}$/
 
@@ -68,7 +68,8 @@ export interface StreamQuery {
    */
   readonly logs?: string
   /**
-   * The name of a service whose individual tasks are included in the resource usage, as `Tasks`.
+   * The name of a service. The usage data then includes `Tasks`, with the resource usage of each
+   * task of that service.
    */
   readonly service?: string
 }
@@ -81,15 +82,15 @@ export const logLinesMax = 400
  */
 export const beatEveryMs = 20_000
 
-/** The sources that are merged into a stream. */
+/** The data sources whose updates are merged into one stream to the browser. */
 export type Source = 'overview' | 'usage' | 'events' | 'logs'
 
 /**
- * One line of the stream. The first line is `hello`. Each source then sends `begun`, followed by
- * its initial data: the whole overview, the stored events or the last log lines. The web UI
- * therefore discards its events or log when it receives `begun`. A source that fails sends
- * `broken`, and is retried until it sends `begun` again. The other sources continue in the
- * meantime.
+ * One line of the stream. The first line is `hello`. Each data source then sends `begun`, followed
+ * by its initial data: the whole overview, the stored events or the last log lines. The initial
+ * data replaces any older data, so the web UI discards its events or log when it receives `begun`.
+ * A source that fails sends `broken`, and is retried until it sends `begun` again. The other
+ * sources continue in the meantime.
  */
 export type StreamLine =
   | Hello
@@ -113,7 +114,10 @@ export interface Hello {
   readonly type: 'hello'
   /** The host name of the machine where `agent ui` runs. */
   readonly machine: string
-  /** False with --listen-addr, in which case the web UI shows commands without a Run button. */
+  /**
+   * False if `agent ui` was started with --listen-addr. The web UI then shows commands without a
+   * Run button.
+   */
   readonly canRun: boolean
 }
 
@@ -144,8 +148,8 @@ export interface LogLine {
   /** The host name of the task's node. */
   readonly node: string
   /**
-   * The raw text without its line ending, which may contain any character. It is truncated with "…"
-   * at `logLineCharactersMax`.
+   * The raw text without its line ending. The text may contain any character. It is truncated with
+   * "…" at `logLineCharactersMax`.
    */
   readonly text: string
   readonly isStderr?: true

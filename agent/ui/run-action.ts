@@ -11,8 +11,8 @@ const outputLinesMax = 12
 
 /**
  * Runs the action, and calls `show` whenever the panel changes. Aborting `closed` cancels the
- * request, but not before the command has printed something. Until then, the command may not have
- * submitted its change.
+ * request. The cancellation is delayed until the command has printed something, because before that
+ * the command may not have submitted its change to the cluster.
  */
 export async function runAction(
   panel: Panel,

@@ -277,8 +277,8 @@ function charts(view: View, service: ServiceStatus): Tree {
   const now = byId(view.known.usage?.Services).get(row.ID)
   const limit = row.MemoryLimitBytes && row.MemoryLimitBytes * Math.max(1, row.Desired)
   const told = markersOf(view, 'service', row.Name)
-  // The last update gets a marker even without an event, because events expire and are lost when
-  // the agent restarts.
+  // The service's last update gets a chart marker even if no event records it. The event may have
+  // expired, or may have been lost when the agent restarted.
   const atMs = row.Update?.StartedMs
   const isTold = told.some((bend) => Math.abs(bend.atMs - (atMs ?? 0)) < 10_000)
   const update: readonly Marker[] =

@@ -1,5 +1,6 @@
-// Derives a status, consisting of a tone and a short label, for each task, service and node of an
-// overview. It also groups the tasks by node. A service takes the tone of its most severe task.
+// Derives a status for each task, service and node of an overview. A status consists of a severity
+// (tone) and a short label. A service has the highest severity of any of its tasks. This file also
+// groups the tasks by node.
 
 import type { ConditionKind } from '../../core/status/condition.ts'
 import {
@@ -44,7 +45,7 @@ export interface NodeStatus {
   readonly href: string
   /** True for a manager that does not respond while the cluster has no leader. */
   readonly isUnreachable: boolean
-  /** The tone of the node itself, regardless of the state of its tasks. */
+  /** The severity of the node's own status, regardless of the state of its tasks. */
   readonly tone: Tone
   readonly tasks: readonly TaskStatus[]
 }
@@ -169,12 +170,15 @@ function serviceStatus(
   return worstFirst([...told, ...seen.filter((each) => typeof each === 'object')])[0] ?? well
 }
 
-/** Returns a condition followed by its consequences. */
+/** Returns a cluster problem (condition) followed by its consequences. */
 export function partsOf(condition: ConditionRow): readonly ConsequenceRow[] {
   return [condition, ...condition.Follows]
 }
 
-/** Sorts items with the most severe tone first. Items with the same tone keep their order. */
+/**
+ * Sorts items with the highest severity (`tone`) first. Items with the same severity keep their
+ * order.
+ */
 export function worstFirst<T extends { readonly tone: Tone }>(all: readonly T[]): readonly T[] {
   const byTone = [...Map.groupBy(all, ({ tone }) => tone)]
   return byTone.sort(([a], [b]) => rankOf(a) - rankOf(b)).flatMap(([, some]) => some)

@@ -18,7 +18,7 @@ export interface StreamState {
   /** The log of the service that the stream was opened for, oldest line first. */
   readonly log: readonly NumberedLine[]
   readonly logLinesTaken: number
-  /** The error message of each source that is currently failing. */
+  /** The error message of each data source that is currently failing. */
   readonly broken: Readonly<Partial<Record<Source, string | undefined>>>
   /** The reason why the stream has closed, if it has. */
   readonly ended?: string | undefined

@@ -38,8 +38,8 @@ export interface Local extends AskedDetails {
   /** The command whose Copy button was just clicked, and whether copying succeeded. */
   readonly copied?: { readonly command: string; readonly isCopied: boolean } | undefined
   /**
-   * A copy of the stream state from the moment when the user scrolled up in the log. It keeps the
-   * lines from moving while the user reads them.
+   * A copy of the stream state from the moment when the user scrolled up in the log. The page shows
+   * this copy, so that the lines do not move while the user reads them.
    */
   readonly held?: StreamState | undefined
   readonly panel?: Panel | undefined

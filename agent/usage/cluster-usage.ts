@@ -63,7 +63,10 @@ interface Round {
   readonly isSettled: boolean
 }
 
-/** After this time, streaming clients receive a first snapshot of the nodes that have responded. */
+/**
+ * The maximum wait before streaming clients receive their first usage snapshot. That snapshot
+ * covers only the nodes that have responded by then.
+ */
 const firstRoundMsMax = 2_000
 const down = { reason: 'the node is down' }
 
@@ -79,8 +82,8 @@ export class ClusterUsage {
   }
 
   /**
-   * Returns a snapshot that includes all tasks, after one to five seconds. Throws `unavailable` if
-   * the signal aborts.
+   * Returns the current resource usage, including that of all tasks. The call takes one to five
+   * seconds. Throws `unavailable` if the signal aborts.
    */
   async now(signal: AbortSignal): Promise<UsageSnapshot> {
     for await (const round of this.#rounds(signal)) if (round.isSettled) return round.usage
@@ -163,7 +166,8 @@ export class ClusterUsage {
    */
   async isReachable(id: NodeId, signal: AbortSignal): Promise<boolean> {
     const { missed } = await this.#askOnce([{ id, name: id, isDown: false, cpus: 0 }], signal, {
-      // No service has this name, so the response is almost empty.
+      // Any request works as a reachability check. No service is named "-", so the response to this
+      // request is almost empty.
       question: { type: 'history', service: '-' },
       reader: () => () => true,
       own: () => once(true),
@@ -204,8 +208,8 @@ export class ClusterUsage {
   }
 
   /**
-   * Keeps one watch for each node that is not down. Resolves when every node has responded once or
-   * timed out.
+   * Watches the usage reports of each node that is not down. Resolves when every node has responded
+   * once or timed out.
    */
   async #watchNodes(
     watches: Map<NodeId, NodeWatch<UsageReport>>,

@@ -66,8 +66,8 @@ export class Kernel {
   }
 
   /**
-   * Reads the capacity and usage of the machine. Disk usage is that of the fullest disk among the
-   * given directories.
+   * Reads the capacity and usage of the machine. Of the disks that hold the given directories, only
+   * the fullest is reported.
    */
   readNode(diskDirectories: readonly string[]): {
     readonly capacity: Capacity
@@ -173,8 +173,8 @@ function containerCgroups(text: string, id: string): ReadonlyMap<string, string>
 }
 
 /**
- * Reports whether the kernel counts block I/O. With cgroup v1, newer kernels count only throttled
- * disks, so even the root cgroup may have no data.
+ * Reports whether the kernel counts block I/O. With cgroup v1, newer kernels count I/O only on
+ * disks that have an I/O limit, so even the root cgroup may have no data.
  */
 function isCounting(block: CgroupDirectory, { trees }: CgroupMounts): boolean {
   if (block.version === 2) return existsSync(blockFileOf(block))

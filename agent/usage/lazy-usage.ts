@@ -27,8 +27,8 @@ export class LazyUsage {
   }
 
   /**
-   * Starts recording. It is called with a task ID when a container starts, and without an ID when
-   * the engine has listed the existing containers.
+   * Starts recording resource usage. When a container starts, this method is called with the task's
+   * ID. When the engine has listed the existing containers, it is called without an ID.
    */
   started(id?: TaskId): void {
     const { running, onFatal } = this.#options
@@ -38,7 +38,7 @@ export class LazyUsage {
       .catch(onFatal)
   }
 
-  /** Takes a last reading before the container of a task is stopped. */
+  /** Measures a task's resource usage one last time before its container is stopped. */
   stopping(id: TaskId): void {
     this.#recorder?.stopping(id)
   }

@@ -1,6 +1,6 @@
-// Keeps the latest usage report from one node, or the reason why there is no report. It stops
-// waiting for a node that is silent for too long. `resume` tries again, and the reason for the
-// failure is kept until the node responds.
+// Keeps the latest usage report from one node, or the reason why there is no report. The watch
+// fails if the node is silent for too long. `resume` tries again, and the reason for the failure is
+// kept until the node responds.
 
 import type { Clock } from '../base/clock.ts'
 import { missedReason } from './usage-streams.ts'
@@ -21,8 +21,9 @@ const firstMsMax = 5_000
 /** A report times out when it is this much overdue. */
 const lateMsMax = 3_000
 /**
- * How many reports may arrive ahead of the expected rate. Some tolerance is needed, because a bad
- * connection can delay several reports and then deliver them together.
+ * The number of extra reports that a node is allowed to send beyond the expected rate. Some
+ * tolerance is needed, because a bad connection can delay several reports and then deliver them
+ * together.
  */
 const burstMax = 8
 

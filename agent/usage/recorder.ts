@@ -43,7 +43,10 @@ export function reportEveryMs(isMetered: boolean): number {
   return isMetered ? 10_000 : 2_000
 }
 
-/** The interval between the two readings of the first report. */
+/**
+ * The first usage report is computed from two readings of the counters. This is the interval
+ * between those readings.
+ */
 const firstReportMs = 1_000
 /** The number of containers that are read per event loop iteration. Each takes about 0.2 ms. */
 const containersPerTurn = 16
@@ -84,7 +87,7 @@ export class Recorder {
     })
   }
 
-  /** Takes a last reading before the container of a task is stopped. */
+  /** Measures a task's resource usage one last time before its container is stopped. */
   stopping(id: TaskId): void {
     const found = this.#options.running().find(({ task }) => task.id === id)
     if (found !== undefined) this.#readTask(found, connectionsByTask(this.#options.ports()))
@@ -118,9 +121,9 @@ export class Recorder {
   }
 
   /**
-   * Records history, and stops at the end of a minute if no container is running. It uses the boot
-   * clock, which advances while the machine is suspended, so that the ages of the samples stay
-   * correct.
+   * Records the usage history every minute, and stops at the end of a minute if no container is
+   * running. Times come from the boot clock, which advances even while the machine is suspended.
+   * The ages of the samples therefore stay correct after a suspend.
    */
   async #record(): Promise<void> {
     const { clock, running } = this.#options
@@ -153,7 +156,7 @@ export class Recorder {
     })
   }
 
-  /** Takes a reading. Concurrent callers share the same reading. */
+  /** Reads the usage counters. Concurrent callers share the same result. */
   #read(): Promise<Reading> {
     this.#reading ??= this.#readAll().finally(() => {
       this.#reading = undefined

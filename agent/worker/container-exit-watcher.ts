@@ -17,8 +17,8 @@ export interface ContainerExitWatcherOptions {
 }
 
 /**
- * The polling interval on kernels that cannot report process exits (before Linux 5.3). It is
- * shorter than the time that an engine needs to start another container with the same address.
+ * The polling interval on kernels that cannot report process exits (before Linux 5.3). It is short
+ * enough to detect an exit before the engine can start another container with the same IP address.
  */
 const lookMs = 100
 
@@ -26,8 +26,8 @@ export class ContainerExitWatcher {
   readonly #options: ContainerExitWatcherOptions
   readonly #watches = new Map<TaskId, () => void>()
   /**
-   * True once a container has been found by its PID. Until then, the engine's PIDs may belong to
-   * another PID namespace.
+   * True once a container's process has been found under the PID that the engine reported. Until
+   * then, the engine's PIDs may belong to a different PID namespace than the agent's.
    */
   #arePidsOurs = false
 

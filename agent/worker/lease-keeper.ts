@@ -28,8 +28,8 @@ export interface LeaseKeeperOptions {
 
 export interface LeaseKeeper {
   /**
-   * Loads the previous agent's lease and calls `onRenewed` if it is still valid. Call this once,
-   * before any other method.
+   * Loads the lease that was saved before the agent restarted, and calls `onRenewed` if the lease
+   * is still valid. Call this once, before any other method.
    */
   readonly start: () => void
   /**
@@ -44,9 +44,9 @@ export interface LeaseKeeper {
 }
 
 /**
- * The longest time between two checks of the clock. The checks are needed because timers stop while
- * the machine is suspended. Each lease renewal also checks the clock, so an idle agent whose lease
- * is renewed every second needs no extra wake-ups.
+ * The longest time between two checks of whether the lease has expired. A single timer is not
+ * enough, because timers stop while the machine is suspended. Each lease renewal also counts as a
+ * check. An idle agent whose lease is renewed every second therefore needs no extra wake-ups.
  */
 const lookMsMax = 1_500
 

@@ -1,7 +1,7 @@
 // Finds the TCP ports on which containers listen, for host name routes that do not specify a port.
-// The kernel sends no event when a program starts listening, so this file polls. It polls often for
-// a new container, slows down over time, and stops once the container has a single port and has
-// been running for a while.
+// The kernel sends no event when a program starts listening, so this file polls. A new container is
+// polled often, and then less often over time. Polling stops once the container listens on exactly
+// one port and has been running for a while.
 
 import { formatIp, isLoopback } from '../../core/base/address.ts'
 import { equal } from '../../core/base/equal.ts'
@@ -29,8 +29,9 @@ interface Watch {
 const pauseMsMin = 50
 const pauseMsMax = 5_000
 /**
- * Until a port is found, the polling interval is this fraction of the elapsed time. Polling
- * therefore adds at most this fraction to the time that a task needs before it receives requests.
+ * Until a listening port is found, the polling interval is this fraction of the time spent waiting
+ * so far. A task's first requests are therefore delayed by at most this fraction of its startup
+ * time.
  */
 const waitShare = 0.1
 

@@ -1,6 +1,6 @@
-// The node's side of its session with the managers. The node holds one session, with its own
-// manager if it has one. It switches to another manager immediately if the current one disconnects
-// or does not respond in time.
+// The node's side of its session with the managers. A node has one session at a time. If the node
+// is itself a manager, it opens the session with that local manager. The node switches to another
+// manager immediately if the current manager disconnects or does not respond in time.
 //
 //   choose a manager --> open --> heartbeats --lost, leader changed, missed message--> choose again
 //        ^                |fails
@@ -67,7 +67,8 @@ export interface SessionClientOptions {
   readonly onLease: (sentAtMs: number, heartbeatMs: number) => void
   /**
    * Called when a manager rejects this node's identity. `isFinal` means that the rejection is
-   * authoritative, because it came from the leader or because two agents are running as this node.
+   * authoritative. This is the case if the leader sent it, or if two agents are using this node's
+   * identity.
    */
   readonly onRefused: (manager: NodeId, error: CodedError, isFinal: boolean) => void
   /**
@@ -84,16 +85,17 @@ interface Session {
   readonly gateway: NodeId
   seq: number
   /**
-   * Reports that arrived while the session was opening. They are held back because the leader drops
-   * reports for unknown sessions.
+   * Task status reports that were produced while the session was opening. They are held back
+   * because the leader drops reports for unknown sessions.
    */
   heldReports: Map<TaskId, TaskReport> | undefined
   heldVolumes?: NodeVolumes
 }
 
 /**
- * The time at which a message was sent, on two clocks. The lease needs a clock that keeps running
- * while the machine is suspended, and the round-trip time needs a clock that stops.
+ * The time at which a message was sent, on two clocks. The lease uses a clock that keeps running
+ * while the machine is suspended. The round-trip time uses a clock that stops while the machine is
+ * suspended.
  */
 interface SentAt {
   readonly bootMs: number
@@ -102,18 +104,23 @@ interface SentAt {
 
 const openTimeoutMs = 4_000
 /**
- * How many times the timeout for opening a session is doubled after failures. A manager responds
- * slowly when a thousand nodes connect at once.
+ * The maximum number of times that the timeout for opening a session is doubled after failures.
+ * Longer timeouts are needed because a manager responds slowly when a thousand nodes connect at
+ * once.
  */
 const openDoublingsMax = 2
 const pauseMsMin = 50
 const pauseMsMax = 2_000
 /**
  * A manager must be silent for at least this long before the node switches to another manager. This
- * is half the default grace period, so the other half remains for the switch.
+ * is half of the default time after which a silent node is marked as down, which leaves the other
+ * half for the switch.
  */
 const silenceMsMin = 1_500
-/** On a slow link, the allowed silence is this multiple of the recent round-trip time. */
+/**
+ * On a slow network, the node waits this multiple of the recent round-trip time before it gives up
+ * on a silent manager.
+ */
 const silenceRoundTrips = 4
 /** The timeout for a heartbeat response while other data is still arriving from the manager. */
 const heartbeatTimeoutMs = 10_000
@@ -122,7 +129,10 @@ const heartbeatTimeoutMs = 10_000
  * its machine stalled.
  */
 const lateMsMin = 500
-/** If announced assignments do not arrive within this many heartbeats, they are considered lost. */
+/**
+ * If the manager has announced new assignments and they do not arrive within this many heartbeats,
+ * they are considered lost.
+ */
 const gapHeartbeats = 10
 
 const readMovedSession = field('moved', 'session', text(64))
@@ -138,7 +148,7 @@ export class SessionClient {
   /** The time at which the last acknowledged heartbeat was sent (Clock.bootMs). */
   #answeredAtMs: number
   #roundTripMs = 0
-  /** The gateway that failed most recently. Other managers are tried first. */
+  /** The manager with which a session failed most recently. Other managers are tried first. */
   #avoided: NodeId | undefined
 
   constructor(options: SessionClientOptions) {
@@ -164,8 +174,9 @@ export class SessionClient {
       'session.table': {
         from: ['manager', 'newcomer'],
         handle: (peer, body) => {
-          // Accept member table changes only from the gateway, because a change that cannot be
-          // applied forces the node to open a new session.
+          // Accept changes to the member table only from the manager that holds the session.
+          // Another node could otherwise disrupt the session, because a change that cannot be
+          // applied forces this node to open a new session.
           if (this.#session?.gateway === peer.nodeId) this.#options.onTable(readTableChange(body))
         },
       },
@@ -176,7 +187,7 @@ export class SessionClient {
     return this.#isOpen
   }
 
-  /** How long no manager has responded. It is undefined while the session is open. */
+  /** The time since any manager last responded. It is undefined while the session is open. */
   get cutOffMs(): number | undefined {
     return this.#isOpen ? undefined : Math.round(this.#options.clock.bootMs() - this.#answeredAtMs)
   }
@@ -209,7 +220,10 @@ export class SessionClient {
     this.renew()
   }
 
-  /** Opens a new session. Call it when the information in the open request has changed. */
+  /**
+   * Opens a new session. Call it when the information that the node sends to open a session has
+   * changed.
+   */
   renew(): void {
     this.#avoided = undefined
     this.#failures = 0
@@ -232,7 +246,10 @@ export class SessionClient {
     if (volumes !== undefined) session.heldVolumes = volumes
   }
 
-  /** Handles a lost connection to a node, which closes the session if that node is the gateway. */
+  /**
+   * Handles a lost connection to another node. The session is closed if that node is the manager
+   * that holds the session.
+   */
   peerDown(nodeId: NodeId): void {
     if (this.#session?.gateway !== nodeId) return
     this.#lose(nodeId, 'the connection was closed')
@@ -290,8 +307,8 @@ export class SessionClient {
   }
 
   /**
-   * Chooses this node's own manager if possible, and otherwise prefers a manager that is already
-   * connected.
+   * Chooses the manager for the next session. It prefers the manager on this node, and then a
+   * manager that is already connected.
    */
   #chooseGateway(): NodeId | undefined {
     const { ownId, peers, clock } = this.#options
@@ -390,8 +407,8 @@ export class SessionClient {
     const { peers, clock, log } = this.#options
     let failure: unknown
     let complete = { seq: 0, atMs: clock.steadyMs() }
-    // The time at which a heartbeat should have been sent, so that it arrives when the leader wakes
-    // anyway.
+    // The ideal time at which the last heartbeat should have been sent. Later heartbeats are
+    // aligned with this time, so that they arrive when the leader wakes up for other work.
     let slotAtMs: number | undefined
     const sendHeartbeat = async (): Promise<void> => {
       const sent = this.#now()

@@ -1,6 +1,6 @@
-// Runs the worker state machine and performs its effects. The host runs executor operations, passes their
-// results and container events to the machine, updates the published ports, and sends status
-// reports through the session.
+// Runs the worker state machine and performs its effects. This file runs executor operations, and
+// passes their results and container events to the state machine. It also updates the published
+// ports and sends status reports through the session.
 
 import { hasCode, reasonOf } from '../../core/base/error.ts'
 import type { TaskId } from '../../core/base/id.ts'
@@ -70,8 +70,8 @@ export interface WorkerHostOptions {
 
 /**
  * How long non-urgent reports are delayed, so that they can be sent as one batch. Each batch costs
- * every manager a disk sync. Most containers start within this time, so one report covers all state
- * changes of a container.
+ * every manager a disk sync. Most containers start within this time, so one report covers all the
+ * state changes of a starting container.
  */
 const reportDelayMs = 1_000
 /**
@@ -138,7 +138,8 @@ export class WorkerHost {
   }
 
   /**
-   * Notifies the machine that a manager is reachable, or that none has responded for `silentMs`.
+   * Notifies the worker state machine that a manager is reachable, or that no manager has responded
+   * for `silentMs`.
    */
   setReached(isReached: boolean, silentMs: number): void {
     if (isReached) this.#dispatch({ type: 'sessionOpened', nowMs: this.#nowMs() })
@@ -146,14 +147,14 @@ export class WorkerHost {
   }
 
   /**
-   * Notifies the machine that the lease was renewed or has expired. Tasks that depend on an expired
-   * lease are stopped.
+   * Notifies the worker state machine that the lease was renewed or has expired. Tasks that depend
+   * on an expired lease are stopped.
    */
   setLease(isGood: boolean): void {
     this.#dispatch({ type: isGood ? 'leaseRenewed' : 'leaseEnded', nowMs: this.#nowMs() })
   }
 
-  /** Notifies the machine that this node's manager was locked or unlocked. */
+  /** Notifies the worker state machine that this node's manager was locked or unlocked. */
   setLocked(isLocked: boolean): void {
     this.#dispatch({ type: 'lockChanged', nowMs: this.#nowMs(), isLocked })
   }
@@ -181,8 +182,8 @@ export class WorkerHost {
   }
 
   /**
-   * Returns the host names that this node cannot serve over HTTPS because it has not received their
-   * keys.
+   * Returns the host names that this node cannot serve over HTTPS because it has not received the
+   * private keys of their certificates.
    */
   namesWithoutKey(): readonly string[] {
     return this.#options.machine.namesWithoutKey
@@ -212,7 +213,7 @@ export class WorkerHost {
     this.#setTimer()
   }
 
-  /** Sets the single timer for the machine's next deadline. */
+  /** Sets the single timer for the worker state machine's next deadline. */
   #setTimer(): void {
     this.#cancelTimer?.()
     this.#cancelTimer = undefined
@@ -424,16 +425,17 @@ export class WorkerHost {
   #processEnded(taskId: TaskId, pid: number): void {
     const nowMs = this.#nowMs()
     this.#dispatch({ type: 'processEnded', nowMs, taskId, pid })
-    // Finish draining now, or datagrams would be sent to the old address until the grace period
-    // expires.
+    // The process has exited, so stop draining its connections now. Otherwise UDP datagrams would
+    // be sent to the container's old address until the grace period expires.
     if (this.#draining.has(taskId)) void this.#options.ingress.drain(taskId, nowMs)
   }
 
-  /** Watches a running container for its exit, and provides DNS and VIPs on its networks. */
+  /** Watches a running container for its exit, and provides DNS and virtual IPs on its networks. */
   #follow(id: TaskId, started: Started | undefined): void {
     if (started === undefined || this.#closing.signal.aborted) return
-    // Containers of the built-in runtime are not watched, because that runtime frees a container's
-    // address only after it has seen the container exit.
+    // Only Docker containers need to be watched, to prevent traffic from going to a reused IP
+    // address. The built-in runtime frees a container's address only after it has seen the
+    // container exit.
     if (this.#options.executor.kind === 'docker') this.#ends.watch(id, started.container)
     if (started.endpoints.length === 0) return
     const networks = started.endpoints.map(({ networkId }) => networkId)
@@ -446,8 +448,8 @@ export class WorkerHost {
    */
   async #stop(task: Task, signal: AbortSignal): Promise<void> {
     const { clock, executor, ingress } = this.#options
-    // The grace period started when the lease expired, even if the machine was suspended at that
-    // time.
+    // For a task that depends on the node's lease, the stop grace period is counted from the expiry
+    // of the lease. This applies even if the computer was suspended at that time.
     const lateMs = isLeased(task) ? this.#options.leaseOverMs() : 0
     const graceMs = Math.max(0, stopGraceMsOf(task) - lateMs)
     const beganMs = clock.steadyMs()

@@ -1,6 +1,6 @@
-// Updates the alert state (`AlertState`) when conditions begin or end and when targets respond. The state
-// diagram is in core/object/alert.ts. Alerts that change together get the same timestamp
-// (`turnMs`), and are sent to each target as one message.
+// Updates the alert state (`AlertState`) when cluster problems (conditions) begin or end, and when
+// alert targets respond. The state diagram is in core/object/alert.ts. Alerts that change together
+// get the same timestamp (`turnMs`), and are sent to each target as one message.
 
 import { defined } from '../base/defined.ts'
 import type { SecretId } from '../base/id.ts'
@@ -15,11 +15,13 @@ export const emptyAlertState: AlertState = { alerts: [], targets: [] }
 /** The problems of the cluster at one moment. */
 export interface Observation {
   readonly nowMs: number
-  /** The conditions that can trigger an alert, with causes first. */
+  /**
+   * The cluster problems that can trigger an alert. Causes are listed before their consequences.
+   */
   readonly conditions: readonly Observed[]
   /**
-   * Reports whether an alert's condition still exists. A condition also counts as existing if it is
-   * now a consequence of another condition, or if it currently cannot be observed.
+   * Reports whether the problem behind an alert still exists. A problem also counts as existing if
+   * it is now a consequence of another problem, or if it currently cannot be observed.
    */
   readonly isThere: (alert: Alert) => boolean
 }
@@ -27,7 +29,10 @@ export interface Observation {
 export interface Observed {
   readonly condition: Condition
   readonly delayMs: number
-  /** The time at which this manager first saw the condition as a root cause. */
+  /**
+   * The time at which this manager first saw the problem as a root cause, rather than as a
+   * consequence of another problem.
+   */
   readonly seenAtMs: number
 }
 
@@ -40,8 +45,8 @@ interface Due {
 }
 
 /**
- * Sets the current targets. A new target must still receive all active alerts. `listeners` are the
- * targets that receive messages instead of heartbeats.
+ * Sets the current alert targets. All active alerts are marked as undelivered for a newly added
+ * target. `listeners` are the targets that receive messages instead of heartbeats.
  */
 export function withTargets(
   told: AlertState,
@@ -59,8 +64,9 @@ export function withTargets(
     owed: [...kept(alert.owed), ...(alert.state === 'over' ? [] : fresh)],
     missed: kept(alert.missed),
   }))
-  // A target that has nothing left to receive is not retried. No successful delivery would ever
-  // clear its error, so the error is cleared here.
+  // A failed delivery is not retried if the target has no undelivered messages left. Normally a
+  // successful delivery clears the target's error. No delivery will follow in this case, so the
+  // error is cleared here.
   const isIdle = (id: SecretId) =>
     listeners.includes(id) && !alerts.some(({ owed }) => owed.includes(id))
   const targets = ids.map((id) => statusOf(id) ?? { id })
@@ -72,8 +78,8 @@ function withoutFault({ id, last }: TargetStatus): TargetStatus {
 }
 
 /**
- * Applies the state changes that are due. `wakeAtMs` is the time of the next change if conditions
- * stay the same, or Infinity.
+ * Applies the alert state changes that are due. `wakeAtMs` is the time of the next change, assuming
+ * that the cluster's problems stay the same. It is Infinity if no change is scheduled.
  */
 export function advance(
   told: AlertState,
@@ -143,16 +149,17 @@ function beginningOf(
     missed: [],
   })
   if (before === undefined || before.state === 'over') {
-    // The alert is never due before `seenAtMs`. When a node returns, a task that has waited hours
-    // for that node briefly becomes a root cause, and must not trigger an alert immediately.
+    // The alert is never due before `seenAtMs`, even if the problem is much older. For example, a
+    // task may have waited hours for a node that is down. When the node returns, the waiting task
+    // briefly counts as a separate problem, which must not trigger an alert immediately.
     return { atMs: Math.max(condition.sinceMs + delayMs, seenAtMs), heldUntilMs, make: begin }
   }
   if (before.state === 'flapping') {
     const atMs = (before.againAtMs ?? before.turnMs) + flappingMs
     return { atMs, heldUntilMs, make: (turnMs) => begin(turnMs, [turnMs]) }
   }
-  // A recurrence counts toward flapping only if the condition has a delay. Otherwise each restart
-  // of a failing task would count.
+  // A problem that comes back counts toward flapping only if its alert rule has a delay. Otherwise
+  // each restart of a failing task would count.
   const { againAtMs, ...rest } = before
   if (againAtMs === undefined || delayMs === 0) return undefined
   const count = (turnMs: number): Alert => {
@@ -179,8 +186,8 @@ function factsOf(condition: Condition) {
 
 function endOf(alert: Alert, listeners: readonly SecretId[]): Due | undefined {
   const { state, goneAtMs, kind } = alert
-  // An alert whose kind only a newer version knows is left unchanged, because this leader cannot
-  // determine whether it is resolved.
+  // If only a newer Skep version knows this kind of alert, the alert is left unchanged. This leader
+  // cannot determine whether it is resolved.
   if (state === 'over' || goneAtMs === undefined || ruleOf(kind) === undefined) return undefined
   const atMs = goneAtMs + (state === 'flapping' ? flappingMs : quietMs)
   const make = (turnMs: number): Alert => {
@@ -201,8 +208,8 @@ function gatheredAtMs(dues: readonly Due[]): number {
 }
 
 /**
- * Stores an alert at the end of the map, so that messages keep the order of the conditions. If the
- * map is full, the oldest alert is dropped.
+ * Stores an alert at the end of the map, so that messages list alerts in the same order as the
+ * problems. If the map is full, the oldest alert is dropped.
  */
 function keep(alerts: Map<string, Alert>, alert: Alert): void {
   alerts.delete(alert.id)
@@ -224,8 +231,8 @@ export function undeliveredAlerts({ alerts }: AlertState, target: SecretId): rea
 }
 
 /**
- * Records that a target accepted the message with the timestamp `turnMs`, or a heartbeat if
- * `turnMs` is absent.
+ * Records that an alert target accepted the message with the timestamp `turnMs`. If `turnMs` is
+ * absent, the target accepted a heartbeat.
  */
 export function withSuccess(
   told: AlertState,

@@ -28,8 +28,8 @@ export interface Sender {
 }
 
 /**
- * The size limit for the text of one condition. It ensures that a message has room for both its
- * first condition and the reason for a delay.
+ * The size limit for the description of one problem. It leaves room in an alert message for the
+ * first problem and for a note that explains why the message was delayed.
  */
 const sentencesBytesMax = 900
 const commandBytesMax = 300
@@ -37,7 +37,9 @@ const titleCharactersMax = 200
 /** A message that is delayed by more than this includes the reason for the delay. */
 const lateMs = minuteMs
 
-/** Formats a condition with its consequences, followed by the suggested command on a new line. */
+/**
+ * Formats a cluster problem with its consequences, followed by the suggested command on a new line.
+ */
 export function textOf({ message, follows, help, command }: Condition): string {
   // The help text is included only if there is a command for it to explain.
   const advice = command === undefined || help === undefined ? [] : [help]
@@ -118,8 +120,8 @@ function wordsOf(alert: Alert, view: Pick<View, 'get'>): Words {
 }
 
 /**
- * Describes how a condition ended. If the user removed or drained the affected object, the text
- * must not claim a recovery.
+ * Describes how a problem ended. If the user removed or drained the affected object, the text must
+ * not claim a recovery.
  */
 function endWords({ kind, nodeId, serviceId }: Alert, view: Pick<View, 'get'>): string {
   if (serviceId !== undefined) {

@@ -1,6 +1,6 @@
-// Combines the stored alert state with the state that a manager keeps only in memory: the
-// deliveries in progress, the retry times, and when each condition was first seen. Each target has
-// its own retry schedule.
+// Combines the stored alert state with the state that a manager keeps only in memory. That state
+// consists of the deliveries in progress, the retry times, and the time at which each problem was
+// first seen. Each alert target has its own retry schedule.
 
 import type { SecretId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
@@ -66,7 +66,9 @@ export class Outbox {
     return this.#told
   }
 
-  /** The time at which `look` must be called again, even if the conditions do not change. */
+  /**
+   * The time at which `look` must be called again, even if the cluster's problems do not change.
+   */
   get lookAtMs(): number {
     return this.#lookAtMs
   }
@@ -76,7 +78,7 @@ export class Outbox {
     return Math.min(...this.#targets.map((target) => this.#sendAtMs(target)))
   }
 
-  /** Updates the state with the current targets and conditions. */
+  /** Updates the alert state with the current alert targets and cluster problems. */
   look(
     all: Conditions,
     options: { readonly view: View; readonly targets: readonly Secret[]; readonly nowMs: number },
@@ -89,8 +91,8 @@ export class Outbox {
       const delayMs = delayOf(view, found)
       if (delayMs === undefined) return []
       const before = this.#observed.get(found.id)
-      // The earliest start time is kept, because an alert would never become due if its start time
-      // kept advancing.
+      // Keep the earliest known start time of the problem. The alert delay is counted from that
+      // time, so the alert would never fire if the start time kept advancing.
       const sinceMs = Math.min(found.sinceMs, before?.condition.sinceMs ?? nowMs)
       return { condition: { ...found, sinceMs }, delayMs, seenAtMs: before?.seenAtMs ?? nowMs }
     })
@@ -154,7 +156,7 @@ export class Outbox {
 }
 
 /**
- * Returns a function that reports whether an alert is still active. A condition that cannot be
+ * Returns a function that reports whether an alert is still active. A problem that cannot be
  * observed is assumed to continue.
  */
 function presenceIn({ conditions, moreCount }: Conditions, view: View): (alert: Alert) => boolean {
@@ -164,7 +166,7 @@ function presenceIn({ conditions, moreCount }: Conditions, view: View): (alert: 
     if (there.has(id)) return true
     if (goneAtMs !== undefined) return false
     const node = view.get('node', nodeId)
-    // A node that is down does not report the state of its disk and ports, so its other conditions
+    // A node that is down does not report the state of its disk and ports, so its other problems
     // cannot be observed.
     const isMute = kind !== 'node' && node?.status.state === 'down' && !hasLeft(node)
     return isMute || moreCount > 0 || (hasCut && serviceId !== undefined)

@@ -1,5 +1,5 @@
-// Builds the HTTP request for an alert target according to the value of its label, and interprets
-// the response.
+// Builds the HTTP request for an alert target, and interprets the response. A label on the target's
+// secret selects the request format.
 
 import { encodeBase64 } from '../base/base64.ts'
 import { encodeText, sanitizeText } from '../base/text.ts'
@@ -47,8 +47,8 @@ function ntfyRequest({ cluster, title, text, isUrgent }: AlertMessage): AlertReq
  */
 function encodeHeader(text: string): string {
   if (/^[ -~]*$/.test(text) && !text.includes('=?')) return text
-  // An encoded word contains whole characters (section 5.3) and is at most 75 bytes long (section
-  // 2), so eleven 4-byte characters fit.
+  // An RFC 2047 encoded word must contain whole characters (section 5.3) and is at most 75 bytes
+  // long (section 2). After base64 encoding, that is enough for eleven 4-byte characters.
   const words = text.match(/.{1,11}/gsu) ?? []
   return words.map((word) => `=?UTF-8?B?${encodeBase64(encodeText(word))}?=`).join(' ')
 }

@@ -1,34 +1,41 @@
-// Defines which conditions trigger an alert, after what delay, and how their resolution is worded.
+// Defines which cluster problems (conditions) trigger an alert, and after what delay. It also
+// defines the text that announces the end of each problem.
 
 import { hourMs, minuteMs } from '../base/time.ts'
 import { shutDownMessage } from '../object/node.ts'
 import type { Condition, ConditionKind } from '../status/condition.ts'
 import type { View } from '../store/view.ts'
 
-/** Changes within this interval are sent in one message. */
+/** Alert changes that occur within this interval are sent in one message. */
 export const gatherMs = 10_000
-/** An alert is resolved when its condition has been absent for this long. */
+/** An alert is resolved when its problem has been absent for this long. */
 export const quietMs = 5 * minuteMs
 /**
- * An alert that fires this often within `flappingMs` is flapping. Flapping ends after `flappingMs`
- * without a change.
+ * An alert counts as flapping if it fires this many times within `flappingMs`. Flapping ends after
+ * `flappingMs` without a change.
  */
 export const flappingCount = 3
 export const flappingMs = hourMs
 
 export interface AlertRule {
-  /** How long the condition must last before the alert fires. */
+  /** How long the problem must last before the alert fires. */
   readonly delayMs: number
-  /** Overrides the subject of the condition. Receivers may match on it, so it must not change. */
+  /**
+   * Overrides the name of the affected object in the alert. Programs that receive alerts may filter
+   * on this text, so it must not change.
+   */
   readonly subject?: string
-  /** Replaces the subject at the start of a sentence. */
+  /** The form of the alert's subject to use at the start of a sentence. */
   readonly sentenceSubject?: string
   /** The phrases that follow the subject, as in "edge-3 is up again" and "edge-3 was down". */
   readonly over: string
   readonly was: string
 }
 
-/** The rule for each kind. A kind without a rule is shown in the status but triggers no alert. */
+/**
+ * The alert rule for each kind of problem. A problem without a rule is shown in the cluster status
+ * but triggers no alert.
+ */
 const rules: Readonly<Record<ConditionKind, AlertRule | undefined>> = {
   node: { delayMs: minuteMs, over: 'is up again', was: 'was down' },
   leader: {
@@ -38,7 +45,8 @@ const rules: Readonly<Record<ConditionKind, AlertRule | undefined>> = {
     over: 'is available again',
     was: 'was unavailable',
   },
-  // No delay is needed, because the condition begins only with the third consecutive failure.
+  // No delay is needed, because this problem is reported only after the task's third consecutive
+  // failure.
   'task-fails': { delayMs: 0, over: 'is no longer failing', was: 'was failing' },
   'task-waits': { delayMs: minuteMs, over: 'is no longer pending', was: 'was pending' },
   update: { delayMs: 0, over: 'no longer has a paused update', was: 'had a paused update' },
@@ -64,8 +72,9 @@ const rules: Readonly<Record<ConditionKind, AlertRule | undefined>> = {
     was: 'had an expiring or expired certificate',
   },
   host: { delayMs: 5 * minuteMs, over: 'is working again', was: 'had a problem' },
-  // This condition needs no alert of its own. If a manager is lost, the alert for its node reports
-  // the loss. If no node is down, the manager was drained for maintenance.
+  // A problem with the managers needs no alert of its own. If a manager is lost, its node is down,
+  // which already triggers an alert. If no node is down, the manager was deliberately drained for
+  // maintenance.
   managers: undefined,
   machine: undefined,
   'alert-target': undefined,
@@ -73,16 +82,16 @@ const rules: Readonly<Record<ConditionKind, AlertRule | undefined>> = {
 }
 
 /**
- * Returns the rule for a kind. Returns undefined if the kind triggers no alert or is known only to
- * a newer version.
+ * Returns the alert rule for a kind of problem. Returns undefined if that kind triggers no alert or
+ * is known only to a newer Skep version.
  */
 export function ruleOf(kind: string): AlertRule | undefined {
   return Object.hasOwn(rules, kind) ? rules[kind as ConditionKind] : undefined
 }
 
 /**
- * Returns how long a condition must last before its alert fires, or undefined if it triggers no
- * alert.
+ * Returns how long a problem must last before its alert fires, or undefined if the problem triggers
+ * no alert.
  */
 export function delayOf(view: Pick<View, 'get'>, condition: Condition): number | undefined {
   const { kind, nodeId = '', follows } = condition

@@ -46,8 +46,8 @@ export function holdsAddresses(view: View, task: Task): boolean {
 }
 
 /**
- * Allocates addresses in one draft. Do not use the address book after the draft has been proposed
- * or discarded.
+ * Allocates IP addresses within one draft (a set of uncommitted changes to the store). Do not use
+ * this object after the draft has been proposed to Raft or discarded.
  */
 export interface AddressBook {
   /**

@@ -52,7 +52,10 @@ const prefix6 = 64
 interface Obstacle {
   readonly subnet: Cidr
   readonly text: string
-  /** True for a worker's route, which is avoided if possible but never blocks an allocation. */
+  /**
+   * True if the subnet is a route that a worker reported. Such a subnet is avoided if possible, but
+   * never blocks an allocation.
+   */
   readonly isAvoidable?: boolean
 }
 
@@ -101,8 +104,8 @@ function obstaclesOf(view: View): readonly Obstacle[] {
 }
 
 /**
- * Returns the subnets of removed networks. Such a subnet stays reserved until its last task has
- * stopped.
+ * Returns the subnets of removed networks that tasks still use. Such a subnet stays reserved until
+ * its last task has stopped.
  */
 function subnetsHeldByTasks(view: View): readonly Obstacle[] {
   return view.all('task').flatMap((task) =>
@@ -196,7 +199,10 @@ function localPool(id: ClusterId | undefined): Cidr {
   return { ip: { version: 6, value: (0xfdn << 120n) | (bits << 80n) }, prefix: 48 }
 }
 
-/** Returns the first subnet of the pool, at or after `fromValue`, that overlaps no obstacle. */
+/**
+ * Returns the first subnet of the pool, at or after `fromValue`, that does not overlap any subnet
+ * that is already in use.
+ */
 function firstFree(
   pool: Cidr,
   options: {

@@ -1,7 +1,7 @@
 // Allocates the published ports of services. A requested port is checked against all other
 // services, and an unspecified port is chosen from the dynamic range. An ingress port is reserved
-// on the whole cluster. A host-mode port is reserved on one node, so here it conflicts only with
-// ingress ports; the scheduler handles conflicts between tasks.
+// on the whole cluster. A host-mode port is reserved on only one node, so this file checks it only
+// against ingress ports. The scheduler handles conflicts between the host-mode ports of tasks.
 
 import { CodedError } from '../base/error.ts'
 import type { ServiceId } from '../base/id.ts'

@@ -1,6 +1,6 @@
-// Finds the node routes that conflict with an overlay network. A node must not join an overlay
-// network that overlaps one of its local networks, because its containers or its neighbours would
-// become unreachable.
+// Finds the routes of a node that conflict with an overlay network. A node must not join an overlay
+// network that overlaps one of its local networks. Otherwise it could not reach either the
+// containers or the other machines on that local network.
 
 import { type Cidr, overlaps, parseCidr } from '../base/address.ts'
 import { limits } from '../base/limits.ts'
@@ -16,8 +16,8 @@ export interface OccupiedSubnet {
 /** Matches Skep's own interfaces, which are the bridges of overlay networks. */
 const ownInterface = /^s[kt]-/
 /**
- * A route with a shorter prefix is a default route (0.0.0.0/0, or the two halves that a VPN sets),
- * not a local network.
+ * The shortest prefix that counts as a local network. A route with a shorter prefix is a default
+ * route: either 0.0.0.0/0, or one of the two /1 routes that a VPN sets.
  */
 const prefixMin = 8
 const unroutable = ['127.0.0.0/8', '169.254.0.0/16', '224.0.0.0/4', '::1/128', 'fe80::/10']

@@ -171,7 +171,7 @@ const isInLoopbackRange = within('127.0.0.0/8', '::1/128')
 
 /**
  * Returns a function that reports whether an address is in one of the subnets. The subnets are
- * parsed on first use, which saves every CLI command half a millisecond.
+ * parsed on first use instead of at startup, which saves half a millisecond in every CLI command.
  */
 function within(...texts: readonly string[]): (ip: Ip) => boolean {
   let subnets: readonly Cidr[] | undefined

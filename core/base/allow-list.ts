@@ -77,7 +77,8 @@ export interface Allowed<T> {
 /** Returns a copy of the value that contains only the parts that the rules allow. */
 export function allowed<T extends object>(value: T, rules: Rules<T>): Allowed<T> {
   const missing = new Set<string>()
-  // The cast is safe because the rules mirror the type and omit only optional fields.
+  // The cast is safe because the rules have the same structure as the type and omit only optional
+  // fields.
   const left = partOf(value, rules as AnyRule, missing) as T
   return { value: left, missing: [...missing] }
 }

@@ -159,8 +159,8 @@ export function nextTime(
   const firstDay = Math.floor((afterMs + offsetMs) / dayMs) - 1
   for (let day = firstDay; day <= firstDay + daysSearched; day++) {
     const found = firstOf(cron, { day, afterMs, offsetAt })
-    // Check the next day too, because a clock change may delay a run until after the first run of
-    // the next day.
+    // Check the next day too. A daylight saving change may delay one of this day's runs so much
+    // that the next day's first run comes earlier.
     if (found < Infinity) return Math.min(found, firstOf(cron, { day: day + 1, afterMs, offsetAt }))
   }
   return undefined

@@ -45,16 +45,19 @@ export const limits = {
   /** The largest MTU, which is the maximum size of an IP packet. */
   mtuMax: 65_535,
 
-  /** The size of one service spec. The spec is copied into each task of the service. */
+  /** The maximum size of one service spec. The spec is copied into each task of the service. */
   serviceSpecBytesMax: 1024 * 1024,
-  /** The number of tasks in one service. Each task takes a few kB of memory on every manager. */
+  /**
+   * The maximum number of tasks in one service. Each task takes a few kB of memory on every
+   * manager.
+   */
   replicasMax: 10_000,
   /**
-   * The number of nodes in a cluster. Every node holds the full member table and rejects a longer
-   * table.
+   * The maximum number of nodes in a cluster. Every node stores the table of all cluster members,
+   * and rejects a table with more entries than this.
    */
   nodesMax: 20_000,
-  /** The number of labels on one object. */
+  /** The maximum number of labels on one object. */
   labelsMax: 1_000,
   /**
    * The length of a label key. DNS-style keys have at most 253 characters, but some users put paths
@@ -80,11 +83,12 @@ export const limits = {
   /** The number of routes (host name plus path) in a cluster. Every node holds all routes. */
   hostRoutesMax: 4_000,
   /**
-   * The number of listening ports that a node reports for a container. A long list is not useful,
-   * because the user must choose a port as soon as there are two.
+   * The maximum number of listening ports that a node reports for a container. A long list is not
+   * useful, because Skep selects a port automatically only if there is exactly one. Otherwise the
+   * user must choose.
    */
   listeningPortsMax: 16,
-  /** The length of a route's path. */
+  /** The maximum length of the URL path in an HTTP route. */
   hostPathCharactersMax: 255,
   /**
    * The minimum number of Raft entries between snapshots. With a lower value, a manager would do
@@ -101,8 +105,8 @@ export const limits = {
   /** A volume's name is used as a directory name, which has this length limit. */
   volumeNameCharactersMax: 255,
   /**
-   * The number of task slots that a volume remembers by name. Without a limit, the slots of removed
-   * services would accumulate.
+   * The maximum number of task slots (service replicas) that are recorded as users of a volume.
+   * Without a limit, the slots of removed services would accumulate.
    */
   volumeSlotsMax: 1_000,
   /** The number of registries for which the cluster stores credentials. */
@@ -115,8 +119,8 @@ export const limits = {
   /** The number of combinations of host name and path in one Traefik rule. */
   ruleMatchesMax: 100,
   /**
-   * The number of Traefik or Caddy routers and paths for one host name. Each is compared with all
-   * the others, which takes quadratic time.
+   * The maximum number of Traefik or Caddy routers and paths for one host name. Each is compared
+   * with all the others, which takes quadratic time.
    */
   claimsPerNameMax: 200,
   /**
@@ -172,13 +176,13 @@ export const limits = {
   /** The longest heartbeat period, chosen so that a lost node is noticed within about an hour. */
   heartbeatPeriodNsMax: 3_600_000_000_000,
   /**
-   * The number of previous cluster keys that are kept for nodes that were offline. Each manual key
-   * rotation adds one key.
+   * The maximum number of previous cluster keys that are kept for nodes that were offline during a
+   * key rotation. Each manual key rotation adds one key.
    */
   formerKeysMax: 16,
   /**
-   * The nesting depth and total number of included or extended Compose files. Typical projects have
-   * only a few.
+   * The limits on the nesting depth and on the total number of included or extended Compose files.
+   * Typical projects have only a few such files.
    */
   composeDepthMax: 20,
   composeFilesMax: 200,
@@ -197,14 +201,15 @@ export const limits = {
   /** The number of visible browser tabs. Each tab holds up to five connections to the agent. */
   uiStreamsMax: 16,
   /**
-   * The number of concurrent commands from the web UI, and how long each command waits for its
-   * service.
+   * The limits on the number of concurrent commands from the web UI, and on how long each command
+   * waits for a service change to finish.
    */
   uiCommandsMax: 8,
   uiCommandMs: 30 * 60_000,
   /**
-   * `uiRequestsMax` limits the concurrent requests to each of the web UI's other routes.
-   * `uiConnectionsMax` limits the connections to `agent ui`. A browser opens six connections.
+   * `uiRequestsMax` limits the concurrent requests to each HTTP route of the web UI, except for
+   * streams and commands. `uiConnectionsMax` limits the connections to `agent ui`. A browser opens
+   * six connections.
    */
   uiRequestsMax: 48,
   uiConnectionsMax: 128,
@@ -216,7 +221,7 @@ export const limits = {
   /** The number of services in one node's usage history. Each service takes 4 to 5 kB. */
   historyServicesMax: 64,
   /**
-   * The number of problems that are listed, and the number of consequences that are listed for each
+   * The maximum number of problems that the cluster status lists, and of consequences for each
    * problem. Any others are only counted.
    */
   conditionsMax: 100,

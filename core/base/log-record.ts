@@ -16,7 +16,7 @@ export interface LogRecord {
 }
 
 /**
- * The logging function of net and agent. It takes the parts of a LogRecord and writes them
- * immediately.
+ * The logging function that the `net` and `agent` layers use. It takes the parts of a LogRecord and
+ * writes them immediately.
  */
 export type Log = (level: Level, event: string, fields?: LogFields) => void

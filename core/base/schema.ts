@@ -136,8 +136,8 @@ export function int(bounds: { readonly min: number; readonly max: number }): Cod
 }
 
 /**
- * Formats a bound with all of its digits. A double cannot represent 2^63 - 1 or 2^64 - 1, so the
- * next power of two stands for each of these limits.
+ * Formats a minimum or maximum with all of its digits. A double cannot represent 2^63 - 1 or 2^64 -
+ * 1, so these limits are passed as 2^63 and 2^64.
  */
 function formatBound(bound: number): string {
   if (bound === 2 ** 63 || bound === 2 ** 64) return String(BigInt(bound) - 1n)
@@ -181,7 +181,7 @@ export function array<T>(item: Codec<T>): Codec<readonly T[]> {
 
 /**
  * Returns a codec for a map with arbitrary keys, which are written in sorted order. The key
- * `__proto__` is rejected, because not every encoding can carry it.
+ * `__proto__` is rejected, because some serialization formats cannot carry that key.
  */
 export function record<T>(item: Codec<T>): Codec<Readonly<Record<string, T>>> {
   return {

@@ -27,7 +27,8 @@ const dayMs = 24 * hourMs
  * offset at any time.
  */
 export function wallClock(day: number, offsetAt: (atMs: number) => number): WallClock {
-  // The interval covers the day in every zone from UTC-12 to UTC+14, with a margin of one hour.
+  // This UTC interval contains the local day in every zone from UTC-12 to UTC+14, with a margin of
+  // one hour.
   let [from, to] = [day * dayMs - 15 * hourMs, (day + 1) * dayMs + 13 * hourMs]
   const [beforeMs, afterMs] = [offsetAt(from), offsetAt(to)]
   if (beforeMs === afterMs) return { beforeMs, afterMs, changeAtMs: Infinity }

@@ -90,8 +90,8 @@ export function storeAccountUrl(
 }
 
 /**
- * Raises the cluster's state level and returns the cluster. The higher level ensures that no
- * manager with an older version drops the certificate fields.
+ * Raises the cluster's state level (data format version) and returns the cluster. The higher level
+ * excludes managers with an older version, which would drop the certificate fields.
  */
 function clusterOf(draft: Draft): Cluster {
   if (draft.cluster() !== undefined) requireLevel(draft, levelOfKind.certificate)

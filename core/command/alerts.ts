@@ -35,8 +35,8 @@ export function storeAlertState(
 }
 
 /**
- * Returns the oldest version of the cluster object that differs from the current version only in
- * `told`.
+ * Returns the version of the cluster object, ignoring later changes that affected only the alert
+ * state (`told`).
  */
 export function settingsVersionOf({ told, version }: Cluster): number {
   return told?.versions.to === version ? told.versions.from : version

@@ -32,8 +32,8 @@ type Of<Step extends string> = Extract<Command, { type: `certificate.${Step}` }>
 type Attempted = Certificate & Required<Pick<Certificate, 'manager'>>
 
 /**
- * The first `promptTries` retries follow a DNS change immediately. Later retries wait for
- * `dnsPauseMs`, because CAs allow only five failures per hour.
+ * The number of certificate attempts that are retried immediately after a DNS change. Later retries
+ * wait for `dnsPauseMs`, because CAs allow only five failures per hour.
  */
 const promptTries = 3
 const dnsPauseMs = 15 * minuteMs
@@ -56,9 +56,9 @@ export function storeOrder(
   const wallMs = wallMsOf(draft, context)
   const aheadMs = wallMs - (authorityMs ?? wallMs)
   if (Math.abs(aheadMs) > clockSkewMsMax) {
-    // The leader's clock differs too much from the CA's clock, so stop here. The leader's clock
-    // decides when a certificate is due, and a wrong clock would consider each new certificate due
-    // as well.
+    // Fail the attempt, because the leader's clock differs too much from the CA's clock. The
+    // leader's clock decides when a certificate must be renewed. With a wrong clock, each new
+    // certificate would be renewed again immediately.
     const managerId = context.leader?.id ?? certificate.manager.id
     return fail(draft, certificate, { fault: { type: 'clock', aheadMs }, managerId, wallMs })
   }
@@ -214,8 +214,8 @@ export function storeRenewalWindow(
 }
 
 /**
- * Stores a certificate from the internal CA. Throws `conflict` unless a certificate with these dates
- * was requested.
+ * Stores a certificate from the internal CA. Throws `conflict` unless a certificate with the same
+ * validity dates was requested.
  */
 export function storeSigned(draft: Draft, command: Of<'signed'>): CommandAnswer {
   const { name, chain, key, startMs, endMs } = command

@@ -71,13 +71,13 @@ export function updateCluster(
   return { id: cluster.id, warnings: [] }
 }
 
-/** The first state level at which agents support the cluster's name label. */
+/** The first state level (data format version) that supports the label with the cluster's name. */
 const nameLevel = 3
 
 /**
- * Rejects a new cluster name while any manager runs too old a version. The name is stored in a
- * label that such a manager does not know. As the leader, that manager would reject every later
- * settings change, including token rotation.
+ * Rejects a new cluster name while any manager runs a version that is too old. The name is stored
+ * in a label that such a manager does not know. If that manager became the leader, it would reject
+ * every later settings change, including token rotation.
  */
 function checkNameIsKnown(draft: Draft, name: string | undefined): void {
   if (name === undefined || name === draft.cluster()?.spec.labels[nameLabel]) return
@@ -87,9 +87,9 @@ function checkNameIsKnown(draft: Draft, name: string | undefined): void {
 }
 
 /**
- * Returns the key fields after a rotation, with the current key added to the former keys. The
- * caller checks the cluster's version, which ensures that no other rotation has happened since the
- * new key was signed.
+ * Returns the cluster's key fields after a key rotation, with the current key added to the former
+ * keys. The caller must check the version of the cluster object. That check ensures that no other
+ * rotation has happened since the new key was signed.
  */
 function rotatedKey(
   { key, formerKeys = [] }: Cluster,
@@ -128,8 +128,8 @@ export function recoverCluster(
 }
 
 /**
- * Returns the unlock key to use from now on: none without autolock, otherwise the existing key or
- * the new key.
+ * Returns the unlock key to use from now on, or undefined if autolock is off. The existing key is
+ * kept unless it is being rotated.
  */
 function unlockKeyOf(
   cluster: Cluster,

@@ -1,5 +1,6 @@
-// Defines what a command needs in addition to the draft: randomness for IDs, and Raft's knowledge
-// of the managers. The time and the log index come from the draft.
+// Defines the context of a command: a random generator for IDs, and what Raft knows about the
+// managers. The time and the log index are not part of the context. They come from the draft, which
+// collects the command's changes.
 
 import type { NodeId } from '../base/id.ts'
 import type { Random } from '../base/random.ts'

@@ -1,7 +1,7 @@
 // Implements the setting that makes Skep read Traefik or Caddy labels. The setting cannot be
-// combined with a service that publishes port 80 or 443, such as the proxy itself. Skep's own
-// routes take precedence on those ports. Requests would therefore bypass the proxy, and any proxy
-// configuration that is not in labels would have no effect.
+// combined with a service that publishes port 80 or 443, such as Traefik or Caddy itself. Skep's
+// own routes take precedence on those ports. Requests would therefore bypass Traefik or Caddy, and
+// any of their configuration that is not in labels would have no effect.
 
 import { CodedError } from '../base/error.ts'
 import type { Cluster, HostLabels } from '../object/cluster.ts'

@@ -1,6 +1,6 @@
-// Checks the host names of a service against the rest of the cluster. A route belongs to the first
-// service that claims it, the number of routes is limited, and a certificate secret must exist for
-// as long as it is used.
+// Checks the host names of a service against the rest of the cluster. A route (a host name and
+// path) belongs to the first service that claims it. The number of routes is limited. A secret that
+// holds a certificate must exist for as long as a service uses it.
 
 import { CodedError } from '../base/error.ts'
 import type { ServiceId } from '../base/id.ts'
@@ -18,9 +18,10 @@ import type { View } from '../store/view.ts'
 import { checkWebPorts } from './host-labels.ts'
 
 /**
- * Checks the host names of a spec before a service adopts it. `id` is undefined for a new service.
- * Throws `already-exists` if another service has a route, `invalid-argument` for too many routes or a
- * missing secret, and `failed-precondition` if a manager is too old.
+ * Checks the host names of a spec before the spec is stored in a service. `id` is undefined for a
+ * new service. Throws `already-exists` if another service has one of the same routes. Throws
+ * `invalid-argument` for too many routes or a missing secret, and `failed-precondition` if a
+ * manager's version is too old.
  */
 export function checkHosts(draft: Draft, spec: ServiceSpec, id: ServiceId | undefined): void {
   checkWebPorts(draft, spec)

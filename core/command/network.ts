@@ -1,6 +1,7 @@
-// Implements the commands for cluster networks and attachments. A network gets all of its
-// allocations when it is created, never changes, and cannot be removed while it is in use. An
-// attachment is an address that a node requests for a standalone container.
+// Implements the commands for cluster networks and attachments. A network gets its subnets,
+// gateways and virtual network identifier when it is created. It never changes afterwards, and
+// cannot be removed while it is in use. An attachment is an address that a node requests for a
+// standalone container.
 
 import { createAddressBook } from '../allocate/addresses.ts'
 import { mayUseMac } from '../allocate/mac.ts'

@@ -43,16 +43,16 @@ interface TaskContext {
 }
 
 const statusRules: Rules<TaskStatus, TaskContext> = {
-  // A task that stopped although the managers did not request it counts as failed, so that the
-  // restart policy applies.
+  // If a task stopped without a request from the managers, it counts as failed, so that the restart
+  // policy applies.
   state: (state, { task }) =>
     state === 'shutdown' && isWanted(task) && !isLeased(task) ? 'failed' : state,
   atMs: sinceCreation,
   runningSinceMs: sinceCreation,
   message: own,
   error: own,
-  // A container ID that another task already has is dropped, so that requests for the ID keep going
-  // to the node that reported it first.
+  // Drop the reported container ID if another task already has that ID. Requests for the container
+  // then keep going to the node that reported the ID first.
   container: (container, { draft, task }) =>
     draft.tasksOfContainer(container.id).some(({ id }) => id !== task.id) ? undefined : container,
   ports: (ports, { task }) =>
@@ -65,16 +65,16 @@ const statusRules: Rules<TaskStatus, TaskContext> = {
       ),
     ),
   addresses: own,
-  // Other nodes pass this port along when they forward clients. A false port is harmless, because
-  // the worker itself chooses the destination address.
+  // Other nodes send this port number to the worker when they forward client connections to it. A
+  // false port is harmless, because the worker itself chooses the destination address.
   listening: own,
   endpoints: (endpoints, { draft, task }) =>
     endpoints.flatMap((endpoint) => ownEndpoint(draft, task, endpoint)),
 }
 
 const descriptionRules: Rules<NodeDescription, Draft> = {
-  // These fields decide which tasks the node gets, even if the node lies. docs/security.md
-  // documents this risk.
+  // These fields affect which tasks are scheduled on the node, and a node can lie about them.
+  // docs/security.md documents this risk.
   hostname: own,
   platform: own,
   resources: own,
@@ -82,7 +82,8 @@ const descriptionRules: Rules<NodeDescription, Draft> = {
   runtime: own,
   agentVersion: own,
   agentCommit: own,
-  // The state level matters only for managers (core/store/level.ts).
+  // The supported state level (data format version) matters only if the node is a manager
+  // (core/store/level.ts).
   stateLevel: own,
   // Other nodes connect to this port. A false port is harmless, because the handshake verifies the
   // node's identity (core/dispatch/node-hosts.ts).
@@ -90,7 +91,7 @@ const descriptionRules: Rules<NodeDescription, Draft> = {
   // False routes can exclude only the reporting node from a network, never another node
   // (core/allocate/networks.ts).
   network: condensedRoutes,
-  // These fields are only displayed as the node's own report.
+  // These fields are used only for display, as information that the node reported about itself.
   fullDisk: own,
   findings: own,
   deafPorts: (ports, draft) => {
@@ -135,7 +136,8 @@ function restrict<Report extends object, Subject>(
 }
 
 /**
- * Clamps a reported time between the task's creation and the current time on the leader's clock.
+ * Clamps a reported time to the range from the task's creation to the current time on the leader's
+ * clock.
  */
 function sinceCreation(atMs: number, { draft, task }: TaskContext): number {
   return Math.min(draft.nowMs, Math.max(task.createdAtMs, atMs))

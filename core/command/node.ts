@@ -181,7 +181,7 @@ export function removeNode(
   return { id: node.id, warnings: [] }
 }
 
-/** Undoes the join of a node that never sent its description. */
+/** Removes a node that started to join the cluster but never sent its description. */
 export function forgetNode(
   draft: Draft,
   command: Extract<Command, { type: 'node.forget' }>,

@@ -64,8 +64,8 @@ export function updateSecret(
   validateSecretChange('secret', secret.spec, command.spec)
   checkVersion(secret, command.version)
   checkTargetCount(draft, command.spec)
-  // The current version of a stack's certificate secret is found through this label, so the label
-  // must not change while a host name uses the secret.
+  // A stack can have several versions of a certificate secret, and this label is used to find the
+  // current version. The label must therefore not change while a host name uses the secret.
   const versionOf = secret.spec.labels[versionLabel]
   if (versionOf !== undefined && versionOf !== command.spec.labels[versionLabel]) {
     refuseInUse(secret, hostSecretUsers(draft, secret))

@@ -29,8 +29,8 @@ import { checkHosts, hostWarnings } from './hosts.ts'
 import { checkVersion } from './version.ts'
 
 /**
- * The state level that introduced named time zones. Older agents treat a schedule with a named zone
- * as corrupt.
+ * The state level (data format version) that introduced named time zones. Older agents treat a
+ * schedule with a named zone as corrupt.
  */
 const timeZonesLevel = 2
 

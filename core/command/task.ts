@@ -8,9 +8,9 @@ import type { Command, CommandAnswer } from './command.ts'
 import { acceptedStatus } from './node-restriction.ts'
 
 /**
- * Stores the reported task states. A task's state never moves backwards. Reports from removed nodes
- * are ignored, and so are reports about deleted tasks or other nodes' tasks. The node learns the
- * correct state from its assignments.
+ * Stores the reported task states. A task's state never moves backwards. A report is ignored if its
+ * node was removed, or if the task was deleted or belongs to another node. The reporting node
+ * learns the correct state from its assignments.
  */
 export function reportTasks(
   draft: Draft,

@@ -27,10 +27,10 @@ export function startVolumeTracking(draft: Draft): CommandAnswer {
 /**
  * Updates the stored volume locations from a node's report.
  *
- * A reported volume is marked as created. A planned volume that is absent, and that no task can
- * still create, is forgotten, because its tasks would otherwise wait forever. A volume that existed
- * and is now absent stays recorded, because its disk may return. A volume that no task has used is
- * recorded only while the node reports it.
+ * A volume in the report is marked as created. If a volume was only planned for the node, is not in
+ * the report, and can no longer be created by any task, its record is deleted. Otherwise its tasks
+ * would wait forever. A volume that existed and is now missing stays recorded, because its disk may
+ * be mounted again. A volume that no task has used is recorded only while the node reports it.
  */
 export function reportVolumes(
   draft: Draft,
@@ -103,9 +103,10 @@ function putPresent(
     return false
   }
   if (!hasRoom) return false
-  // If a node that has left had a volume with the same name and creation time, that machine has
-  // rejoined or its disk was moved. The exception is when a ready node has such a volume too. The
-  // machines are then clones, and the match means nothing.
+  // A node that has left the cluster may have had a volume with the same name and creation time. In
+  // that case, the machine has rejoined under a new ID or its disk was moved, so this is the same
+  // volume. However, if a ready node has such a volume too, the machines are clones, and the volume
+  // is treated as a different one.
   const same = places.filter((each) => isSameDisk(each, time))
   const isCopy = same.some(({ nodeId: id }) => draft.get('node', id)?.status.state === 'ready')
   const before = isCopy ? undefined : same.find((each) => isGone(draft, each.nodeId))

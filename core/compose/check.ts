@@ -1,6 +1,7 @@
 // Finds everything in a stack that a manager would reject, before any object is created. A
 // deployment that stopped halfway would leave a confusing mix of old and new objects. The caller
-// performs the checks that depend on the cluster, such as whether names are taken or missing.
+// performs the checks that depend on the cluster, such as whether a name is already taken or a
+// referenced object is missing.
 
 import { CodedError } from '../base/error.ts'
 import type { ConfigSpec, SecretSpec } from '../object/secret.ts'
@@ -22,8 +23,8 @@ interface Stack {
   readonly stack: string
   readonly file: ComposeFile
   /**
-   * Returns base64 contents. A secret or config is keyed like "secrets.key", and any other file is
-   * keyed by its path.
+   * Returns the contents of a file in base64. For a secret or config, `key` has a form such as
+   * "secrets.key". For any other file, `key` is the file's path.
    */
   readonly data: (key: string) => string
 }
@@ -70,7 +71,8 @@ function* checkObject(place: DocumentPath, check: () => void): Findings {
     if (!(error instanceof CodedError)) throw error
     const own = placeOf(error)
     const there = own ?? [...place, ...fieldOf(String(error.detail['path'] ?? ''))]
-    // Remove a leading command-line flag from the message, because the document path replaces it.
+    // If the message starts with a command-line flag, remove the flag. The location in the Compose
+    // file is shown instead.
     const text = error.message.replace(/^--[^:]+: /, '')
     yield { place: there, message: own === undefined ? `${formatPlace(there)}: ${text}` : text }
   }

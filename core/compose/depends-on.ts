@@ -5,9 +5,9 @@
 //   [db, cache]                           list form, which `docker stack` accepts and ignores
 //   { db: { condition: ..., required } }  mapping form of Compose
 //
-// Existing stack files may list missing services or contain cycles, so those cases only cause a
-// warning. As in Compose, they are errors if a required health or completion condition could never
-// be met.
+// Existing stack files may list missing services or contain cycles, so those cases normally cause
+// only a warning. As in Compose, they are errors if a service would have to wait forever for a
+// required dependency to become healthy or to complete.
 
 import type { Dependency, DependencyCondition } from '../object/dependency.ts'
 import type { ComposeDependency, ComposeFile } from './compose-file.ts'
@@ -76,8 +76,8 @@ export interface StartOrder {
 }
 
 /**
- * Computes the start order of the services. Throws `invalid-argument` if a condition can never be
- * met.
+ * Computes the start order of the services. Throws `invalid-argument` if a `depends_on` condition
+ * can never be met.
  */
 export function startOrder({ services }: Pick<ComposeFile, 'services'>): StartOrder {
   const notes: string[] = []

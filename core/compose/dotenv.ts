@@ -15,10 +15,10 @@ import { limits } from '../base/limits.ts'
 import { type Environment, substitute } from './interpolate.ts'
 
 /**
- * Returns the variables of an env file. A value may refer to variables defined earlier in the file,
- * but the environment takes precedence. `earlier` holds the variables of `env` and of the preceding
- * env files. This file may override the variables of those files. Throws `invalid-argument` with
- * the line number.
+ * Returns the variables of an env file. A value can refer to variables defined earlier in the file,
+ * but `env` takes precedence over those definitions. `earlier` holds the variables of `env` and of
+ * the preceding env files. Definitions in `text` override those of the preceding files. Throws
+ * `invalid-argument` with the line number.
  */
 export function parseDotenv(
   text: string,
@@ -114,8 +114,8 @@ function unescaped(text: string): string {
 }
 
 /**
- * Expands the variables in a value. Unlike `docker stack`, this allows variables inside defaults,
- * supports `${A:+text}`, and treats a lone $ as text.
+ * Expands the variables in a value. Unlike `docker stack`, this function allows variables inside
+ * default values, supports `${A:+text}`, and treats a lone $ as text.
  */
 function expandValue(
   text: string,

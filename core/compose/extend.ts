@@ -23,7 +23,10 @@ export interface WantedService {
   readonly service: string
 }
 
-/** A file, and the paths at which its services reset inherited values (see reset.ts). */
+/**
+ * A Compose file, and the document paths at which its services discard inherited values (see
+ * reset.ts).
+ */
 export interface ExtendingFile {
   readonly file: ComposeFile
   readonly resets: readonly DocumentPath[]

@@ -69,7 +69,10 @@ function isThere(value: unknown, [key, ...rest]: readonly string[]): boolean {
   return isMapping(value) && Object.hasOwn(value, key) && isThere(value[key], rest)
 }
 
-/** Returns the options of a service that are ignored only for certain values or combinations. */
+/**
+ * Returns the options of a service that are ignored because of their value, or because of the other
+ * options that are set.
+ */
 function ignoredValues(file: ComposeFile, key: string): readonly string[] {
   const service: ComposeService = file.services[key] ?? {}
   const { cpu_period: period, cpu_quota: quota, deploy, pull_policy: pull = '', restart } = service
@@ -77,8 +80,8 @@ function ignoredValues(file: ComposeFile, key: string): readonly string[] {
   const isOtherPull = !/^(?:|always|missing|if_not_present|never)$/.test(pull)
   return [
     ...(restart !== undefined && deploy?.restart_policy !== undefined ? ['restart'] : []),
-    // `restart: no` is ignored here, as it is by `docker stack`. Existing stack files may therefore
-    // contain this setting for services that are expected to restart.
+    // Skep ignores `restart: no` here, because `docker stack` ignores it too. Existing stack files
+    // may contain this setting for services that are expected to restart.
     ...(restart === 'no' && deploy?.restart_policy === undefined && !isAwaitedToComplete(file, key)
       ? ['restart no']
       : []),

@@ -23,8 +23,8 @@ export interface IncludedFiles {
   /** The env files that supply values for variables that are not set in the environment. */
   readonly envFiles: readonly string[]
   /**
-   * Whether the entry lists env files explicitly. Such files must exist. Otherwise `envFiles` holds
-   * the optional `.env` of the directory.
+   * True if the `include` entry lists env files explicitly, in which case those files must exist.
+   * If false, `envFiles` holds the directory's `.env` file, which is optional.
    */
   readonly hasOwnEnvFiles: boolean
 }

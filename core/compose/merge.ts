@@ -55,7 +55,10 @@ type Merge = (old: unknown, later: unknown, path: string) => unknown
 
 const replace: Merge = (_, later) => later
 
-/** The fields that have their own merge rule instead of the rule for their type. */
+/**
+ * The merge functions for fields that need special treatment. All other fields are merged according
+ * to their type.
+ */
 const special: Readonly<Record<string, Merge>> = {
   'service.command': replace,
   'service.entrypoint': replace,

@@ -18,7 +18,7 @@ export interface Findings {
   readonly warnings: Finding[]
   /**
    * Notes about the variables used at each path, such as " (TAG is not set)". A note is appended to
-   * any message about that path.
+   * any error or warning about that path.
    */
   readonly variables: Map<string, string>
 }

@@ -13,8 +13,8 @@ import { Numeral } from './numeral.ts'
 import { type DocumentPath, type Findings, formatPlace } from './place.ts'
 
 /**
- * Holds a reader's current path in the document, and the findings in which the reader records
- * problems and warnings.
+ * Holds the current path in the Compose document during validation, and collects the problems and
+ * warnings that are found.
  */
 export class Cursor {
   readonly place: DocumentPath
@@ -246,8 +246,8 @@ export function table(
       if (Object.hasOwn(fields, key) || key.startsWith('x-')) continue
       const here = spot.at(key)
       if (!isOpen) here.reject(unknownKeyMessage(key, fields, options))
-      // The message omits the full path, so that the same option on twenty volumes produces one
-      // warning.
+      // The message omits the full path, so that identical warnings can be merged. For example, the
+      // same option on twenty volumes produces only one warning.
       else here.warn(`ignoring ${spot.place.findLast((part) => typeof part === 'string')}.${key}`)
     }
     for (const key of required)

@@ -21,7 +21,7 @@ interface Located {
 }
 
 /**
- * Removes from the earlier files every path that is reset in the file `later`. Returns the earlier
+ * Removes from the earlier files every value that the file `later` resets. Returns the earlier
  * files followed by `later`.
  */
 export function applyResets<T extends Located>(
@@ -31,8 +31,8 @@ export function applyResets<T extends Located>(
   let { file } = later
   const removed = [...resets]
   // Merging takes a network, volume, secret or config as a whole from the last file that defines
-  // it. A file that resets one field would therefore lose the other fields too, so those fields are
-  // copied into the later file.
+  // it. If the later file resets just one field, the other fields would be lost too. To prevent
+  // that, they are copied into the later file.
   for (const kind of ['networks', 'volumes', 'secrets', 'configs'] as const) {
     for (const [key, object] of Object.entries(file[kind] ?? {})) {
       const inside = placesBelow(resets, [kind, key])
@@ -85,8 +85,8 @@ function without(value: unknown, places: readonly DocumentPath[]): unknown {
 
 /**
  * Returns the paths at which a document has false, 0, "" or an empty command. In Compose, these
- * values replace the value from an earlier file. The readers drop these values, so their paths are
- * treated as resets instead.
+ * values replace the value from an earlier file. Skep drops these values while parsing, so it gets
+ * the same result by treating their paths as if they were tagged with !reset.
  */
 export function emptiedPlaces(written: unknown, read: unknown = {}): readonly DocumentPath[] {
   if (!isMapping(written) || !isMapping(read)) return []

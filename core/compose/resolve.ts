@@ -20,9 +20,9 @@ export interface ResolveContext {
   readonly directory: string
   readonly env: Environment
   /**
-   * The process environment, without the variables from any env file. Defaults to `env`. A service
-   * variable with an empty value is filled only from this environment, so that the result matches
-   * `docker stack` even if a `.env` file exists.
+   * The process environment, without the variables from any env file. Defaults to `env`. If a
+   * service has a variable with an empty value, the value is looked up only in this environment.
+   * The result then matches `docker stack`, even if a `.env` file exists.
    */
   readonly outside?: Environment
   /** The `NAME=value` lines of each env file and label file, by the file's `key`. */

@@ -38,8 +38,9 @@ export function mounts(
 }
 
 /**
- * Returns the tmpfs entries whose target is also the target of a volume. These entries are ignored
- * instead of rejected, because `docker stack` ignores all `tmpfs` entries and accepts such files.
+ * Returns the tmpfs entries whose target is also the target of a volume. Skep ignores these entries
+ * instead of rejecting the Compose file. `docker stack` accepts such files, because it ignores all
+ * `tmpfs` entries.
  */
 export function coveredTmpfs({ tmpfs = [], volumes = [] }: ComposeService): readonly string[] {
   const taken = new Set(volumes.map(({ target = '' }) => directoryOf(target)))

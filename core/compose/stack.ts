@@ -132,7 +132,10 @@ export function stackFiles(
 export interface ServiceContext {
   readonly stack: string
   readonly file: ComposeFile
-  /** The cluster names and IDs of the secrets and configs, by their keys in the Compose file. */
+  /**
+   * The names and IDs that the secrets and configs have in the cluster, by their keys in the
+   * Compose file.
+   */
   readonly secrets: ReadonlyMap<string, NamedId>
   readonly configs: ReadonlyMap<string, NamedId>
   /** The image with its tag, and with its digest if the registry supplied one. */
@@ -180,8 +183,9 @@ export function stackService(key: string, around: ServiceContext): Json {
         [devicesLabel]: service.devices?.join(','),
         [privilegedLabel]: service.privileged === true ? 'true' : '',
         [pullPolicyLabel]: pullPolicy(service),
-        // A label that the user wrote takes precedence over `depends_on`, because the label can
-        // express more than the plain list that `docker stack` accepts.
+        // If the user wrote the dependency label explicitly, the label takes precedence over
+        // `depends_on`. The label can express more than the plain `depends_on` list that `docker
+        // stack` accepts.
         [dependsOnLabel]: deploy.labels?.[dependsOnLabel] ?? dependencies(key, around),
         [hostHttpsLabel]: hostSecret(service, around),
       }),
@@ -207,8 +211,8 @@ export function stackService(key: string, around: ServiceContext): Json {
       ForceUpdate: around.forceUpdate ?? 0,
     },
     Mode: mode({ ...service, deploy: { ...deploy, mode: modeName(key, around) } }, place),
-    // Update settings are dropped if the service became a job only because another service waits
-    // for it to complete.
+    // A service without an explicit mode becomes a job if another service waits for it to complete.
+    // Its update settings are dropped in that case.
     ...(isJob && deploy.mode === undefined
       ? {}
       : defined({
@@ -233,7 +237,8 @@ export function stackService(key: string, around: ServiceContext): Json {
 }
 
 /**
- * Returns the value of the depends-on label, which names the dependencies by their cluster names.
+ * Returns the value of the depends-on label. The label lists the dependencies by their full service
+ * names, which include the stack prefix.
  */
 function dependencies(key: string, { stack, file }: ServiceContext): string {
   const all = startOrder(file).dependencies.get(key) ?? []
@@ -243,7 +248,7 @@ function dependencies(key: string, { stack, file }: ServiceContext): string {
 /**
  * Translates an HTTPS label of the form `secret:KEY` to use the secret's name in the cluster. That
  * name refers to the newest version of the secret. Returns '' if the label does not name a secret
- * of this file.
+ * that the Compose file defines.
  */
 function hostSecret({ deploy }: ComposeService, { stack, file }: ServiceContext): string {
   const https = hostRoutesOf(deploy?.labels ?? {})[0]?.https

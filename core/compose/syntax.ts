@@ -211,9 +211,9 @@ function warnOfAddress(
  */
 const fileMode: Reader<number> = (value, spot) => {
   if (typeof value === 'string') {
-    // A mode that comes from a variable is a string, and `docker stack` parses that string as a
-    // decimal number. Existing setups therefore use 256 for 0400 and 420 for 0644, and these values
-    // must keep working.
+    // A file mode that comes from a variable is a string, and `docker stack` parses that string as
+    // a decimal number. Existing setups therefore use 256 for 0400 and 420 for 0644, and these
+    // values must keep working.
     const isDecimal = /^[2-5]\d\d$/.test(value) && !/^[45][04-7]{2}$/.test(value)
     if (isDecimal && Number(value) >= 0o400 && Number(value) <= 0o777) return Number(value)
     const digits = /^(?:0o)?([0-7]{1,5})$/.exec(value)?.[1]
@@ -221,8 +221,8 @@ const fileMode: Reader<number> = (value, spot) => {
     return Number.parseInt(digits, 8)
   }
   const mode = count(value, spot)
-  // A mode such as 400 is read as a decimal number (octal 0620), but the user almost certainly
-  // meant 0400, so warn about it. Modes that are decimal on purpose, such as 256 and 288, do not
+  // A file mode such as 400 is read as a decimal number (octal 0620). The user almost certainly
+  // meant 0400, so print a warning. Modes that are decimal on purpose, such as 256 and 288, do not
   // match this pattern.
   const [, owner = '', group = '', others = ''] =
     value instanceof Numeral ? (/^([4-7])([04-7])([04-7])$/.exec(value.written) ?? []) : []

@@ -11,8 +11,8 @@ export type CertificateSource =
   | { readonly type: 'off' }
   | { readonly type: 'authority' }
   /**
-   * The internal CA. `isUnprovable` is set for a public wildcard, which http-01 cannot validate
-   * (RFC 8555, 8.3).
+   * The certificate comes from the internal CA. `isUnprovable` is set for a wildcard name in a
+   * public domain, which the ACME http-01 challenge cannot validate (RFC 8555, 8.3).
    */
   | { readonly type: 'root'; readonly isUnprovable: boolean }
   | { readonly type: 'secret'; readonly name: string }
@@ -43,8 +43,9 @@ function ownSource(view: View, { name, https }: Host): CertificateSource {
 }
 
 /**
- * Reports whether the wildcard's secret provides the host's certificate. While the secret is being
- * read, a new host name waits for the result, and an existing host name keeps its own certificate.
+ * Reports whether a host name uses the certificate from the secret of a matching wildcard name.
+ * While that secret is still being inspected, a new host name waits for the result, and an existing
+ * host name keeps its own certificate.
  */
 function isSupplied(view: View, { wildcard, host }: { wildcard: Host; host: Host }): boolean {
   const { supplied, secret } = view.get('certificate', wildcard.name) ?? {}

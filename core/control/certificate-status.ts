@@ -25,8 +25,8 @@ export interface CertificateStatus {
    */
   readonly trouble?: string
   /**
-   * True while a certificate or a failure is expected within moments. `service create` waits for
-   * the result.
+   * True while the attempt to obtain a certificate is expected to succeed or fail very soon.
+   * `service create` waits for the result.
    */
   readonly isPending: boolean
   /**
@@ -60,7 +60,8 @@ export function certificateStatus(view: View, name: string, nowMs: number): Cert
   if (source.type === 'wildcard')
     return { ...certificateStatus(view, source.name, nowMs), wildcard: source.name }
   const certificate = view.get('certificate', name)
-  // The controller has not caught up yet and will update the certificate in the next log entry.
+  // The certificate controller has not yet processed the latest change. It will update the
+  // certificate in the next Raft log entry.
   if (certificate?.source !== source.type)
     return { ...pending('being created'), source: source.type }
   return {

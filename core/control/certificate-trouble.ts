@@ -47,8 +47,8 @@ const reasonCharactersMax = 200
 /** The maximum number of node addresses that a message lists. */
 const addressesShownMax = 3
 /**
- * The longest wait for a rate limit, even if the CA asks for more. Let's Encrypt's limits span at
- * most a week.
+ * The longest wait after hitting a CA's rate limit, even if the CA asks for a longer wait. Let's
+ * Encrypt's limits span at most a week.
  */
 const rateLimitMsMax = 8 * dayMs
 

@@ -41,11 +41,11 @@ export interface CertificateWork {
  * log a whole job.
  */
 export type CertificateJob = { readonly id: string } & (
-  | /** Generates a P-256 key and a CA certificate that is valid regardless of the clock. Submits `root.made`. */
+  | /** Generates a P-256 key and a CA certificate whose validity dates do not depend on the current time. Submits `root.made`. */
   { readonly type: 'make-root'; readonly clusterId: string }
   /**
-   * Generates a key, and signs a certificate with exactly these dates using the internal CA.
-   * Submits `certificate.signed`.
+   * Generates a key, and uses the internal CA to sign a certificate with exactly the given validity
+   * dates. Submits `certificate.signed`.
    */
   | ({ readonly type: 'sign'; readonly name: string; readonly root: HostRoot } & Validity)
   /**
@@ -114,7 +114,10 @@ export type CertificateJob = { readonly id: string } & (
     }
 )
 
-/** One step of a certificate attempt. The resulting command must repeat `name` and `turn`. */
+/**
+ * One step of an attempt to obtain a certificate. The command that reports the result must contain
+ * the same `name` and `turn`.
+ */
 export interface AttemptJob {
   readonly name: string
   readonly turn: number
@@ -124,8 +127,8 @@ export interface AttemptJob {
 }
 
 /**
- * The time limit for one step. A step that exceeds the limit must fail as `unreachable` with the
- * reason "timeout". Another manager takes over soon afterwards.
+ * The time limit for one step of obtaining a certificate. A step that exceeds the limit must fail
+ * as `unreachable` with the reason "timeout". Another manager takes over soon afterwards.
  */
 export const stepTimeoutMs = 90_000
 /**
@@ -141,8 +144,8 @@ export const clockSkewMsMax = dayMs
 const localJobsMax = 16
 
 /**
- * Returns the current jobs of one manager. Without certificates, there are no jobs and no wake-up
- * time.
+ * Returns the certificate jobs that one manager must run now. If the cluster has no certificates,
+ * there are no jobs and no wake-up time.
  */
 export function certificateWork(view: View, managerId: NodeId, nowMs: number): CertificateWork {
   const cluster = view.cluster()

@@ -40,7 +40,7 @@ export interface CertificateContext {
 
 interface Pass extends CertificateContext {
   readonly draft: Draft
-  /** Requests another pass at this wall clock time. */
+  /** Requests another run of the certificate controller at this wall clock time. */
   readonly wake: (atMs: number) => void
 }
 
@@ -50,8 +50,8 @@ interface Pass extends CertificateContext {
  */
 export const silenceMs = stepTimeoutMs + 30_000
 /**
- * Another manager also takes over if the assigned manager has not stored the attempt's log entry
- * after this long. The assigned manager's disk may be full or stuck.
+ * Another manager takes over a certificate attempt if the assigned manager has not stored the
+ * attempt's Raft log entry after this long. The assigned manager's disk may be full or stuck.
  */
 const lagMs = 5_000
 const rootLifeMs = 365 * dayMs
@@ -63,8 +63,8 @@ const plausibleMsMin = 1_767_225_600_000
 const orderLifeMs = 7 * dayMs
 
 /**
- * Runs one pass over the host names. Returns the wall clock time of the next pass, or Infinity if
- * no timer is needed.
+ * Runs the certificate controller once for the host names. Returns the wall clock time of the next
+ * run, or Infinity if no timer is needed.
  */
 export function reconcileCertificates(draft: Draft, context: CertificateContext): number {
   const level = levelOfKind.certificate
@@ -117,8 +117,8 @@ function followHost(pass: Pass, host: Host): boolean {
 }
 
 /**
- * Clears the state that belongs to the previous source. The CA's certificate, open order and rate
- * limit are kept.
+ * Clears the state that belongs to the certificate's previous source, such as a secret. A
+ * certificate issued by the CA, an open ACME order and a recorded rate limit are kept.
  */
 function withoutWork(certificate: Certificate): Certificate {
   const {
@@ -150,9 +150,10 @@ function followTrouble({ draft, wallMs }: Pass, certificate: Certificate): Certi
 }
 
 /**
- * Marks an IP address certificate as expired. These certificates last six days, so they can expire
- * while a site is offline. The certificate is withdrawn only after a renewal has also failed. If
- * the clock turns out to have been wrong, the certificate is served again.
+ * Marks a certificate for an IP address as expired. These certificates last six days, so they can
+ * expire while the cluster is offline. Nodes stop serving an expired certificate only after a
+ * renewal has also failed. If the clock turns out to have been wrong, the certificate is served
+ * again.
  */
 function followEnd({ wallMs, wake }: Pass, certificate: Certificate): Certificate {
   const { name, issued, trouble } = certificate
@@ -291,8 +292,8 @@ function beginAttempts(pass: Pass): void {
 }
 
 /**
- * Returns the time at which the next attempt is due. A stored delay is ignored if the clock that
- * set it was far ahead.
+ * Returns the time at which the next attempt to obtain the certificate is due. A stored delay is
+ * ignored if it was computed with a clock that was far ahead of the current time.
  */
 export function dueAtMs(
   view: Pick<View, 'cluster'>,
@@ -307,8 +308,8 @@ export function dueAtMs(
 }
 
 /**
- * Cleans up certificates that no service uses. Data from the CA is kept until it expires, in case
- * the service returns.
+ * Cleans up certificates that no service uses. Data from the CA is kept until it expires, in case a
+ * service uses the host name again.
  */
 function retire({ draft, wallMs, wake }: Pass, certificates: readonly Certificate[]): void {
   const byEnd = certificates

@@ -2,9 +2,10 @@
 // writes the changes that bring the service closer to its desired state. One run of the controllers
 // is called a pass.
 //
-// A controller reads and writes only the draft, and keeps no state between calls. Anything that a
-// controller must remember is stored in an object, so that a new leader can continue. To run again
-// at a later time, a controller calls `wake`.
+// A controller reads and writes only the draft, which is the cluster state plus the uncommitted
+// changes. It keeps no state between calls. Anything that a controller must remember is stored in a
+// cluster object, so that a new leader can continue. To run again at a later time, a controller
+// calls `wake`.
 
 import type { NodeId } from '../base/id.ts'
 import type { Random } from '../base/random.ts'
@@ -24,7 +25,9 @@ export interface ControlContext {
   readonly isHeard: (node: NodeId) => boolean
 }
 
-/** The draft and the context for one controller pass over one service. */
+/**
+ * The draft (uncommitted changes) and the context for one run of the controllers on one service.
+ */
 export interface ControlPass extends ControlContext {
   readonly draft: Draft
 }

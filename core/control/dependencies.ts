@@ -3,11 +3,11 @@
 // and order.ts for rolling updates.
 //
 // A service version that has never run waits for its required dependencies indefinitely. In all
-// other cases, a dependency affects only the startup order: a task waits only while the dependency
-// is about to become ready. The weaker rule applies to restarted tasks (for example after a power
-// failure), to optional dependencies, and to the condition `started`. A plain depends_on list in a
-// Compose file produces that condition. The reason for the weaker rule is that a service that has
-// run before must not stay down just because another service is down.
+// other cases, a task waits only while the dependency is about to become ready, so the dependency
+// affects only the startup order. This limited wait applies to restarted tasks (for example after a
+// power failure), to optional dependencies, and to the dependency condition `started`. A plain
+// depends_on list in a Compose file produces that condition. The wait is limited because a service
+// that has run before must not stay down just because another service is down.
 
 import { equal } from '../base/equal.ts'
 import { formatTime } from '../base/time.ts'
@@ -62,7 +62,7 @@ const dependencyStateOnce = oncePerPass<DependencyState | undefined>()
 
 /**
  * Returns what the service must wait for, or undefined if it can start. `isAgain` is true if this
- * version has run before.
+ * version of the service has run before.
  */
 export function findWait(
   pass: ControlPass,
@@ -71,8 +71,8 @@ export function findWait(
 ): Wait | undefined {
   const waits = knownDependencies(spec.labels).flatMap((dependency) => {
     const { condition, isOptional } = dependency
-    // This version has run before, so the job that it depends on has already done its work. There
-    // is no need to wait for the job again.
+    // This version of the service has run before, so the job that it depends on has already done
+    // its work. There is no need to wait for the job again.
     if (isAgain && condition === 'completed') return []
     const isOrder = isAgain || isOptional
     const key = `${dependency.service} ${condition} ${isOrder}`
@@ -159,7 +159,8 @@ function dependencyStateOf(
   )
   if (condition === 'completed' ? isComplete(service, tasks, reached) : reached.length > 0) {
     if (condition === 'completed' || reached.some((task) => isCertain(pass, task))) return undefined
-    // The task's node may have rebooted and not yet told this leader, so check again soon.
+    // The task's node may have rebooted without having reported that to this leader yet, so check
+    // again soon.
     pass.wake(pass.draft.nowMs + lookMs)
     return { isComing: true, isFailing: false }
   }
@@ -195,8 +196,8 @@ function isBeingReplaced({ spec, updateStatus }: Service, task: Task): boolean {
 function isComplete({ spec: { mode } }: Service, tasks: readonly Task[], done: readonly Task[]) {
   const slots = new Set(done.map(slotKey))
   if (mode.type === 'replicated-job') return slots.size >= mode.totalCompletions
-  // Nodes that are down or drained do not block completion, because they run the global job when
-  // they return.
+  // A global job can count as complete even if it has not run on nodes that are down or drained.
+  // Those nodes run the job when they return.
   const isPutOff = ({ status: { state }, desiredState }: Task): boolean =>
     state === 'orphaned' || (state === 'shutdown' && desiredState === 'shutdown')
   const isOpen = (task: Task): boolean =>
@@ -227,7 +228,8 @@ function progressOf(pass: ControlPass, service: Service, tasks: readonly Task[])
     return { isComing: false, isFailing: false, reason: `which runs at ${formatTime(nextRunMs)}` }
   }
   if (tasks.length === 0) return until(service.updatedAtMs + patienceMs)
-  // The dependency's own controllers have not yet handled the finished task.
+  // A task of the dependency has finished, but the controllers have not yet decided whether another
+  // task follows it.
   if (tasks.some(isUndecided) || isBetweenTasks(service, tasks)) return until(nowMs + lookMs)
   const active = tasks.filter((task) => isWanted(task) && !isEnded(task.status.state))
   const untilMs = Math.max(0, ...active.map(activeUntilMs))
@@ -261,8 +263,8 @@ function activeUntilMs({ createdAtMs, status: { state }, hold, restarts }: Task)
 }
 
 /**
- * Returns the time until which services with an optional dependency on this task wait for it.
- * Returns 0 for a task that keeps failing.
+ * Returns the time at which other services stop waiting for this task, if their dependency on it is
+ * optional. Returns 0 for a task that keeps failing.
  */
 export function expectedUntilMs(task: {
   readonly sinceMs: number

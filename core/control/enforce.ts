@@ -1,9 +1,9 @@
 // This controller evicts tasks from nodes that are drained or no longer satisfy the tasks'
-// constraints. It also marks the tasks on nodes that are down as orphaned.
+// constraints. It also marks a task as orphaned when its node is down.
 //
-// An orphaned task may still be running. Its slot gets a new task, and the orphan is told to stop
-// only when the new task runs. If the node returns before then, the orphan keeps running, so a
-// working copy is not stopped needlessly.
+// An orphaned task may still be running. A replacement is created, and the orphaned task is told to
+// stop only when the replacement runs. If the node returns before then, the orphaned task keeps
+// running, so a working task is not stopped needlessly.
 
 import { defined } from '../base/defined.ts'
 import { isLeased, replaceableAtMs } from '../object/lease.ts'
@@ -25,8 +25,8 @@ export function evictTasks(pass: ControlPass, service: Service): void {
 }
 
 /**
- * How many replacements may fail on other nodes (for example, for a missing image) before the
- * evicted task is stopped anyway.
+ * The number of replacements that can fail on other nodes (for example, because the image is
+ * missing) before the evicted task is stopped anyway.
  */
 const triesMax = 3
 
@@ -40,8 +40,8 @@ function evict(
   { service, slot, unwelcome }: { service: Service; slot: TaskSlot; unwelcome: readonly Task[] },
 ): void {
   const last = unwelcome.findLast((task) => !isHeldNewVersion(task)) ?? unwelcome.at(-1)
-  // A global service's slot is tied to its node, so no replacement can start elsewhere. The evicted
-  // task is therefore never kept running to wait for one.
+  // A task of a global service is tied to its node, so no replacement can start elsewhere. An
+  // evicted global task therefore stops without waiting for a replacement.
   const working = slot.number === 0 ? undefined : servingOf(service, unwelcome, pass.draft.nowMs)
   const welcome = slot.active.filter((task) => !unwelcome.includes(task) && !isHeldNewVersion(task))
   // A task of a newer version does not count as a replacement if it cannot be scheduled, because
@@ -82,8 +82,9 @@ function orphanLost(pass: ControlPass, service: Service): void {
     const node = pass.draft.get('node', task.nodeId)
     if (node !== undefined && node.status.state !== 'down') continue
     if (node !== undefined && isLeased(task)) {
-      // The node is connected but cannot stop containers. Its leased task may still be running, so
-      // the task must not be orphaned and replaced.
+      // The node is connected but cannot stop containers. This task must stop when the node's lease
+      // expires, but it may still be running. It must therefore not be marked as orphaned and
+      // replaced.
       if (node.status.downAtMs === undefined) continue
       const dueMs = replaceableAtMs(task, node.status.downAtMs)
       if (pass.draft.nowMs < dueMs) {
@@ -110,7 +111,8 @@ export function mayStayOnNode(pass: ControlPass, service: Service, task: Task): 
   const node = task.nodeId === undefined ? undefined : pass.draft.get('node', task.nodeId)
   if (node === undefined) return true
   if (node.spec.availability === 'drain') return false
-  // The scheduler handles network problems of pending tasks and reports why they are waiting.
+  // Network problems do not cause a pending task to be evicted. The scheduler handles them and
+  // reports why the task is waiting.
   const isPlaced = task.status.state !== 'pending'
   if (isPlaced && networkFault(pass.draft, node, task) !== undefined) return false
   // A global service follows the constraints of its newest spec, regardless of the spec from which

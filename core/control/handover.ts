@@ -1,5 +1,5 @@
-// Decides how a slot passes from one task to its successor, whether the cause is an update, a
-// rollback, a drain, rebalancing or a lost node.
+// Decides how a task is replaced by its successor in the same slot (replica). The cause can be an
+// update, a rollback, a drain, rebalancing or a lost node.
 //
 //   stop-first:  old running ---------------> shutdown ... ended
 //                new          ready(prepared)              running
@@ -9,8 +9,9 @@
 // A waiting task (desired state `ready`) has its image pulled and its container created. It is
 // started when no other task is alive in the slot and its start time has come. The predecessor is
 // stopped only when the successor is ready, so a missing image never takes down a working task.
-// With start-first, the predecessor keeps serving until the successor, or a task of the same
-// version in another slot, has been healthy for the monitoring period.
+// With start-first, the predecessor keeps serving until the successor has been healthy for the
+// monitoring period. That wait is skipped if a task of the same version has already passed the
+// monitoring period in another slot.
 //
 // If the service has unsatisfied dependencies, the task waits for those first (see
 // dependencies.ts).
@@ -36,12 +37,13 @@ import {
 import { nextStateOf, provedAtMs, servingOf, updateConfigOf } from './update-settings.ts'
 
 /**
- * The longest time that a task waits for other tasks. It may wait for them to free resources, or
- * for them to start serving before this task's slot is interrupted.
+ * The longest time that a replacement task waits for other tasks. There are two reasons to wait.
+ * Other tasks may be about to free resources, or they may need time to start serving before this
+ * task's predecessor is stopped.
  */
 const otherTasksWaitMsMax = 15_000
 
-/** One slot, with its newest active task. */
+/** One slot (a replica of a service), with its newest active task. */
 interface Handover {
   readonly service: Service
   readonly slot: TaskSlot
@@ -75,8 +77,8 @@ export function handOver(pass: ControlPass, service: Service): void {
 }
 
 /**
- * Reports whether the task is running or about to start. Until then, its predecessor may still be
- * started.
+ * Reports whether the task is running or about to start. While this is false, the previous task in
+ * the same slot is still allowed to start.
  */
 function isRunningOrReady(task: Task): boolean {
   const { state } = task.status
@@ -105,8 +107,8 @@ function startWhenAllowed(
 }
 
 /**
- * Reports whether the task is held until its dependencies are satisfied, and records in its status
- * what it is waiting for. Releases the hold when the dependencies are satisfied.
+ * Reports whether the task must wait for its dependencies, and records in the task's status what it
+ * is waiting for. When the dependencies are satisfied, this function clears the task's `hold`.
  */
 function isHeld(
   pass: ControlPass,
@@ -120,9 +122,9 @@ function isHeld(
     if (status.state === 'ready' && status.error !== wait.text) {
       pass.draft.put<Task>({ ...task, status: { ...status, error: wait.text } })
     }
-    // If the previous task could not be prepared, this task's preparation is delayed until
-    // `startAtMs`. After that time, let the preparation begin even though the task is still waiting
-    // for dependencies.
+    // If the previous task could not be prepared, this task's preparation (pulling the image and
+    // creating the container) is delayed until `startAtMs`. After that time, let the preparation
+    // begin even though the task is still waiting for dependencies.
     const { isHeldBack, startAtMs = 0, ...due } = task
     if (isHeldBack === true && startAtMs > pass.draft.nowMs) pass.wake(startAtMs)
     else if (isHeldBack === true) pass.draft.put<Task>(due)
@@ -143,9 +145,10 @@ function isHeld(
 }
 
 /**
- * Reports whether a start-first task should wait because its predecessor is the service's last
- * running task. The wait gives another slot, whose task had to stop first, time to start serving
- * again. The wait is limited, because the other slot may fail.
+ * Reports whether a new task should delay stopping its predecessor, because the predecessor is the
+ * service's last running task. This applies only to services with the update order start-first.
+ * Another replica may have had to stop its old task first, and the delay gives that replica time to
+ * serve again. The delay is limited, because the other replica may fail.
  */
 function waitsForOtherSlot(
   pass: ControlPass,
@@ -163,8 +166,8 @@ function waitsForOtherSlot(
 }
 
 /**
- * Reports whether `other` is a successor of the task, and either is not running yet or may run
- * alongside the task.
+ * Reports whether `other` is a successor of the task that does not conflict with it. There is no
+ * conflict if `other` is not running yet, or if both tasks are allowed to run at the same time.
  */
 function isAhead(service: Service, { tasks }: TaskSlot, other: Task, task: Task): boolean {
   const isLater = tasks.findIndex(({ id }) => id === other.id) > tasks.indexOf(task)
@@ -210,7 +213,10 @@ function dropOutdated(pass: ControlPass, { active }: TaskSlot, newest: Task): bo
   return outdated.length > 0
 }
 
-/** Stops unschedulable tasks of superseded versions. Returns true if there were any. */
+/**
+ * Stops tasks that cannot be scheduled and belong to an outdated version of the service. Returns
+ * true if there were any.
+ */
 function dropUnschedulable(pass: ControlPass, { active }: TaskSlot, newest: Task): boolean {
   const needless = active.filter(
     (task) =>
@@ -255,9 +261,9 @@ function dropIntermediate(
 }
 
 /**
- * Falls back from start-first to stop-first when there is no capacity for both tasks. This applies
- * if stopping the predecessor would free something that the new task needs, such as a host port,
- * memory, or room under the per-node replica limit.
+ * Falls back from start-first to stop-first when there is no capacity for both the old and the new
+ * task. This applies only if stopping the old task would free something that the new task needs.
+ * Examples are a host port, memory, or room under the per-node replica limit.
  */
 function fallBackToStopFirst(
   pass: ControlPass,

@@ -63,8 +63,8 @@ export function runSchedule(pass: ControlPass, service: Service): void {
   // The previous run is still active. This controller runs again when one of its tasks finishes.
   if (pass.draft.tasksOfService(service.id).some(isActive)) return
   const next = nextRunMs(spec.labels, pass.draft)
-  // This leader does not know the job's time zone, so the job is left to a manager with newer time
-  // zone data.
+  // This leader does not know the job's time zone. The job is not started until a manager with
+  // newer time zone data becomes the leader.
   if (next === undefined) return
   pass.draft.put<Service>({
     ...service,
@@ -109,8 +109,8 @@ export function runJob(pass: ControlPass, service: Service): void {
 }
 
 /**
- * Stops a task of an earlier iteration. A finished task is kept as history, unless the task's slot
- * no longer exists.
+ * Stops a task from an earlier run of the job. A finished task is kept as history, unless the
+ * task's slot no longer exists.
  */
 function endFormer(pass: ControlPass, { spec }: Service, task: Task): void {
   if (isActive(task)) putShutdown(pass, task)
@@ -130,8 +130,8 @@ function coverNodes(pass: ControlPass, service: Service, begun: ReadonlySet<Task
 }
 
 /**
- * Creates tasks for the slots. A new task waits while a task of an earlier iteration is still
- * stopping in its slot.
+ * Creates a job's tasks for the given slots. A new task waits while a task from an earlier run of
+ * the job is still stopping in the same slot.
  */
 function putJobTasks(
   pass: ControlPass,

@@ -1,6 +1,6 @@
-// This controller halts a rolling update whose dependency has failed, such as a database migration
-// job. A paused update resumes automatically when the dependency is retried. The old tasks keep
-// serving in the meantime.
+// This controller halts a rolling update when a dependency of the service has failed. A typical
+// dependency is a database migration job. A paused update resumes automatically when the dependency
+// is retried. The old tasks keep serving in the meantime.
 //
 //   updating (new tasks wait) --job failed--> paused, or rolled back --job runs again--> updating
 //

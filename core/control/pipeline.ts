@@ -1,5 +1,5 @@
-// Runs the controllers in order on one draft. Each controller sees the changes of the earlier
-// controllers, so a single pass turns a command into scheduled tasks.
+// Runs the controllers in order on one draft (a set of uncommitted changes). Each controller sees
+// the changes of the earlier controllers, so a single run turns a command into scheduled tasks.
 
 import type { NodeId, ServiceId } from '../base/id.ts'
 import type { Random } from '../base/random.ts'
@@ -40,7 +40,7 @@ const controllers: readonly ((pass: ControlPass, service: Service) => void)[] = 
 
 /**
  * Runs all controllers on the given services, and then the scheduler. Calls `wake` for services
- * that need a later pass.
+ * that must be processed again later.
  */
 export function runControllers(
   draft: Draft,

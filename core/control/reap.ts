@@ -11,7 +11,10 @@ import type { ControlPass } from './controller.ts'
 import { hasCompleted, isActive, slotsOf, type TaskSlot } from './slots.ts'
 import { isUnderWay } from './update.ts'
 
-/** Runs one pass for a service. It also handles removed services whose tasks are still stopping. */
+/**
+ * Deletes the finished tasks of a service that are no longer needed. It also handles removed
+ * services whose tasks are still stopping.
+ */
 export function reapTasks(pass: ControlPass, serviceId: ServiceId): void {
   const service = pass.draft.get('service', serviceId)
   const tasks: Task[] = []
@@ -33,8 +36,9 @@ export function reapTasks(pass: ControlPass, serviceId: ServiceId): void {
 }
 
 /**
- * Reports whether the task belongs to a global service and its node was removed. Such a slot gets
- * no new tasks, so the history limit alone would never cause the task to be deleted.
+ * Reports whether the task belongs to a global service and its node was removed. Old tasks are
+ * normally deleted when newer tasks exceed the history limit. A removed node gets no newer tasks,
+ * so this task would otherwise be kept forever.
  */
 function hasLostSlot(view: View, service: Service | undefined, task: Task): boolean {
   if (task.slot !== 0 || task.nodeId === undefined || isCounted(service, task)) return false
@@ -42,8 +46,8 @@ function hasLostSlot(view: View, service: Service | undefined, task: Task): bool
 }
 
 /**
- * While controllers still need to count a slot's failed tasks, the slot keeps up to this many
- * tasks, even if the history limit is lower.
+ * The number of tasks that are kept for a slot (replica) while controllers still need to count its
+ * failures. This number applies even if the history limit is lower.
  */
 const triesKept = 5
 

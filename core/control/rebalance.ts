@@ -18,12 +18,15 @@ import { isUnderWay, isUnsettled } from './update.ts'
 import { nextStateOf } from './update-settings.ts'
 
 /**
- * A node must be unchanged for this long before it receives tasks, so that flapping nodes are
- * avoided.
+ * A node must be unchanged for this long before rebalancing moves tasks to it. This avoids nodes
+ * that keep going down and coming back.
  */
 const settledMs = 30_000
 
-/** Runs one pass for a replicated service that has rebalancing enabled or requested. */
+/**
+ * Runs the rebalancing controller once for a replicated service that has rebalancing enabled or
+ * requested.
+ */
 export function rebalanceTasks(pass: ControlPass, service: Service): void {
   if (service.spec.mode.type !== 'replicated' || !isRebalanced(service)) return
   if (isUnderWay(service.updateStatus)) return

@@ -7,7 +7,7 @@ import { slotKey, type Task } from '../object/task.ts'
 import type { ControlPass } from './controller.ts'
 import { putTask, slotsOf, type TaskSlot, takenSlots } from './slots.ts'
 
-/** Runs one pass for a replicated service, and ignores services in other modes. */
+/** Adds or removes replicas of a replicated service. Services in other modes are ignored. */
 export function scaleReplicas(pass: ControlPass, service: Service): void {
   if (service.spec.mode.type !== 'replicated') return
   const { replicas } = service.spec.mode
@@ -30,8 +30,9 @@ function dropSlot(pass: ControlPass, slot: TaskSlot): void {
 }
 
 /**
- * Chooses the slots to remove. It prefers slots that are not running, then slots on the nodes with
- * the most tasks of the service (to keep the rest spread out), and then the highest slot numbers.
+ * Chooses the slots (replicas) to remove. Slots without a running task are chosen first. Next come
+ * slots on the nodes with the most tasks of the service, so that the remaining tasks stay spread
+ * out. Ties are broken by choosing the highest slot number.
  */
 function excess(slots: readonly TaskSlot[], count: number): readonly TaskSlot[] {
   if (count <= 0) return []

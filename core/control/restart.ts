@@ -23,8 +23,8 @@ export const delayMsMax = 60_000
 /** Marks exited tasks as shut down, and creates replacements according to the restart policy. */
 export function restartTasks(pass: ControlPass, service: Service): void {
   for (const slot of slotsOf(pass.draft.tasksOfService(service.id))) {
-    // If a node failure took down several tasks of the slot, only the task with the oldest spec
-    // version is replaced, because that task was the one serving requests.
+    // A node failure can stop several tasks of the same slot (replica). Only the task with the
+    // oldest spec version is replaced, because that task was the one serving requests.
     let isReplaced = false
     for (const task of slot.tasks) {
       if (!isWanted(task) || !isEnded(task.status.state) || hasCompleted(task)) continue
@@ -54,13 +54,13 @@ export function restartTasks(pass: ControlPass, service: Service): void {
 function canFollow(other: Task, task: Task): boolean {
   const { state } = other.status
   const hasServed = task.status.runningSinceMs !== undefined
-  // An orphaned task is examined on every controller pass until its replacement runs. The
-  // replacement may have a newer spec version, so it is also recognized by its creation time.
-  // Otherwise the orphan would be replaced again.
+  // An orphaned task is examined on every controller run until its replacement is running, and must
+  // not be replaced twice. The spec version alone does not identify the replacement, because the
+  // replacement may have a newer version. The creation time is therefore checked too.
   const isReplacement =
     other.specVersion <= task.specVersion || other.createdAtMs >= task.status.atMs
-  // A version that waits for dependencies may never start, so the exited task must be restarted to
-  // serve requests in the meantime.
+  // A new service version that waits for dependencies may never start, so the exited task must be
+  // restarted to serve requests in the meantime.
   if (isHeldNewVersion(other)) return isHeldNewVersion(task)
   return !hasServed || isReplacement || state === 'ready' || state === 'running'
 }
@@ -136,8 +136,8 @@ export function decideRestart(task: Task, nowMs: number): RestartDecision {
   const policy = fullRestart(task.spec.restart)
   const before = task.restarts ?? { count: 0, failures: 0 }
   const ranMs = task.status.atMs - (task.status.runningSinceMs ?? task.status.atMs)
-  // Losing the node, or being stopped because the lease expired, does not count as a failure of the
-  // task.
+  // It does not count as a failure of the task if its node was lost, or if the task was stopped
+  // because the node's lease expired.
   const isLost = task.status.state === 'orphaned' || task.status.state === 'shutdown'
   const inARow = ranMs >= stableMs ? 0 : before.failures
   const failures = isLost ? 0 : inARow
@@ -171,8 +171,8 @@ export function decideRestart(task: Task, nowMs: number): RestartDecision {
 
 /**
  * Returns the restart delay in milliseconds. The first failure has no delay, and later failures
- * double the delay up to `delayMsMax`. If the policy has no delay, backoff starts with the fourth
- * failure.
+ * double the delay up to `delayMsMax`. If the restart policy's delay is zero, backoff starts with
+ * the fourth failure.
  */
 function delayOf(delayNs: number, failures: number): number {
   if (failures === 0) return 0

@@ -1,6 +1,6 @@
-// Summarizes the facts about other slots and about nodes that are needed to replace the task of one
-// slot. Each fact is computed lazily and at most once per controller pass, because thousands of
-// slots may be changing at the same time.
+// Replacing the task of one slot (replica) requires facts about the other slots and about the
+// nodes. This file computes each fact lazily and at most once per controller run, because thousands
+// of slots may be changing at the same time.
 
 import type { Service } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
@@ -12,16 +12,17 @@ import { provedAtMs } from './update-settings.ts'
 
 export interface SlotSummary {
   /**
-   * Reports whether a task of the same version has passed the monitoring period in another slot and
-   * is still serving. If so, this slot does not wait for the monitoring period again. If every slot
-   * waited, updating ten replicas would take ten times as long, or need twice the memory when done
-   * in parallel. This never applies to global services, whose slots cannot substitute for each
-   * other.
+   * Reports whether a task of the same version has passed the monitoring period in another slot
+   * (replica) and is still serving. If so, this slot does not wait for the monitoring period again.
+   * If every slot waited, updating ten replicas one at a time would take ten times as long.
+   * Updating them in parallel would need twice the memory. The result is always false for global
+   * services, because a task on one node cannot substitute for a task on another.
    */
   readonly isProvedElsewhere: (task: Task) => boolean
   /**
-   * Reports whether this slot is serving or starting while no other slot will keep serving. In that
-   * case, this slot's task must not stop until the other slots are serving again.
+   * Reports whether this slot (replica) is the last one that can serve requests. This is the case
+   * if its task is serving or starting, and no other slot will keep serving. The task must then not
+   * stop until the other slots are serving again.
    */
   readonly isLastToStay: (slot: TaskSlot) => boolean
   /** Records that the slot's task will stop before its successor starts. */
@@ -37,7 +38,7 @@ export interface SlotSummary {
   readonly isRoomSoon: (task: Task) => boolean
 }
 
-/** Creates the summary for one pass. `slots` must contain all slots of the service. */
+/** Creates the summary for one controller run. `slots` must contain all slots of the service. */
 export function createSlotSummary(
   pass: ControlPass,
   service: Service,

@@ -29,7 +29,7 @@ export interface TaskSlot {
    * therefore precedes its successor.
    */
   readonly tasks: readonly Task[]
-  /** The tasks that should be alive and have not finished, in the same order. */
+  /** The tasks that should be alive and have not finished, in the same order as `tasks`. */
   readonly active: readonly Task[]
 }
 
@@ -102,8 +102,8 @@ export function isTaskChange(from: ServiceSpec, to: ServiceSpec): boolean {
 }
 
 /**
- * Returns the host-mode ports, which are bound together with the container. Ingress ports can
- * change without a restart.
+ * Returns the host-mode ports, which are bound when the container starts. Ingress ports are left
+ * out, because they can change without a restart.
  */
 export function hostPorts(ports: readonly PortConfig[]): readonly PortConfig[] {
   return ports.filter((port) => port.publishMode === 'host')
@@ -169,14 +169,14 @@ export function putTask(
 }
 
 /**
- * No task starts during a controller pass, so the answer to whether a version has run can be cached
- * for the pass.
+ * Caches whether a service version has ever run. The answer cannot change during a controller pass,
+ * because no task starts during a pass.
  */
 const hasRunOnce = oncePerPass<boolean>()
 
 /**
- * Returns the hold for a new task, or undefined if the task does not need to wait for other
- * services.
+ * Returns the `hold` field for a new task, which marks the task as waiting for other services.
+ * Returns undefined if the task does not need to wait.
  */
 function holdOf(
   pass: ControlPass,
@@ -187,8 +187,8 @@ function holdOf(
   const isBack = /^rollback/.test(service.updateStatus?.state ?? '')
   const isSame = (task: Task): boolean =>
     specVersion === undefined ? !isDirty(service, task) : task.specVersion === specVersion
-  // A version counts as having run once a container has started, even if the container never became
-  // healthy. By then, the version has already replaced the previous version.
+  // A service version counts as having run once one of its containers has started, even if the
+  // container never became healthy. By then, the version has already replaced the previous version.
   const hasRun = ({ status, hold }: Task): boolean =>
     status.container !== undefined || hold?.isAgain === true
   const iteration = service.job?.iteration

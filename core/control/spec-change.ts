@@ -43,10 +43,11 @@ export function putSpec(
       }),
     },
     ...defined({ previousSpec }),
-    // A change that affects no task (labels, replicas) keeps the status of an unfinished update.
-    // The status of a finished update is cleared, because waiting clients would mistake that status
-    // for the result of this change. The status of a paused update is also cleared if the spec is
-    // identical, because Docker users resume an update by sending the same spec again.
+    // If the change affects no existing task (labels, replica count), the status of an unfinished
+    // update is kept. The status of a finished update is cleared, because waiting clients would
+    // mistake that status for the result of this change. The status of a paused update is also
+    // cleared if the spec is identical, because Docker users resume an update by sending the same
+    // spec again.
     ...(!isTaskChange(service.spec, spec) &&
     isOpen(service.updateStatus) &&
     !(/paused$/.test(service.updateStatus.state) && equal(service.spec, spec))
@@ -57,8 +58,8 @@ export function putSpec(
 
 /**
  * Returns the spec for an automatic rollback. If another service has since taken one of the old
- * host names, the returned spec keeps the current host labels. The conflict cannot be treated as an
- * error, because the tasks must still be rolled back and no client is waiting for a response.
+ * host names, the returned spec keeps the current host name labels. The conflict cannot be treated
+ * as an error, because the tasks must still be rolled back and no client is waiting for a response.
  */
 export function withoutTakenHosts(
   draft: Draft,

@@ -44,8 +44,8 @@ export function servingOf(
 
 /**
  * Returns the desired state for a replacement task: `running` to start it alongside its
- * predecessor, or `ready` to make it wait. Leased tasks and tasks that write to volumes always
- * wait.
+ * predecessor, or `ready` to make it wait for the predecessor to stop. A task always waits if it
+ * depends on its node's lease or writes to volumes.
  */
 export function nextStateOf(service: Service): 'running' | 'ready' {
   const { labels: serviceLabels, task: spec } = service.spec

@@ -44,7 +44,10 @@ interface Progress {
    * The tasks of the newest spec that exited within the monitoring period, at most one per slot.
    */
   readonly failed: readonly Task[]
-  /** The tasks of slots in which the newest spec is still being monitored. */
+  /**
+   * The tasks of the slots in which a task of the newest spec is still within its monitoring
+   * period.
+   */
   readonly watched: readonly Task[]
   /**
    * Unschedulable tasks of the newest spec whose slot has no running task. They do not block the
@@ -55,19 +58,20 @@ interface Progress {
 }
 
 /**
- * How long a replacement for a working task may stay unschedulable. Capacity may become available
- * in this time, because other tasks stop or nodes return.
+ * How long a replacement task may stay unschedulable while the old task is still running. During
+ * this wait, a node may get free capacity because other tasks stop, or a node that was down may
+ * return.
  */
 const placeMsMax = 30_000
 /**
- * The longer time limit for a replacement that will fit on a node as soon as its predecessor is
- * allowed to stop.
+ * How long a replacement task may stay unschedulable if it will fit on a node as soon as the old
+ * task stops. This limit is longer than `placeMsMax`.
  */
 const turnMsMax = 300_000
 
 /**
- * Runs one pass of the rolling update. `service` must come from the draft, because an earlier
- * controller may have changed it.
+ * Runs the rolling update controller once for a service. Read `service` from the draft of the
+ * cluster state, because an earlier controller may have changed the service in that draft.
  */
 export function updateTasks(pass: ControlPass, service: Service): void {
   // Jobs have no rolling updates. They simply run again.
@@ -105,8 +109,9 @@ export function updateTasks(pass: ControlPass, service: Service): void {
 }
 
 /**
- * Stops replacement tasks that are no longer needed, because a rollback or correction has restored
- * the spec that the old task is still running. Returns the updated slots.
+ * Stops replacement tasks that are no longer needed. A replacement is not needed if a rollback or
+ * another update has restored the spec that the old task is still running. Returns the updated
+ * slots.
  */
 function dropObsoleteReplacements(pass: ControlPass, service: Service): readonly TaskSlot[] {
   const slots = slotsOf(pass.draft.tasksOfService(service.id))
@@ -165,8 +170,8 @@ function progressOf(
     )
     if (failure !== undefined) {
       failed.push(failure)
-      // The slot has been tried and its failure is recorded, so the update moves on to the other
-      // slots.
+      // The update has already tried this slot and recorded the failure, so it moves on to the
+      // other slots.
       if (isUnderWay(service.updateStatus)) continue
     }
     if (isDirty(service, newest)) waiting.push(slot)
@@ -203,8 +208,8 @@ function isWaitingForNode(pass: ControlPass, task: Task): boolean {
 }
 
 /**
- * Reports whether the slot can be updated now. A global slot is skipped until its node accepts
- * tasks again.
+ * Reports whether the slot can be updated now. The slot of a global service is skipped while the
+ * slot's node does not accept tasks.
  */
 function isSlotAvailable(
   pass: ControlPass,
@@ -271,7 +276,10 @@ function startUpdate(pass: ControlPass, service: Service): Service {
   })
 }
 
-/** Reports whether the slot is in backoff after its new task failed. */
+/**
+ * Reports whether the slot's new task has failed and the slot is waiting for the retry delay
+ * (backoff) to end.
+ */
 function isInBackoff(pass: ControlPass, service: Service, slot: TaskSlot): boolean {
   const sinceMs = service.updateStatus?.startedAtMs ?? 0
   const tries = slot.tasks.filter((task) => task.createdAtMs >= sinceMs && !isDirty(service, task))
@@ -287,8 +295,8 @@ function beginSlot(pass: ControlPass, service: Service, slot: TaskSlot): void {
     slot: { slot: slot.number, ...(last?.nodeId === undefined ? {} : { nodeId: last.nodeId }) },
     desiredState: nextStateOf(service),
   })
-  // No node sends a status report for an unschedulable task, so nothing would trigger the next
-  // controller pass. The pass is therefore requested here.
+  // An unschedulable task has no node, so no status report will arrive to trigger the next
+  // controller pass. Request that pass here instead.
   pass.wake(pass.draft.nowMs)
 }
 
@@ -376,9 +384,9 @@ export function pauseUpdate(
 }
 
 /**
- * Stops tasks of the failed version in slots where an older task is still serving. This must happen
- * immediately. Otherwise the failed version's tasks might count as healthy under the rollback's own
- * monitoring period.
+ * Stops the tasks of the failed spec in slots where an older task is still serving. They must be
+ * stopped immediately. Otherwise the rollback would judge them by its own monitoring period, and
+ * might count them as healthy.
  */
 function endTrials(pass: ControlPass, service: Service): void {
   for (const { active } of slotsOf(pass.draft.tasksOfService(service.id))) {
@@ -389,8 +397,8 @@ function endTrials(pass: ControlPass, service: Service): void {
 }
 
 /**
- * Returns the last healthy spec, or else the previous spec. It never returns a spec that creates
- * the same tasks as the failing spec.
+ * Returns the spec to roll back to: the last healthy spec, or else the previous spec. A spec is
+ * never chosen if it creates the same tasks as the failing spec.
  */
 function rollbackTarget(service: Service): Service['spec'] | undefined {
   return [service.healthySpec, service.previousSpec].find(

@@ -45,8 +45,9 @@ export function followVolumes({ draft }: ControlPass, { id, spec }: Service): vo
 }
 
 /**
- * Stops older tasks that keep a slot's newest task from starting. They block it because a node
- * never runs two tasks of one slot that write to the same volumes.
+ * Stops older tasks that prevent a slot's newest task from starting. A node never runs two tasks of
+ * one slot that write to the same volumes, so the newest task must wait until the older tasks have
+ * stopped.
  */
 export function endOtherWriters(pass: ControlPass, service: Service): void {
   const tasks = pass.draft.tasksOfService(service.id)
@@ -63,10 +64,10 @@ export function endOtherWriters(pass: ControlPass, service: Service): void {
 }
 
 /**
- * Updates volume locations when a node is removed. Volumes that tasks used stay recorded, because
- * removing a node does not abandon its data. If the machine has rejoined as a new node, its volumes
- * move to that node. Volumes used only by global services are forgotten, because their slots
- * disappear with the node.
+ * Updates volume locations when a node is removed. Volumes that tasks have used stay recorded,
+ * because their data may still be needed. If the same machine has rejoined the cluster as a new
+ * node, its volumes are recorded on the new node. Volumes used only by global services are
+ * forgotten, because a global service's slot is removed together with its node.
  */
 export function releaseNodeVolumes(draft: Draft, node: Node): void {
   const isOnlyGlobal = globalPlacesOn(draft, node)
@@ -92,15 +93,15 @@ export function releaseNodeVolumes(draft: Draft, node: Node): void {
 }
 
 /**
- * Returns a predicate that selects the node's volumes that are used or awaited only by global
- * services.
+ * Returns a predicate that selects the node's volumes that only global services use or are waiting
+ * to use.
  */
 function globalPlacesOn(view: View, node: Node): (name: string, place: VolumePlace) => boolean {
   const namesOf = (tasks: readonly Task[]): ReadonlySet<string> =>
     new Set(tasks.flatMap((task) => volumesOn(node, task).map(({ name }) => name)))
   const ofGlobal = namesOf(view.tasksOfNode(node.id).filter(({ slot }) => slot === 0))
-  // Tasks that only read a volume are not listed in its `slots`, so the tasks themselves are
-  // checked.
+  // A volume's `slots` field lists only writers. To find the tasks that only read the volume too,
+  // check the tasks themselves.
   const ofReplicas = namesOf(view.all('task').filter(({ slot }) => slot !== 0))
   const ownSlot = `.${slotKey({ slot: 0, nodeId: node.id })}`
   return (name, { slots }) =>

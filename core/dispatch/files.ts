@@ -40,7 +40,7 @@ export function fileReferences(
   ]
 }
 
-/** Returns the IDs of the files that the starting and running tasks need. */
+/** Returns the IDs of the secrets and configs that the starting and running tasks need. */
 export function neededFiles(tasks: Iterable<Task>): ReadonlySet<FileId> {
   const needed = new Set<FileId>()
   for (const task of tasks) {
@@ -50,7 +50,10 @@ export function neededFiles(tasks: Iterable<Task>): ReadonlySet<FileId> {
   return needed
 }
 
-/** If the object is a task that needs files, returns its node and the file IDs. */
+/**
+ * If the object is a task that needs secrets or configs, returns the task's node and the IDs of
+ * those files.
+ */
 function needOf(
   object: ClusterObject | undefined,
 ): { readonly node: NodeId; readonly ids: readonly FileId[] } | undefined {
@@ -61,8 +64,8 @@ function needOf(
 }
 
 /**
- * Reports whether the task needs its files. A task needs them from the time it is assigned until
- * its container exits.
+ * Reports whether the task needs its secrets and configs. A task needs them from the time it is
+ * assigned until its container exits.
  */
 function needsFiles({ nodeId, status }: Task): boolean {
   const isPlaced = nodeId !== undefined && status.state !== 'new' && status.state !== 'pending'
@@ -87,9 +90,9 @@ export function fileContents(view: View, ids: Iterable<FileId>): readonly FileCo
 }
 
 /**
- * Returns the assignments without confidential data, for a locked manager. A locked manager
- * authenticates with a key that is readable on its disk, so anyone who steals the disk could
- * receive these assignments.
+ * Returns the assignments without confidential data, for a manager that is locked by autolock. Such
+ * a manager authenticates with a key that is stored unencrypted on its disk. Anyone who steals the
+ * disk could use that key to receive the manager's assignments.
  */
 export function assignmentsWhenLocked(assignments: Assignments): Assignments {
   const { tasks, sites } = assignments
@@ -124,8 +127,8 @@ export function changesOffline(applied: readonly Applied[]): boolean {
 }
 
 /**
- * Returns the files that each node gains and loses. `view` must already include the applied
- * changes.
+ * Returns the secrets and configs that each node now needs or no longer needs. `view` must already
+ * include the applied changes.
  */
 export function fileChanges(
   view: View,
@@ -135,7 +138,8 @@ export function fileChanges(
   const nodes = new Set<NodeId>()
   for (const { before, after } of applied) {
     const [was, is] = [needOf(before), needOf(after)]
-    // Most changes only advance a task's state and do not affect its files.
+    // Most changes only advance a task's state and do not affect which secrets and configs the task
+    // needs.
     if (equal(was, is)) continue
     for (const need of [was, is]) if (need !== undefined) nodes.add(need.node)
   }

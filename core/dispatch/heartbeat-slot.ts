@@ -11,25 +11,33 @@
 // clusters have no slot. Their many heartbeats keep the caches warm anyway, and would stall the
 // leader if they arrived together.
 
-/** A leader uses a slot only while it has at most this many sessions. */
+/**
+ * The leader asks nodes to send their heartbeats at a common moment (the slot) only while at most
+ * this many nodes have a session.
+ */
 export const slotSessionsMax = 32
 
 /**
- * To approach the slot, a node shortens or lengthens one heartbeat interval by at most these
- * fractions of the period.
+ * A node moves its heartbeats gradually toward the moment that the leader has requested. One
+ * heartbeat interval is shortened by at most `soonerMax` of the heartbeat period, or lengthened by
+ * at most `laterMax` of that period.
  */
 const soonerMax = 1 / 10
 const laterMax = 1 / 100
 
-/** Returns the time since the most recent slot. `slotAtMs` may be any past or future slot. */
+/**
+ * Returns the time since the most recent slot, which is the moment in each period at which
+ * heartbeats should arrive. `slotAtMs` is the time of any past or future slot.
+ */
 export function sinceSlotMs(nowMs: number, slotAtMs: number, heartbeatMs: number): number {
   return (((nowMs - slotAtMs) % heartbeatMs) + heartbeatMs) % heartbeatMs
 }
 
 /**
- * Returns the delay, in whole milliseconds, between a heartbeat sent now and the next heartbeat. A
- * node that is slightly ahead of the slot waits a little longer. Any other node approaches the slot
- * by shortening its interval, because a much longer interval would use up the node's grace period.
+ * Returns the delay, in whole milliseconds, between a heartbeat sent now and the next heartbeat.
+ * The delay moves the heartbeats toward the slot, which is the moment that the leader has
+ * requested. A node that sends slightly too early waits a little longer. Any other node shortens
+ * its interval, because a much longer interval could get the node marked down.
  */
 export function heartbeatPauseMs(nowMs: number, slotAtMs: number, heartbeatMs: number): number {
   const lateMs = sinceSlotMs(nowMs, slotAtMs, heartbeatMs)

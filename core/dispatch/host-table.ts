@@ -12,8 +12,9 @@ export interface HostTable {
    */
   readonly sites: readonly HostSite[]
   /**
-   * The upstreams that this node's sites route to. The list also includes upstreams with a task on
-   * this node, because other nodes forward clients to those tasks.
+   * The upstreams (groups of tasks) to which this node's host names are routed. The list also
+   * includes every upstream that has a task on this node, because other nodes forward clients to
+   * those tasks.
    */
   readonly upstreams: readonly HostUpstream[]
   /**
@@ -27,13 +28,13 @@ export interface HostSite {
   readonly name: string
   readonly routes: readonly SiteRoute[]
   /**
-   * Absent if this node cannot serve the host name over TLS, because HTTPS is off, the certificate
-   * is not issued yet, or this manager is locked.
+   * Absent if this node cannot serve the host name over TLS. This happens if HTTPS is off, if the
+   * certificate is not issued yet, or if this node is a locked manager.
    */
   readonly certificate?: SiteCertificate
   /**
-   * Whether an ACME server may validate this host name. If so, the node answers http-01 challenges
-   * instead of passing them to a task.
+   * True if an ACME server might send validation requests for this host name. The node then answers
+   * http-01 challenges itself instead of passing them to a task.
    */
   readonly isOrdered: boolean
 }
@@ -58,7 +59,10 @@ export interface SiteCertificate {
 
 /** The tasks of one service that accept requests on one port. */
 export interface HostUpstream {
-  /** An identifier that stays the same as long as the service and the port do. */
+  /**
+   * An identifier for this combination of service and port. It changes only if the service or the
+   * port changes.
+   */
   readonly key: string
   readonly serviceName: string
   readonly policy: IngressPolicy

@@ -31,10 +31,13 @@ import {
 import type { View } from '../store/view.ts'
 import { packSites, type RouteToService, type Site, type SiteChange } from './sites.ts'
 
-/** A site with all its routes and their node constraints. */
+/**
+ * A site (host name) with all its routes, and the constraints that select the nodes that serve
+ * them.
+ */
 interface PlacedSite {
   readonly site: Site
-  /** The constraints that a node must satisfy to get the site. */
+  /** The constraints that a node must satisfy to serve the site's host name. */
   readonly nodes: readonly Constraint[]
   /** The node constraints of each route, in the same order as the routes. */
   readonly routeNodes: readonly (readonly Constraint[])[]
@@ -42,7 +45,7 @@ interface PlacedSite {
 
 type PlacedSites = ReadonlyMap<string, PlacedSite>
 
-/** The kinds of objects whose changes can affect every site. */
+/** The object kinds for which a change to one object can affect every site (host name). */
 const commonKinds: ReadonlySet<string> = new Set(['cluster', 'secret'])
 const noChanges: ReadonlyMap<NodeId, SiteChange> = new Map()
 
@@ -52,7 +55,10 @@ export class HostFeed {
   #sites: PlacedSites
   #thumbprint: string | undefined
 
-  /** Builds the feed from the committed view. Every later change must be passed to `take`. */
+  /**
+   * Builds the sites (host names) from the committed cluster state. Every later change to that
+   * state must be passed to `take`.
+   */
   constructor(view: View) {
     this.#view = view
     this.#hosts = hostsOf(view)
@@ -60,7 +66,7 @@ export class HostFeed {
     this.#thumbprint = accountThumbprint(view)
   }
 
-  /** Returns all sites for a node, or undefined if it has none. */
+  /** Returns all sites (host names) that a node serves, or undefined if it serves none. */
   complete(id: NodeId): SiteChange | undefined {
     const node = this.#view.get('node', id)
     const sites = [...this.#sites.values()].flatMap((placed) => siteOn(node, placed) ?? [])
@@ -69,8 +75,8 @@ export class HostFeed {
   }
 
   /**
-   * Returns the site changes for each of these nodes. The view must already include the applied
-   * changes.
+   * Returns the changes to the sites (host names) that each of these nodes serves. The view must
+   * already include the applied changes.
    */
   take(applied: readonly Applied[], nodes: ReadonlySet<NodeId>): ReadonlyMap<NodeId, SiteChange> {
     const [before, thumbprintBefore] = [this.#sites, this.#thumbprint]
@@ -158,8 +164,8 @@ function placeSites(
   const place = (host: Host): PlacedSite => {
     const { name, routes } = host
     const served = certificateFor(view, name)
-    // If a wildcard's key must not be stored on disk, the same restriction applies to the host
-    // names that use the wildcard's certificate.
+    // If the private key of a wildcard certificate must not be stored on disk, the same restriction
+    // applies to every host name that uses that certificate.
     const wildcard = hosts.get(wildcardOver(name))
     const isLent =
       wildcard !== undefined &&
@@ -197,9 +203,9 @@ function routeToService({ route, service }: ServiceRoute): RouteToService {
 }
 
 /**
- * Returns a function that reports whether a host's private key may be stored on disk. As with
- * secrets, the cluster's settings can forbid this. If the key comes from a secret, the secret's
- * label can also forbid it.
+ * Returns a function that reports whether the private key for a host name may be stored on disk. As
+ * with secrets, the cluster's settings can forbid this. If the key comes from a secret, the
+ * secret's label can also forbid it.
  */
 function offlineRule(view: View): (host: Host) => boolean {
   if (view.cluster()?.spec.labels[offlineSecretsLabel] === 'false') return () => false

@@ -33,15 +33,19 @@ export interface LivenessVerdict {
 }
 
 const graceMsMax = 60_000
-/** An extended grace period shrinks by half in this time. */
+/** The time in which an extension of a node's grace period shrinks by half. */
 const forgiveMs = 30 * 60_000
-/** Nodes that stop responding within this time of each other count as lost together. */
+/**
+ * Nodes that stop responding within this time of each other are treated as part of the same
+ * failure.
+ */
 const togetherMs = 3_000
 const unknownMs = 15_000
 /**
- * When one node's grace period expires, any other node that has been silent for this many heartbeat
- * periods counts as lost in the same failure. If two nodes are disconnected at the same moment,
- * their last heartbeats can be up to one period apart, or slightly more on a busy machine.
+ * When one node's grace period expires, other silent nodes may be part of the same failure. A node
+ * is counted if it has been silent for this many heartbeat periods. The value allows for nodes that
+ * were disconnected at the same moment: their last heartbeats can be up to one period apart, or
+ * slightly more on a busy machine.
  */
 const lostHeartbeats = 1.75
 /**
@@ -53,10 +57,16 @@ const lullGraces = 1 / 2
 /** When many nodes are lost together, this fraction of all nodes is marked down in each batch. */
 const batchShare = 0.2
 const batchMs = 2_000
-/** The weights of a new sample in the average lateness, for samples above and below the average. */
+/**
+ * The weight of a new sample in the moving average of heartbeat lateness. `latenessRise` applies to
+ * samples above the average, and `latenessFall` to samples below it.
+ */
 const latenessRise = 1 / 4
 const latenessFall = 1 / 16
-/** The grace period is extended by this multiple of the average lateness. */
+/**
+ * A node's grace period is extended by the average lateness of its heartbeats, multiplied by this
+ * factor.
+ */
 const latenessWeight = 4
 /**
  * A machine counts as slow if its agent needs more than this much CPU time to start. A typical
@@ -64,7 +74,10 @@ const latenessWeight = 4
  */
 const usualStartCpuMs = 1_000
 const slowMsMax = 3_000
-/** If a check runs this much later than it was due, the leader itself was stalled. */
+/**
+ * If a liveness check runs this much later than scheduled, the leader assumes that its own process
+ * was stalled.
+ */
 const lateMsMin = 250
 
 interface Watched {
@@ -76,7 +89,7 @@ interface Watched {
   stretchedAtMs: number
   /** The average lateness of the node's heartbeats. */
   latenessMs: number
-  /** The extra grace time for a slow machine. */
+  /** The time that is added to the node's grace period because the node's hardware is slow. */
   slowMs: number
   state: 'heard' | 'unknown' | 'down'
   unknownSinceMs: number
@@ -98,14 +111,18 @@ export class Liveness {
   /** The time of the last call to `judge`. */
   #judgedAtMs = -Infinity
   /**
-   * The earliest time at which any node can become overdue, so no node has to be checked before
-   * then. It is undefined if it must be recomputed.
+   * The earliest time at which any node's grace period can expire. No node has to be checked before
+   * then. The value is undefined if it must be recomputed.
    */
   #dueAtMs: number | undefined
   #usualMs = 0
-  /** The last time at which a node that this new leader was waiting for reconnected. */
+  /**
+   * The time of the most recent reconnection among the nodes that this new leader was waiting for.
+   */
   #cameAtMs = -Infinity
-  /** The earliest time at which the next batch of unknown nodes may be marked down. */
+  /**
+   * The earliest time at which the next batch of nodes in the state `unknown` can be marked down.
+   */
   #nextBatchAtMs = -Infinity
 
   constructor(options: LivenessOptions) {
@@ -143,7 +160,8 @@ export class Liveness {
     const silentMs = nowMs - watched.heardAtMs
     const lateMs = Math.max(0, silentMs - this.#options.heartbeatMs())
     const part = lateMs > watched.latenessMs ? latenessRise : latenessFall
-    // A gap of a whole grace period is an outage, so it does not count as lateness.
+    // A gap between heartbeats that lasts a whole grace period is an outage. It is not included in
+    // the node's average lateness.
     if (watched.state === 'heard' && silentMs < this.graceMs(id, nowMs)) {
       watched.latenessMs += (lateMs - watched.latenessMs) * part
     }
@@ -273,8 +291,8 @@ export class Liveness {
   }
 
   /**
-   * Reports whether at least a third of all nodes, and at least two, are overdue or were lost
-   * recently.
+   * Reports whether many nodes have failed together. This requires that at least a third of all
+   * nodes, and at least two nodes, have overdue heartbeats or stopped responding recently.
    */
   #isMassFailure(silentCount: number, nowMs: number): boolean {
     if (silentCount === 0) return false
@@ -282,8 +300,8 @@ export class Liveness {
     const lateMs = this.#options.heartbeatMs() * lostHeartbeats
     for (const [id, watched] of this.#nodes) {
       const isLost = watched.state !== 'heard' && nowMs - watched.unknownSinceMs < togetherMs
-      // Also count quiet nodes that are not overdue yet, for example because they have a longer
-      // grace period.
+      // Also count nodes that have stopped sending heartbeats but are not overdue yet, for example
+      // because they have a longer grace period.
       const isLate =
         watched.state === 'heard' &&
         nowMs - watched.heardAtMs >= lateMs &&

@@ -10,13 +10,17 @@ import type { View } from '../store/view.ts'
 export type MemberStep =
   | { readonly type: 'change'; readonly change: MembershipChange }
   /**
-   * The leader itself must be removed, so it transfers leadership to a manager that can remove it.
+   * The leader itself must be removed from Raft. It first transfers leadership to another manager,
+   * which then performs the removal.
    */
   | { readonly type: 'transfer' }
-  /** Raft has removed this member, so its manager key is retired. */
+  /** Raft has removed this member, so the member's manager key must no longer be accepted. */
   | { readonly type: 'retire'; readonly id: NodeId; readonly memberId: string }
 
-/** Returns the next membership step, or undefined if the membership already matches the roles. */
+/**
+ * Returns the next step for changing Raft's membership, or undefined if the membership already
+ * matches the nodes' roles.
+ */
 export function nextMemberStep(
   view: View,
   raft: {
@@ -35,9 +39,9 @@ export function nextMemberStep(
     if (!isIn && isOver) return { type: 'retire', id, memberId }
   }
   const wanted = new Set<string>()
-  // The promotion of an unreachable learner is tried only after all other promotions, so that it
-  // does not delay them. If the learner has never connected, its promotion also comes after the
-  // removals.
+  // An unreachable learner is promoted last, so that it does not delay the promotion of other
+  // learners. If the learner has never connected, its promotion also waits until all pending
+  // removals of members are done.
   let silent: MemberStep | undefined
   let neverCame: MemberStep | undefined
   for (const { spec, description, memberId: id, managerAddress: address } of view.all('node')) {

@@ -45,15 +45,15 @@ export interface MeshServiceChange {
   readonly ports: readonly PortConfig[]
   /** The container ports that host names route to, if there are any. */
   readonly routePorts?: readonly number[]
-  /** The policy settings that the service's labels override. */
+  /** The ingress policy settings that the service's labels override. */
   readonly policy: Partial<IngressPolicy>
   readonly tasks: readonly MeshTask[]
   readonly removedTasks: readonly TaskId[]
 }
 
 /**
- * A node that runs tasks of the mesh, with the node's addresses. This record is sent together with
- * those tasks.
+ * A node that runs tasks in the routing mesh, with the node's addresses. Other nodes receive this
+ * record together with those tasks.
  */
 export interface MeshNode {
   readonly id: NodeId
@@ -237,8 +237,8 @@ function meshTask(task: AssignedTask): MeshTask {
 }
 
 /**
- * Returns a key that changes whenever the task's entry in the mesh changes. The state of the task's
- * node is not part of the key.
+ * Returns a string for comparisons, which changes whenever the task's entry in the routing mesh
+ * changes. The string does not depend on the state of the task's node.
  */
 function taskKey(object: Applied['before']): string | undefined {
   if (object?.kind !== 'task' || !isUp(object)) return undefined
@@ -267,10 +267,11 @@ function factsOf(view: View, object: Applied['before']): ServiceFacts | undefine
 }
 
 /**
- * Returns the services whose routes may have changed indirectly, each as a change that creates the
- * service. A cluster setting controls whether Traefik or Caddy labels create routes, and each such
- * route depends on the labels of all services. Returns undefined if neither the setting nor those
- * labels have changed.
+ * Returns the services whose routes may have changed although the services themselves have not.
+ * Each service is returned as a change that creates it.
+ *
+ * Routes from Traefik or Caddy labels depend on a cluster setting and on the labels of all
+ * services. Returns undefined if neither that setting nor those labels have changed.
  */
 function rereadServices(
   view: View,

@@ -6,7 +6,8 @@ import { formatIp, isRemoteUnicast, parseIp } from '../base/address.ts'
 import type { Node } from '../object/node.ts'
 
 /**
- * The number of addresses is limited because all other nodes try each one, and more would not help.
+ * The maximum number of addresses for one node. All other nodes try each address, and a longer list
+ * would not make the node easier to reach.
  */
 const hostsMax = 9
 

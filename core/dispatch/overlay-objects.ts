@@ -43,8 +43,8 @@ export function overlayNodeOf(view: View, node: Node): OverlayNode {
 }
 
 /**
- * Returns the addresses for overlay traffic. A node with a data path address is reached only at
- * that address or through a manager.
+ * Returns the node's addresses for overlay traffic. If the node has a data path address
+ * (--data-path-addr), traffic goes only to that address or is relayed by a manager.
  */
 function dataPathHostsOf(node: Node): readonly string[] {
   const address = parseIp(node.description?.network?.dataPathAddress ?? '')

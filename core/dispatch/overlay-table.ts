@@ -46,7 +46,10 @@ export class OverlayTable {
   readonly #view: View
   readonly #networks = new Map<NetworkId, Entry>()
   readonly #nodes = new Map<NodeId, OverlayNode>()
-  /** The nodes that can relay traffic. They are sent to every node that is on a network. */
+  /**
+   * The nodes that can relay overlay traffic. Every node that is on an overlay network is told
+   * about these relays.
+   */
   readonly #relays = new Set<NodeId>()
   readonly #memberships = new Map<NodeId, Set<NetworkId>>()
   /** For each node with a session, the other nodes that it has been told about. */
@@ -135,7 +138,10 @@ export class OverlayTable {
     else this.#relays.delete(id)
   }
 
-  /** Marks the table entries that depend on this object for recomputation. */
+  /**
+   * Marks the networks, endpoints and services that depend on this object, so that they are
+   * recomputed.
+   */
   #touch(object: ClusterObject, deltas: Map<NetworkId, Delta>): void {
     switch (object.kind) {
       case 'network':
@@ -163,8 +169,8 @@ export class OverlayTable {
   }
 
   /**
-   * Recomputes the marked entries from the view, and drops the unchanged ones from the deltas.
-   * Returns the networks that each node has joined or left.
+   * Recomputes the marked parts of each network from the view, and removes the parts that did not
+   * change from `deltas`. Returns the networks that each node has joined or left.
    */
   #settle(deltas: Map<NetworkId, Delta>): ReadonlyMap<NodeId, ReadonlySet<NetworkId>> {
     const moved = new Map<NodeId, Set<NetworkId>>()
@@ -329,9 +335,9 @@ export class OverlayTable {
   }
 
   /**
-   * Returns the changes to the nodes in `others` that have not yet been sent to the node `nodeId`.
-   * If `others` is undefined, all nodes are compared. That is needed when `nodeId` has joined or
-   * left a network.
+   * Returns the updates about other nodes that the node `nodeId` has not received yet. Only the
+   * nodes in `others` are checked. If `others` is undefined, all nodes are checked, which is needed
+   * when `nodeId` has joined or left a network.
    */
   #nodeDifference(
     nodeId: NodeId,

@@ -52,8 +52,8 @@ export interface OverlayEndpoint {
    */
   readonly names: readonly string[]
   /**
-   * Whether the container is running and healthy on a node that is not down. VIPs and service names
-   * lead to the container only while this is true.
+   * Whether the container is running and healthy on a node that is not down. Only then do the
+   * service's virtual IPs and DNS names direct traffic to the container.
    */
   readonly isServing: boolean
 }
@@ -79,9 +79,9 @@ export interface OverlayNode {
    * its session connected.
    */
   readonly addresses: readonly string[]
-  /** The UDP port of the data path. */
+  /** The UDP port for overlay traffic. */
   readonly port: number
-  /** The TCP port of the data path. The default is the same number as `port`. */
+  /** The TCP port for overlay traffic. The default is the same number as `port`. */
   readonly tcpPort?: number
   /** The node's X25519 public worker key. */
   readonly key: Uint8Array
@@ -183,8 +183,8 @@ function applyNetwork(
 }
 
 /**
- * Validates the endpoint's MAC address. The address was reported by another node, and may not have
- * been checked if it comes from an older manager or from a file on disk.
+ * Validates the endpoint's MAC address, which another node has reported. The address may still be
+ * unchecked if it came through a manager with an older release, or from a file on disk.
  */
 function withOwnMac(endpoint: OverlayEndpoint, { subnets }: OverlayNetwork): OverlayEndpoint {
   const place = { addresses: endpoint.addresses, subnets: subnets.map(({ subnet }) => subnet) }

@@ -7,23 +7,27 @@ import type { NodeId } from '../base/id.ts'
 import type { View } from '../store/view.ts'
 
 /**
- * This is long enough to install a container engine, which a node needs before it opens a session.
+ * How long a join may stay pending. A node needs a container engine before it opens a session, so
+ * this limit leaves enough time to install one.
  */
 export const pendingJoinMsMax = 15 * 60_000
-/** The interval at which an overdue node that is a Raft voter is checked again. */
+/**
+ * A node whose join has expired is not removed while it is a Raft voter. This is the interval at
+ * which such a node is checked again.
+ */
 const lookMsMin = 10_000
 
 /**
- * Returns the overdue nodes and the time of the next check, which is undefined if no joins are
- * pending.
+ * Returns the nodes whose pending joins have expired, and the time of the next check. That time is
+ * undefined if no joins are pending.
  */
 export function nextPendingJoins(
   view: View,
   at: {
     readonly nowMs: number
     /**
-     * Reports whether a member is a voter. A voter must have been running to be promoted, so it is
-     * kept even without a session.
+     * Reports whether a Raft member is a voter. Only a running member can be promoted to voter, so
+     * a voter's join has succeeded. Its node is therefore kept even if it has not opened a session.
      */
     readonly isVoter: (memberId: string) => boolean
   },

@@ -41,6 +41,9 @@ export interface FileContent {
    * Whether the contents are a template that is expanded for each task (core/template/expand.ts).
    */
   readonly isTemplate?: boolean
-  /** Whether the node may keep an encrypted copy on disk, for restarts without a manager. */
+  /**
+   * Whether the node is allowed to keep an encrypted copy on disk, so that it can restart tasks
+   * while no manager is reachable.
+   */
   readonly isOffline: boolean
 }

@@ -119,7 +119,8 @@ const rules: Rules<Task> = {
     message: clear,
     container: clear,
     runningSinceMs: clear,
-    // The error is dropped because it may quote a command.
+    // The error message is removed because it might quote the container's command, which is
+    // confidential.
     error: dropped,
     ports: clear,
     addresses: clear,
@@ -182,7 +183,10 @@ export function withKnownParts(assigned: Task, known: Task | undefined): Task {
   return { ...assigned, spec: whole, serviceLabels, ...login }
 }
 
-/** Reports whether a template in the unredacted fields may refer to redacted service labels. */
+/**
+ * Reports whether a template in the hostname or the mounts might refer to a service label that
+ * redaction removes.
+ */
 function namesLabels({ spec: { container }, serviceLabels }: Task): boolean {
   const texts = JSON.stringify([container.hostname, container.mounts])
   const isAsked = /\{\{[^}]*Labels/.test(texts)

@@ -19,7 +19,10 @@ export interface Site<Keys = SiteKeys> {
   /** Absent if HTTPS is off or the first certificate is still being created. */
   readonly certificate?: {
     readonly isStandIn: boolean
-    /** Whether the node may keep an encrypted copy on disk, for restarts without a manager. */
+    /**
+     * Whether the node is allowed to keep an encrypted copy of the private key on disk, so that it
+     * can serve HTTPS after a restart while no manager is reachable.
+     */
     readonly isOffline: boolean
     /** Absent if the keys are withheld from a locked manager or must not be stored on disk. */
     readonly keys?: Keys
@@ -44,8 +47,8 @@ interface PackedKeys {
 }
 
 /**
- * The part of the assignments that describes sites. It contains either all of the node's sites or
- * only the new and changed ones.
+ * The part of a node's assignments that describes sites (host names). It contains either all of the
+ * node's sites or only the new and changed ones.
  */
 export interface SiteChange {
   readonly sites: readonly Site<PackedKeys>[]
@@ -55,7 +58,7 @@ export interface SiteChange {
   readonly accountThumbprint?: string
 }
 
-/** A node's view of its sites after applying all changes. */
+/** The sites (host names) that a node knows after applying all changes. */
 export interface SiteState {
   readonly sites: ReadonlyMap<string, Site>
   readonly accountThumbprint?: string
@@ -105,7 +108,10 @@ export function applySites(state: SiteState, change: SiteChange): SiteState {
   return { sites, ...defined({ accountThumbprint }) }
 }
 
-/** Returns the site without its keys if they must not be stored on disk. */
+/**
+ * Returns the site in the form that is saved to disk. Its certificate and private key are removed
+ * if they must not be stored there.
+ */
 export function siteForDisk(site: Site): Site {
   return site.certificate?.isOffline === true
     ? site
@@ -118,9 +124,9 @@ export function sitesOf({ sites, accountThumbprint }: SiteState): SiteChange {
 }
 
 /**
- * Removes private keys and password hashes from a change. The result is what a locked manager
- * receives, and what a manager with autolock stores on disk. Without its password hashes, a route
- * that requires a password rejects every client.
+ * Removes private keys and password hashes from a change. A locked manager receives changes in this
+ * form, and a manager with autolock stores them on disk in this form. A route that requires a
+ * password rejects every client while its password hashes are missing.
  */
 export function redactSites(change: SiteChange): SiteChange {
   const sites = change.sites.map((site) => ({

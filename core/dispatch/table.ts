@@ -26,7 +26,7 @@ export interface MemberRow {
 
 export interface MemberTable {
   readonly clusterId: ClusterId
-  /** The epoch counter. The default is 1. */
+  /** The number of the cluster's epoch, which increases with each recovery. The default is 1. */
   readonly epoch?: number
   /** The log index at which the table was built. Within an epoch, a higher index is newer. */
   readonly index: number
@@ -34,7 +34,7 @@ export interface MemberTable {
   readonly rows: readonly MemberRow[]
 }
 
-/** The fields of a certificate that can be checked against the table. */
+/** The fields of a node certificate that can be checked against the member table. */
 export interface Claim {
   readonly clusterId: ClusterId
   readonly nodeId: NodeId
@@ -43,7 +43,10 @@ export interface Claim {
   readonly tableIndex: number
 }
 
-/** Builds the table from a view. Returns undefined if the view has no cluster object. */
+/**
+ * Builds the member table from the cluster state. Returns undefined if that state has no cluster
+ * object.
+ */
 export function tableOf(view: View, index: number): MemberTable | undefined {
   const cluster = view.cluster()
   if (cluster === undefined) return undefined
@@ -77,9 +80,9 @@ function makeRow(node: Node): MemberRow {
 }
 
 /**
- * Classifies the effect of these changes on the table: no effect, only new workers, or any other
- * effect. Sending out a table with only new workers is not urgent, because the new workers can
- * identify themselves with their certificates in the meantime.
+ * Classifies the effect of these changes on the member table: no effect, only new workers, or any
+ * other effect. A table that only adds workers does not have to be sent urgently. Until it arrives,
+ * the new workers can identify themselves with their certificates.
  */
 export function kindOfTableChange(applied: readonly Applied[]): 'none' | 'workers' | 'other' {
   let news: 'none' | 'workers' = 'none'
@@ -134,8 +137,8 @@ export function isNewerTable(table: MemberTable, other: MemberTable): boolean {
 
 /**
  * Returns the role of a certificate's holder, or undefined if the holder is not a member. The role
- * is determined by the key rather than by the certificate, so a demoted manager is accepted only
- * with its worker key.
+ * depends on which of the member's keys the holder uses, not on what the certificate says. A
+ * demoted manager is therefore accepted only with its worker key.
  */
 export function roleInTable(
   table: MemberTable,
@@ -154,7 +157,7 @@ export function roleInTable(
 
 /**
  * Reports whether the holder of this certificate has rotated its key but is still a member with the
- * same role. A connection that uses the old key then still belongs to a known node.
+ * same role. In that case, a connection that uses the old key still belongs to a known node.
  */
 export function isSuperseded(
   table: MemberTable,

@@ -35,17 +35,20 @@ export interface AlertRunnerOptions {
   readonly utcOffsetMs: (atMs: number) => number
 }
 
-/** The minimum interval between checks that are triggered by changes. */
+/**
+ * The minimum interval between the alert checks that are triggered by changes to the cluster state.
+ */
 const lookMsMin = 1_000
 /**
- * The intervals between periodic checks. These checks are needed because an alert condition can
- * start or end just because time passes. An idle cluster is checked less often.
+ * The intervals between periodic alert checks. An idle cluster uses the longer interval. Periodic
+ * checks are needed because an alert can begin or end when time passes, without any change to the
+ * cluster state.
  */
 const lookMs = 10_000
 const restingLookMs = minuteMs
 /**
- * If the log cannot be written, for example because the disk is full, the leader sends
- * notifications anyway after this long.
+ * Notifications are normally recorded in the Raft log before they are sent. If the log cannot be
+ * written, for example because the disk is full, the leader sends them anyway after this long.
  */
 const unsavedMsMax = 10_000
 const saveRetryMsMax = 5 * minuteMs
@@ -56,7 +59,10 @@ interface Term {
   lookedAtMs: number
   lookAtMs: number
   changedAtMs: number
-  /** Set while the outbox has changes that are not committed to the log. */
+  /**
+   * Set while the queue of outgoing notifications has changes that are not committed to the Raft
+   * log.
+   */
   unsaved?: { readonly sinceMs: number; readonly retryAtMs: number } | undefined
 }
 
@@ -104,11 +110,12 @@ export class AlertRunner {
     const term = this.#term
     if (term === undefined) return
     term.changedAtMs = nowMs
-    // Check immediately if the targets changed, so that a removed target receives nothing more.
+    // Check the alerts immediately if the alert targets have changed, so that a removed target
+    // receives no more notifications.
     term.lookAtMs = isRetargeted ? nowMs : Math.min(term.lookAtMs, term.lookedAtMs + lookMsMin)
   }
 
-  /** Records the result of a `tell` effect. */
+  /** Records the result of an attempt to deliver a notification (a `tell` effect). */
   settle(deliveryId: number, fault: TargetFault | undefined, nowMs: number): void {
     const sent = this.#deliveries.get(deliveryId)
     if (sent === undefined) return
@@ -126,12 +133,13 @@ export class AlertRunner {
     this.#hasNewInput = true
   }
 
-  /** Runs after each step of the machine, on every manager. */
+  /** Runs on every manager, after each step of the manager state machine. */
   run(nowMs: number): void {
     const { raft, isReady } = this.#context
     if ((raft.leaderId === undefined) !== (this.#leaderlessSinceMs !== undefined)) {
       this.#leaderlessSinceMs = raft.leaderId === undefined ? nowMs : undefined
-      // Delay the check, so that scanning all tasks does not slow down an election.
+      // Delay the alert check while there is no leader. The check scans all tasks, which would slow
+      // down the election.
       this.#ownLookAtMs = nowMs + (raft.leaderId === undefined ? gatherMs : 0)
       this.#hasNewInput = true
     }
@@ -161,7 +169,7 @@ export class AlertRunner {
   #lead(nowMs: number): number {
     this.#term ??= {
       outbox: new Outbox(toldOf(this.#view)),
-      // The first check is delayed because a new leader has more urgent work.
+      // The first alert check is delayed because a new leader has more urgent work.
       lookedAtMs: nowMs,
       changedAtMs: nowMs,
       lookAtMs: nowMs + (this.#targets.length === 0 ? 0 : lookMsMin),
@@ -226,8 +234,9 @@ export class AlertRunner {
   }
 
   /**
-   * Returns the alert conditions about the missing leader. Their messages name this manager,
-   * because the rest of the cluster may be healthy and only this manager disconnected.
+   * Returns the alert conditions that report that there is no leader. Their messages include this
+   * manager's name, because this manager might just be disconnected from an otherwise healthy
+   * cluster.
    */
   #noLeader(nowMs: number): readonly Condition[] {
     const node = this.#view.get('node', nodeOfMember(this.#context.raft.id))

@@ -46,8 +46,8 @@ export class CertificateRunner {
    */
   #changed: Set<string> | undefined
   /**
-   * The inputs of the last controller pass, and the wall clock time at which that pass asked to be
-   * woken. Undefined while there are no host names.
+   * The inputs of the last controller pass, and the wall clock time that the pass requested for the
+   * next pass. Undefined while there are no host names.
    */
   #last: LastPass | undefined
 
@@ -114,8 +114,8 @@ export class CertificateRunner {
         ? undefined
         : touchedNames({ before: last.hosts, after: hosts }, this.#changed)
     const askedMs = reconcileCertificates(draft, { wallMs, leaderId, managers, hasEntry, names })
-    // If the pass checked only some host names, the earlier wake-up time still applies to the other
-    // host names.
+    // If the controller checked only some host names, the previously requested wake-up time still
+    // applies to the other host names.
     const wakeAtMs = Math.min(askedMs, (names && last?.wakeAtMs) ?? Infinity)
     this.#isDirty = false
     this.#changed = new Set()

@@ -16,8 +16,8 @@ export class ClusterClock {
   }
 
   /**
-   * Advances with the host's clock and returns the cluster time. If the host's clock was set back,
-   * the cluster time stays where it was.
+   * Advances the cluster clock to follow the host's clock, and returns the cluster time. If the
+   * host's clock was set back, the cluster time stays where it was.
    */
   advance(hostMs: number): number {
     const nowMs = hostMs + this.#aheadMs
@@ -27,9 +27,9 @@ export class ClusterClock {
   }
 
   /**
-   * Moves the clock forward to the newest timestamp in any object, which an earlier leader may have
-   * written. Otherwise a leader whose clock is years behind would wait years for the stored
-   * deadlines.
+   * Moves the cluster clock forward to the newest timestamp in any object. An earlier leader may
+   * have written that timestamp. Without this step, a leader whose clock is years behind would wait
+   * years for the stored deadlines.
    */
   advanceTo(newestMs: number): void {
     if (newestMs <= this.#nowMs) return

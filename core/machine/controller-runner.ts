@@ -20,15 +20,15 @@ export interface ControllerRunnerOptions {
   /** Reports whether a node has a session with this leader. */
   readonly isHeard: (node: NodeId) => boolean
   /**
-   * The certificate controller uses the same drafts as the other controllers, so a service's tasks
-   * and certificates are created together.
+   * The certificate controller writes to the same draft of the cluster state as the other
+   * controllers, so a service's tasks and certificates are created together.
    */
   readonly certificates: CertificateRunner
 }
 
 /**
- * Controller output above this size is split into several entries. Raft's limit for one entry is 4
- * MiB.
+ * If the controllers' changes exceed this size, they are split into several log entries. Raft's
+ * limit for one entry is 4 MiB.
  */
 const partBytesMax = 512 * 1024
 /**
@@ -38,8 +38,8 @@ const partBytesMax = 512 * 1024
 const paceTasksPerMs = 10
 const paceMsMax = 250
 /**
- * The maximum number of controller passes in one step. Every pass after the first is triggered by
- * an earlier pass.
+ * The maximum number of times that the controllers run in one step of the state machine. They run
+ * again only if an earlier run has triggered more work.
  */
 const passesMax = 8
 /** The delay before the controllers retry after Raft has rejected their changes. */
@@ -63,7 +63,10 @@ export class ControllerRunner {
     return this.#wakes.size === 0 ? wakeAtMs : Math.min(wakeAtMs, ...this.#wakes.values())
   }
 
-  /** Wakes all services when this manager becomes the leader. */
+  /**
+   * Schedules all services for processing by the controllers. Called when this manager becomes the
+   * leader.
+   */
   begin(nowMs: number): void {
     const { newest } = this.#context.store
     for (const service of newest.all('service')) this.#wake(service.id, nowMs)
@@ -78,8 +81,8 @@ export class ControllerRunner {
   }
 
   /**
-   * Wakes the services that are affected by these changes. Call it before the changes are added to
-   * the store's newest view.
+   * Schedules the services that these changes affect for processing by the controllers. Call this
+   * method before the changes are applied to the store's `newest` view.
    */
   follow(
     changes: readonly Change[],
@@ -126,8 +129,8 @@ export class ControllerRunner {
       if (areCertificatesDue) certificates.run(draft)
       const changes = draft.changes()
       const isTaken = changes.length === 0 || this.#propose(changes, nowMs)
-      // The changes that the controllers make do not wake these services again. The services are
-      // woken only at the times that the controllers requested.
+      // The controllers' own changes do not cause these services to be processed again. The
+      // services are processed again only at the times that the controllers requested.
       for (const id of due) this.#wakes.delete(id)
       for (const [id, atMs] of later) this.#wake(id, atMs)
       // The log is full or leadership is being lost, so process these services again later.
@@ -154,8 +157,9 @@ export class ControllerRunner {
   }
 
   /**
-   * Returns the batching delay for a service, so that a large service is not processed for every
-   * task state change or joining node.
+   * Returns how long the controllers wait for more changes before they process a service. Without
+   * this delay, a large service would be processed again whenever a task changes state or a node
+   * joins.
    */
   #paceMs(id: ServiceId): number {
     return Math.min(paceMsMax, Math.floor((this.#sizes.get(id) ?? 0) / paceTasksPerMs))
@@ -169,8 +173,8 @@ export class ControllerRunner {
 }
 
 /**
- * Splits changes into entries of limited size. Thousands of tasks do not fit in one entry and do
- * not have to be committed atomically.
+ * Splits changes into log entries of limited size. Changes to thousands of tasks do not fit in one
+ * entry. Splitting them is safe, because they do not have to be committed atomically.
  */
 function inParts(changes: readonly Change[]): readonly (readonly Change[])[] {
   const parts: Change[][] = [[]]

@@ -66,9 +66,9 @@ function mark(view: View, object: ClusterObject, dirty: Set<ServiceId>): void {
 }
 
 /**
- * Marks the services whose tasks are waiting for a changed service (core/control/dependencies.ts).
- * Tasks that are not prepared yet are skipped, because their service is processed anyway when the
- * preparation finishes.
+ * Marks the services whose tasks are waiting for a dependency that has changed
+ * (core/control/dependencies.ts). Tasks that are still being prepared are skipped. The controllers
+ * process their service anyway when the preparation finishes.
  */
 function markDependents(view: View, changes: readonly Change[], dirty: Set<ServiceId>): void {
   const held = view.readyTasks().filter(({ hold }) => hold !== undefined)

@@ -13,13 +13,17 @@ export interface ManagerContext {
   readonly emit: (effect: ManagerEffect) => void
   readonly log: Log
   /**
-   * Passes an event to Raft. The resulting update must be passed to `follow` before the next event.
+   * Passes an event to Raft and returns Raft's update. The caller must pass that update to `follow`
+   * before it passes the next event to Raft.
    */
   readonly stepRaft: (event: RaftEvent) => RaftUpdate
   /** Performs the actions in a Raft update. */
   readonly follow: (update: RaftUpdate) => void
   /** Reports whether this manager is the leader and accepts commands. */
   readonly isReady: () => boolean
-  /** Runs an internal command if this manager is ready. A rejection is only logged. */
+  /**
+   * Runs an internal command if this manager is the leader and accepts commands. If the command is
+   * rejected, the error is logged and not thrown.
+   */
   readonly runOwn: (command: Command, nowMs: number) => void
 }

@@ -53,7 +53,8 @@ export type ManagerEvent =
       readonly description: NodeDescription
       readonly address: string
       /**
-       * The current status of the node's tasks, which may include tasks that were marked orphaned.
+       * The current status of each task on the node. The list can include tasks that the managers
+       * have marked as orphaned.
        */
       readonly reports: readonly TaskReport[]
       /**
@@ -66,11 +67,12 @@ export type ManagerEvent =
       /** The reason why the node currently cannot run tasks. */
       readonly fault?: string
       /**
-       * The send time on the node's clock. It is absent if the node shares this manager's clock.
+       * The time at which the node sent the message, on the node's clock. It is absent if the node
+       * uses the same clock as this manager.
        */
       readonly sentAtMs?: number
       readonly manager?: { readonly key: Uint8Array; readonly address: string }
-      /** True if the node is a manager that authenticated with only its worker key. */
+      /** True if the node is a locked manager, which can authenticate only with its worker key. */
       readonly isLocked?: boolean
       /** The CPU time that the node's agent needed to start. */
       readonly startCpuMs?: number
@@ -111,7 +113,8 @@ export type ManagerEvent =
       readonly objects: readonly ClusterObject[]
     }
   /**
-   * The result of a `tell` effect. If `fault` is undefined, the target accepted the notification.
+   * The result of an attempt to deliver an alert notification (a `tell` effect). If `fault` is
+   * undefined, the alert target accepted the notification.
    */
   | {
       readonly type: 'told'
@@ -127,7 +130,7 @@ export type ManagerEffect =
   | { readonly type: 'send'; readonly outgoing: Outgoing }
   | { readonly type: 'answer'; readonly requestId: number; readonly answer: CommandAnswer }
   | { readonly type: 'refuse'; readonly requestId: number; readonly error: CodedError }
-  /** The committed view now includes everything that the read request must see. */
+  /** The committed state on this manager is now recent enough to answer the read request. */
   | { readonly type: 'readReady'; readonly requestId: number }
   | { readonly type: 'assign'; readonly nodeId: NodeId; readonly assignments: Assignments }
   /** The node was marked down or unknown, and must open a new session to become ready again. */
@@ -139,7 +142,10 @@ export type ManagerEffect =
       readonly head: SnapshotHead
       readonly objects: readonly ClusterObject[]
     }
-  /** Read this snapshot once the preceding `save` is durable, then send `snapshotRead`. */
+  /**
+   * Read this snapshot after the preceding `save` effect has been synced to disk. Then send the
+   * `snapshotRead` event.
+   */
   | { readonly type: 'readSnapshot'; readonly snapshot: Snapshot }
   | { readonly type: 'role'; readonly role: RoleState }
   /**
@@ -150,12 +156,18 @@ export type ManagerEffect =
   | { readonly type: 'log'; readonly record: LogRecord }
   | NotifyEffect
 
-/** Make one time-limited attempt to deliver a notification to an alert target, then send `told`. */
+/**
+ * Tells the host to make one attempt, with a timeout, to deliver a notification to an alert target.
+ * The host reports the result with a `told` event.
+ */
 export interface NotifyEffect {
   readonly type: 'tell'
   readonly deliveryId: number
   readonly target: SecretSpec
-  /** The notification, or undefined for a heartbeat ping. */
+  /**
+   * The notification. It is undefined for a periodic ping, which only shows that the cluster is
+   * alive.
+   */
   readonly message: AlertMessage | undefined
 }
 

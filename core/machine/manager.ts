@@ -51,8 +51,8 @@ export interface ManagerOptions {
   /** The index and objects of the newest snapshot. */
   readonly snapshot?: { readonly index: number; readonly objects: readonly ClusterObject[] }
   /**
-   * If true, the epoch that a recovery creates also accepts nodes from epochs other than its parent
-   * epoch.
+   * If true, a recovery is forced. Nodes can then switch to the new epoch from any epoch, not only
+   * from the epoch that was recovered.
    */
   readonly isRecoveryForced?: boolean
 }
@@ -123,8 +123,8 @@ export class ManagerMachine {
   }
 
   /**
-   * Adds alert handling, which only a cluster with alert targets needs. It takes effect at the next
-   * step.
+   * Adds the component that handles alerts, which is needed only if the cluster has alert targets.
+   * The component starts at the next call of `step`.
    */
   addAlerts(make: (context: ManagerContext, clock: ClusterClock) => AlertRunner): void {
     this.#alerts ??= make(this.#makeContext(), this.#clock)
@@ -166,19 +166,25 @@ export class ManagerMachine {
   }
 
   /**
-   * Whether this leader has heard from a quorum so recently that no other leader can exist yet.
-   * While this is true, the leader can grant leases on behalf of the cluster.
+   * Whether this leader has heard from a quorum so recently that no other leader can have been
+   * elected since. While this is true, the leader can safely grant leases to nodes.
    */
   get isQuorate(): boolean {
     return this.#isReady && this.#members.isQuorate
   }
 
-  /** Converts a host time to cluster time. The result is authoritative only on the leader. */
+  /**
+   * Converts a time on this host's clock to the cluster clock. The result is authoritative only on
+   * the leader.
+   */
   clusterMs(hostMs: number): number {
     return Math.max(this.#clock.nowMs, this.#clock.fromHostMs(hostMs))
   }
 
-  /** The host time at which a component needs to be woken, or undefined if no timer is needed. */
+  /**
+   * The time on this host's clock at which one of the manager's components must run next, or
+   * undefined if no timer is needed.
+   */
   get wakeAtMs(): number | undefined {
     const atMs = Math.min(
       this.#controllers.wakeAtMs,
@@ -220,8 +226,8 @@ export class ManagerMachine {
   }
 
   /**
-   * Routes an event to its component. `nowMs` is the cluster time, whereas the event carries the
-   * host time.
+   * Passes an event to the component that handles it. `nowMs` is on the cluster clock, whereas the
+   * time in the event is on this host's clock.
    */
   #take(event: ManagerEvent, nowMs: number): void {
     switch (event.type) {

@@ -30,17 +30,14 @@ export class Members {
    * comparison found nothing to change.
    */
   #agreed: { readonly nodesIndex: number; readonly raft: readonly Membership[] } | undefined
-  /**
-   * The index of the last log entry that changed the node object of a current or former Raft
-   * member.
-   */
+  /** The index of the last log entry that changed a node that is, or used to be, a Raft member. */
   #nodesIndex = 0
-  /** The membership is not changed until the store has reached this index. */
+  /** Raft's membership is not changed until the store has applied the log up to this index. */
   #fromIndex = 0
 
   /**
-   * With `isRecoveryForced`, the epoch that a recovery creates also accepts nodes from epochs other
-   * than its parent epoch.
+   * If `isRecoveryForced` is true, nodes can switch to a recovery's new epoch from any epoch, not
+   * only from the epoch that was recovered.
    */
   constructor(context: ManagerContext, { isRecoveryForced }: { isRecoveryForced: boolean }) {
     this.#context = context
@@ -73,9 +70,9 @@ export class Members {
   }
 
   /**
-   * Records a new epoch after a recovery. Recording the epoch demotes all other managers. The
-   * stored state shows whether this step is still needed, so a crash in the middle of a recovery
-   * does no harm.
+   * Records a new epoch after a recovery, which demotes all other managers. The stored state shows
+   * whether the epoch has been recorded. If the manager crashes in the middle of a recovery, this
+   * step therefore runs after the restart.
    */
   #recover(nowMs: number): void {
     const { raft, store, runOwn, log } = this.#context
@@ -155,7 +152,10 @@ export class Members {
     return follower !== undefined && follower.heardTicksAgo <= ticksMax
   }
 
-  /** Whether a quorum has responded so recently that no other leader can exist yet. */
+  /**
+   * Whether a quorum has responded to this leader so recently that no other leader can have been
+   * elected since.
+   */
   get isQuorate(): boolean {
     const { id, membership, followers, electionTicksMin } = this.#context.raft
     const voters = membership.members.filter((member) => member.isVoter)

@@ -19,13 +19,17 @@ import { type DriverChange, isServing } from './task-driver.ts'
 export class OverlayView {
   /** The state that the managers have sent. */
   #assigned: OverlayState = emptyOverlay
-  /** The serving status of this node's tasks, grouped by network. */
+  /** Whether each of this node's tasks is ready to receive traffic, grouped by network. */
   readonly #own = new Groups<NetworkId, TaskId, ServingChange>()
-  /** The last result of `next`, and the local overrides that it applied to each network. */
+  /**
+   * The last result of `next`, and the status of the local tasks that `next` applied to each
+   * network.
+   */
   #last: OverlayState = emptyOverlay
   readonly #laid = new Map<NetworkId, readonly ServingChange[]>()
   /**
-   * The networks that have changed since the last call of `next`, with the source of the change.
+   * The networks that have changed since the last call of `next`. The value tells whether the
+   * change came from the managers ('assigned') or from a local task ('own').
    */
   readonly #stale = new Map<NetworkId, 'assigned' | 'own'>()
   #isAssignedAnew = false

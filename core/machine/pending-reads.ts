@@ -14,16 +14,22 @@ import type { ManagerEffect } from './manager-events.ts'
 /** The response to a command that changes nothing. */
 type Outcome = Extract<ManagerEffect, { type: 'answer' | 'refuse' }>
 
-/** The maximum number of command outcomes that can wait for confirmation. */
+/**
+ * The maximum number of command responses that can wait for Raft to confirm that this manager is
+ * still the leader.
+ */
 const outcomesMax = 1_000
 
 export class PendingReads {
   readonly #context: ManagerContext
-  /** The requests that Raft has confirmed, each with the index that must be applied first. */
+  /**
+   * The read requests that Raft has confirmed. Each request maps to the log index that the store
+   * must apply before the request is answered.
+   */
   readonly #confirmed = new Map<number, number>()
   /**
-   * The waiting command outcomes by request ID, each with the index of the last entry that the
-   * command saw.
+   * The command responses that are waiting to be sent, by request ID. `index` is the last log entry
+   * in the state on which the command ran.
    */
   readonly #outcomes = new Map<number, { readonly index: number; readonly outcome: Outcome }>()
 
@@ -32,8 +38,8 @@ export class PendingReads {
   }
 
   /**
-   * Emits an outcome once leadership is confirmed and all entries that the command saw are
-   * committed.
+   * Sends a command's response after two conditions are met. Raft must confirm that this manager is
+   * still the leader, and the state on which the command ran must be committed.
    */
   conclude(outcome: Outcome): void {
     const { requestId } = outcome
@@ -53,7 +59,7 @@ export class PendingReads {
     this.#confirmed.set(requestId, Math.max(index, this.#outcomes.get(requestId)?.index ?? 0))
   }
 
-  /** Responds to the requests whose index the store has reached. */
+  /** Responds to each request for which the store has applied the log up to the required index. */
   serve(): void {
     const { store, emit } = this.#context
     for (const [requestId, index] of this.#confirmed) {
@@ -76,12 +82,13 @@ export class PendingReads {
   }
 
   /**
-   * Rejects the confirmed outcomes after this manager's Raft role has changed, because a new leader
-   * may overwrite the entries that the outcomes depend on.
+   * Called after this manager's Raft role has changed. Returns errors for the commands whose
+   * responses Raft has confirmed but that are still waiting. Those responses depend on log entries
+   * that a new leader might overwrite.
    */
   dropOutcomes(): void {
     for (const requestId of this.#outcomes.keys()) {
-      // Raft itself rejects the outcomes that are not confirmed yet.
+      // If Raft has not confirmed the request yet, Raft rejects the request itself.
       if (this.#confirmed.delete(requestId)) this.refuse(requestId)
     }
   }

@@ -81,8 +81,8 @@ export class Proposer {
   }
 
   /**
-   * Appends one entry and adds its changes to the store's newest view. Throws if Raft rejects the
-   * entry.
+   * Appends one log entry and applies its changes to the store's `newest` view, which includes
+   * uncommitted changes. Throws if Raft rejects the entry.
    */
   propose(
     changes: readonly Change[],
@@ -115,13 +115,14 @@ export class Proposer {
     const { requestId, term, answer } = pending
     const { emit } = this.#context
     if (term === entry.term) emit({ type: 'answer', requestId, answer })
-    // Another entry has replaced the proposal, so the command was not executed and never will be.
+    // A different entry was committed at this log index, so the command was not executed and never
+    // will be.
     else emit({ type: 'refuse', requestId, error: noLeader({ isUntried: true }) })
   }
 
   /**
-   * Rejects the requests whose entries, up to `index`, were replaced by a snapshot. It is unknown
-   * whether those requests took effect.
+   * Rejects the requests that wait for log entries up to `index`, because a snapshot has replaced
+   * those entries. It is unknown whether the requests took effect.
    */
   refuseUpTo(index: number): void {
     for (const [at, { requestId }] of this.#answers) {

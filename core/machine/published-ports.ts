@@ -37,11 +37,11 @@ export class PublishedPorts {
   readonly #tasks = new Groups<number, TaskId, Claim<TaskId>>()
   readonly #services = new Groups<number, ServiceId, Claim<MeshService>>()
   /**
-   * The ports that have had a backend at some time. These ports stay open until they are
-   * unpublished.
+   * The published ports that have had at least one backend task. The node keeps listening on these
+   * ports until they are unpublished.
    */
   readonly #openPorts = new Set<number>()
-  /** The ports whose rows must be rebuilt. */
+  /** The published ports whose rows in the port table must be rebuilt. */
   readonly #stale = new Set<number>()
   readonly #rows = new SortedRows<number, ClusterIngressRow>()
   /** The rows and nodes at the last call of `next`. */
@@ -78,8 +78,9 @@ export class PublishedPorts {
     const [had, has] = [this.#touch(was?.task.ports), this.#touch(is?.task.ports)]
     for (const key of had.keys()) if (!has.has(key)) this.#tasks.set(key, id, undefined)
     for (const [key, ports] of has) this.#tasks.set(key, id, { owner: id, ports })
-    // A local task overrides its own entry in the mesh. Adding or removing a local task may
-    // therefore also change the rows for the ports that the mesh lists for its service.
+    // For a task on this node, the local state takes precedence over the routing mesh from the
+    // managers. Adding or removing a local task can therefore also affect every port that the mesh
+    // lists for the task's service.
     const serviceId = (is ?? was)?.task.serviceId
     if (serviceId !== undefined) this.#touch(this.#mesh.services.get(serviceId)?.ports)
   }
@@ -105,7 +106,10 @@ export class PublishedPorts {
     return rows === last.rows && hasSameNodes ? undefined : { rows, nodes: [...nodes.values()] }
   }
 
-  /** Marks the rows of these ingress ports for rebuilding, and returns the ports grouped by key. */
+  /**
+   * Marks these ingress ports so that their rows in the port table are rebuilt. Returns the ports
+   * grouped by `portKey`.
+   */
   #touch(ports: readonly PortConfig[] = []): ReadonlyMap<number, readonly PortConfig[]> {
     const ingress = ports.filter(
       ({ publishMode, publishedPort = 0 }) => publishMode === 'ingress' && publishedPort > 0,
@@ -131,8 +135,8 @@ export class PublishedPorts {
 }
 
 /**
- * Returns a port's row with the local tasks that are serving, or undefined if no local task is
- * serving.
+ * Returns a row for the port table that lists only the serving tasks on this node. Returns
+ * undefined if there are no such tasks.
  */
 function ownRow(claims: readonly Claim<TaskId>[], drivers: Drivers): ClusterIngressRow | undefined {
   const answering = claims.flatMap(({ owner, ports }) => {

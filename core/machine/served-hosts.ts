@@ -37,15 +37,16 @@ interface Target {
 
 export class ServedHosts {
   /**
-   * The sites from the managers. The next two fields hold the same sites in the forms needed for
-   * the disk and for the host table.
+   * The sites (host names) that the managers have sent. The next two fields hold the same sites in
+   * two other forms: one for saving to disk, and one for the table that the web server uses.
    */
   #state: SiteState = noSites
   #stored: SiteState = noSites
   readonly #sites = new SortedRows<string, HostSite>()
   /**
-   * These three maps are keyed by service. They hold the service's route targets for each host
-   * name, its local tasks, and its upstream keys.
+   * The next three maps are keyed by service. The first holds the container ports to which each
+   * host name is routed. The second holds the service's tasks on this node, and the third holds the
+   * keys of the service's upstreams.
    */
   readonly #targets = new Groups<ServiceId, string, readonly Target[]>()
   readonly #own = new Groups<ServiceId, TaskId, TaskDriver>()
@@ -111,7 +112,10 @@ export class ServedHosts {
     this.#stale.add(serviceId)
   }
 
-  /** Returns effects for the host table and the watched containers, if they have changed. */
+  /**
+   * Returns the effects that update the table of host names and the list of containers that are
+   * watched for listening ports. An effect is included only if its data has changed.
+   */
   next(drivers: Drivers, mesh: MeshState): readonly WorkerEffect[] {
     for (const id of changedKeys(this.#mesh.services, mesh.services)) this.#stale.add(id)
     if (mesh.nodes !== this.#mesh.nodes) for (const id of this.#keys.keys()) this.#stale.add(id)
@@ -134,9 +138,9 @@ export class ServedHosts {
   }
 
   /**
-   * Recomputes a service's upstreams. If the service has a local task, all of the service's route
-   * ports get an upstream. This is needed because other nodes may forward requests for host names
-   * that this node does not serve itself.
+   * Recomputes a service's upstreams. If the service has a task on this node, an upstream is
+   * created for every container port that the service's routes use. This is needed because other
+   * nodes can forward requests for host names that this node does not serve itself.
    */
   #renew(serviceId: ServiceId, drivers: Drivers): void {
     const mesh = this.#mesh
@@ -165,9 +169,9 @@ function isWithoutKey({ certificate }: Site): boolean {
 }
 
 /**
- * Reports whether this node can serve a site. Without the site's private key, this node could serve
- * the site only unencrypted on port 80. The node therefore leaves such a site to other nodes,
- * unless those nodes also serve the site over plain HTTP.
+ * Reports whether this node can serve a site (host name). Without the site's private key, this node
+ * could offer only plain HTTP on port 80. It therefore serves such a site only if the nodes that
+ * have the key also serve the site over plain HTTP.
  */
 function isServable(site: Site): boolean {
   if (!isWithoutKey(site) || site.certificate?.isStandIn === true) return true
@@ -204,8 +208,8 @@ function upstreamOf(
   },
 ): HostUpstream {
   const { own, drivers, mesh } = known
-  // The mesh is saved to disk later than the sites, so after a power failure the restored mesh may
-  // lack the service.
+  // The service can be missing from the routing mesh after a power failure, because the mesh is
+  // saved to disk later than the host names.
   const service = mesh.services.get(target.serviceId)
   const named = target.port === listeningPort ? undefined : target.port
   const here = own.filter(isServing).flatMap((driver) => {

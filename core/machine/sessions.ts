@@ -144,8 +144,9 @@ export class Sessions {
   }
 
   /**
-   * Records a node's volumes. Call it after the node's task reports have been recorded, because the
-   * tasks' states show whether a volume may still be created.
+   * Records a node's report of its volumes. Call this method after the node's task reports have
+   * been recorded, because the tasks' states show whether a task might still create a missing
+   * volume.
    */
   #takeVolumes({ nodeId, volumes }: SessionOpened | Reported, nowMs: number): void {
     if (volumes === undefined) return
@@ -156,8 +157,8 @@ export class Sessions {
 
   /**
    * Records the postponed volume reports just before the first service with volumes is scheduled.
-   * Recording them earlier would needlessly prevent a downgrade to an older release. `due` lists
-   * the services that the controllers process next.
+   * Older releases cannot read volume records, so recording them earlier would needlessly prevent a
+   * downgrade. `due` lists the services that the controllers process next.
    */
   releaseVolumes(due: readonly ServiceId[], nowMs: number): void {
     const { store, runOwn } = this.#context
@@ -239,8 +240,9 @@ export class Sessions {
   }
 
   /**
-   * Restarts the lease timeouts of nodes that are down, using this leader's clock. The previous
-   * leader's clock may have been far off.
+   * For each node that is down, restarts the wait for the node's lease to expire. The wait is
+   * measured on this leader's clock, because the previous leader's clock may have been very
+   * inaccurate.
    */
   #restartLeases(nowMs: number): void {
     const { newest } = this.#context.store

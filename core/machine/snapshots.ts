@@ -6,7 +6,10 @@ import type { ClusterObject } from '../object/object.ts'
 import type { Entry, Snapshot, SnapshotHead } from '../raft/types.ts'
 import type { ManagerContext } from './manager-context.ts'
 
-/** The number of retained entries is limited because they are also kept in memory. */
+/**
+ * The maximum number of log entries to keep after a snapshot. The limit is needed because these
+ * entries are also kept in memory.
+ */
 const entriesKeptMax = 100_000
 /**
  * A store with more objects than this is considered large, because its snapshot takes at least a
@@ -28,11 +31,14 @@ export class Snapshots {
   /** The number of objects in the last snapshot that was taken or read. */
   #objectsCount: number
   #isBeingTaken = false
-  /** After a failed snapshot, the next attempt waits until this index. */
+  /**
+   * After a snapshot has failed, no new attempt is made until the log has been applied up to this
+   * index.
+   */
   #indexMin = 0
   /**
-   * While a snapshot is postponed, the store's highest object count and the time at which it was
-   * reached.
+   * The highest number of objects that the store has had while a snapshot is postponed, and the
+   * time at which that number was reached.
    */
   #peak: { readonly objectsCount: number; readonly atMs: number } | undefined
   /**
@@ -67,8 +73,8 @@ export class Snapshots {
   }
 
   /**
-   * Checks whether a postponed snapshot is due. This method needs no timer, because it is called
-   * often enough on heartbeats and Raft ticks.
+   * Checks whether it is time to take a postponed snapshot. This method needs no timer, because
+   * heartbeats and Raft ticks cause it to be called often enough.
    */
   takeIfPostponed(nowMs: number): void {
     if (this.#peak !== undefined) this.takeIfDue(nowMs)
@@ -91,7 +97,10 @@ export class Snapshots {
     this.#context.emit({ type: 'readSnapshot', snapshot })
   }
 
-  /** Holds back committed entries while a snapshot is being read. Returns true if it did so. */
+  /**
+   * If a snapshot is being read, queues these committed entries so that they are applied later.
+   * Returns true if the entries were queued.
+   */
   holdBack(entries: readonly Entry[]): boolean {
     this.#restoring?.entries.push(...entries)
     return this.#restoring !== undefined
@@ -114,9 +123,9 @@ export class Snapshots {
   }
 
   /**
-   * The number of entries to keep after a snapshot for slow followers. The value comes from the
-   * cluster's settings and is capped. If the setting has Swarm's default value, the result is 0,
-   * which lets Raft decide.
+   * The number of log entries to keep after a snapshot, so that slow followers can catch up. The
+   * value comes from the cluster's settings and has an upper limit. If the setting has Swarm's
+   * default value, the result is 0, and Raft then uses its own default.
    */
   get entriesKept(): number {
     const usual = defaultClusterSpec.raft.logEntriesForSlowFollowers
@@ -125,10 +134,10 @@ export class Snapshots {
   }
 
   /**
-   * Reports whether to postpone a snapshot because a large store is still growing. Most new entries
-   * then create objects that a snapshot would have to contain too. A snapshot would therefore save
-   * little space, and would add work while the managers are busiest. The delay ends when the log
-   * has as many new entries as the store has objects.
+   * Reports whether to postpone a snapshot because a large store is still growing. During such
+   * growth, most log entries create new objects, so a snapshot would be almost as large as the
+   * entries that it replaces. It would also add work while the managers are busiest. The snapshot
+   * is postponed at most until the log has as many new entries as the store has objects.
    */
   #isPostponed(nowMs: number): boolean {
     const { objectsCount, appliedIndex } = this.#context.store
@@ -139,8 +148,8 @@ export class Snapshots {
   }
 
   /**
-   * The number of entries between snapshots. The cost of a snapshot grows with the number of
-   * objects, so the interval is never smaller than that number.
+   * The number of log entries between snapshots. It is at least the number of objects, because a
+   * snapshot of more objects costs more and should be taken less often.
    */
   get #interval(): number {
     const cluster = this.#context.store.committed.cluster()

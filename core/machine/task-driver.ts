@@ -70,8 +70,8 @@ export interface TaskDriver {
   readonly operation?: OperationName
   readonly isPrepared: boolean
   /**
-   * Whether the engine has reported the task's container. Until then, the task must not be marked
-   * as finished.
+   * Whether the container engine has reported the state of the task's container. Until then, the
+   * task must not be marked as finished.
    */
   readonly isSeen: boolean
   readonly started?: StartedFacts
@@ -90,13 +90,16 @@ export interface TaskDriver {
    */
   readonly isUnassigned: boolean
   /**
-   * True if the disconnected node is restarting the task locally. The exited container is removed
-   * first.
+   * True if the node is restarting the task itself because no manager is reachable. The exited
+   * container is removed before the restart.
    */
   readonly isRenewed?: boolean
   /** The history of local restarts while no manager was reachable. */
   readonly restarts?: RestartHistory
-  /** True if the task depends on the node's lease and that lease has expired. */
+  /**
+   * True if the task is allowed to run only while the node holds a lease, and that lease has
+   * expired.
+   */
   readonly isFenced?: boolean
 }
 
@@ -247,8 +250,8 @@ export function exited(driver: TaskDriver, exit: ExitFacts, nowMs: number): Task
 }
 
 /**
- * Handles a container that was restarted externally before its exit was reported. Its addresses may
- * have changed.
+ * Handles a container that something other than the agent restarted before the container's exit was
+ * reported. The container's addresses may have changed.
  */
 export function restarted(driver: TaskDriver, started: StartedFacts): TaskDriver {
   return isRunning(driver) ? { ...driver, started } : driver
@@ -269,15 +272,15 @@ export function listenersSeen(
   const { status, started } = driver
   if (pid !== started?.container.pid || isEnded(status.state)) return driver
   if (equal(listening, status.listening)) return driver
-  // Once a container has served on a single port for a while, ignore ports that it opens later, for
-  // example for a debugger. A second port would make the default port ambiguous and take the site
-  // down.
+  // After a container has listened on a single port for a while, ignore any ports that it opens
+  // later, for example for a debugger. Routes without a port use the container's only port, so a
+  // second port would make the website unreachable.
   const isSettled = nowMs - (status.runningSinceMs ?? nowMs) > listeningSettleMs
   if (isSettled && listening.ports.includes(soleListeningPort(driver) ?? 0)) return driver
   return { ...driver, status: { ...status, listening } }
 }
 
-/** The executor's description of a task's container in its container list. */
+/** A task's container, as described in the list of containers that the executor returns. */
 export interface ContainerFacts {
   readonly state: 'created' | 'running' | 'ended'
   readonly health: HealthFacts
@@ -286,8 +289,8 @@ export interface ContainerFacts {
 }
 
 /**
- * Synchronizes a driver with the executor's container list after connecting to the engine. `found`
- * is undefined if the task has no container.
+ * Updates a task's driver from the list of containers that the executor returns after it connects
+ * to the container engine. `found` is undefined if the task has no container.
  */
 export function adopt(
   known: TaskDriver,
@@ -296,8 +299,8 @@ export function adopt(
 ): TaskDriver {
   const driver = { ...known, isSeen: true }
   if (isEnded(driver.status.state)) {
-    // The task is recorded as finished, but its container may still be running. Track the container
-    // so that it can be stopped.
+    // The task is recorded as finished, but its container might still be running. Track the
+    // container so that it can be stopped.
     const isLeft = found?.state === 'running' && found.started !== undefined
     return isLeft ? { ...driver, started: found.started } : driver
   }

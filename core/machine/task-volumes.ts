@@ -8,8 +8,8 @@ import { isRunning, type TaskDriver } from './task-driver.ts'
 import type { ListedVolumes } from './worker-events.ts'
 
 /**
- * Returns a status message if the task must wait for a missing volume, or '' if its volumes exist
- * or may be created.
+ * Returns a status message if the task must wait for a missing volume. Returns '' if each of its
+ * volumes exists or the node is allowed to create it.
  */
 export function missingVolume({ volumes = [] }: Task, listed: ListedVolumes): string {
   const there = new Set([...listed.names, ...(listed.remote ?? [])])
@@ -37,8 +37,9 @@ export function lastWriter({ task }: TaskDriver, drivers: Iterable<TaskDriver>):
   const names = new Set(volumes.map(({ name }) => name))
   for (const other of drivers) {
     if (other.task.id === task.id || !mayWrite(other)) continue
-    // A task may share a volume with tasks that keep running. However, a task that needs exclusive
-    // write access never runs at the same time as another task of its own slot.
+    // A task does not have to wait for other tasks that share its volume and are meant to keep
+    // running. The exception is a task that needs exclusive write access, which never runs at the
+    // same time as another task of its own slot.
     if (!isEnding(other) && !(isOfSlot(other.task, task) && isSoleWriter(task))) continue
     const written = other.task.volumes?.find((each) => !each.isReadOnly && names.has(each.name))
     if (written !== undefined) {

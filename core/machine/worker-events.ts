@@ -28,11 +28,11 @@ export type WorkerEvent =
   | { readonly type: 'sessionOpened'; readonly nowMs: number }
   /** No manager has been reachable since `nowMs`. */
   | { readonly type: 'sessionLost'; readonly nowMs: number }
-  /** Tasks that depend on the node's lease may run again. */
+  /** The node's lease was renewed, so the tasks that need the lease are allowed to run again. */
   | { readonly type: 'leaseRenewed'; readonly nowMs: number }
   /**
-   * Tasks that depend on the lease must stop, because they may soon be started elsewhere. When the
-   * agent starts, its lease counts as expired.
+   * The node's lease has expired. Tasks that need the lease must stop, because the managers might
+   * soon start them on other nodes. The lease also counts as expired when the agent starts.
    */
   | { readonly type: 'leaseEnded'; readonly nowMs: number }
   /**
@@ -50,8 +50,8 @@ export type WorkerEvent =
     }
   | { readonly type: 'engineLost'; readonly nowMs: number; readonly reason: string }
   /**
-   * The current volumes. This event precedes each `listed` event and follows each change to the
-   * volumes.
+   * The volumes that are currently on this node. This event is sent before each `listed` event, and
+   * after each change to the volumes.
    */
   | ({ readonly type: 'volumesListed'; readonly nowMs: number } & ListedVolumes)
   | {
@@ -120,16 +120,22 @@ export type WorkerEffect =
   | {
       readonly type: 'serve'
       readonly rows: readonly ClusterIngressRow[]
-      /** The nodes of the mesh, including every node that the rows refer to. */
+      /**
+       * The nodes of the routing mesh, including every node that the published ports in `rows`
+       * refer to.
+       */
       readonly nodes: readonly MeshNode[]
     }
-  /** Serve this host table. The nodes that it refers to were passed in a `serve` effect. */
+  /**
+   * Serve the host names in this table. The nodes that the table refers to were already passed in a
+   * `serve` effect.
+   */
   | { readonly type: 'serveHosts'; readonly table: HostTable }
   /** Watch exactly these containers for listening ports. */
   | { readonly type: 'watchListeners'; readonly containers: readonly WatchedContainer[] }
   /**
-   * The overlay state has changed. This effect precedes the preparation of any task that needs the
-   * new state.
+   * The state of the overlay networks has changed. This effect is emitted before any task that
+   * needs the new state is prepared.
    */
   | { readonly type: 'overlay'; readonly state: OverlayState }
   /** The assignments have changed and must be saved to disk. */
@@ -137,14 +143,14 @@ export type WorkerEffect =
   | { readonly type: 'log'; readonly record: LogRecord }
 
 /**
- * The named volumes of this node. A task's permission to create a volume (`Task.volumes`) is valid
- * only once. The executor records the volume's name on disk before it reports `prepared`. The name
- * stays listed, even across reboots, until a user removes the volume. This record lets the node
- * distinguish a volume on an unmounted disk from a volume that was never created.
+ * The named volumes of this node. A task is allowed to create a volume only once (see
+ * `Task.volumes`). The executor records the volume's name on disk before it reports `prepared`. The
+ * name stays recorded, even across reboots, until a user removes the volume. This record lets the
+ * node distinguish a volume on an unmounted disk from a volume that was never created.
  */
 export interface ListedVolumes extends NodeVolumes {
   /**
-   * Volumes that the node once had, but that were removed externally or have lost their files. A
+   * Volumes that the node once had, but that were removed outside Skep or have lost their files. A
    * task that needs such a volume waits until the volume is listed in `names` again. If all volumes
    * are missing, the disk is assumed to be unmounted and no new volume is created.
    */

@@ -69,11 +69,13 @@ const aloneAfterMs = 5_000
 
 export class WorkerMachine {
   readonly #drivers = new Map<TaskId, TaskDriver>()
-  // The following indexes make the cost of a step depend on its changes rather than on the number
-  // of tasks.
-  /** The previous drivers of the tasks that this step has changed. */
+  // The following maps and sets let a step find the tasks that it affects without scanning all
+  // tasks.
+  /**
+   * For each task that the current step has changed, the task's driver as it was before the change.
+   */
   readonly #before = new Map<TaskId, TaskDriver | undefined>()
-  /** The tasks that have an operation to start or cancel. */
+  /** The tasks for which an executor operation must be started or canceled. */
   readonly #due = new Set<TaskId>()
   /** The unfinished tasks that depend on the node's lease. */
   readonly #leased = new Set<TaskId>()
@@ -95,17 +97,21 @@ export class WorkerMachine {
   /** True if the node has been disconnected for so long that it restarts its tasks itself. */
   #isAlone = false
   /**
-   * True while the assignments come only from disk, and a manager may replace them at any moment.
+   * True while the assignments are those that were read from disk. A manager could replace them at
+   * any moment.
    */
   #isRestored = false
   #restartAtMs: number | undefined
-  /** The earliest deadline of a task that is waiting for a locally restarted dependency. */
+  /**
+   * The earliest time at which a task stops waiting for a dependency that this node is restarting
+   * itself.
+   */
   #orderUntilMs: number | undefined
   #isLeaseOver = true
   #isLocked = false
   /**
-   * False until the first complete assignments arrive. Until then, no container is removed for
-   * lacking an assigned task.
+   * False until the first complete assignments arrive. Until then, containers that belong to no
+   * assigned task are not removed.
    */
   #isAssigned = false
   #found: ReadonlyMap<TaskId, ContainerFacts> = new Map()
@@ -220,7 +226,8 @@ export class WorkerMachine {
         return
       case 'operationEnded':
         this.#update(event.taskId, (driver) => end(driver, event.result, event.nowMs))
-        // Start no operations until the host has listed the containers again.
+        // The connection to the container engine was lost. Start no operations until the containers
+        // have been listed again.
         if (event.result.type === 'failed' && event.result.isEngineLost) this.#isConnected = false
         if (event.result.type === 'removed') this.#removed(event.taskId, event.nowMs)
         if (event.result.type === 'prepared') this.#prepared(event.taskId)
@@ -335,14 +342,14 @@ export class WorkerMachine {
     return this.#isAlone
   }
 
-  /** Whether any task on this node depends on the lease. */
+  /** Whether any task on this node is allowed to run only while the node holds a lease. */
   get isLeasing(): boolean {
     return this.#leased.size > 0
   }
 
   /**
-   * Marks the running tasks that depend on the lease to be stopped. While the engine is
-   * unreachable, all such tasks are assumed to be running.
+   * Marks the running tasks that need the node's lease, so that they are stopped. While the
+   * container engine is unreachable, every task that needs the lease is assumed to be running.
    */
   #fence(): void {
     for (const driver of this.#driversOf(this.#leased)) {
@@ -394,8 +401,9 @@ export class WorkerMachine {
   }
 
   #takeFiles({ isComplete, tasks, files, removedFiles }: Assignments): void {
-    // Even after complete assignments, keep the files that are still needed. A locked manager would
-    // not receive the files again. Keeping them is safe, because their contents never change.
+    // Complete assignments normally replace everything, but the secrets and configs that are still
+    // needed are kept. If this node is a locked manager, it would not receive them again. Keeping
+    // them is safe, because their contents never change.
     const needed = new Set(tasks.flatMap(({ spec }) => fileReferences(spec).map(({ id }) => id)))
     const gone = isComplete ? [...this.#files.keys()].filter((id) => !needed.has(id)) : removedFiles
     for (const id of gone) this.#files.delete(id)
@@ -565,7 +573,10 @@ function makesVolumes(task: Task | undefined): boolean {
   return task?.volumes?.some(({ isNew }) => isNew) === true
 }
 
-/** Reports whether a controller is waiting for the reported state. */
+/**
+ * Reports whether the report should be sent without delay, because a controller on the leader is
+ * waiting for the task to reach this state.
+ */
 function isUrgent(report: TaskReport): boolean {
   const { state } = report.status
   return state === 'ready' || stateRank(state) >= stateRank('running') || isEnded(state)

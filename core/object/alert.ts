@@ -29,14 +29,17 @@ export interface AlertState {
 
 export interface StoredAlertState extends AlertState {
   /**
-   * A range of versions of the cluster object in which only the alert state changed. Optimistic
-   * locking does not treat versions in this range as conflicting.
+   * A range of versions of the cluster object that differ only in the alert state. An update that
+   * is based on a version in this range is not rejected as out of date.
    */
   readonly versions: { readonly from: number; readonly to: number }
 }
 
 export interface Alert {
-  /** This field and the next seven are copied from the condition when the alert begins. */
+  /**
+   * This field and the next seven are copied from the detected problem (the alert condition) when
+   * the alert begins.
+   */
   readonly id: string
   readonly kind: string
   readonly subject: string
@@ -45,22 +48,22 @@ export interface Alert {
   readonly sinceMs: number
   readonly nodeId?: NodeId
   readonly serviceId?: ServiceId
-  /** The condition's message, its consequences and the suggested command. */
+  /** A description of the problem, its consequences and the suggested command. */
   readonly text: string
 
   readonly state: 'begun' | 'flapping' | 'over'
   /**
-   * The time at which the alert entered this state. The time is unique, so it also identifies the
-   * message that reports the state.
+   * The time at which the alert entered its current state. No two state changes have the same time,
+   * so this value also identifies the message that reports the state.
    */
   readonly turnMs: number
   /** The times within the last hour at which the alert began. */
   readonly startsMs: readonly number[]
-  /** The time at which the condition disappeared. */
+  /** The time at which the problem that caused the alert disappeared. */
   readonly goneAtMs?: number
-  /** The time at which the condition reappeared before the alert was resolved. */
+  /** The time at which the problem returned, if it returned before the alert was resolved. */
   readonly againAtMs?: number
-  /** The targets that have not yet been notified of this state. */
+  /** The alert targets that have not yet been notified of the alert's current state. */
   readonly owed: readonly SecretId[]
   /** The targets in `owed` that were never notified that the alert began. */
   readonly missed: readonly SecretId[]
@@ -96,16 +99,16 @@ export interface AlertMessage {
   readonly state: 'begun' | 'over'
   /** The cluster's name. */
   readonly cluster: string
-  /** The subject of the first condition, which is the root cause. */
+  /** The subject of the first problem in the message. That problem is the root cause. */
   readonly subject: string
   readonly sinceMs: number
   readonly title: string
-  /** One or two lines for each condition. */
+  /** One or two lines for each problem that the message reports. */
   readonly text: string
   readonly isUrgent: boolean
   /**
-   * The IDs of the conditions. The message that reports an alert and the message that resolves the
-   * alert list the same IDs.
+   * The IDs of the reported problems. The message that reports an alert and the message that
+   * resolves the alert list the same IDs.
    */
   readonly conditions: readonly string[]
 }

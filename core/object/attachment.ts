@@ -20,8 +20,8 @@ export interface Attachment extends Meta<AttachmentId> {
   /** The addresses in CIDR notation, with IPv4 first. */
   readonly addresses: readonly string[]
   /**
-   * The MAC, such as "02:42:0a:00:01:05", if the node has reported one that is not derived from the
-   * address.
+   * The MAC address, such as "02:42:0a:00:01:05". It is present only if the node has reported a MAC
+   * address that is not derived from the IP address.
    */
   readonly mac?: string
 }

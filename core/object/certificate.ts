@@ -22,20 +22,21 @@ export interface Certificate extends Meta<CertificateId> {
   /** The host name, normalized as in HostRoute. It is unique and is also the object's ID. */
   readonly name: string
   /**
-   * The source in effect. Absent if no service uses the host name. In that case, a CA-issued
-   * certificate is kept until it expires.
+   * The source of the certificate that is in use. Absent if no service uses the host name. In that
+   * case, a CA-issued certificate is kept until it expires.
    */
   readonly source?: 'authority' | 'root' | 'secret'
   /**
-   * The manager that runs the jobs for this host name, and the time at which that manager last made
-   * progress.
+   * The manager that does the certificate work for this host name, and the time at which that
+   * manager last made progress.
    */
   readonly manager?: { readonly id: NodeId; readonly sinceMs: number }
 
   readonly issued?: IssuedCertificate
   /**
    * Present while the manager should obtain a certificate. `turn` is a log index that serves as a
-   * fencing token. The manager's next command must carry this token.
+   * fencing token. The manager must include it in its next command, so that commands from earlier
+   * attempts can be rejected.
    */
   readonly attempt?: { readonly turn: number }
   readonly order?: Order
@@ -51,8 +52,8 @@ export interface Certificate extends Meta<CertificateId> {
   /** The certificate from the most recent secret that was valid for this host name. */
   readonly supplied?: KeyedChain
   /**
-   * The secret that the label currently refers to. `verdict` is absent until the manager has
-   * inspected the secret.
+   * The secret that the service's `skep.host.https` label currently names. `verdict` is absent
+   * until the manager has inspected the secret.
    */
   readonly secret?: { readonly id: SecretId; readonly verdict?: SecretVerdict }
 }
@@ -76,26 +77,26 @@ export interface IssuedCertificate extends KeyedChain {
   readonly receivedAtMs: number
   readonly renewAtMs: number
   /**
-   * The earliest time for the next ACME order. This time is set if this certificate arrived within
-   * an hour of the previous certificate.
+   * The earliest time for the next ACME order. This limit is set only if the certificate was issued
+   * within an hour of the previous certificate.
    */
   readonly restUntilMs?: number
   /** The certificate's ID (RFC 9773, 4.1). Absent if the CA offers no renewal information. */
   readonly renewalId?: string
   /** The renewal window that the CA last suggested. */
   readonly window?: Validity
-  /** Set if the CA rejected an order that named this certificate in `replaces`. */
+  /** Set if the CA rejected a renewal order whose `replaces` field referred to this certificate. */
   readonly isReplaced?: true
   /**
-   * Set if this IP address certificate expired without renewal. The internal CA's certificate is
-   * served instead.
+   * Set if this certificate is for an IP address and has expired without being renewed. A
+   * certificate from the internal CA is served instead.
    */
   readonly isEnded?: true
 }
 
 /**
- * An order that the ACME server has accepted. Validation starts only after the order is committed
- * to the Raft log.
+ * A certificate order that the ACME server has accepted. Validation of the host name starts only
+ * after the order is committed to the Raft log.
  */
 export interface Order {
   readonly url: string
@@ -176,7 +177,8 @@ export type OrderFault =
       readonly addresses?: readonly string[]
     }
   /**
-   * The stored order has expired, is unknown to the ACME server, or is invalid without an `error`.
+   * The stored ACME order cannot be used. It has expired, the ACME server does not know it, or its
+   * status is "invalid" without an `error` field.
    */
   | { readonly type: 'order-lost' }
 

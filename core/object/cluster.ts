@@ -47,7 +47,7 @@ export interface ClusterKey {
   readonly privateKey: Uint8Array
 }
 
-/** A previous cluster key, with the signature that it made over its successor key. */
+/** A previous cluster key, and the signature with which that key signed the next cluster key. */
 export interface FormerKey {
   readonly publicKey: Uint8Array
   /** The 64-byte Ed25519 signature over the next public key. */
@@ -61,8 +61,8 @@ export interface FormerKey {
 export interface ClusterEpoch {
   readonly counter: number
   /**
-   * True if a node may switch to this epoch even if the node's current epoch is not the parent of
-   * this epoch.
+   * True if a node is allowed to switch to this epoch from any other epoch, not only from this
+   * epoch's parent.
    */
   readonly isForced: boolean
 }
@@ -88,8 +88,8 @@ export function acmeOf(cluster: Pick<Cluster, 'acme'> | undefined): AcmeSettings
 }
 
 /**
- * The cluster's account on the current ACME server. Its key is committed before the account is
- * registered.
+ * The cluster's account on the current ACME server. The account key is committed to the Raft log
+ * before the account is registered with the server.
  */
 export interface AcmeAccount {
   /** The P-256 account key in PEM format. */
@@ -121,7 +121,10 @@ export interface Cluster extends Meta<ClusterId> {
   readonly key: ClusterKey
   /** The previous cluster keys, oldest first. Absent if the key has never been rotated. */
   readonly formerKeys?: readonly FormerKey[]
-  /** The 32-byte key with which managers encrypt their own keys. Absent while autolock is off. */
+  /**
+   * The 32-byte key with which managers encrypt their private keys on disk. Absent while autolock
+   * is off.
+   */
   readonly unlockKey?: Uint8Array
   /** The address ranges, in CIDR notation, from which network subnets are allocated. */
   readonly defaultAddressPool: readonly string[]
@@ -131,20 +134,23 @@ export interface Cluster extends Meta<ClusterId> {
   /** The current epoch. Absent until the cluster is recovered for the first time. */
   readonly epoch?: ClusterEpoch
   /**
-   * The state level that an agent must support to be a manager (core/store/level.ts). The default
-   * is 1.
+   * The version of the state format that an agent must support to be a manager
+   * (core/store/level.ts). The default is 1.
    */
   readonly stateLevel?: number
   /** The time of the last backup. Absent if no backup has been recorded. */
   readonly lastBackupMs?: number
-  // The host name settings are outside the spec and have their own commands. Clients update the
-  // spec as a whole, so a client that does not know these settings would erase them if they were in
-  // the spec.
+  // The settings for host names are stored outside the spec and have their own commands. Clients
+  // always replace the whole spec. If these settings were in the spec, a client that does not know
+  // them would erase them.
   /** The ACME settings. The default is `defaultAcme`. */
   readonly acme?: AcmeSettings
   readonly acmeAccount?: AcmeAccount
   readonly hostRoot?: HostRoot
-  /** The proxy whose labels are read. If absent, only Skep's own labels are read. */
+  /**
+   * The reverse proxy (Traefik or Caddy) whose service labels also define HTTP routes. If absent,
+   * only Skep's own labels are read.
+   */
   readonly hostLabels?: HostLabels
   /**
    * The state of alert notifications. Absent if there are no targets. A leader from an older
@@ -154,8 +160,8 @@ export interface Cluster extends Meta<ClusterId> {
 }
 
 /**
- * Reports whether only `told` changed, in which case controllers and nodes do not need to be
- * notified.
+ * Reports whether only the alert state (`told`) has changed. In that case, controllers and nodes do
+ * not need to be notified.
  */
 export function isOnlyAlertChange(before: Cluster | undefined, after: Cluster): boolean {
   if (before === undefined || equal(before.told?.versions, after.told?.versions)) return false

@@ -39,7 +39,7 @@ export function hostAccessOf(labels: Labels): HostAccess {
 
 function parseDevice(text: string): Device {
   const [path = '', second, third, ...rest] = text.split(':')
-  // As in docker run, the second part may be the permissions instead of a path.
+  // As in docker run, the text after the first colon can be the permissions instead of a path.
   const isShort = second !== undefined && third === undefined && /^[rwm]{1,3}$/.test(second)
   const target = (isShort ? undefined : second) ?? path
   const permissions = (isShort ? second : third) ?? 'rwm'

@@ -49,8 +49,8 @@ const noRoutes: readonly HostRoute[] = []
 const routesOfLabels = new WeakMap<Labels, readonly HostRoute[]>()
 
 /**
- * Returns the routes that the `skep.host*` labels define, cached per labels object. Returns no
- * routes if any label is invalid.
+ * Returns the routes that the `skep.host*` labels define. The result is cached for each `labels`
+ * object. Returns no routes if any label is invalid.
  */
 export function hostRoutesOf(labels: Labels): readonly HostRoute[] {
   if (!hasHostLabel(labels)) return noRoutes
@@ -77,7 +77,7 @@ export function parseHostName(text: string): string | undefined {
 }
 
 /**
- * Formats a route's name and path, such as "shop.example/api". Only one service can own this
+ * Formats a route's host name and path, such as "shop.example/api". Only one service can own this
  * combination.
  */
 export function formatRoute({ name, path }: Pick<HostRoute, 'name' | 'path'>): string {
@@ -93,7 +93,9 @@ function readRoutes(labels: Labels): readonly HostRoute[] {
   return readHostTargets(labels[hostLabel] ?? '').map((target) => ({ ...target, ...options }))
 }
 
-/** Parses the value of `skep.host`. Throws `invalid-argument` with the invalid item. */
+/**
+ * Parses the value of `skep.host`. Throws an `invalid-argument` error that names the invalid item.
+ */
 export function readHostTargets(text: string): readonly Target[] {
   const items = text.split(',').map((item) => item.trim())
   if (items.length > limits.hostRoutesMax) {

@@ -9,7 +9,7 @@ import { CodedError } from '../base/error.ts'
 import { limits } from '../base/limits.ts'
 import { encodePunycode } from '../base/punycode.ts'
 
-/** The maximum length of a name without the trailing dot (RFC 1035, 2.3.4). */
+/** The maximum length of a DNS name without the trailing dot (RFC 1035, 2.3.4). */
 const nameCharactersMax = 253
 const wildcard = '*.'
 
@@ -29,8 +29,8 @@ export function readHostName(text: string): string {
   const plain = fold(text).replace(/\.$/, '')
   const prefix = plain.startsWith(wildcard) ? wildcard : ''
   const labels = plain.slice(prefix.length).split('.').map(readLabel)
-  // Browsers treat a host name whose last label is a number as an IPv4 address (WHATWG URL, "ends
-  // in a number").
+  // Browsers treat a host name as an IPv4 address if its last dot-separated part is a number
+  // (WHATWG URL, "ends in a number").
   if (/^(\d+|0x[0-9a-f]*)$/.test(labels.at(-1) ?? ''))
     throw invalid(`${text} is not a valid IPv4 address`)
   const name = prefix + labels.join('.')
@@ -106,8 +106,8 @@ function normalEscape(text: string): string {
 }
 
 /**
- * Reports whether the pattern equals the name or is a wildcard for it. A wildcard matches exactly
- * one label (RFC 9525, 6.3).
+ * Reports whether the pattern equals the host name or is a wildcard that matches it. The `*` of a
+ * wildcard matches exactly one DNS label (RFC 9525, 6.3).
  */
 export function coversName(pattern: string, name: string): boolean {
   if (pattern === name) return true
@@ -125,8 +125,9 @@ const privateEndings: ReadonlySet<string> = new Set([
 ])
 
 /**
- * The special-purpose ranges of RFC 6890. Documentation ranges are omitted because, like
- * `.example`, they stand for public addresses.
+ * The special-purpose IP ranges of RFC 6890. The ranges for documentation are omitted, because
+ * examples use them in place of public addresses, just as they use `.example` in place of public
+ * domains.
  */
 const privateNetworks = [
   ...['10.0.0.0/8', '100.64.0.0/10', '127.0.0.0/8', '169.254.0.0/16', '172.16.0.0/12'],
@@ -135,8 +136,8 @@ const privateNetworks = [
 ].flatMap((text) => parseCidr(text) ?? [])
 
 /**
- * Returns the only wildcard that can cover the name (RFC 6125, 6.4.3), or '' for a single-label
- * name.
+ * Returns the wildcard that matches the host name (RFC 6125, 6.4.3), such as "*.shop.example" for
+ * "www.shop.example". Returns '' for a name without a dot.
  */
 export function wildcardOver(name: string): string {
   const dot = name.indexOf('.')

@@ -24,8 +24,8 @@ export interface BasicAuth {
 }
 
 /**
- * A plain string prefix, as Traefik and Caddy match paths. For example, "/admin" also matches
- * /admin.php.
+ * A path prefix that is compared as a plain string, which is how Traefik and Caddy match paths. For
+ * example, "/admin" also matches /admin.php.
  */
 export interface PlainPrefix {
   /** The route's `path`, with or without a trailing slash. */
@@ -36,8 +36,8 @@ export interface PlainPrefix {
 
 export interface HostRoute {
   /**
-   * The host name in lower case and punycode without a trailing dot ("shop.example",
-   * "*.shop.example"), or a normalized IP address.
+   * The host name, such as "shop.example" or "*.shop.example", or a normalized IP address. A host
+   * name is in lower case, is encoded as Punycode, and has no trailing dot.
    */
   readonly name: string
   /**

@@ -27,7 +27,7 @@ export const onDisconnectLabel = 'skep.on-disconnect'
 /** The length of the grace period, in missed heartbeats. */
 export const graceHeartbeats = 3
 
-/** Extra time for the kill to take effect and for clock drift. */
+/** Extra waiting time, which lets a killed container exit and allows for clock drift. */
 const slackMs = 1_000
 
 /** Reports whether the task or service may run only while its node holds a lease. */
@@ -41,7 +41,8 @@ export function stopGraceMsOf({ spec }: Pick<Task, 'spec'>): number {
 }
 
 /**
- * Returns the earliest time at which a leased task may be replaced after its node was marked down.
+ * Returns the earliest time at which the managers can replace a task that needs a lease, after the
+ * task's node was marked down.
  */
 export function replaceableAtMs(task: Pick<Task, 'spec'>, downAtMs: number): number {
   return downAtMs + stopGraceMsOf(task) + slackMs

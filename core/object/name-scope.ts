@@ -5,8 +5,8 @@ import type { Labels } from './meta.ts'
 /**
  * If this service label has the value "all", the service's DNS names also resolve to tasks that are
  * still starting. The members of some clustered databases must find each other before they become
- * healthy. Such a database needs this label if it cannot be configured to use the DNS name
- * all.SERVICE.
+ * healthy. Such a database can use the DNS name all.SERVICE, which always includes starting tasks.
+ * It needs this label only if it cannot be configured to use that name.
  */
 export const nameScopeLabel = 'skep.dns'
 

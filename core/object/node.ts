@@ -55,7 +55,7 @@ export interface NetworkDescription {
   readonly dataPathAddress?: string
   /** The node's local routes, which the subnet allocator avoids. */
   readonly routes: readonly NodeRoute[]
-  /** The data path port, for both UDP and TCP. */
+  /** The port for overlay traffic, for both UDP and TCP. */
   readonly port: number
   /** True if the node's CPU has AES instructions. */
   readonly hasAes: boolean
@@ -82,7 +82,10 @@ export interface UnavailablePort {
 /** The maximum number of unavailable ports that a node reports. */
 export const unavailablePortsMax = 32
 
-/** The last reported usage of the fullest of the disks that hold the node's state or images. */
+/**
+ * The last reported usage of the node's fullest disk. Only the disks that hold the node's state or
+ * its images are considered.
+ */
 export interface FullDisk {
   /** The percentage in use, computed as df does. */
   readonly percent: number
@@ -101,8 +104,8 @@ export interface Finding {
 }
 
 /**
- * Stable keys for the problems in a node's description. A key stays the same when the numbers in
- * the problem's text change.
+ * Functions that return a key for each problem in a node's description. The key stays the same even
+ * when numbers in the problem's message change.
  */
 export const troubleKeyOf = {
   disk: (): string => 'disk',
@@ -133,14 +136,20 @@ export interface NodeDescription {
    * to report it.
    */
   readonly agentCommit?: string
-  /** The highest state level that the agent supports (core/store/level.ts). The default is 1. */
+  /**
+   * The highest version of the state format that the agent supports (core/store/level.ts). The
+   * default is 1.
+   */
   readonly stateLevel?: number
   /**
    * The TCP port on which the node accepts connections from other nodes. Absent if it does not
    * listen.
    */
   readonly listenPort?: number
-  /** Absent if the node has not inspected its networks. */
+  /**
+   * The node's addresses, routes and networking capabilities. Absent if the node has not inspected
+   * its networks.
+   */
   readonly network?: NetworkDescription
   /** The published ports on which the node cannot listen. Absent if there are none. */
   readonly deafPorts?: readonly UnavailablePort[]
@@ -210,8 +219,8 @@ export interface Node extends Meta<NodeId> {
   readonly description?: NodeDescription
   readonly status: NodeStatus
   /**
-   * The time on the leader's clock at which each current problem began, keyed by `troubleKeyOf`.
-   * Absent if there are no problems.
+   * The time at which each of the node's current problems began, on the leader's clock. The keys
+   * come from `troubleKeyOf`. Absent if there are no problems.
    */
   readonly troublesSinceMs?: Readonly<Record<string, number>>
   /**

@@ -30,13 +30,14 @@ export type ClusterObject =
   | Certificate
 export type ObjectKind = ClusterObject['kind']
 
-/** The object type that belongs to a kind. */
+/** The TypeScript type of the objects of a given kind, such as 'service' or 'task'. */
 export type ObjectOf<Kind extends ObjectKind> = Extract<ClusterObject, { readonly kind: Kind }>
 
 /**
- * The state level that introduced each kind of object. Objects of a kind are written only when all
- * managers support that level. The kinds are listed in snapshot order, in which a kind comes before
- * the kinds that refer to it.
+ * For each kind of object, the version of the state format (state level) that introduced it.
+ * Objects of that kind are written only when all managers support that version. The kinds are
+ * listed in the order in which snapshots store them: each kind comes before the kinds that refer to
+ * it.
  */
 export const levelOfKind: { readonly [Kind in ObjectKind]: number } = {
   cluster: 1,
@@ -52,5 +53,5 @@ export const levelOfKind: { readonly [Kind in ObjectKind]: number } = {
   task: 1,
 }
 
-/** All kinds, in snapshot order. */
+/** All kinds of objects, in the order in which snapshots store them. */
 export const objectKinds = Object.keys(levelOfKind) as readonly ObjectKind[]

@@ -37,12 +37,12 @@ export interface PortTotals {
   readonly bytesIn: number
   readonly bytesOut: number
   /**
-   * The part of the traffic that was handled by tasks on this node. In the sum of this value over
-   * all nodes, each byte is counted only once.
+   * The part of the traffic that tasks on this node handled. Traffic that was forwarded to other
+   * nodes is excluded, so a sum over all nodes counts each byte only once.
    */
   readonly servedBytesIn: number
   readonly servedBytesOut: number
-  /** The number of connections that a task did not accept, or closed before it responded. */
+  /** The number of connections that a task either did not accept or closed without responding. */
   readonly failures: number
   /** The number of connections that were retried on another task after a failure. */
   readonly retries: number
@@ -61,8 +61,8 @@ export interface BackendReport {
   readonly bytesOut: number
   readonly failures: number
   /**
-   * The number of connections for which the task saw a node's address instead of the client's
-   * address, keyed by the reason.
+   * The number of connections in which the task saw a node's address as the source instead of the
+   * client's address. The keys are the reasons why the client's address was hidden.
    */
   readonly hidden?: Readonly<Record<string, number>>
   /** True if the task receives no new connections. */

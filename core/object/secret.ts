@@ -14,8 +14,8 @@ export const offlineLabel = 'skep.offline'
  */
 export const offlineSecretsLabel = 'skep.offline-secrets'
 /**
- * The label on each version of a stack's secret or config. Its value is the unversioned name that
- * the stack uses.
+ * The label that marks a secret or config as one version of a stack's secret or config. Its value
+ * is the name that the stack uses, without the version.
  */
 export const versionLabel = 'skep.version-of'
 

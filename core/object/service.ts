@@ -12,8 +12,8 @@ import type { SecretDriver } from './secret.ts'
 export interface ServiceSpec extends Annotations {
   readonly task: TaskSpec
   /**
-   * Set if the client used the deprecated top-level Networks field. Such clients expect the
-   * networks to be returned there.
+   * Set if the client listed the networks in the deprecated top-level Networks field. Such clients
+   * expect responses to list the networks in the same field.
    */
   readonly hasOwnNetworks?: true
   readonly mode: ServiceMode
@@ -261,8 +261,8 @@ export interface UpdateStatus {
   readonly completedAtMs?: number
   readonly message: string
   /**
-   * True if the update is paused for a dependency. The update resumes automatically when the
-   * dependency is ready or is retried.
+   * True if the update is paused because it is waiting for another service. The update resumes
+   * automatically when that service is ready or is retried.
    */
   readonly isWaiting?: boolean
 }
@@ -275,7 +275,9 @@ export interface ServiceEndpoint {
 
 export interface JobStatus {
   readonly iteration: number
-  /** The time at which this iteration began. Absent for a scheduled job that has not run yet. */
+  /**
+   * The time at which the job's current run began. Absent for a scheduled job that has not run yet.
+   */
   readonly lastExecutionMs?: number
   /**
    * The time of the next scheduled run. It can be in the past while the previous run is still
@@ -307,16 +309,16 @@ export interface Service extends Meta<ServiceId> {
   /** The X-Registry-Auth header of the previous spec. */
   readonly previousRegistryAuth?: string
   /**
-   * Maps each image name to the ID ("sha256:...") that the image had on the node where the service
-   * was created or updated. Another node uses the ID if no registry has the image, and the name is
-   * unknown on that node or refers to a different image there.
+   * Maps each image name to an image ID ("sha256:..."). The IDs come from the node on which the
+   * service was created or updated. Another node uses the ID only if no registry has the image. In
+   * addition, the name must be unknown on that node or refer to a different image there.
    */
   readonly imageIds?: Readonly<Record<string, string>>
 }
 
 /**
- * Returns the specs from which tasks may still be created. During an update, this includes the
- * rollback targets.
+ * Returns the specs from which tasks might still be created. During an update, this includes the
+ * specs that a rollback could restore.
  */
 export function specsInUse(service: Service): readonly ServiceSpec[] {
   const { spec, previousSpec, healthySpec, updateStatus } = service

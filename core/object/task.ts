@@ -93,8 +93,8 @@ export interface Listening {
 }
 
 /**
- * For this long after a container starts, a second listening port is still taken into account. A
- * second port makes the container's default port ambiguous.
+ * For this long after a container starts, a second port that the container opens is still recorded.
+ * With two listening ports, a route that specifies no port cannot tell which one to use.
  */
 export const listeningSettleMs = 60_000
 
@@ -130,8 +130,8 @@ export interface RestartHistory {
   /** The number of restarts since the spec last changed. */
   readonly count: number
   /**
-   * The number of consecutive failures that occurred soon after starting. It determines the backoff
-   * delay.
+   * The number of consecutive tasks that failed soon after starting. This number determines the
+   * backoff delay.
    */
   readonly failures: number
   /**
@@ -140,8 +140,8 @@ export interface RestartHistory {
    */
   readonly failingSinceMs?: number
   /**
-   * The times of the most recent restarts, up to `maxAttempts`. They are stored only if the policy
-   * has a window.
+   * The times of the most recent restarts, up to `maxAttempts` of them. They are stored only if the
+   * restart policy counts restarts within a time window.
    */
   readonly timesMs?: readonly number[]
 }
@@ -151,8 +151,8 @@ export interface TaskHold {
   /** The desired state that the task gets when the wait is over. */
   readonly next: DesiredState
   /**
-   * True if this version has run before, so that the task waits only for dependencies that are
-   * currently starting.
+   * True if this version of the service has run before. The task then waits only for dependencies
+   * that are currently starting.
    */
   readonly isAgain: boolean
 }
@@ -166,10 +166,9 @@ export function isWanted({ desiredState }: Pick<Task, 'desiredState'>): boolean 
 }
 
 /**
- * Reports whether the task belongs to a new version that is still waiting for dependencies. Such a
- * task does not yet replace other tasks. A leader from an older release ignores `hold` and starts
- * the task, so `hold` alone does not prove that the task is waiting. The desired state is therefore
- * checked too.
+ * Reports whether the task belongs to a new version of its service and is still waiting for
+ * dependencies. Such a task does not yet replace other tasks. The desired state is checked as well
+ * as `hold`, because a leader from an older release ignores `hold` and starts the task anyway.
  */
 export function isHeldNewVersion(task: Pick<Task, 'hold' | 'desiredState'>): boolean {
   return task.hold?.isAgain === false && !mayRun(task)
@@ -213,8 +212,8 @@ export interface Task extends Meta<TaskId> {
   /** The earliest time at which a waiting task (desired state `ready`) may be started. */
   readonly startAtMs?: number
   /**
-   * True if the previous task already failed during preparation. In that case, the preparation of
-   * this task is also delayed until `startAtMs`.
+   * True if the slot's previous task failed during preparation. In that case, this task is not even
+   * prepared until `startAtMs`.
    */
   readonly isHeldBack?: boolean
   /** Present while the task (desired state `ready`) is waiting for other services. */
@@ -249,9 +248,9 @@ export function slotName(task: SlotOwner & Pick<Task, 'serviceName'>): string {
 type SlotOwner = Pick<Task, 'slot' | 'nodeId'> & Partial<Pick<Task, 'jobIteration'>>
 
 /**
- * Returns the slot number that the API shows. Swarm numbers job slots from 0, and Docker's CLI
- * waits for exactly those numbers. Task names use the node ID in place of slot 0, so a job's first
- * task is named after its node.
+ * Returns the slot number that the API shows. For jobs, Swarm numbers slots from 0, and Docker's
+ * CLI expects those numbers when it waits for a job. When the slot number is 0, a task's name
+ * contains the node ID instead. The name of a job's first task therefore contains its node ID.
  */
 export function shownSlot({ slot, jobIteration }: SlotOwner): number {
   return jobIteration === undefined ? slot : Math.max(0, slot - 1)

@@ -10,7 +10,10 @@
 import type { Cluster } from './cluster.ts'
 import { graceHeartbeats } from './lease.ts'
 
-/** The cluster label that selects the profile. Any value other than `metered` means `lan`. */
+/**
+ * The cluster label that selects the traffic profile, which sets how often heartbeats are sent. Any
+ * value other than `metered` means `lan`.
+ */
 export const trafficProfileLabel = 'skep.link'
 export const trafficProfiles = ['lan', 'metered'] as const
 export type TrafficProfile = (typeof trafficProfiles)[number]

@@ -7,8 +7,8 @@ import type { Labels, Meta } from './meta.ts'
 import type { Mount, TaskSpec } from './service.ts'
 
 /**
- * If this service label has the value `true`, an old and a new task may write to the same volumes
- * during an update.
+ * If this service label has the value `true`, an old task and a new task are allowed to write to
+ * the same volumes during an update.
  */
 export const sharedVolumesLabel = 'skep.volume.shared'
 
@@ -18,13 +18,14 @@ export const unnamedPattern = /^[0-9a-f]{64}$/
 export interface VolumePlace {
   readonly nodeId: NodeId
   /**
-   * The names of the slots that write to the volume, such as "shop_pg.1". Unlike service IDs, these
-   * names stay the same when a stack is removed and deployed again, so the stack finds its data.
+   * The names of the task slots that write to the volume, such as "shop_pg.1". Unlike service IDs,
+   * these names stay the same when a stack is removed and deployed again. The new tasks can
+   * therefore find the stack's existing data.
    */
   readonly slots: readonly string[]
   /**
-   * True once the node has reported the volume. Until then, the volume may or may not have been
-   * created.
+   * True once the node has reported that the volume exists. Until then, the managers do not know
+   * whether it was created.
    */
   readonly isMade?: boolean
   /**
@@ -68,8 +69,8 @@ export interface NodeVolumes {
   /** The volumes in `names` that are currently accessible. Older agents do not send this field. */
   readonly present?: readonly PresentVolume[]
   /**
-   * The volumes with a driver other than `local`, and `local` volumes on a network or in-memory
-   * file system.
+   * The volumes whose data is not on a local disk. These are volumes with a driver other than
+   * `local`, and `local` volumes on a network or in-memory file system.
    */
   readonly remote?: readonly string[]
 }
@@ -87,8 +88,8 @@ export interface PresentVolume {
 export interface TaskVolume {
   readonly name: string
   /**
-   * True if the node may create an empty volume. Otherwise the task waits until the existing volume
-   * is available.
+   * True if the node is allowed to create the volume empty. Otherwise the task waits until the
+   * existing volume is available.
    */
   readonly isNew: boolean
   readonly isReadOnly?: boolean

@@ -25,8 +25,8 @@ interface MutableBlock {
 }
 
 /**
- * The maximum nesting depth, which no supported directive reaches. The rest of a longer label key
- * is treated as one unknown name.
+ * The maximum nesting depth of Caddyfile blocks. No supported directive is nested this deeply. If a
+ * label key has more levels, the remaining levels are treated as one unknown name.
  */
 const depthMax = 8
 
@@ -35,7 +35,8 @@ export function isCaddyLabel(label: string): boolean {
 }
 
 /**
- * Returns the top-level blocks. Their words are the addresses of a site or the name of a snippet.
+ * Returns the top-level Caddyfile blocks. The arguments (`words`) of each block are either the
+ * addresses of a site or the name of a snippet.
  */
 export function caddyBlocks(labels: Labels): readonly Block[] {
   const root: MutableBlock = { words: [], children: new Map() }

@@ -66,7 +66,10 @@ const isAuth = ({ name }: Block): boolean => name === 'basicauth' || name === 'b
  */
 const isIdle = ({ name }: Block): boolean => name === 'log' || name.startsWith('@')
 
-/** Returns the claims of each service, in the order of `services`. */
+/**
+ * Returns each service's claims, in the order of `services`. A claim describes the requests that a
+ * Caddy directive matches, and how they are handled.
+ */
 export function caddyClaims(services: readonly Labels[]): readonly (readonly Claim[])[] {
   const outermost = services.flatMap((labels, owner) =>
     caddyBlocks(labels).map((block) => ({ ...block, owner })),
@@ -106,8 +109,8 @@ export function caddyClaims(services: readonly Labels[]): readonly (readonly Cla
 }
 
 /**
- * Expands an import of a snippet without arguments. Any other import is kept and later rejected as
- * unsupported.
+ * Replaces a Caddy `import` directive with the snippet that it names, if the import passes no
+ * arguments. Any other import is kept and later rejected as unsupported.
  */
 function imported(
   block: Block,
@@ -152,7 +155,7 @@ function handlersOf(directives: readonly Directive[]): readonly Handler[] {
     return { owner: directive.owner, prefix, priority: rank + prefix.length, handling }
   })
   if (handlers.length === 0) throw refusal('it has no reverse_proxy')
-  // A password that protects only part of a handler's paths needs a separate route.
+  // If a password protects only some of a handler's paths, those paths need a separate route.
   const parts = guards.flatMap(({ prefix }): Handler[] => {
     const above = handlers.filter((handler) => prefix.startsWith(handler.prefix))
     const [first] = above.sort((a, b) => b.priority - a.priority)
@@ -224,7 +227,8 @@ function readHandler(handler: Block, prefix: string): Served {
     const { prefix: own, words } = takeMatcher(block)
     const [verb, path = ''] = words
     const isStrip = block.name === 'uri' && verb === 'strip_prefix' && !isStripped
-    // Caddy runs directives in the written order only inside a `route` block.
+    // Inside a `route` block, Caddy runs directives in the written order, so the prefix must be
+    // stripped before `reverse_proxy`. In other blocks, the written order does not matter.
     const isInTime = handler.name !== 'route' || (proxy !== undefined && at < inner.indexOf(proxy))
     if (own !== '/') throw refusal(`a path inside ${handler.name} is not supported`)
     if (isStrip && isInTime && pathOfPrefix(path.toLowerCase()) === pathOfPrefix(prefix)) {

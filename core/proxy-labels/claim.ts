@@ -26,8 +26,8 @@ export interface Claim extends Match {
   /** The name used in messages, such as "router shop" or "site shop.example". */
   readonly title: string
   /**
-   * The schemes that the claim matches. Empty if Traefik or Caddy would listen on a port other than
-   * 80 and 443.
+   * The URL schemes (http, https) of the matching requests. Empty if Traefik or Caddy would listen
+   * on a port other than 80 and 443.
    */
   readonly schemes: readonly Scheme[]
   /**
@@ -51,7 +51,10 @@ export interface Served extends Pick<HostRoute, 'port' | 'protocol' | 'isStrippe
 
 export interface Unserved {
   readonly type: 'unserved'
-  /** The reason, which completes a sentence such as "router shop is not served: ". */
+  /**
+   * The reason why the requests are not served. It completes a sentence such as "router shop is not
+   * served: ".
+   */
   readonly why: string
   /** True if the configuration restricts access, or might restrict it. */
   readonly isGuarded: boolean

@@ -25,7 +25,8 @@ import { traefikClaims } from './traefik.ts'
 export interface ForeignReading {
   readonly routes: readonly HostRoute[]
   /**
-   * One explanation for each claim that is not served, such as "router admin is not served: ...".
+   * One explanation for each Traefik router or Caddy directive that is not served, such as "router
+   * admin is not served: ...".
    */
   readonly sentences: readonly string[]
 }
@@ -34,7 +35,10 @@ type Labelled = Pick<Service, 'id' | 'spec'>
 
 interface Entry extends Claim {
   readonly service: Labelled
-  /** The reason why the claim is not served, once that has been decided. */
+  /**
+   * The reason why this Traefik router or Caddy directive is not served. Undefined until such a
+   * reason is found.
+   */
   why: string | undefined
 }
 
@@ -52,9 +56,10 @@ export function mayNameHosts(labels: Labels): boolean {
 }
 
 /**
- * Computes the routes from Traefik or Caddy labels. `services` must list all services with host
- * labels of any kind, oldest first. Each resulting route has a host name and path that no other
- * route uses, including the `skep.host` routes. Services without claims are omitted.
+ * Computes the routes from Traefik or Caddy labels. `services` must list, oldest first, every
+ * service that has `skep.host`, Traefik or Caddy labels. No resulting route has the same host name
+ * and path as any other route, including the `skep.host` routes. A service is omitted from the
+ * result if its labels define no Traefik or Caddy routing.
  */
 export function readForeignRoutes(
   proxy: HostLabels,
@@ -106,8 +111,8 @@ function settleAll(
   own: ReadonlyMap<string, readonly Routed[]>,
 ): readonly Routed[] {
   const byName = Map.groupBy(entries, ({ name }) => name)
-  // A claim without a host name applies either to all host names or only to the host names of its
-  // own service.
+  // A Traefik or Caddy rule without a host name applies either to all host names or only to the
+  // host names of its own service.
   const nameless = Map.groupBy(
     (byName.get(undefined) ?? []).filter(isGuarded),
     ({ isGlobal, service }) => (isGlobal ? 'all' : service),
@@ -117,8 +122,8 @@ function settleAll(
   const routes: Routed[] = []
   let nameCount = own.size
   const ownCount = [...own.values()].flat().length
-  // Wildcards are processed last. A wildcard receives the requests for host names that are not
-  // served, so those host names must be known first.
+  // Wildcards are processed last. If a host name is not served, its requests go to the matching
+  // wildcard. The unserved host names must therefore be known first.
   for (const name of names.sort((a, b) => Number(a.startsWith('*')) - Number(b.startsWith('*')))) {
     const claims = byName.get(name) ?? []
     const others = [
@@ -155,8 +160,8 @@ function whyFull(counts: Record<'claims' | 'names' | 'routes', number>): string 
 }
 
 /**
- * Returns the routes of one host name. `others` holds the claims that match some requests for this
- * host name, although they have a different host name or none.
+ * Returns the routes of one host name. `others` holds the Traefik or Caddy rules that have a
+ * different host name, or none, but still match some requests for this host name.
  */
 function settle(site: {
   name: string
@@ -185,9 +190,9 @@ function settle(site: {
     }
   }
   const left = candidates()
-  // The route with the shortest path determines a host name's certificate and nodes. That route may
-  // be one of these routes, so they copy the settings of the `skep.host` routes to keep those
-  // settings in effect.
+  // The route with the shortest path determines a host name's certificate and nodes. A route from
+  // Traefik or Caddy labels might have the shortest path. These routes therefore copy both settings
+  // from the `skep.host` routes, so that the `skep.host` settings stay in effect.
   const [first] = ours.map(({ route }) => route).sort((a, b) => a.path.length - b.path.length)
   const shared = { name, https: first?.https ?? httpsOf(left), nodes: first?.nodes ?? [] }
   return [...Map.groupBy(left, ({ prefix }) => prefix).values()].flatMap((rivals) =>
@@ -196,9 +201,9 @@ function settle(site: {
 }
 
 /**
- * Takes the claims on one path and finds a route that keeps all of their access restrictions.
- * Candidate routes are checked in order of descending prefix length, and each candidate that fails
- * the check is dropped.
+ * Takes the Traefik or Caddy rules (claims) that match one path, and finds a route that keeps all
+ * of their access restrictions. Candidate routes are checked from the longest prefix to the
+ * shortest. A candidate that would lose a restriction is dropped.
  */
 function keepGuards(claims: readonly Entry[], name: string): void {
   let taken = 0
@@ -217,8 +222,8 @@ function isSecure({ schemes }: Claim): boolean {
 }
 
 /**
- * Returns a reason not to serve the entry if a claim with a higher priority, such as a maintenance
- * page, takes all of the entry's requests. A password-protected entry is served anyway.
+ * Returns a reason not to serve this candidate route if a rule with a higher priority, such as a
+ * maintenance page, takes all of its requests. A password-protected route is served anyway.
  */
 function whyOutranked(entry: Candidate, rivals: readonly Candidate[]): string | undefined {
   const above = rivals.find(
@@ -233,8 +238,8 @@ function whyOutranked(entry: Candidate, rivals: readonly Candidate[]): string | 
 }
 
 /**
- * Returns a reason not to serve the entry if another route owns the entry's path. `skep.host`
- * routes take precedence, and /x and /x/ count as the same path.
+ * Returns a reason not to serve this candidate route if another route already has the same path.
+ * `skep.host` routes take precedence, and /x and /x/ count as the same path.
  */
 function whyTaken(
   entry: Candidate,
@@ -251,14 +256,16 @@ function whyTaken(
 const takenByOwn = `${hostLabel} already uses its name and path`
 
 /**
- * Reports whether `taker` would receive requests meant for the claim and admit clients that the
- * claim rejected.
+ * Reports whether serving the route `taker` would bypass an access restriction of `claim`. This
+ * happens if `taker` would receive requests meant for `claim`, and would admit clients that `claim`
+ * rejects.
  */
 function wouldLose(claim: Entry, taker: Candidate): boolean {
   if (claim === taker || claim.schemes.length === 0) return false
-  // An HTTPS-only route only redirects HTTP requests, so it cannot expose the requests of an
-  // HTTP-only claim. An HTTP-only route is not assumed to be harmless to an HTTPS claim, because an
-  // entry point may have redirected everything to HTTPS.
+  // An HTTPS-only route answers HTTP requests only with a redirect, so it cannot bypass the
+  // restrictions of an HTTP-only rule. The reverse is not assumed. A Traefik entry point may have
+  // redirected all HTTP requests to HTTPS, so an HTTP-only route could bypass the restrictions of
+  // an HTTPS rule.
   if (!isSecure(claim) && !taker.schemes.includes('http')) return false
   const isFirst = claim.priority >= taker.priority
   const isReached =
@@ -294,8 +301,9 @@ function httpsOf(candidates: readonly Candidate[]): HttpsMode {
 }
 
 /**
- * Merges the claims for one prefix into a route. The first claim wins. Claims that differ from it
- * only in their scheme (HTTP or HTTPS) become part of the same route.
+ * Merges the Traefik or Caddy rules (claims) for one path prefix into a route. The first rule
+ * defines the route. Other rules become part of the route if they differ from the first rule only
+ * in their scheme (HTTP or HTTPS).
  */
 function merge(
   rivals: readonly Candidate[],
@@ -322,8 +330,9 @@ function merge(
 }
 
 /**
- * Returns the explanation for a claim that is not served. A `skep.host` route is served even if it
- * exposes requests that the claim protected. In that case, the explanation includes a warning.
+ * Returns the explanation for a Traefik or Caddy rule that is not served. If the rule restricted
+ * access to requests that a `skep.host` route now receives, the explanation includes a warning. The
+ * `skep.host` route is still served.
  */
 function sentenceOf(entry: Entry, own: ReadonlyMap<string, readonly Routed[]>): string | undefined {
   const { title, name = '', prefix, why, service } = entry

@@ -8,14 +8,20 @@ import type { CodedError } from '../base/error.ts'
 import type { Labels } from '../object/meta.ts'
 import { refusal, shown } from './claim.ts'
 
-/** Maps the remainder of each label key, in lower case, to its value. */
+/**
+ * Maps label keys to their values. Each key is in lower case and has its prefix, such as
+ * "traefik.http.routers.NAME.", removed.
+ */
 export type Settings = ReadonlyMap<string, string>
 
 export interface TraefikLabels {
   readonly routers: ReadonlyMap<string, Settings>
   readonly middlewares: ReadonlyMap<string, Settings>
   readonly services: ReadonlyMap<string, Settings>
-  /** The segments of Traefik v1. The key '' holds the labels without a segment. */
+  /**
+   * The Traefik v1 labels, grouped by the SEGMENT in traefik.SEGMENT.KEY. The key '' holds the
+   * labels without a segment.
+   */
   readonly segments: ReadonlyMap<string, Settings>
   /** The titles of TCP and UDP routers, such as "TCP router db". */
   readonly otherRouters: ReadonlySet<string>
@@ -79,8 +85,8 @@ export function parseBoolean(text: string | undefined): boolean | undefined {
 }
 
 /**
- * Throws for the first key that does not match `known`. `owner` names the subject of the message,
- * such as "middleware auth".
+ * Throws an error for the first key that does not match `known`. `owner` is the text with which the
+ * error message identifies these settings, such as "middleware auth".
  */
 export function allowOnly(settings: Settings, known: RegExp, owner: string): void {
   const key = [...settings.keys()].find((each) => !known.test(each))

@@ -22,8 +22,8 @@ export interface Effects {
 export type Middlewares = ReadonlyMap<string, Effects & { readonly chain?: readonly string[] }>
 
 /**
- * The maximum number of middlewares per router, including chained ones. The limit also stops a
- * chain that includes itself.
+ * The maximum number of middlewares per router, including those in chains. The limit also prevents
+ * an endless loop if a chain includes itself.
  */
 const middlewaresMax = 50
 /** A redirect middleware with one of these words in its name might lead to a login page. */
@@ -106,8 +106,8 @@ function lookUp(
   const name = reference.toLowerCase().replace(/@(docker|swarm)$/, '')
   const defined = middlewares.get(name)
   if (defined !== undefined) return defined
-  // An undefined middleware named "redirect" is assumed to redirect to HTTPS, unless its name also
-  // suggests access control.
+  // If no label defines the middleware and its name contains "redirect", assume that it redirects
+  // to HTTPS. Do not assume this if the name also suggests access control.
   if (name.includes('redirect') && !guardWords.test(name)) return { isRedirected: true }
   return {
     fault: refusal(`middleware ${shown(reference)} is not defined in the labels of any service`),

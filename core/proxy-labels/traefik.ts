@@ -56,7 +56,10 @@ interface Router extends Effects {
 const sortedLabels = new WeakMap<Labels, TraefikLabels | undefined>()
 const noRule = "it has no rule, and Traefik's default rule cannot be read from labels"
 
-/** Returns the claims of each service, in the order of `services`. */
+/**
+ * Returns each service's claims, in the order of `services`. A claim describes the requests that a
+ * Traefik router matches, and how they are handled.
+ */
 export function traefikClaims(services: readonly Labels[]): readonly (readonly Claim[])[] {
   const sorted = services.map((labels) => {
     if (!sortedLabels.has(labels)) sortedLabels.set(labels, sortTraefikLabels(labels))
@@ -96,8 +99,8 @@ function claimsOfService(labels: TraefikLabels, middlewares: Middlewares): reado
  * is true if any router of the service uses TLS.
  */
 function onlyRedirects(router: Router, hasTls: boolean): boolean {
-  // A router with access control still produces a claim. Its redirect is only assumed, so the
-  // router may in fact have passed requests on to the service.
+  // A router with access control is never treated as a pure redirect. The redirect is only inferred
+  // from the labels, so under Traefik the router may really have passed requests to the service.
   if (!router.isRedirected || (router.basicAuth ?? router.fault) !== undefined) return false
   if (router.entryPoints.length > 0) return schemesOf(router).join() === 'http'
   return hasTls && !router.hasTls
@@ -107,7 +110,10 @@ function namesHosts(rule: Rule | CodedError): boolean {
   return !(rule instanceof CodedError) && rule.matches.some(({ name }) => name !== undefined)
 }
 
-/** Returns a claim that matches no requests and exists only to produce a message. */
+/**
+ * Returns a placeholder that matches no requests. It exists only so that the user is told why the
+ * router is not served.
+ */
 function emptyClaim(title: string, why: string): Claim {
   return { title, prefix: '/', schemes: [], priority: 0, handling: unserved(refusal(why), false) }
 }
@@ -175,8 +181,9 @@ function targetOf({
 }
 
 /**
- * Returns the v1 frontends. Labels without a segment provide the defaults for the named segments.
- * These labels form their own frontend only if there are no named segments.
+ * Returns the frontends that Traefik v1 labels define. Labels without a segment name provide the
+ * defaults for the named segments. They define a frontend of their own only if there are no named
+ * segments.
  */
 function frontendsOf({ segments }: TraefikLabels): readonly Router[] {
   const shared = segments.get('') ?? []
@@ -224,9 +231,9 @@ function frontendAuth(settings: Settings): Effects {
 }
 
 /**
- * Infers an entry point's scheme from the entry point's name, because labels do not include the
- * port. Unrecognized names, such as "internal" or "vpn", get no scheme because they may imply
- * restricted access.
+ * Infers the scheme (http or https) of a Traefik entry point from its name, because labels do not
+ * include the port. Returns undefined for other names, such as "internal" or "vpn", because access
+ * to such an entry point might be restricted.
  */
 function schemeOfEntryPoint(name: string): Scheme | undefined {
   if (/^(http|web|web[-_]?insecure)$/i.test(name)) return 'http'

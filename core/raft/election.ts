@@ -50,9 +50,9 @@ function hasLiveLeader(state: RaftState): boolean {
 export function electionTimedOut(state: RaftState): void {
   if (!mayCampaign(state)) {
     resetElectionTimer(state)
-    // A learner that hears from no leader may have been removed without noticing. A learner cannot
-    // win an election, but it still sends pre-votes to all members. If the learner was removed,
-    // their responses will say so.
+    // A learner that hears from no leader may have been removed from the cluster without knowing
+    // it. It therefore sends pre-vote requests to all members, although it cannot win an election.
+    // If the learner was removed, their responses will say so.
     askPreVotes(state, () => true)
     return
   }

@@ -57,10 +57,10 @@ export function onCommit(state: RaftState, message: Commit): void {
 }
 
 /**
- * Advances the commit index, but only over entries that are known to match the leader's log since
- * this member last started. The leader may be relying on an acknowledgement from before a restart.
- * Since then, the disk may have been restored from an older image, so the local entries may differ
- * from those that were acknowledged.
+ * Advances the commit index, but only over entries that were confirmed to match the leader's log
+ * after this member last started. The leader might be relying on an acknowledgement that this
+ * member sent before a restart. If the disk was restored from an older image in between, the local
+ * entries can differ from the acknowledged entries.
  */
 function learnCommit(state: RaftState, commit: number): void {
   commitTo(state, Math.min(commit, state.matched))
@@ -95,8 +95,9 @@ export function onAppend(state: RaftState, from: MemberId, message: Append): voi
 }
 
 /**
- * Appends the entries that the log lacks. The log is truncated only if an entry has a conflicting
- * term. A delayed append message with fewer entries therefore removes nothing.
+ * Appends the entries that the log lacks. The log is truncated only if a new entry has a different
+ * term than the existing entry at the same index. An old append message that arrives late therefore
+ * cannot remove newer entries.
  */
 function appendNew(state: RaftState, message: Append): void {
   for (const entry of message.entries) {

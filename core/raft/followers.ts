@@ -12,7 +12,10 @@ export function leaderOf(state: RaftState): LeaderState {
   return present(state.leader, 'the leader state')
 }
 
-/** Adds and removes progress records so that they match the current configuration. */
+/**
+ * Adds and removes the leader's progress records for followers, so that they match the current
+ * membership.
+ */
 export function syncProgress(state: RaftState): void {
   const { progress } = leaderOf(state)
   const { members } = membershipOf(state)

@@ -54,7 +54,8 @@ export function admit(state: RaftState, from: MemberId, message: Message): boole
 }
 
 /**
- * Reports whether the message comes from the incarnation that is already recorded for the sender.
+ * Reports whether the message comes from the sender's recorded incarnation. An incarnation is one
+ * run of a member, from startup until it stops.
  */
 function isKnownIncarnation(state: RaftState, from: MemberId, message: Message): boolean {
   const { incarnation } = message
@@ -65,15 +66,16 @@ function isKnownIncarnation(state: RaftState, from: MemberId, message: Message):
   const before = state.seen
   if (known === undefined || isDescendant(state, from, message)) {
     mergeSeen(state, { [from]: incarnation })
-    // The message is deferred until the sender's new incarnation has been persisted.
+    // The sender has restarted. Defer its message until this member has saved the sender's new
+    // incarnation to disk.
     state.deferred.set(from, [message])
     state.out.introduced.push(from)
   } else if (message.incarnation.counter > known.counter && message.type !== 'introduction') {
     refuseSender(state, from, message, 'unknown')
   } else {
-    // If the sender does not descend from the known incarnation, its disk was copied, wiped or
-    // restored, so the sender is distrusted. A lower counter is no proof of this, because the
-    // message may just have been delayed.
+    // The sender's incarnation does not follow from the recorded one. This means that its disk was
+    // copied, wiped or restored, so the sender is permanently rejected. The exception is a message
+    // with a lower incarnation counter, which might just be an old message that arrived late.
     if (incarnation.counter >= known.counter) distrust(state, from)
     refuseSender(state, from, message, 'outdated')
   }
@@ -82,8 +84,9 @@ function isKnownIncarnation(state: RaftState, from: MemberId, message: Message):
 }
 
 /**
- * Reports whether the sender lists the known incarnation among its predecessors, and has lost no
- * promised state since then.
+ * Reports whether the sender's new incarnation follows from the recorded one. The sender must list
+ * the recorded incarnation among its earlier incarnations. Its disk must also still hold the term
+ * and the entries that it had acknowledged.
  */
 function isDescendant(state: RaftState, from: MemberId, message: Message): boolean {
   const known = state.seen[from]
@@ -96,7 +99,7 @@ function isDescendant(state: RaftState, from: MemberId, message: Message): boole
   return !later.some((each) => isPromiseBroken(state.promises[from], each))
 }
 
-/** Sends the list of this member's earlier incarnations to a peer. */
+/** Sends a peer the list of this member's earlier incarnations (runs of the member). */
 export function introduce(state: RaftState, to: MemberId): void {
   send(state, to, { type: 'introduction', starts: state.starts })
 }
@@ -120,7 +123,10 @@ function refuseSender(
   })
 }
 
-/** Handles a peer's rejection of this member's epoch, incarnation or membership. */
+/**
+ * Handles a message in which a peer rejects this member. The reason is this member's epoch, its
+ * incarnation, or its removal from the cluster.
+ */
 function onRefused(state: RaftState, from: MemberId, message: Refused): void {
   if (!isSameIncarnation(message.about, state.incarnation)) return
   if (message.reason === 'unknown') {

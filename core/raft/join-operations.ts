@@ -13,8 +13,8 @@ export function mergeOperations(
 ): readonly StorageOperation[] {
   const joined: StorageOperation[] = []
   /**
-   * The entries of the last operation in the result, while that operation can still take more
-   * entries.
+   * The entry list of the last merged storage operation, as long as more entries can be added to
+   * that operation.
    */
   let open: Entry[] = []
   let openBytes = 0

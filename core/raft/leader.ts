@@ -102,8 +102,8 @@ export function tickLeader(state: RaftState): void {
 }
 
 /**
- * Raises the election timeout to ten round trips of the slowest responding voter, to avoid spurious
- * elections on slow links.
+ * Raises the election timeout to ten times the round-trip time of the slowest responding voter.
+ * This avoids unnecessary elections on slow networks.
  */
 function adaptElectionTicks(state: RaftState): void {
   let slowest = 0
@@ -113,8 +113,8 @@ function adaptElectionTicks(state: RaftState): void {
   }
   const { electionTicks, limits } = state.config
   const stretched = Math.min(Math.ceil(10 * slowest), electionTicks * limits.electionStretchMax)
-  // The timeout decreases slowly, because a new leader has fewer round-trip samples than its
-  // predecessor had.
+  // Lower the timeout only gradually. A new leader has few round-trip samples, so its first
+  // estimates are less reliable than the timeout of the previous leader.
   state.electionTicks = Math.max(electionTicks, stretched, Math.floor(0.95 * state.electionTicks))
 }
 
@@ -134,12 +134,13 @@ function broadcastHeartbeat(state: RaftState): void {
       type: 'heartbeat',
       commit: Math.min(progress.match, state.commit),
       round: leader.round,
-      // The follower echoes this time in its response. If no response is expected, 0 is sent
-      // instead, because a value that does not change makes the delta-encoded message smaller.
+      // The follower returns this time in its response, so that the leader can measure the round
+      // trip. If no response is expected, 0 is sent instead. Messages are delta-encoded, so a
+      // constant value makes them smaller.
       sentAtTicks: isQuiet ? 0 : state.now,
       electionTicks: state.electionTicks,
-      // The promises are omitted if the follower has acknowledged a heartbeat round that contained
-      // them.
+      // The promises (each member's acknowledged term and index) are omitted if the follower has
+      // already acknowledged a heartbeat that contained them.
       promises: progress.roundAcked >= leader.promisesRound ? {} : leader.promises,
       isQuiet,
     })
@@ -191,8 +192,8 @@ export function onAppendReply(state: RaftState, from: MemberId, message: AppendR
   if (progress === undefined) return
   assert(message.match <= lastIndex(state.log), `${from} acknowledges no more than was sent`)
   const isNews = acknowledge(progress, message.match)
-  // A duplicate acknowledgement can end the probe state, but only a higher match index can end the
-  // snapshot state.
+  // A duplicate acknowledgement is enough to move a follower out of the `probe` state. To leave the
+  // `snapshot` state, the follower must acknowledge a higher index than before.
   if (progress.state === 'probe' && (isNews || progress.match === message.match)) {
     becomeReplicate(progress)
   }
@@ -217,8 +218,8 @@ export function onAppendRefusal(state: RaftState, from: MemberId, message: Appen
   } else {
     if (progress.next - 1 !== message.prevIndex) return
     const meet = lastAtMost(state.log, message.hintIndex, message.hintTerm)
-    // If the logs diverge before the leader's first entry, `next` points to a compacted entry, and
-    // the follower is then sent a snapshot.
+    // If the logs diverge before the first entry that the leader still has, `next` points to a
+    // compacted entry. The follower is then sent a snapshot.
     const next = Math.min(message.prevIndex, Math.min(meet.index, message.hintIndex) + 1)
     becomeProbe(progress, next)
   }
@@ -307,7 +308,10 @@ function leaveIfRemoved(state: RaftState): void {
   else becomeFollower(state, state.term, undefined)
 }
 
-/** Starts a heartbeat round if the pending reads need a round that has not been sent yet. */
+/**
+ * Sends a new round of heartbeats if pending reads are waiting for that round to confirm this
+ * member's leadership.
+ */
 export function pushReads(state: RaftState): void {
   if (roundOfNewestRead(state) > leaderOf(state).round) broadcastHeartbeat(state)
 }

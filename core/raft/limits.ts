@@ -30,11 +30,14 @@ export interface RaftLimits {
   /** A learner can be promoted only if it lags by at most this many entries. */
   readonly promoteEntriesBehindMax: number
   /**
-   * The maximum number of messages that are deferred while the sender's new incarnation is being
-   * persisted.
+   * The maximum number of messages from a restarted peer that can wait while the peer's new
+   * incarnation is being saved to disk.
    */
   readonly deferredMax: number
-  /** The number of earlier incarnations that a member lists in its `introduction` message. */
+  /**
+   * The number of its earlier runs (incarnations) that a member lists in its `introduction`
+   * message.
+   */
   readonly startsKept: number
   /** The election timeout grows to at most this multiple of the configured timeout. */
   readonly electionStretchMax: number

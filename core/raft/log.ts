@@ -56,8 +56,8 @@ export function slice(log: RaftLog, from: number, to: number): Entry[] {
 }
 
 /**
- * Returns as many entries starting at `from` as fit the limits. The first entry is included even if
- * it is too large.
+ * Returns consecutive entries, starting at `from`, up to the limits on count and size. The first
+ * entry is included even if it is too large.
  */
 export function batch(
   log: RaftLog,

@@ -31,7 +31,7 @@ export function hasQuorum(membership: Membership, has: (id: MemberId) => boolean
   return count >= quorumOf(membership)
 }
 
-/** Returns the highest value that a quorum of voters has reached. */
+/** Returns the highest value, such as a log index, that a quorum of voters has reached. */
 export function quorumValue(membership: Membership, reached: (id: MemberId) => number): number {
   const values: number[] = []
   for (const member of membership.members) {

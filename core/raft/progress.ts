@@ -34,8 +34,8 @@ export interface FollowerProgress {
   /** The time of the follower's last response, in the leader's ticks. */
   heardAt: number
   /**
-   * The time of the last heartbeat that required no response. Inactivity of the follower before
-   * this time is not counted.
+   * The time of the last heartbeat that required no response. Only silence after this time counts
+   * when the leader decides whether the follower is still responding.
    */
   excusedAt: number
   /**
@@ -50,8 +50,8 @@ export interface FollowerProgress {
   roundAcked: number
   roundSent: number
   /**
-   * The value of `match` when the newest heartbeat round was sent. If the response reports a
-   * shorter log, the follower has lost data.
+   * The value of `match` when the newest heartbeat was sent. If the follower's response reports a
+   * log that ends before this index, the follower has lost data.
    */
   matchAtRound: number
   /**

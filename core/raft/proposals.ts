@@ -78,8 +78,8 @@ export function proposeMembership(state: RaftState, change: MembershipChange): v
   const next = changeMembership(membershipOf(state), change, {
     isReachable: (id) => isResponding(state, id),
     entriesBehind: (id) => {
-      // A learner that has acknowledged nothing counts as infinitely far behind, so that it is not
-      // promoted. Its log may be empty, and a member with an empty log does not vote.
+      // A learner that has acknowledged nothing is treated as infinitely far behind, so that it is
+      // not promoted. Its log might be empty, and it would then be a voter that refuses to vote.
       const match = progress.get(id)?.match ?? 0
       return match === 0 ? Number.POSITIVE_INFINITY : lastIndex(state.log) - match
     },
@@ -105,8 +105,9 @@ function checkChange(state: RaftState): RefusalCause | undefined {
     const text = `the membership change at entry ${newest.index} is not committed yet (the commit index is ${state.commit}): try again later`
     return { reason: 'change-in-flight', text }
   }
-  // Without this check, the new change could overlap an uncommitted change of a deposed leader
-  // (raft-dev list, July 2015).
+  // A leader must commit an entry in its own term before it changes the membership. Otherwise its
+  // change could conflict with an uncommitted change of a previous leader (raft-dev mailing list,
+  // July 2015).
   if (state.commit < leaderOf(state).firstIndex) {
     const text = `the leader has not committed an entry in term ${state.term} yet: try again later`
     return { reason: 'no-entry-of-own-term', text }

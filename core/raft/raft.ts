@@ -177,8 +177,8 @@ function makeState(config: RaftConfig, restored: Restored): RaftState {
 }
 
 /**
- * Builds the in-memory log from the stored entries. The stored entries may begin at index 1, or
- * directly after the snapshot, or at an index that the snapshot covers.
+ * Builds the in-memory log from the stored entries. The stored entries can begin at index 1,
+ * immediately after the snapshot, or at an index that the snapshot covers.
  */
 function restoreLog(restored: Restored): RaftLog {
   const { hardState, snapshot, entries } = restored
@@ -201,8 +201,8 @@ function restoreLog(restored: Restored): RaftLog {
 
 /**
  * Reports whether the stored log ends before the snapshot or conflicts with it. A snapshot can be
- * ahead of the local log, because an entry is applied as soon as a quorum has stored it. This
- * member may not have stored the entry by then.
+ * ahead of the stored log, because this member applies an entry as soon as a quorum has stored it.
+ * At that time, this member might not have written the entry to its own disk yet.
  */
 function isLogStale({ snapshot, entries }: Restored): boolean {
   if (snapshot === undefined) return false
@@ -214,15 +214,18 @@ function isLogStale({ snapshot, entries }: Restored): boolean {
 
 const zero = { index: 0, term: 0 }
 
-/** Recovers the configurations and the durable index from the restored snapshot and log. */
+/**
+ * Recovers the membership configurations and the index of the last durable entry from the restored
+ * snapshot and log.
+ */
 function readLog(state: RaftState, restored: Restored): void {
   const { snapshot } = restored
   if (snapshot !== undefined) {
     const { membershipIndex: index, membership } = snapshot
     state.memberships.push({ index, membership })
   }
-  // Read the in-memory log instead of the stored entries, because stale stored entries have already
-  // been discarded from the in-memory log.
+  // Read the in-memory log instead of the stored entries. The stored entries can include stale
+  // entries, which the in-memory log omits.
   for (const entry of state.log.entries) {
     assert(
       entry.term <= state.term,
@@ -250,8 +253,8 @@ function step(state: RaftState, event: RaftEvent, elapsedTicks: number): RaftUpd
 }
 
 /**
- * Begins a new incarnation. The member neither sends nor handles messages until the incarnation is
- * durable.
+ * Begins a new incarnation (run) of this member. The member neither sends nor handles messages
+ * until the incarnation has been saved to disk.
  */
 function start(state: RaftState): void {
   assert(state.startOperation === undefined, 'a member starts once')
@@ -412,13 +415,13 @@ function complete(state: RaftState, operation: PendingOperation, isLast: boolean
   if (operation.id === state.startOperation) becomeStarted(state)
   state.durableIndex = Math.max(state.durableIndex, operation.lastIndex)
   for (const outgoing of operation.withheld) {
-    // A withheld message from an earlier term is obsolete and is dropped.
+    // Drop a message if the term has changed while the message was waiting for the disk write.
     if (outgoing.message.term === state.term) state.out.send.push(outgoing)
   }
   if (state.role === 'stopped') return
   if (operation.selfVoteTerm !== undefined) countOwnVote(state, operation.selfVoteTerm)
-  // The leader advances the commit index only once per disk sync, because every advance sends a
-  // message to each follower.
+  // The leader advances the commit index only once per disk sync, because each new commit index
+  // must be sent to every follower.
   if (state.leader !== undefined && isLast) maybeCommit(state)
   for (const from of operation.introduced) {
     const messages = state.deferred.get(from) ?? []
@@ -442,7 +445,7 @@ function becomeStarted(state: RaftState): void {
   state.isStarted = true
   resetElectionTimer(state)
   for (const { id } of membershipOf(state).members) if (id !== state.id) introduce(state, id)
-  // The only voter of a cluster can campaign immediately.
+  // If this member is the cluster's only voter, it can start an election immediately.
   const isAlone = hasQuorum(membershipOf(state), (id) => id === state.id)
   if (isAlone && mayCampaign(state)) state.electionAt = state.now
 }

@@ -11,7 +11,10 @@ import { present } from '../base/assert.ts'
 import { hasQuorum } from './membership.ts'
 import { membershipOf, type RaftState, refuse } from './state.ts'
 
-/** Registers a read. A later update lists the same `context` in either `reads` or `refused`. */
+/**
+ * Registers a read request. A later Raft update reports the result by listing the same `context` in
+ * either `reads` or `refused`.
+ */
 export function requestRead(state: RaftState, context: number): void {
   const { leader } = state
   if (leader === undefined) {
@@ -29,7 +32,10 @@ export function requestRead(state: RaftState, context: number): void {
   leader.reads.push({ context, index, round: leader.round + 1 })
 }
 
-/** Assigns a read index to the reads that waited for the first commit of the leader's term. */
+/**
+ * Assigns a read index to the reads that were waiting for the leader to commit the first entry of
+ * its term.
+ */
 export function assignReadIndexes(state: RaftState): void {
   const leader = present(state.leader, 'the leader state')
   if (state.commit < leader.firstIndex) return
@@ -37,7 +43,9 @@ export function assignReadIndexes(state: RaftState): void {
   confirmReads(state)
 }
 
-/** Releases the reads whose heartbeat round a quorum has acknowledged. */
+/**
+ * Confirms each pending read for which a quorum has acknowledged the required round of heartbeats.
+ */
 export function confirmReads(state: RaftState): void {
   const leader = present(state.leader, 'the leader state')
   const membership = membershipOf(state)
@@ -62,6 +70,7 @@ export function roundOfNewestRead(state: RaftState): number {
   const leader = present(state.leader, 'the leader state')
   const oldest = leader.reads[0]
   if (oldest === undefined) return 0
-  // While the oldest read waits for a round in flight, newer reads wait for the following round.
+  // While the oldest read is waiting for responses to a heartbeat round, no new round is started.
+  // Newer reads wait for the following round.
   return oldest.round > leader.round ? oldest.round : 0
 }

@@ -54,8 +54,8 @@ export function snapshotHead(state: RaftState, index: number): SnapshotHead {
 }
 
 /**
- * Compacts the log after the host has stored a snapshot. The most recent entries that the snapshot
- * covers are kept.
+ * Compacts the log after the host has stored a snapshot. The most recent entries before the
+ * snapshot's index are kept, although the snapshot includes them.
  */
 export function onSnapshotTaken(
   state: RaftState,
@@ -135,8 +135,8 @@ export function onSnapshotChunkReply(
   if (progress === undefined || transfer === undefined) return
   const { snapshot } = transfer
   if (snapshot.id !== message.snapshotId || message.nextOffset >= snapshot.sizeBytes) return
-  // The offset may advance, or return to 0 after the follower restarts. Any other offset comes from
-  // a delayed message.
+  // A valid response either advances the offset, or resets it to 0 because the follower has
+  // restarted. Any other offset comes from a delayed message and is ignored.
   if (message.nextOffset <= transfer.offset && message.nextOffset !== 0) return
   if (message.nextOffset === transfer.offset) return
   transfer.offset = message.nextOffset

@@ -41,7 +41,9 @@ export interface PendingOperation {
   /** The term in which this member voted for itself, if this operation persists that vote. */
   readonly selfVoteTerm: number | undefined
   readonly withheld: readonly Outgoing[]
-  /** The members whose new incarnations are persisted by this operation. */
+  /**
+   * The peers that have restarted and whose new incarnations this storage operation saves to disk.
+   */
   readonly introduced: readonly MemberId[]
 }
 
@@ -55,8 +57,8 @@ export interface LeaderState {
   readonly firstIndex: number
   round: number
   /**
-   * The members' promises as they are sent in heartbeats, and the first heartbeat round that
-   * carried the current promises.
+   * The term and log index that each member has acknowledged, as sent in heartbeats. The next field
+   * is the first heartbeat round that carried the current values.
    */
   promises: Promises
   promisesRound: number
@@ -71,7 +73,8 @@ export interface LeaderState {
 }
 
 /**
- * A configuration and its index in the log. The last configuration in the log is the current one.
+ * A membership configuration and its index in the log. The last configuration in the log is the
+ * current one.
  */
 export interface IndexedMembership {
   readonly index: number
@@ -106,7 +109,7 @@ export interface RaftState {
   readonly config: RaftConfig
   readonly id: MemberId
   isStarted: boolean
-  /** The ID of the storage operation that persists this incarnation. */
+  /** The ID of the storage operation that saves this member's current incarnation to disk. */
   startOperation: number | undefined
   /** The commit index that was read from disk at startup. */
   readonly restoredCommit: number
@@ -228,8 +231,8 @@ export function isDiskHealthy(state: RaftState, ticksMax = state.config.election
 }
 
 /**
- * Appends an entry to the local log, and records the configuration or the incarnations that the
- * entry carries.
+ * Appends an entry to the local log. If the entry contains a membership configuration or the
+ * members' incarnations, these are also recorded in the state.
  */
 export function appendEntry(state: RaftState, entry: Entry): void {
   push(state.log, entry)
@@ -241,7 +244,7 @@ export function appendEntry(state: RaftState, entry: Entry): void {
   if (entry.type === 'noop') mergeSeen(state, entry.data)
 }
 
-/** Removes the entries starting at `from`, and rolls back the configurations among them. */
+/** Removes the entries starting at `from`, and undoes any membership changes in those entries. */
 export function truncateLog(state: RaftState, from: number): void {
   assert(
     from > state.commit,
@@ -292,8 +295,9 @@ export function commitTo(state: RaftState, index: number): void {
 }
 
 /**
- * Merges the incarnations that other members have seen. A higher counter wins. A member that has
- * two nonces for the same counter is permanently distrusted.
+ * Merges the incarnations that other members have seen into the local record. For each member, the
+ * incarnation with the higher counter is kept. If two incarnations of a member have the same
+ * counter but different nonces, the member is permanently rejected.
  */
 export function mergeSeen(state: RaftState, others: Incarnations): void {
   for (const [id, incarnation] of Object.entries(others)) {
@@ -319,8 +323,8 @@ export function isSameIncarnation(a: Incarnation, b: Incarnation): boolean {
 }
 
 /**
- * Reports whether the member, when it started this incarnation, found less on its disk than an
- * earlier incarnation had promised to keep.
+ * Reports whether a member's disk has lost data. This is the case if the member started with a
+ * lower term or log index than it had acknowledged in an earlier run.
  */
 export function isPromiseBroken(promised: Promised | undefined, start: Incarnation): boolean {
   if (promised === undefined || promised.counter >= start.counter) return false
@@ -328,12 +332,16 @@ export function isPromiseBroken(promised: Promised | undefined, start: Incarnati
   return foundTerm < promised.term || (foundTerm === promised.term && foundIndex < promised.index)
 }
 
-/** Merges the known promises of members, and keeps the highest term and index for each member. */
+/**
+ * Merges the given promises into the local record. A promise is the term and log index that a
+ * member has acknowledged, and the highest one is kept for each member.
+ */
 export function mergePromises(state: RaftState, others: Promises): void {
   for (const [id, promised] of Object.entries(others)) {
     const start = id === state.id ? state.incarnation : state.seen[id]
-    // A promise from an unknown incarnation is ignored, because there is no way to tell whether
-    // that incarnation came before or after the known incarnation.
+    // Ignore an acknowledged term and index if they come from an unknown incarnation (run) of the
+    // member. There is no way to tell whether that incarnation came before or after the recorded
+    // one.
     if (start === undefined || start.counter < promised.counter) continue
     const before = state.promises[id]
     if (before !== undefined && !isFurther(promised, before)) continue
@@ -358,8 +366,8 @@ export function recordPromise(state: RaftState, id: MemberId, index: number): vo
 }
 
 /**
- * Records a follower's match index as a promise, so that the index is still known after this leader
- * steps down.
+ * Copies a follower's acknowledged index into the record of promises, which is kept after this
+ * leader steps down.
  */
 export function recordAcknowledged(state: RaftState, id: MemberId): void {
   const index = state.leader?.progress.get(id)?.match ?? 0
@@ -367,8 +375,8 @@ export function recordAcknowledged(state: RaftState, id: MemberId): void {
 }
 
 /**
- * Permanently rejects a member whose disk lost promised state, because it may also have lost its
- * vote. The member must rejoin the cluster.
+ * Permanently rejects a member whose disk has lost acknowledged data, because the disk might also
+ * have lost the record of a vote. The member must rejoin the cluster.
  */
 export function distrust(state: RaftState, id: MemberId): void {
   logEvent(state, 'raft.member-forgot', { member: id })
@@ -376,8 +384,8 @@ export function distrust(state: RaftState, id: MemberId): void {
 }
 
 /**
- * The placeholder incarnation of a distrusted member. Its counter is so high that every real
- * incarnation is rejected as outdated.
+ * The placeholder incarnation that is recorded for a permanently rejected member. Its counter is so
+ * high that every real incarnation of the member is rejected as outdated.
  */
 const lostIncarnation: Incarnation = {
   counter: Number.MAX_SAFE_INTEGER,
@@ -471,11 +479,13 @@ export function refuse(state: RaftState, refusal: Omit<RaftRefusal, 'leaderId'>)
 }
 
 /**
- * Reports whether this member may campaign. The member must be a voter in the current
- * configuration. While that configuration is uncommitted, being a voter in the previous
- * configuration is also enough. A member whose removal is uncommitted may have the longest log, and
- * may therefore be the only member that can win an election. If it could not campaign, the cluster
- * would have no leader.
+ * Reports whether this member is allowed to start an election. The member must be a voter in the
+ * current configuration. While that configuration is uncommitted, being a voter in the previous
+ * configuration is also enough.
+ *
+ * The second rule is needed because a member whose removal is uncommitted might have the longest
+ * log. It could then be the only member that can win an election, and without it the cluster would
+ * have no leader.
  */
 export function mayCampaign(state: RaftState): boolean {
   if (isVoter(membershipOf(state), state.id)) return true

@@ -36,7 +36,10 @@ export interface Member {
   readonly isVoter: boolean
 }
 
-/** A configuration of the cluster. It takes effect as soon as its entry is appended. */
+/**
+ * A configuration that lists the cluster's members. It takes effect as soon as its entry is
+ * appended to the log.
+ */
 export interface Membership {
   readonly members: readonly Member[]
   /** The IDs of removed members, newest last. At most `limits.removedKept` are kept. */
@@ -68,10 +71,12 @@ export interface Incarnation {
 export type Incarnations = Readonly<Record<MemberId, Incarnation>>
 
 /**
- * The state that a member has promised to keep. In incarnation `counter` or earlier, the member
- * stored this term, and acknowledged the log up to `index` to that term's leader. Terms never
- * decrease, and acknowledged entries are not truncated within the term. If a later incarnation
- * finds a lower term or index on its disk, the disk must therefore have been restored from an older
+ * The term and log index that a member has promised to keep on its disk. During incarnation
+ * `counter` or an earlier one, the member stored this term. It also acknowledged the log up to
+ * `index` to that term's leader.
+ *
+ * Terms never decrease, and acknowledged entries are not truncated within the term. If the member
+ * later starts with a lower term or index, its disk must therefore have been restored from an older
  * image.
  */
 export interface Promised {
@@ -111,8 +116,8 @@ export interface HardState {
   readonly term: number
   readonly votedFor: MemberId | undefined
   /**
-   * A lower bound of the commit index. When the host restores the state, it uses the highest of
-   * this value and the `commit` values of all stored operations.
+   * A lower bound of the commit index. Each storage operation also has a `commit` value. When the
+   * host restores the state, it uses the highest of all these values.
    */
   readonly commit: number
   readonly epoch: Epoch
@@ -122,14 +127,15 @@ export interface HardState {
   /** The highest known incarnation of each peer. Messages from lower incarnations are rejected. */
   readonly seen: Incarnations
   /**
-   * The highest known promise of each peer. This record may be out of date, because it is saved
-   * only when the hard state changes for another reason.
+   * The highest term and log index that each peer is known to have acknowledged. This record can be
+   * out of date, because it is saved only when the hard state changes for another reason.
    */
   readonly promises: Promises
 }
 
 /**
- * The Raft metadata that a snapshot stores alongside the host's data, as of the snapshot's index.
+ * The Raft metadata that a snapshot stores alongside the host's data. It describes the state at the
+ * snapshot's index.
  */
 export interface SnapshotHead {
   readonly index: number
@@ -170,20 +176,22 @@ export interface Restored {
 export interface StorageOperation {
   readonly id: number
   /**
-   * A lower bound of the commit index. The host stores it with the other data, but never writes or
-   * syncs only for this value.
+   * A lower bound of the commit index. The host stores it together with the operation's other data.
+   * A change of this value alone never causes a write or a sync.
    */
   readonly commit: number
   readonly hardState?: HardState
   /** The entries to append, after removing every stored entry from `entries[0].index` onward. */
   readonly entries?: readonly Entry[]
   /**
-   * A chunk of an incoming snapshot, to be staged at `offset`. Offset 0 starts a new staging file.
+   * A chunk of an incoming snapshot, which the host writes to a staging file at `offset`. Offset 0
+   * starts a new staging file.
    */
   readonly chunk?: SnapshotPiece
   /**
-   * A fully staged snapshot that replaces the whole stored log. In the operation of the `started`
-   * event, the snapshot is already stored, and the host only discards the stale log.
+   * A completely received snapshot that replaces the whole stored log. If this operation results
+   * from the `started` event, the snapshot is already stored, and the host only discards the stale
+   * log.
    */
   readonly install?: Snapshot
   /** The host may delete the entries up to this index, because a durable snapshot covers them. */
@@ -286,8 +294,8 @@ export interface Heartbeat extends Header {
   /** The leader's election timeout, adapted to the round-trip time. */
   readonly electionTicks: number
   /**
-   * The promises of all members, as known to the leader. The field is empty if the follower has
-   * already received these promises.
+   * The term and log index that each member has acknowledged, as known to the leader. The field is
+   * empty if the follower has already received these values.
    */
   readonly promises: Promises
   /**
@@ -328,16 +336,16 @@ export interface TermNotice extends Header {
   readonly type: 'termNotice'
 }
 /**
- * Lists the sender's earlier incarnations, so that a peer can check that its last known incarnation
- * of the sender is in the list.
+ * Lists the sender's earlier incarnations (runs). The receiver checks that the list contains the
+ * last incarnation that it has recorded for the sender.
  */
 export interface Introduction extends Header {
   readonly type: 'introduction'
   readonly starts: readonly Incarnation[]
 }
 /**
- * Rejects a sender. `about` names the rejected incarnation, so that a delayed rejection cannot stop
- * a newer incarnation.
+ * Tells a member that its messages are rejected. `about` identifies the rejected incarnation (run)
+ * of that member, so that a delayed rejection cannot stop the member after it has restarted.
  */
 export interface Refused extends Header {
   readonly type: 'refused'
@@ -427,7 +435,10 @@ export type RefusalReason =
   | 'quorum-unreachable'
   | 'nobody-to-take-over'
 
-/** The reason why a request was rejected. `text` names the value, the limit and the remedy. */
+/**
+ * The reason why a request was rejected. `text` states the offending value, the limit that applies,
+ * and how to fix the problem.
+ */
 export interface RefusalCause {
   readonly reason: RefusalReason
   readonly text: string
@@ -478,7 +489,10 @@ export interface RaftUpdate {
   readonly save: StorageOperation | undefined
   /** The messages to send immediately. The host fills in the `data` of `snapshotChunk` messages. */
   readonly send: readonly Outgoing[]
-  /** A staged snapshot that must replace the state machine before `committed` is applied. */
+  /**
+   * A completely received snapshot. The host must replace its application state with this snapshot
+   * before it applies `committed`.
+   */
   readonly restore: Snapshot | undefined
   /** The newly committed entries, in order and without gaps. The host applies them now. */
   readonly committed: readonly Entry[]

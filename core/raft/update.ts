@@ -57,8 +57,8 @@ function makeOperation(state: RaftState): RaftUpdate['save'] {
 }
 
 /**
- * Handles the withheld messages of a step that wrote nothing. The messages wait for the newest
- * write in flight, or are sent now if no write is in flight.
+ * Handles the messages that must wait for durable writes, in a step that itself wrote nothing. The
+ * messages wait for the newest write in progress, or are sent now if no write is in progress.
  */
 function releaseOrAttach(state: RaftState): void {
   const { withheld } = state.out

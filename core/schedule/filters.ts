@@ -174,8 +174,8 @@ function explainShortage(out: readonly NodeUsage[], task: Task): string {
 }
 
 /**
- * The caller chooses the rounding direction, so that the needed size and the available size do not
- * look equal when they differ only slightly.
+ * The caller chooses whether to round up or down. This keeps a message from showing the same number
+ * for the needed and the available memory when they differ only slightly.
  */
 function formatMemory(bytes: number, round: (value: number) => number): string {
   if (bytes < 2 ** 30) return `${round(Math.max(0, bytes) / 2 ** 20)} MiB`

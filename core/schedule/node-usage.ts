@@ -12,8 +12,8 @@ export interface NodeUsage {
   /** The tasks that are assigned to the node and have not exited. */
   readonly tasks: readonly Task[]
   /**
-   * The number of tasks of each service. If `withTask` has added tasks to a service, the current
-   * number is in `placed` instead of `counts`.
+   * The number of tasks of each service on the node. If `withTask` has added tasks of a service,
+   * that service's current number is in `placed` instead of `counts`.
    */
   readonly counts: ReadonlyMap<ServiceId, number>
   readonly placed: ReadonlyMap<ServiceId, number>
@@ -32,7 +32,7 @@ const known = new WeakMap<Node, { readonly turn: readonly unknown[]; readonly us
 
 const noCounts: ReadonlyMap<ServiceId, number> = new Map()
 
-/** Returns the usage of a node in the given view. */
+/** Returns the node's resource usage and task counts in the given cluster state. */
 export function usageOf(view: View, node: Node): NodeUsage {
   const turn = view.turnOfNode(node.id)
   const last = known.get(node)
@@ -44,7 +44,7 @@ export function usageOf(view: View, node: Node): NodeUsage {
   return usage
 }
 
-/** Returns the usage after adding a task. */
+/** Returns the node's resource usage after a task is added. */
 export function withTask(usage: NodeUsage, task: Task): NodeUsage {
   const { nanoCpus = 0, memoryBytes = 0 } = task.spec.resources?.reservations ?? {}
   return {
@@ -60,8 +60,8 @@ export function withTask(usage: NodeUsage, task: Task): NodeUsage {
 }
 
 /**
- * Returns the usage from the perspective of a task that replaces another task in its slot. The
- * predecessor's ports and resources count as free, because the predecessor stops first.
+ * Returns the node's resource usage for scheduling a task that replaces an older task in the same
+ * slot. The older task's ports and resources count as free, because the older task stops first.
  */
 export function forTask(usage: NodeUsage, task: Task): NodeUsage {
   const isBefore = (other: Task): boolean =>
@@ -69,7 +69,10 @@ export function forTask(usage: NodeUsage, task: Task): NodeUsage {
   return task.desiredState === 'ready' ? without(usage, isBefore) : usage
 }
 
-/** Returns the usage after the selected tasks have exited. */
+/**
+ * Returns the resource usage that the node will have after the tasks that `isGone` selects have
+ * exited.
+ */
 export function without(usage: NodeUsage, isGone: (task: Task) => boolean): NodeUsage {
   if (!usage.tasks.some(isGone)) return usage
   return withTasks(

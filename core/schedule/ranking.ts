@@ -43,16 +43,17 @@ interface Candidate {
 }
 
 /**
- * Ranks the nodes for a task and for all equivalent tasks. `before` is the previous ranking for the
- * same draft.
+ * Ranks the nodes for a task and for all equivalent tasks. `before` is the previous ranking that
+ * was computed from the same draft of the cluster state.
  */
 export function rankNodes(
   view: Draft,
   usages: ReadonlyMap<NodeId, NodeUsage>,
   { task, before }: { readonly task: Task; readonly before?: Ranking | undefined },
 ): Ranking {
-  // Reuse the failure counts of the previous ranking. Each pending task may need its own ranking,
-  // and counting the failures again would scan all tasks of the service every time.
+  // Reuse the failure counts of the previous ranking, because counting failures scans all tasks of
+  // the service. Each pending task might need its own ranking, so that scan would otherwise be
+  // repeated for every task.
   const isSameVersion =
     before?.task.serviceId === task.serviceId && before.task.specVersion === task.specVersion
   const troubled = isSameVersion ? before.troubled : failingNodes(view, task)
@@ -69,7 +70,7 @@ export function rankNodes(
   return { view, task, candidates, spread, troubled, why: undefined }
 }
 
-/** Reports whether two tasks can share a ranking. */
+/** Reports whether the scheduler can use the same ranking of nodes for both tasks. */
 export function isAlike(a: Task, b: Task): boolean {
   return (
     a.serviceId === b.serviceId &&

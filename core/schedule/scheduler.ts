@@ -38,8 +38,9 @@ export function scheduleTasks(draft: Draft): void {
     draft.all('node').map((node) => [node.id, usageOf(draft, node)]),
   )
   const nodes = internInputs([...usages.values()])
-  // The locations of volumes are not part of a node's usage, so they are added to the scheduling
-  // inputs if any pending task uses volumes.
+  // A scheduling decision must be repeated when its inputs change. The nodes' resource usage does
+  // not include the locations of volumes, so these locations are added to the inputs if any pending
+  // task uses volumes.
   const withVolumes = waiting.some(({ spec }) => hasVolumes(spec))
     ? internInputs([...draft.all('volume'), ...nodes])
     : nodes
@@ -101,8 +102,8 @@ const unschedulable = new WeakMap<Task, SchedulingInputs>()
 const worlds = new WeakMap<NodeUsage | Volume, SchedulingInputs>()
 
 /**
- * Returns the same array as last time if no part has changed, so that inputs can be compared by
- * identity.
+ * Returns the array from the previous call if none of its elements has changed. Callers can then
+ * compare scheduling inputs with `===`.
  */
 function internInputs(parts: SchedulingInputs): SchedulingInputs {
   const [first] = parts
@@ -161,9 +162,9 @@ export function fitsAfterPredecessor(draft: Draft, nodeId: NodeId, task: Task): 
 }
 
 /**
- * Returns the usage that nodes will have after their replaced tasks have stopped. This covers tasks
- * whose replacements are already running, because an update temporarily needs capacity for both the
- * old and the new task.
+ * Returns the resource usage that nodes will have after their replaced tasks have stopped. A task
+ * counts as replaced if a newer task is already running in its slot. Until the old task stops, the
+ * update uses capacity for both tasks.
  */
 export function usagesAfterUpdate(draft: Draft): readonly NodeUsage[] {
   const newest = new Map<ServiceId, ReadonlyMap<string, number>>()

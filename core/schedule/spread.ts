@@ -21,8 +21,9 @@ export interface Spread {
     places: readonly Place[],
   ) => Place | undefined
   /**
-   * Returns how many more tasks are in the branch of `node` than in the branch of `other`. Returns
-   * undefined if both nodes are in the same branch.
+   * Compares the branches of two nodes. A branch is a group of nodes with the same value for a
+   * placement preference, such as a zone. Returns how many more tasks the branch of `node` has than
+   * the branch of `other`, or undefined if both nodes are in the same branch.
    */
   readonly lead: (node: Node, other: Node) => number | undefined
   /** Records that a task of the service was assigned to the node. */
@@ -37,7 +38,7 @@ export function createSpread(
   placement: Placement | undefined,
   counts: () => Iterable<readonly [Node, number]>,
 ): Spread | undefined {
-  // A key that is not a node attribute is ignored.
+  // Ignore a placement preference whose key is not a node attribute or label.
   const keys = (placement?.preferences ?? []).map(({ spread }) => spread).filter(isNodeKey)
   if (keys.length === 0) return undefined
   const pathsOf = new Map<NodeId, readonly string[]>()

@@ -18,8 +18,8 @@ import {
 type NodeLookup = Pick<View, 'get'>
 
 /**
- * Lists the nodes that store the task's volumes. `node` can be any candidate node, and is used to
- * expand templates.
+ * Lists the nodes that store the task's volumes. `node` can be any candidate node. It is used only
+ * to expand templates in volume names.
  */
 export function nameVolumePlaces(view: NodeLookup, node: Node, task: Task): string {
   const all = placedVolumes(view, node, task)
@@ -101,10 +101,11 @@ function explainPlace(
 }
 
 /**
- * Returns the advice that loses no data, followed by the command that abandons the volumes. The
- * command's precondition and the warning about data loss come before the command, so that truncated
- * text never shows the command without them. The command must not delete a volume of the same name
- * on another node.
+ * Returns advice for a task whose volumes are unavailable. The remedy that loses no data comes
+ * first, followed by the command that abandons the volumes. The text states when to use the
+ * command, and warns about data loss, before it shows the command. Truncated text therefore never
+ * shows the command without the warning. The command must not delete a volume of the same name on
+ * another node.
  */
 function explainRemedies(
   view: NodeLookup,

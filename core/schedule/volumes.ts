@@ -57,7 +57,7 @@ function claimsOn(node: Node, task: Task): readonly Claimed[] {
     const others = hasTemplate(task.spec, 'Task') ? mountsOf(asId<TaskId>('another')) : mounts
     return mounts.flatMap((mount, at) => {
       const { source: name = '', readOnly = false } = mount
-      // Skip a name that is too long, because the node will reject it anyway.
+      // Skip a volume name that is too long, because the node will reject it anyway.
       if (name.length > limits.volumeNameCharactersMax) return []
       if (!isNodeVolume(mount) || name !== others[at]?.source) return []
       return [{ name, ...(readOnly ? { isReadOnly: true } : {}) }]
@@ -100,7 +100,8 @@ export function choosePlaces(
     const node = view.get('node', nodeId)
     return node === undefined || matchesNode(constraints, node)
   })
-  // A volume that no task has used does not block a task whose constraints require another node.
+  // If no task has ever used the existing volume, its location is ignored when the task's
+  // constraints require another node.
   if (allowed.length === 0 && places.every(({ isUnclaimed }) => isUnclaimed === true))
     return undefined
   const slot = slotOf(task)
@@ -113,8 +114,9 @@ export function choosePlaces(
 }
 
 /**
- * Returns a volume that no task has used yet and that exists on several eligible nodes, or
- * undefined if there is none. The scheduler cannot know which copy holds the newest data.
+ * Looks for a volume that exists on several eligible nodes and that no task has used yet. For such
+ * a volume, the scheduler cannot know which copy holds the newest data. Returns undefined if there
+ * is no such volume.
  */
 export function findAmbiguous(
   view: Pick<View, 'get'>,
@@ -162,14 +164,17 @@ export function successorOf(
 }
 
 /**
- * Identifies a slot by its service name, so that a service that is removed and recreated finds its
- * volumes again.
+ * Returns the name of the task's slot. It contains the service's name instead of its ID, so that a
+ * service that is removed and recreated finds its volumes again.
  */
 export function slotOf(task: Task): string {
   return `${task.serviceName}.${task.slot || slotKey(task)}`
 }
 
-/** Reports whether all volumes of the task are on the node or may be created there. */
+/**
+ * Reports whether each of the task's volumes either is on the node or is allowed to be created
+ * there.
+ */
 export function mayHaveVolumes(view: Pick<View, 'get'>, node: Node, task: Task): boolean {
   if (task.slot === 0) return true
   const isHere = volumesOn(node, task).every(
@@ -179,9 +184,9 @@ export function mayHaveVolumes(view: Pick<View, 'get'>, node: Node, task: Task):
 }
 
 /**
- * Records that the task's volumes are now on the node, and returns them with a flag for those that
- * the node may create. Returns undefined if the task has no volumes, or if some managers do not
- * support volume tracking.
+ * Records that the task's volumes are now on the node, and returns the volumes. `isNew` marks those
+ * that the node is allowed to create. Returns undefined if the task has no volumes, or if some
+ * managers do not support volume tracking.
  */
 export function claimVolumes(
   draft: Draft,
@@ -197,15 +202,16 @@ export function claimVolumes(
     const isMade = place?.isMade === true
     const slot = volume.isReadOnly === true ? undefined : slotOf(task)
     putPlace(draft, { name: volume.name, nodeId: node.id, slot, isMade })
-    // A volume that no task has used may have just been removed, so the node is allowed to create
-    // it again. No task's data can be lost in this way.
+    // If no task has used the volume yet, the node is allowed to create it, because a user might
+    // have just removed it. This cannot lose any task's data.
     return [{ ...volume, isNew: !isMade || place.isUnclaimed === true }]
   })
 }
 
 /**
- * Records the volumes as being on the task's node again, when the task is the only one left in its
- * slot. This is needed if a replacement on another node claimed the volumes but never ran.
+ * Records that the task's volumes are on the task's node again. This applies when the task is the
+ * only one left in its slot. It is needed if the volumes were recorded on another node for a
+ * replacement task that never ran.
  */
 export function reclaimVolumes(draft: Draft, task: Task): void {
   const { nodeId, volumes = [] } = task
@@ -222,7 +228,8 @@ interface Claim {
   readonly name: string
   readonly nodeId: NodeId
   /**
-   * The slot that will write to the volume at this location, and no longer at any other location.
+   * The task slot that will write to the volume on this node. The slot is removed from the volume's
+   * other locations.
    */
   readonly slot: string | undefined
   readonly isMade: boolean
@@ -255,8 +262,9 @@ function putPlace(draft: Draft, { name, nodeId, slot, isMade }: Claim): void {
 }
 
 /**
- * Drops one volume record if the node has reached the limit. It chooses the oldest volume that no
- * current task uses, preferring volumes that no task has ever used.
+ * Deletes one volume record if the node has reached the maximum number of recorded volumes. The
+ * oldest volume that no current task uses is chosen. Volumes that no task has ever used are chosen
+ * first.
  */
 function makeRoom(draft: Draft, nodeId: NodeId): void {
   const isHere = (place: VolumePlace): boolean => place.nodeId === nodeId

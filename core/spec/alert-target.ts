@@ -108,7 +108,8 @@ export function* checkAlertTarget(spec: SecretSpec): Generator<Problem, void, un
   const max = limits.alertUrlCharactersMax
   const form = spec.data.length > max ? null : urlForm.exec(urlOfTarget(spec))
   const [, host = '', port = '80', path = ''] = form ?? []
-  // A host that ends in a number is parsed as an IP address (WHATWG URL, 3.5).
+  // A URL's host is parsed as an IP address if its last dot-separated part is a number (WHATWG URL,
+  // 3.5).
   const isBadIp = /^\[|(^|\.)\d+$/.test(host) && parseIp(host.replace(/^\[|\]$/g, '')) === undefined
   const head = `secret ${spec.name} has the label ${alertLabel}, so it must contain`
   if (form === null || isBadIp || Number(port) > limits.portMax) {

@@ -75,8 +75,8 @@ const specJson: Codec<ClusterSpec> = object<ClusterSpec>({
 })
 
 /**
- * Returns a field for a nested object that is always present after parsing. If the JSON lacks the
- * field, it is treated as {}.
+ * Returns the codec for a JSON field that holds a nested object. A missing field is parsed as {},
+ * so the parsed object is always present.
  */
 function whole<V>(name: string, codec: Codec<V>) {
   return {
@@ -188,7 +188,10 @@ export function formatClusterSpec(spec: ClusterSpec): unknown {
   return specJson.format(spec)
 }
 
-/** The cluster key as clients see it, and whether nodes are still switching to that key. */
+/**
+ * The cluster's public key as API clients see it, and whether nodes are still switching to that key
+ * after a key rotation.
+ */
 export interface ClusterTrust {
   readonly tls: TlsInfo
   readonly isRotating: boolean
@@ -254,9 +257,9 @@ const initJson = object<Omit<SwarmInit, 'spec'> & { readonly spec: Sent }>({
 })
 
 /**
- * Parses the body of POST /swarm/init and merges its spec into the defaults. Throws `bad-request` and
- * validation errors. The request is validated here, before anything has been created that would
- * need cleaning up.
+ * Parses the body of POST /swarm/init and merges its spec into the defaults. Throws `bad-request`
+ * and validation errors. The request is validated this early so that an invalid request leaves
+ * nothing to clean up.
  */
 export function parseSwarmInit(body: unknown, defaults: ClusterSpec): SwarmInit {
   const request = parseAs(initJson, body)

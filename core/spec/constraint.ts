@@ -65,8 +65,9 @@ const labelsOf: Readonly<Record<string, (node: Node) => Labels>> = {
 }
 
 /**
- * If a constraint can never match any node, returns the reason, which is an unknown key or an
- * invalid address. Swarm accepts such constraints and leaves the tasks pending forever.
+ * Returns the reason why a constraint can never match any node, or undefined if it can match. The
+ * reason is either an unknown key or an invalid address. Swarm accepts such constraints and leaves
+ * the tasks pending forever.
  */
 export function whyUnsatisfiable({ key, value }: Constraint): string | undefined {
   const folded = key.toLowerCase()
@@ -99,8 +100,8 @@ export function holds(constraint: Constraint, node: Node): boolean {
 }
 
 /**
- * Reports whether every node has exactly one value for the key. This excludes `node.ip`, which can
- * match several values.
+ * Reports whether every node has exactly one value for the constraint key. The result is false for
+ * `node.ip`, because one node can match several addresses or subnets.
  */
 export function isNodeKey(key: string): boolean {
   return Object.hasOwn(readerOf, key.toLowerCase()) || labelPrefix(key) !== undefined

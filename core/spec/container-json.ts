@@ -68,7 +68,10 @@ const seLinuxJson = object<PrivilegePart<'seLinux'>>({
   level: emptyWritten('Level', string, ''),
 })
 
-/** Returns a field that is stored as absent when it is zero, but is always written to JSON. */
+/**
+ * Returns the codec for a JSON field whose zero value is omitted from the parsed spec. The field is
+ * always written to JSON, even if it is zero.
+ */
 function emptyWritten<V>(name: string, codec: Codec<V>, zero: V): Field<V> {
   const field = unlessZero(name, codec)
   return { ...field, format: (value) => codec.format(value ?? zero) }

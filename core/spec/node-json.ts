@@ -52,7 +52,10 @@ export function parseNodeSpec(body: unknown): NodeSpec {
   return parseAs(nodeSpecJson, body, { name: 'Spec' })
 }
 
-/** The root of trust as clients see it. Binary values are base64-encoded. */
+/**
+ * The cluster's root of trust, as API clients see it in the TLSInfo field. Binary values are
+ * base64-encoded.
+ */
 export interface TlsInfo {
   readonly trustRoot: string
   readonly issuerSubject: string

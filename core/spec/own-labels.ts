@@ -122,8 +122,8 @@ function unknownLabel(label: string, known: readonly string[]): string {
   const [similar] = similarNames(label, known)
   const hint =
     similar === undefined ? `the known labels are ${known.join(', ')}` : `did you mean ${similar}?`
-  // Do not change the words "does not know this one". `stack deploy` looks for them in the error
-  // message, and so do its older releases.
+  // Do not change the words "does not know this one". Both the current and older releases of `stack
+  // deploy` look for them in the error message.
   return `labels that begin with ${ownPrefix} are options of the agent, and it does not know this one; ${hint}`
 }
 

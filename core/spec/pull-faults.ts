@@ -14,7 +14,10 @@ interface Row {
   readonly code: string
 }
 
-/** Go's messages for connection failures. The first matching row is used. */
+/**
+ * Patterns for the error messages that Go programs produce when a connection fails. The first
+ * matching pattern is used.
+ */
 const unreachable: readonly Row[] = [
   { said: /lookup \S+( on \S+)?: no such host/, code: 'ENOTFOUND' },
   { said: /lookup \S+( on \S+)?: /, code: 'EAI_AGAIN' },
@@ -46,7 +49,10 @@ const untrusted: readonly { readonly said: RegExp; readonly text: (host: string)
   { said: /x509: /, text: () => 'its certificate is not valid for this name' },
 ]
 
-/** Matches an engine's failed HTTP request, and captures the host and the error. */
+/**
+ * Matches a container engine's error message about a failed HTTP request, and captures the host
+ * name and the cause.
+ */
 const request = /(?:Get|Head|Post) "?https?:\/\/([^/"\s]+)[^"\s]*"?: (.*)$/s
 
 export interface EngineFault {
@@ -113,8 +119,8 @@ const refusals: readonly {
         : `${domain} rejected the credentials${login.user && ` of ${login.user}`}: ${renewal({ domain, login, ...asked })}`,
   },
   {
-    // A registry that denies access to an authenticated user does not reveal whether the image
-    // exists.
+    // When a registry denies access to an authenticated user, the cause is either a missing image
+    // or a missing permission. The registry does not say which.
     said: /pull access denied|access to the resource is denied/i,
     text: (asked) =>
       asked.login === undefined
@@ -155,10 +161,10 @@ function renewal({ domain, logIn, owner }: Asked): string {
 }
 
 /**
- * Reports whether an engine's error message names neither the registry nor a fix. `image pull`
- * rewrites only these messages, because scripts rely on the wording of the other messages. The
- * error can be recognized only by its text. Once a pull has started, the engine reports a failure
- * in the progress stream, without a status code.
+ * Reports whether a container engine's error message names neither the registry nor a fix. `image
+ * pull` rewrites only these messages, because scripts rely on the wording of the other messages.
+ * This function must match the message text, because the engine sends no status code for a failure
+ * after the pull has started.
  */
 export function lacksRemedy(failure: string): boolean {
   return /^(unauthorized|toomanyrequests)|no basic auth credentials$|no space left on device/.test(

@@ -124,8 +124,8 @@ export function registryOf(address: string): string {
 }
 
 /**
- * Looks up a registry in a record whose keys are addresses in any form. The canonical key takes
- * precedence.
+ * Looks up a registry in a record whose keys are registry addresses in any format. If several keys
+ * refer to the registry, the key in the canonical format is used.
  */
 export function findLogin<T>(logins: Readonly<Record<string, T>>, registry: string): T | undefined {
   const wanted = registryOf(registry)

@@ -188,8 +188,8 @@ export function formatServiceStatus(status: ServiceStatus): unknown {
 }
 
 /**
- * Formats the allocated ports and VIPs. Spec is empty if the service needs neither, because tools
- * take an empty Spec to mean that the service has no endpoint.
+ * Formats the allocated ports and virtual IPs. The Spec field is empty if the service needs
+ * neither, because Docker tools interpret an empty Spec as "no endpoint".
  */
 function formatEndpoint({ spec, endpoint }: Service): unknown {
   const { mode = 'vip', ports = [] } = spec.endpoint ?? {}

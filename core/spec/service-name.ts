@@ -14,8 +14,8 @@ const things =
   )
 
 /**
- * The number of names without a number to try. If all of them are taken, a random number is
- * appended.
+ * The number of random names to try. If all of them are taken, a random number is appended to the
+ * name.
  */
 const triesMax = 8
 

@@ -10,8 +10,8 @@ import { formatTaskNetwork } from './network-json.ts'
 import { taskSpecJson } from './task-spec-json.ts'
 
 /**
- * Formats the response to GET /tasks/{id}. `networkOf` looks up the attached networks, and removed
- * networks are omitted.
+ * Formats the response to GET /tasks/{id}. `networkOf` looks up the task's networks. Networks that
+ * have been removed are omitted.
  */
 export function formatTask(
   task: Task,

@@ -153,8 +153,8 @@ function taskSpec(written: string | undefined): Codec<TaskSpec> {
   const runtimeOnly = object<{ readonly runtime?: string }>({ runtime: runtimeField(written) })
   return {
     parse(value, path) {
-      // The runtime is checked first, so that a plugin spec does not get an error about its missing
-      // ContainerSpec.
+      // Check the Runtime field first. A plugin spec then gets an error about its unsupported
+      // runtime, instead of a misleading error about its missing ContainerSpec.
       runtimeOnly.parse(value, rootPath(path.text))
       return codec.parse(value, path)
     },

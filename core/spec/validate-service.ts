@@ -289,8 +289,8 @@ function* checkTemplates({ task, name, labels }: ServiceSpec): Problems {
 }
 
 /**
- * Checks the owner and mode of a secret or config file. Swarm also accepts a user name as the
- * owner, but the tasks of such a service never start.
+ * Checks the owner and mode of a secret or config file. The owner must be a numeric ID. Swarm
+ * accepts a user name too, but the tasks of such a service never start.
  */
 function* checkFile(
   file: FileTarget,
@@ -334,8 +334,8 @@ function* checkContainer(container: ContainerSpec): Problems {
     seen.add(target)
   }
   for (const [index, server] of (container.dns?.nameservers ?? []).entries()) {
-    // Docker 29 clients fail to read the whole service list if any name server is not an IP
-    // address.
+    // Reject a name server that is not an IP address. If even one service had such a name server,
+    // Docker 29 clients could not list any services.
     if (parseIp(server.replace(/%.*/, '')) !== undefined) continue
     yield invalid(
       `${containerPath}.DNSConfig.Nameservers[${index}]`,

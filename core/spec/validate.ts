@@ -1,5 +1,6 @@
-// Validates names, labels, nodes, the cluster, networks, secrets and configs, in Swarm's order and
-// with Swarm's messages. Services are validated in validate-service.ts.
+// Validates names, labels and the specs of nodes, the cluster, networks, secrets and configs. The
+// checks run in the same order as in Swarm and use Swarm's error messages. Services are validated
+// in validate-service.ts.
 
 import { type Cidr, containsIp, formatCidr, overlaps, parseCidr, parseIp } from '../base/address.ts'
 import { limits } from '../base/limits.ts'
@@ -61,14 +62,14 @@ export function* checkLabels(labels: Labels, path: string): Problems {
 }
 
 /**
- * Throws the first problem of a node spec. The role and availability are already checked during
- * parsing.
+ * Validates a node spec and throws an error for the first problem. The role and availability are
+ * already checked during parsing.
  */
 export function validateNode(spec: NodeSpec): void {
   throwFirst(checkLabels(spec.labels, 'Spec.Labels'))
 }
 
-/** Throws the first problem of a cluster spec. */
+/** Validates a cluster spec and throws an error for the first problem. */
 export function validateCluster(spec: ClusterSpec): void {
   throwFirst(checkCluster(spec))
 }
@@ -157,7 +158,7 @@ function* checkInit({ defaultAddressPool, subnetSize, dataPathPort }: SwarmInit)
   }
 }
 
-/** Throws the first problem of a secret spec. */
+/** Validates a secret spec and throws an error for the first problem. */
 export function validateSecret(spec: SecretSpec): void {
   throwFirst(checkSecret(spec))
 }
@@ -176,7 +177,7 @@ function* checkSecret(spec: SecretSpec): Problems {
   yield* checkAlertTarget(spec)
 }
 
-/** Throws the first problem of a config spec. */
+/** Validates a config spec and throws an error for the first problem. */
 export function validateConfig(spec: ConfigSpec): void {
   throwFirst(checkConfig(spec))
 }
@@ -226,7 +227,10 @@ export function validateSecretChange(
   throwFirst(checkAlertTarget({ ...before, labels: after.labels }))
 }
 
-/** Compares in constant time, so that timing does not reveal how much of a guess is correct. */
+/**
+ * Compares the bytes in constant time, so that the response time does not reveal how much of a
+ * guessed secret is correct.
+ */
 function sameBytes(a: Uint8Array, b: Uint8Array): boolean {
   if (a.length !== b.length) return false
   return a.reduce((difference, byte, index) => difference | (byte ^ (b[index] ?? 0)), 0) === 0
@@ -235,8 +239,8 @@ function sameBytes(a: Uint8Array, b: Uint8Array): boolean {
 const predefinedLabel = 'com.docker.swarm.predefined'
 
 /**
- * Throws the first problem of a network spec. Overlaps with other networks are checked in
- * core/allocate.
+ * Validates a network spec and throws an error for the first problem. Subnets that overlap with
+ * other networks are detected in core/allocate.
  */
 export function validateNetwork(spec: NetworkSpec): void {
   throwFirst(checkNetwork(spec))
@@ -295,7 +299,7 @@ function* checkNetwork(spec: NetworkSpec): Problems {
 const optionRules: Readonly<
   Record<string, (value: string, spec: NetworkSpec) => string | undefined>
 > = {
-  // Docker treats any value as true, and its own examples use "yes".
+  // Docker treats any value of the encryption option as true, and Docker's own examples use "yes".
   [encryptedOption]: (value) =>
     !['false', '0', 'no', 'off'].includes(value.toLowerCase())
       ? undefined

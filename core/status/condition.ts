@@ -19,12 +19,13 @@ export type ConditionKind =
   /** The cluster has no leader. This is reported only if `leaderlessSinceMs` is set. */
   | 'leader'
   /**
-   * A task has failed three times in a row, or will not be restarted. A service has at most one
-   * such condition.
+   * A task has failed three times in a row, or will not be restarted. This problem is reported at
+   * most once per service.
    */
   | 'task-fails'
   /**
-   * A task is waiting for a node or for another service. A service has at most one such condition.
+   * A task is waiting for a node or for another service. This problem is reported at most once per
+   * service.
    */
   | 'task-waits'
   /** An update or a rollback is paused. */
@@ -62,19 +63,22 @@ export interface Condition extends Consequence {
    */
   readonly sinceMs: number
   /**
-   * True if something that should be running is not (shown in red). Other conditions are shown in
-   * amber.
+   * True if something that should be running is not running. Urgent problems are shown in red, and
+   * other problems in amber.
    */
   readonly isUrgent: boolean
-  /** The problems that this condition causes. They are not listed as separate conditions. */
+  /**
+   * The other problems that this problem causes. They are listed only here, and not as separate
+   * problems.
+   */
   readonly follows: readonly Consequence[]
   /** The advice in complete sentences. It ends with a colon if it introduces `command`. */
   readonly help?: string
   /**
-   * A suggested shell command, with names quoted as necessary. Users may run the command without
-   * checking it, so it must never lose data. A destructive command may appear only in the text.
-   * That text must first give the safe advice, the precondition of the command and the data that
-   * would be lost (see test/core/status/safe-advice.test.ts).
+   * A suggested shell command, with names quoted as necessary. Users might run the command without
+   * checking it, so it must never lose data. A destructive command is allowed only in the text of
+   * the advice. Before such a command, the text must give the safe advice, state the command's
+   * precondition and say which data would be lost (see test/core/status/safe-advice.test.ts).
    */
   readonly command?: string
 }
@@ -87,18 +91,21 @@ export interface Consequence {
   readonly id: string
   readonly kind: ConditionKind
   /**
-   * The affected object, such as "edge-3", "shop_report.1" or "the last backup". This is a metric
-   * label and a JSON field, so existing values must not change.
+   * The affected object, such as "edge-3", "shop_report.1" or "the last backup". This text appears
+   * in metric labels and JSON output, so its wording must stay the same in future versions.
    */
   readonly subject: string
-  /** One line of complete sentences. If the subject is a name, the message starts with it. */
+  /**
+   * A one-line description of the problem, in complete sentences. If `subject` is the name of an
+   * object, the message starts with that name.
+   */
   readonly message: string
-  /** The affected node and service, if any. A port condition has both. */
+  /** The affected node and service, if any. A problem with a published port has both. */
   readonly nodeId?: NodeId
   readonly serviceId?: ServiceId
 }
 
-/** The inputs, other than the store, from which conditions are computed. */
+/** The inputs that are needed, in addition to the store, to find the cluster's problems. */
 export interface StatusContext {
   /** The current time on the cluster's clock. */
   readonly nowMs: number
@@ -110,7 +117,8 @@ export interface StatusContext {
    */
   readonly utcOffsetMs?: number
   /**
-   * The time at which this manager stopped knowing a leader. It is absent while there is a leader.
+   * The time since which this manager has not known of any leader. It is absent while there is a
+   * leader.
    */
   readonly leaderlessSinceMs?: number
   /**
@@ -133,21 +141,25 @@ export type Isolation =
   | { readonly type: 'outside'; readonly sinceMs: number }
 
 /**
- * A condition in the form that the `find` functions return, before it is grouped under its cause.
+ * A problem as the `find` functions return it, before it is grouped under the problem that caused
+ * it.
  */
 export interface FoundCondition extends Condition {
   /**
-   * The IDs of the conditions that could cause this one. This condition is listed as a consequence
-   * of the first of them that currently exists.
+   * The IDs of other problems that could cause this problem. If any of them currently exist, this
+   * problem is listed as a consequence of the first one.
    */
   readonly causeIds?: readonly string[]
-  /** The message to use when this condition is listed as a consequence. */
+  /** The message to use when this problem is listed as a consequence of another problem. */
   readonly asConsequence?: string
 }
 
 export interface Conditions {
   /** At most `limits.conditionsMax` conditions, ordered by urgency, then by impact, then by age. */
   readonly conditions: readonly Condition[]
-  /** The number of conditions that were omitted because of the limit. */
+  /**
+   * The number of problems that were omitted because the list is limited to `limits.conditionsMax`
+   * entries.
+   */
   readonly moreCount: number
 }

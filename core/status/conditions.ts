@@ -37,8 +37,9 @@ const finders: readonly Finder[] = [
 ]
 
 /**
- * Returns the current conditions. The running time is proportional to the number of tasks. Some
- * conditions begin or end only because time passes, without any change to the view.
+ * Returns the cluster's current problems. The running time is proportional to the number of tasks.
+ * The result can change even if the cluster state does not, because some problems depend on the
+ * current time.
  */
 export function conditionsOf(view: View, circumstances: StatusContext): Conditions {
   const all = underCauses(finders.flatMap((find) => find(view, circumstances))).sort(byWeight)
@@ -65,8 +66,8 @@ function underCauses(found: readonly FoundCondition[]): Condition[] {
 }
 
 /**
- * Returns the root cause of a condition. If causes form a cycle, each of those conditions is its
- * own root.
+ * Returns the root cause of a problem. If several problems cause each other in a cycle, each of
+ * them counts as its own root cause.
  */
 function rootOf(found: FoundCondition, byId: ReadonlyMap<string, FoundCondition>): FoundCondition {
   const seen = new Set<FoundCondition>()
@@ -98,7 +99,10 @@ function consequenceOf(found: FoundCondition): Consequence {
   }
 }
 
-/** Limits the number of consequences. The line about the remaining managers is always kept. */
+/**
+ * Limits the number of consequences that are listed for a problem. The consequence that says how
+ * many managers remain is always kept.
+ */
 function bounded(
   { id, kind }: FoundCondition,
   follows: readonly Consequence[],
@@ -117,8 +121,8 @@ function bounded(
 }
 
 /**
- * Orders conditions by importance. A missing leader comes first, because all other information may
- * then be out of date.
+ * Orders problems by importance. The lack of a leader comes first, because without a leader all
+ * other information may be out of date.
  */
 function byWeight(a: Condition, b: Condition): number {
   const rank = ({ kind, isUrgent }: Condition): number =>
@@ -132,8 +136,8 @@ function byWeight(a: Condition, b: Condition): number {
 }
 
 /**
- * Scores a condition together with its consequences. A threat to quorum outweighs any number of
- * affected services. If two conditions affect the same number of services, a node failure scores
+ * Scores the impact of a problem and its consequences. A threat to quorum outweighs any number of
+ * affected services. If two problems affect the same number of services, a node failure scores
  * higher.
  */
 function impactOf(condition: Condition): number {
@@ -146,8 +150,8 @@ function impactOf(condition: Condition): number {
 const backupDaysMax = 30
 
 /**
- * Reports an old backup. A cluster without any backup is not reported, because its operator may use
- * another method.
+ * Reports a problem if the last backup is old. A cluster without any backup is not reported,
+ * because its operator might make backups with another tool.
  */
 function findOldBackup(view: View, { nowMs }: StatusContext): readonly FoundCondition[] {
   const atMs = view.cluster()?.lastBackupMs

@@ -13,7 +13,7 @@ import { type Host, hostsOf, routesOfService } from '../store/hosts.ts'
 import type { View } from '../store/view.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
 
-/** How long before its expiry a certificate is reported. */
+/** A certificate is reported as a problem when it expires within this time. */
 const warnMs = 10 * dayMs
 
 export function findHostConditions(
@@ -79,8 +79,8 @@ function endingText({ source }: CertificateStatus, endMs: number): string | unde
 }
 
 /**
- * Returns one condition for each distinct error. The host names of a service usually share a port,
- * so one problem would otherwise be reported for each host name.
+ * Returns one problem for each distinct routing error. The host names of a service usually share a
+ * container port, so the same error would otherwise be reported once for each host name.
  */
 function ofRoutes(
   view: View,

@@ -1,6 +1,6 @@
-// Finds the problems that nodes report in their own descriptions: a full disk, a port that cannot
-// be opened, and the problems that the doctor's rules detect. A node that is down is skipped,
-// because its description is out of date.
+// Finds the problems that nodes report about themselves: a full disk, a port that cannot be opened,
+// and the findings of `agent doctor`. A node that is down is skipped, because its last report is
+// out of date.
 
 import { type Node, nodeName, troubleKeyOf } from '../object/node.ts'
 import type { View } from '../store/view.ts'
@@ -15,7 +15,7 @@ export function findMachineConditions(view: View): readonly FoundCondition[] {
     .flatMap((node) => [...diskFull(node), ...unavailablePorts(view, node), ...faults(node)])
 }
 
-/** Returns the fields that all conditions from a node's description have in common. */
+/** Returns the fields that are common to all problems that a node reports about itself. */
 function common(node: Node, key: string) {
   return {
     id: `${key}:${node.id}`,
@@ -52,8 +52,8 @@ function diskFull(node: Node): readonly FoundCondition[] {
 function unavailablePorts(view: View, node: Node): readonly FoundCondition[] {
   return (node.description?.deafPorts ?? []).flatMap((port) => {
     const service = view.named('service', port.service)
-    // The port of an unknown service is normally skipped. A node without the cluster state may not
-    // know an existing service, so that node reports the port anyway.
+    // A port is skipped if its service no longer exists. A node without the cluster state cannot
+    // tell whether the service exists, so such a node always reports the port.
     if (service === undefined && view.cluster() !== undefined) return []
     const title = `${nodeName(node)} cannot listen on port ${port.port}/${port.protocol} of ${port.service}`
     return {
@@ -68,8 +68,8 @@ function unavailablePorts(view: View, node: Node): readonly FoundCondition[] {
 }
 
 /**
- * Reports the doctor's findings. The remedy comes from the node and is not trusted, so it is shown
- * as text and never offered as a command.
+ * Reports the findings of `agent doctor` on a node. The suggested remedy comes from that node and
+ * is not trusted, so it is shown as text and never offered as a command to run.
  */
 function faults(node: Node): readonly FoundCondition[] {
   const name = nodeName(node)

@@ -26,7 +26,7 @@ export function findNodeConditions(
   const lost = managers.filter(
     ({ id, status }) => status.state === 'down' || silentManagers?.has(id) === true,
   )
-  // A manager whose container engine has failed cannot run tasks, but it still votes.
+  // A manager whose container engine has failed cannot run tasks, but it still votes in Raft.
   const voteless = lost.filter((node) => !hasFault(node) || silentManagers?.has(node.id) === true)
   return [...down, ...silent, ...managersLeft(managers.length, voteless)]
 }
@@ -76,8 +76,9 @@ function nodeDown(node: Node, circumstances: StatusContext): FoundCondition {
 }
 
 /**
- * Returns a command that runs on the agent of the given node. Each node chooses its own host name,
- * so the name is not trusted. A host name with shell metacharacters is never put into the command.
+ * Returns a suggested shell command that addresses the agent of the given node. Each node chooses
+ * its own host name, so the name is not trusted. A host name with shell metacharacters is never put
+ * into the command.
  */
 export function commandOn(node: Node, words: string): Pick<FoundCondition, 'command'> {
   const isPlain = (host = ''): boolean => /^\w[\w.-]*$/.test(host)
@@ -114,8 +115,8 @@ function managersLeft(managerCount: number, lost: readonly Node[]): readonly Fou
   const last = oldestFirst.at(-1)
   const leftCount = managerCount - lost.length
   const spareCount = leftCount - quorumOf(managerCount)
-  // The cluster has a leader here, so it has a quorum. A count below the quorum therefore means
-  // that some managers have returned but are not marked as ready yet.
+  // At this point the cluster has a leader, so it must have a quorum. If fewer managers than a
+  // quorum were counted, some managers have returned but are not marked as ready yet.
   if (last === undefined || spareCount < 0) return []
   if (spareCount > 0 && !lost.some(isUnexpectedlyDown)) return []
   const subject = `${leftCount} of ${managerCount} managers`
@@ -158,7 +159,10 @@ function noLeader(
   }
 }
 
-/** Counts and names the managers of a cluster without a leader, if their reachability is known. */
+/**
+ * Explains a loss of quorum by counting and naming the managers, if it is known which of them are
+ * reachable.
+ */
 function explainQuorum(
   managers: readonly Node[],
   silentManagers: StatusContext['silentManagers'],

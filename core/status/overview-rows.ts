@@ -62,7 +62,10 @@ export function nodeRow(
   }
 }
 
-/** Marks an unreachable manager as down while there is no leader to record that in the store. */
+/**
+ * Shows an unreachable manager as down while the cluster has no leader. Only a leader can record in
+ * the store that a node is down.
+ */
 function withReachability(node: Node, { leaderlessSinceMs, silentManagers }: StatusContext): Node {
   const downAtMs = leaderlessSinceMs === undefined ? undefined : silentManagers?.get(node.id)
   if (downAtMs === undefined || node.status.state === 'down') return node
@@ -133,8 +136,8 @@ function updateRow(service: Service, slots: readonly TaskSlot[]): UpdateRow | un
 }
 
 /**
- * Returns the tasks to show for a slot. During a restart delay, the failed task is shown instead of
- * its waiting replacement.
+ * Returns the tasks to show for one replica (slot) of a service. During a restart delay, the failed
+ * task is shown instead of its waiting replacement.
  */
 function shownTasks({ tasks, active }: TaskSlot): readonly Task[] {
   const newest = active.at(-1)

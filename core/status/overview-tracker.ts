@@ -31,7 +31,7 @@ import { formatAge } from './wording.ts'
 /** A snapshot of what one agent knows about the cluster. */
 export interface OverviewInput extends StatusContext {
   readonly view: View
-  /** The name of the node that responds. */
+  /** The name of the node that answers the overview request. */
   readonly ownName: string
   readonly leaderId?: NodeId
 }
@@ -42,13 +42,13 @@ interface ReportedConditions {
 }
 
 /**
- * The conditions and the notice about a missing leader are recomputed at most once in this
+ * The list of problems and the notice about a missing leader are recomputed at most once in this
  * interval.
  */
 const conditionsMs = 1_000
 /**
- * The conditions are recomputed at least once in this interval, because some of them depend only on
- * the time.
+ * The list of problems is recomputed at least once in this interval, because some problems begin or
+ * end only through the passing of time.
  */
 const conditionsMsMax = 5_000
 
@@ -73,7 +73,7 @@ export class OverviewTracker {
     this.#hasServices = hasServices
   }
 
-  /** Records changes that have been applied to the view. */
+  /** Records changes to the cluster state, so that `look` knows which rows to rebuild. */
   note(applied: readonly Applied[]): void {
     this.#areConditionsDirty = true
     for (const { before, after } of applied) {

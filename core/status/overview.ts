@@ -16,8 +16,8 @@ import type { ConditionKind } from './condition.ts'
 
 export interface Overview {
   /**
-   * The time at which the last line was sent. Ages are computed from this time, not from the
-   * client's clock.
+   * The time at which the agent sent its latest update of the overview. Ages are computed from this
+   * time, not from the client's clock.
    */
   readonly NowMs: number
   readonly Cluster: ClusterRow
@@ -27,7 +27,7 @@ export interface Overview {
   /** The problems, ordered by urgency, then by impact, then by age. */
   readonly Conditions: readonly ConditionRow[]
   /**
-   * The number of conditions that were omitted, because `Conditions` holds only the first hundred.
+   * The number of problems that were omitted, because `Conditions` holds only the first hundred.
    */
   readonly MoreConditions: number
 }
@@ -43,9 +43,12 @@ export interface ClusterRow {
    * not in a cluster.
    */
   readonly Scope: 'cluster' | 'node'
-  /** The name of the node that responds. */
+  /** The name of the node that answered the overview request. */
   readonly AnsweredBy: string
-  /** The offset of that node's local time from UTC. Times of day in messages use this offset. */
+  /**
+   * The offset from UTC of the local time on the node that answered. Times of day in messages use
+   * this offset.
+   */
   readonly UtcOffsetMs: number
   /**
    * Set if there is no reachable leader. The overview may then be out of date, and no changes can
@@ -79,8 +82,8 @@ export interface NodeRow {
   readonly MemoryBytes: number
   readonly AgentVersion: string
   /**
-   * The warnings of `agent doctor` for this node. The problems that the doctor finds are reported
-   * as conditions.
+   * The warnings of `agent doctor` for this node. More serious findings are listed in `Conditions`
+   * instead.
    */
   readonly Limits?: readonly { readonly Text: string; readonly Remedy: string }[]
   /** The same value as `Limits`, under the preferred field name. Older agents omit this field. */
@@ -110,7 +113,7 @@ export interface ServiceRow {
   readonly Completed?: number
   /** The memory limit of each task. */
   readonly MemoryLimitBytes?: number
-  /** Set if the tasks use named volumes, which tie them to their nodes. */
+  /** Set if the tasks use named volumes. Such a task must stay on the node that has its volume. */
   readonly HasVolume?: true
   readonly Ports?: readonly PortRow[]
   /** The host names with their paths, such as "shop.example.com/api". */
@@ -121,9 +124,9 @@ export interface ServiceRow {
 
 export interface ServiceWithTasks extends ServiceRow {
   /**
-   * The running and starting tasks, sorted by slot, without history. A slot has two tasks while one
-   * replaces the other. If a task has failed and its replacement has not started yet, the failed
-   * task is listed.
+   * The running and starting tasks, sorted by slot number. Old tasks are not included. A slot has
+   * two tasks while one replaces the other. If a task has failed and its replacement has not
+   * started yet, the failed task is listed.
    */
   readonly Tasks: readonly TaskRow[]
 }
@@ -147,7 +150,10 @@ export interface UpdateRow {
   /** `Done` counts the slots that run a task with the newest spec, and `Total` counts all slots. */
   readonly Done: number
   readonly Total: number
-  /** The number of slots that have been updated, including failing ones. Older agents omit it. */
+  /**
+   * The number of replicas that have been updated, including those whose new task is failing. Older
+   * agents omit this field.
+   */
   readonly Updated?: number
   /** The action that is taken if an updated task fails. */
   readonly OnFailure: 'pause' | 'continue' | 'rollback'
@@ -166,13 +172,13 @@ export interface TaskRow {
   /** The text that `service ps` shows in the ERROR column. */
   readonly Error?: string
   /**
-   * The task's image, set only if the task does not have the service's newest spec. The image
-   * itself may be unchanged.
+   * The task's image. It is set only if the task runs an older spec of the service. It can equal
+   * the service's current image if another part of the spec has changed.
    */
   readonly OldImage?: string
 }
 
-/** The JSON form of a condition (see condition.ts). */
+/** The JSON form of one problem of the cluster (see condition.ts). */
 export interface ConditionRow extends ConsequenceRow {
   readonly Title: string
   readonly SinceMs: number
@@ -192,19 +198,25 @@ export interface ConsequenceRow {
   readonly ID: string
   readonly Kind: ConditionKind
   readonly Subject: string
-  /** The message. If the subject is a name, the message starts with it. */
+  /**
+   * The description of the problem. If the subject is the name of an object, the description starts
+   * with that name.
+   */
   readonly Message: string
   readonly NodeID?: string
   readonly ServiceID?: string
 }
 
 /**
- * One line of the stream. Anything that it does not mention is unchanged. A line with only `NowMs`
- * is a keep-alive.
+ * One JSON line of the overview stream. Anything that the line does not mention is unchanged. A
+ * line with only `NowMs` is a keep-alive.
  */
 export interface OverviewChange {
   readonly NowMs: number
-  /** Set if this line replaces all earlier state. Such a line always has `Cluster`. */
+  /**
+   * Set if this update contains the whole overview and replaces all earlier updates. Such an update
+   * always includes `Cluster`.
+   */
   readonly IsWhole?: true
   readonly Cluster?: ClusterRow
   /** The rows that are new or have changed. */
@@ -213,8 +225,8 @@ export interface OverviewChange {
   /** The tasks that are new or have changed, keyed by service ID. */
   readonly Tasks?: Readonly<Record<string, readonly PackedTask[]>>
   /**
-   * The error messages and image names that the tasks in this line refer to. Each text is listed
-   * once.
+   * The error messages and image names that the tasks in this update refer to by index. Each text
+   * is listed once.
    */
   readonly Texts?: readonly string[]
   /** The IDs of removed objects. Removing a service also removes its tasks. */
@@ -222,8 +234,8 @@ export interface OverviewChange {
   readonly GoneServices?: readonly string[]
   readonly GoneTasks?: Readonly<Record<string, readonly string[]>>
   /**
-   * The complete list of conditions, sent if any of them has changed. An absent `MoreConditions`
-   * then means 0.
+   * The complete list of problems, which is sent if any of them has changed. If this list is sent
+   * without `MoreConditions`, that count is 0.
    */
   readonly Conditions?: readonly ConditionRow[]
   readonly MoreConditions?: number
@@ -248,8 +260,8 @@ export function shortId(id: string): string {
 }
 
 /**
- * Applies one line to an overview and returns the result. Throws if the first line does not contain
- * the full state.
+ * Applies one update from the stream to an overview and returns the result. Throws if the first
+ * update does not contain the whole overview.
  */
 export function applyChange(overview: Overview | undefined, change: OverviewChange): Overview {
   const before = change.IsWhole === true ? undefined : overview

@@ -9,7 +9,8 @@ import { Store } from '../store/store.ts'
 import type { View } from '../store/view.ts'
 
 /**
- * Returns the view of one node. `tasks` must carry the status that the node itself has observed.
+ * Returns a view of the cluster that contains only one node. The status of each task in `tasks`
+ * must be the status that the node itself has observed.
  */
 export function ownView(node: Node, tasks: readonly Task[]): View {
   const services = [...Map.groupBy(tasks, ({ serviceId }) => serviceId).values()].flatMap(serviceOf)
@@ -19,8 +20,8 @@ export function ownView(node: Node, tasks: readonly Task[]): View {
 }
 
 /**
- * Reconstructs a service from its tasks. Returns nothing if all local tasks have been stopped,
- * because the service may now run elsewhere.
+ * Reconstructs a service from its tasks on this node. If all of these tasks have been stopped,
+ * returns an empty list, because the service might have moved to other nodes.
  */
 function serviceOf(tasks: readonly Task[]): readonly Service[] {
   const wanted = tasks.filter(isWanted).toSorted((a, b) => a.specVersion - b.specVersion)

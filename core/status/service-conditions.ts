@@ -1,6 +1,6 @@
-// Finds tasks that are failing or waiting, and updates that are paused. Fifty replicas with the
-// same bad image count as one problem, so the first task is described and the others are only
-// counted.
+// Finds tasks that are failing or waiting, and updates that are paused. Each service is reported
+// once, even if fifty of its replicas fail with the same bad image. The first affected task is
+// described, and the others are only counted.
 
 import { limits } from '../base/limits.ts'
 import { sanitizeText } from '../base/text.ts'
@@ -29,8 +29,8 @@ import {
 import { asSentence, formatCount } from './wording.ts'
 
 /**
- * A task is reported after this many consecutive failures. Restarts are expected to handle one or
- * two failures.
+ * A task is reported as a problem after this many consecutive failures. One or two failures are not
+ * reported, because an automatic restart usually fixes them.
  */
 const failuresMin = 3
 const ownEnds: readonly TaskState[] = ['failed', 'rejected', 'complete']
@@ -120,13 +120,13 @@ interface Failure {
   /** The number of consecutive failures, or undefined if the task will not be restarted. */
   readonly count: number | undefined
   readonly sinceMs: number
-  /** True if a task of an older version is still serving in the slot. */
+  /** True if a task with an older version of the service is still running for the same replica. */
   readonly isCovered: boolean
 }
 
 /**
- * Returns the failure of a slot, if any. A task that has failed repeatedly counts as failing until
- * it has run for `stableMs`.
+ * Returns the failure of one replica (slot), if any. A task that has failed repeatedly counts as
+ * failing until it has run for `stableMs`.
  */
 function failureIn({ tasks, active }: TaskSlot, nowMs: number): Failure | undefined {
   const task = active.at(-1) ?? tasks.at(-1)
@@ -141,8 +141,9 @@ function failureIn({ tasks, active }: TaskSlot, nowMs: number): Failure | undefi
   if (count < failuresMin) return undefined
   if (state === 'running' && nowMs - runningSinceMs >= stableMs) return undefined
   const ended = tasks[tasks.indexOf(task) - 1]
-  // A task that was moved inherits the failure count of its slot, even if those failures are old.
-  // The count is therefore ignored unless the previous task ended on its own.
+  // A task that was moved to another node inherits the failure count of its predecessor, even if
+  // those failures are old. The count is therefore used only if the predecessor failed, was
+  // rejected or completed.
   if (ended !== undefined && !ownEnds.includes(ended.status.state)) return undefined
   const isCovered = active.some((other) => other !== task && isUp(other))
   return { task, ended, count, sinceMs: failingSinceMs ?? task.createdAtMs, isCovered }
@@ -198,8 +199,8 @@ function waitIn({ active }: TaskSlot): string | undefined {
 
 /**
  * Returns the reason why a task is waiting. If the task waits for a volume, the explanation is
- * recomputed instead of read from the store. A leader that runs an older version stores unsafe
- * advice, which starts with the command that abandons the data.
+ * recomputed, because the stored one may be unsafe. A leader that runs an older version stores
+ * advice whose first suggestion abandons the volume's data.
  */
 function currentWait(view: View, task: Task): string {
   const stored = waitOf(task) ?? ''

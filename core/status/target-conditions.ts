@@ -6,7 +6,10 @@ import type { View } from '../store/view.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
 import { formatClock } from './wording.ts'
 
-/** How long a target must be unreachable before it is reported. Retries handle shorter outages. */
+/**
+ * How long an alert target must be unreachable before that is reported as a problem. During shorter
+ * outages, delivery is simply retried.
+ */
 const unreachedMsMin = 5 * minuteMs
 
 export function findTargetConditions(

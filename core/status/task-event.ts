@@ -44,7 +44,10 @@ export type TaskEventAttributes = {
    * since 03:03: out of memory".
    */
   readonly message: string
-  /** Identifies repetitions. An event replaces an earlier event with the same `series`. */
+  /**
+   * A key that all repetitions of an event share. An event replaces an earlier event with the same
+   * `series`.
+   */
   readonly series: string
   /** The number of repetitions that this event represents, as a decimal string. */
   readonly count: string
@@ -67,7 +70,10 @@ export interface TaskEventRecord
   readonly count: number
 }
 
-/** An action counts as a repetition if it occurs again in the same slot within this time. */
+/**
+ * A task event counts as a repetition if the same action occurs again for the same replica within
+ * this time.
+ */
 const repeatMs = 10 * minuteMs
 
 /**
@@ -89,7 +95,10 @@ export class TaskHistory {
     return [...this.#kept]
   }
 
-  /** Records a change and returns its event, or undefined if the change is not an event. */
+  /**
+   * Records a change to the store and returns the resulting task event, or undefined if the change
+   * causes no event.
+   */
   take({ before, after }: Applied): TaskEventRecord | undefined {
     if (after?.kind !== 'task') return undefined
     const action = actionOf(before?.kind === 'task' ? before : undefined, after)
@@ -99,8 +108,8 @@ export class TaskHistory {
     const atMs = action === 'wait' ? after.updatedAtMs : after.status.atMs
     const key = keyOf({ serviceId, slot, action, ...defined({ nodeId }) })
     const last = this.#last.get(key)
-    // A task that starts on another node is not counted as a repetition, unless the slot is failing
-    // repeatedly.
+    // A task that starts on a different node than its predecessor gets an event of its own. It
+    // counts as a repetition of the previous start only if the replica is failing repeatedly.
     const isMove =
       action === 'start' && last?.nodeId !== nodeId && (after.restarts?.failures ?? 0) === 0
     const isAgain = last?.specVersion === specVersion && atMs - last.atMs < repeatMs && !isMove
@@ -200,8 +209,8 @@ export function describeTaskEvent(
 }
 
 /**
- * Returns the node on which the slot last ran, if that is a different node and the task was not
- * created by an update.
+ * Returns the node from which the task has moved, which is the node on which the same replica last
+ * ran. Returns undefined if the node is unchanged or if a service update created the task.
  */
 function movedFrom(view: View, happening: TaskEventRecord): NodeId | undefined {
   const { serviceId, slot, createdAtMs, nodeId, specVersion, jobIteration } = happening

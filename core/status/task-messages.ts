@@ -74,14 +74,17 @@ export function waitOf({ status, isHeldBack, hold, desiredState }: Task): string
 }
 
 /**
- * Removes Swarm's node counts from a scheduling error, and returns the explanation that follows
- * them.
+ * Returns only the explanation at the end of a scheduling error. The Swarm-style start of the
+ * error, which counts the unsuitable nodes, is removed.
  */
 export function adviceOf(wait: string): string {
   return wait.replace(/^no suitable node \([^)]*\): /, '')
 }
 
-/** Formats the reason for waiting so that it can follow the name of a task. */
+/**
+ * Formats the reason why a task is waiting, as the rest of a sentence that starts with the task's
+ * name.
+ */
 export function formatWait(wait: string): string {
   // The stored reason must keep the prefix "waits for", because older managers look for that
   // prefix. The wording is therefore changed only for display.

@@ -53,8 +53,9 @@ export function servedOf({
 }
 
 /**
- * Returns the wildcard host that covers a host name. Returns undefined if using the wildcard
- * certificate would send its key to nodes that `skep.host.nodes` excludes.
+ * Returns the wildcard host name that covers the given host name. Returns undefined if the wildcard
+ * certificate cannot be used, because its private key would reach nodes that the label
+ * `skep.host.nodes` excludes.
  */
 export function wildcardFor(view: View, host: Host): Host | undefined {
   const wildcard = hostsOf(view).get(wildcardOver(host.name))

@@ -8,8 +8,8 @@ export type Change =
   | { readonly type: 'remove'; readonly kind: ObjectKind; readonly id: string }
 
 /**
- * An applied change with the object's old and new values. Events, assignments and dirty sets are
- * derived from it.
+ * An applied change, with the object's old and new values. It is used to derive events and task
+ * assignments, and to find the objects that must be processed again.
  */
 export interface Applied {
   readonly index: number

@@ -7,7 +7,10 @@ import type { ClusterObject, ObjectKind } from '../object/object.ts'
 import type { Change } from './change.ts'
 import type { View } from './view.ts'
 
-/** An object without its version and timestamps, which the draft sets. */
+/**
+ * An object without its version and timestamps. The draft adds these fields when the object is
+ * written.
+ */
 export type Unstamped<T> = T extends ClusterObject
   ? Omit<T, 'version' | 'createdAtMs' | 'updatedAtMs'> &
       Partial<Pick<T, 'version' | 'createdAtMs' | 'updatedAtMs'>>
@@ -22,7 +25,7 @@ export interface Draft extends View {
   readonly nowMs: number
   /**
    * The time zone rules for converting the local times in schedules. The results are stored as
-   * absolute times, so that all managers agree.
+   * absolute times, so that all managers use the same times.
    */
   readonly zoneOffset: ZoneOffset
   /**
@@ -40,7 +43,7 @@ export interface Draft extends View {
  * produced before the first call of `onRead` is independent of the stored state.
  */
 export function watchReads(draft: Draft, onRead: () => void): Draft {
-  // A Proxy is used so that no accessor can be overlooked.
+  // A Proxy intercepts every property of the draft, so no read can go unnoticed.
   return new Proxy(draft, {
     get: (target, name: keyof Draft) => {
       if (!ownNames.has(name)) onRead()

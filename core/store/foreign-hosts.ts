@@ -34,7 +34,10 @@ export function foreignReadings(view: View): ForeignReadings {
   return readings
 }
 
-/** Returns the routes that the cluster would have if it read the labels of this proxy. */
+/**
+ * Returns the routes that the cluster would have if it were configured to read the labels of the
+ * given proxy (Traefik or Caddy).
+ */
 export function readingsIf(view: View, proxy: HostLabels): ForeignReadings {
   const services = view
     .servicesWithHosts()
@@ -42,7 +45,10 @@ export function readingsIf(view: View, proxy: HostLabels): ForeignReadings {
   return readForeignRoutes(proxy, services)
 }
 
-/** Returns an explanation for each of the service's routers that is not served. */
+/**
+ * Returns an explanation for each router in the service's Traefik or Caddy labels that Skep does
+ * not serve.
+ */
 export function foreignTroubles(view: View, { id }: Pick<Service, 'id'>): readonly string[] {
   return foreignReadings(view).get(id)?.sentences ?? []
 }
@@ -54,9 +60,9 @@ export function webPortOf(ports: readonly PortConfig[]): number | undefined {
 }
 
 /**
- * Returns the reason why Traefik or Caddy labels cannot be enabled now, if any. If a reverse proxy
- * is still running, enabling the labels would let requests bypass that proxy and its access
- * control.
+ * Returns the reason why the cluster cannot start to read Traefik or Caddy labels now, if any.
+ * While a reverse proxy is still running, routes from these labels would let requests bypass that
+ * proxy and its access control.
  */
 export function hostLabelsObstacle(view: View): string | undefined {
   for (const { spec, endpoint } of view.all('service')) {

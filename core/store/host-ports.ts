@@ -13,13 +13,16 @@ import type { View } from './view.ts'
 
 export interface RoutePorts {
   /**
-   * The ports in ascending order. There is normally one port, none while no task listens, and two
-   * while an update changes the port.
+   * The container ports in ascending order. Normally there is one port. The list is empty while no
+   * task listens, and has two ports while an update changes the port.
    */
   readonly ports: readonly number[]
   /** The reason why running tasks receive no requests, with a suggested fix. */
   readonly trouble?: string
-  /** Set if the problem may be temporary, because the program may still be starting. */
+  /**
+   * Set if the problem may be temporary, because the application in the container may still be
+   * starting.
+   */
   readonly mayPass?: true
 }
 
@@ -53,7 +56,10 @@ export function routePorts(view: View, { route, service }: ServiceRoute): RouteP
   return { ports, trouble, mayPass: true }
 }
 
-/** Returns the names of the tasks' nodes whose agents are too old to support host names. */
+/**
+ * Returns the names of the nodes that run these tasks and have an agent that is too old for routing
+ * by host name.
+ */
 function outdatedNodes(view: View, tasks: readonly Task[]): readonly string[] {
   const ids = new Set(tasks.flatMap(({ nodeId }) => nodeId ?? []))
   const nodes = [...ids].flatMap((id) => view.get('node', id) ?? [])

@@ -44,8 +44,9 @@ export function routesOfService(
 
 const noHosts: Hosts = new Map()
 /**
- * A cache of results, keyed by the topmost token of `turnOfHosts`. A draft that changes no host
- * name has no token of its own, so it reuses the result of the layers below.
+ * Caches the results of `hostsOf`. The key is the cache token of the topmost store layer that has
+ * changed a host name (see `turnOfHosts`). A draft that changes no host name has no token, so it
+ * reuses the result of the layers below it.
  */
 const answers = new WeakMap<object, { readonly basis: readonly object[]; readonly hosts: Hosts }>()
 
@@ -65,7 +66,8 @@ export function hostsOf(view: View): Hosts {
 }
 
 function collectHosts(view: View): Hosts {
-  // Commands never assign a route to two services. If it happens anyway, the older service wins.
+  // Validation prevents two services from claiming the same route. If that happens anyway, the
+  // older service gets the route.
   const services = view
     .servicesWithHosts()
     .toSorted((a, b) => a.createdAtMs - b.createdAtMs || compare(a.id, b.id))
@@ -85,8 +87,8 @@ function collectHosts(view: View): Hosts {
 }
 
 /**
- * A cache of hosts, keyed by their first route. It lets a host with unchanged routes and services
- * keep its object identity.
+ * Caches each `Host` object, keyed by its first route. The same object is reused while its routes
+ * and services are unchanged.
  */
 const madeHosts = new WeakMap<HostRoute, Host>()
 
@@ -102,9 +104,9 @@ function hostOf(name: string, all: readonly ServiceRoute[]): Host {
 }
 
 /**
- * Returns the host names whose certificates or sites may have changed. The inputs are two results
- * of `hostsOf` and the certificates that changed between those results. Returns undefined if a
- * wildcard changed, because any host name may then be affected.
+ * Returns the host names whose certificates or routing configuration may have changed. The inputs
+ * are two results of `hostsOf` and the certificates that changed between those results. Returns
+ * undefined if a wildcard changed, because any host name may then be affected.
  */
 export function touchedNames(
   hosts: { readonly before: Hosts; readonly after: Hosts },
@@ -134,8 +136,8 @@ export function nodesOfHost({ routes }: Host): readonly string[] {
 }
 
 /**
- * Returns a route that the spec's `skep.host` label adds and that already belongs to a different
- * service.
+ * Checks whether the spec's `skep.host` label adds a route that already belongs to another service,
+ * and returns that route.
  */
 export function findTakenRoute(
   view: View,

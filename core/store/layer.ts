@@ -27,18 +27,22 @@ const noMark: Mark = { index: 0, object: undefined }
 const noMarks: ReadonlyMap<string, Mark> = new Map()
 
 export class Layer {
-  // Tables are created lazily, because every command gets a layer and most commands write only one
-  // object.
+  // The map for each kind of object is created on first use. This saves work, because every command
+  // gets its own layer and most commands write only one object.
   readonly #marks = new Map<ObjectKind, Map<string, Mark>>()
   /** Maps names to IDs, for each kind that has unique names. */
   readonly #names = new Map<ObjectKind, Map<string, string>>()
   readonly #tasks = new Map<TaskIndex, IdSets>()
   /**
-   * Maps each node to a token that is replaced whenever this layer changes one of the node's tasks.
+   * Maps each node ID to a cache token. The token is replaced whenever this layer changes one of
+   * the node's tasks.
    */
   readonly #turns = new Map<string, object>()
   #servicesWithHosts: Set<string> | undefined
-  /** A token that is replaced whenever this layer changes a service with host labels. */
+  /**
+   * A cache token that is replaced whenever this layer changes a service whose labels define host
+   * names.
+   */
   #turnOfHosts: object | undefined
 
   marks(kind: ObjectKind): ReadonlyMap<string, Mark> {
@@ -70,7 +74,8 @@ export class Layer {
   }
 
   /**
-   * Replaces all of this layer's tokens, which invalidates every cache of node tasks and of hosts.
+   * Replaces all cache tokens of this layer. This invalidates the cached results about the tasks of
+   * each node and about host names.
    */
   invalidateTokens(): void {
     this.#turnOfHosts &&= {}
@@ -147,7 +152,10 @@ export class Layer {
   }
 }
 
-/** Returns a live view of the layers, which are listed from top to bottom. */
+/**
+ * Returns a view that combines the layers and also reflects later changes to them. The layers are
+ * listed from top to bottom.
+ */
 export function viewOf(layers: readonly Layer[]): View {
   /**
    * Returns the visible objects with the given IDs, or all objects of the kind if `ids` is absent.
@@ -179,8 +187,8 @@ export function viewOf(layers: readonly Layer[]): View {
     return undefined
   }
   /**
-   * Counts objects by iterating only over the upper layers. The large bottom layer has no removal
-   * marks, so its size can be used directly.
+   * Counts the objects of a kind without iterating over the large bottom layer. That layer has no
+   * entries for removed objects, so its size equals its number of objects.
    */
   const count = (kind: ObjectKind): number => {
     const bottom = layers.at(-1)?.marks(kind) ?? noMarks

@@ -15,8 +15,8 @@ export function draftOver(
   const { index, nowMs, zoneOffset } = options
   const layer = new Layer()
   const view = viewOf([layer, ...below])
-  // The view is extended in place, because every command creates a draft and copying would be
-  // slower.
+  // The draft's fields are added to the view object instead of to a copy. This is faster, which
+  // matters because every command creates a draft.
   const draft: Draft = Object.assign(view, {
     index,
     nowMs,

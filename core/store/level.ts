@@ -24,9 +24,10 @@ export function levelInUse(view: Pick<View, 'cluster'>): number {
 }
 
 /**
- * Raises the cluster to this level as part of the draft. Writing an object raises the level
- * automatically, so call this function only for a new field that must not be lost. Throws a
- * `failed-precondition` error that names the managers that must be upgraded first.
+ * Raises the cluster's state level (the version of its stored data) as part of the draft. Writing a
+ * new kind of object raises the level automatically. Call this function only before writing a new
+ * field that older managers would lose. Throws a `failed-precondition` error that names the
+ * managers that must be upgraded first.
  */
 export function requireLevel(draft: Draft, level: number): void {
   if (level <= 1 || level <= levelInUse(draft)) return
@@ -40,8 +41,9 @@ export function requireLevel(draft: Draft, level: number): void {
 }
 
 /**
- * Reports whether all managers support the level. A controller checks this before it writes,
- * because no client would see the error from a rejected write.
+ * Reports whether all managers support the given version of the stored data. A controller checks
+ * this before it writes. Unlike a command, a controller has no client that would see the error from
+ * a rejected write.
  */
 export function allManagersSupport(view: Pick<View, 'all'>, level: number): boolean {
   return managersBehind(view, level).length === 0
@@ -52,7 +54,10 @@ function managersBehind(view: Pick<View, 'all'>, level: number): readonly Node[]
   return managers.filter((node) => (node.description?.stateLevel ?? 1) < level)
 }
 
-/** An agent whose level is being checked, with the name to use in messages. */
+/**
+ * An agent whose supported version of the stored data is being checked, with the name to use in
+ * messages.
+ */
 export interface LeveledAgent {
   readonly name: string
   readonly stateLevel: number | undefined
@@ -65,7 +70,7 @@ export function agentOf(node: Pick<Node, 'id' | 'description'>): LeveledAgent {
 
 /**
  * Returns the reason why this agent is too old to be a manager, or undefined if it supports the
- * cluster's level.
+ * version of the cluster's stored data.
  */
 export function levelFault(view: Pick<View, 'cluster'>, agent: LeveledAgent): string | undefined {
   const { name, stateLevel = 1 } = agent

@@ -243,14 +243,14 @@ export function findNode(view: View, reference: string): Node {
   if (exact !== undefined) return exact
   const nodes = view.all('node')
   const hostnameOf = (node: Node): string | undefined => node.description?.hostname
-  // A machine that left and rejoined is listed as two nodes with one hostname, so nodes that have
-  // left are skipped. A node that is merely down is not skipped, so that another node cannot take
-  // over its hostname.
+  // A machine that left the cluster and rejoined appears as two nodes with the same hostname, so
+  // the node that has left is skipped. A node that is only down is not skipped. Otherwise another
+  // node could impersonate it by choosing the same hostname.
   const isThere = nodes.some((node) => hostnameOf(node) === reference && !hasLeft(node))
   const meant = isThere ? nodes.filter((node) => !hasLeft(node)) : nodes
   const found = find({ kind: 'node', reference }, meant, hostnameOf)
-  // A node chooses its own hostname, so it could impersonate another node by choosing a prefix of
-  // that node's ID. Such a reference is rejected as ambiguous.
+  // A node could impersonate another node by setting its own hostname to a prefix of the other
+  // node's ID. A reference that matches both in this way is rejected as ambiguous.
   const isMeant = ({ id }: Node): boolean => id !== found.id && id.startsWith(reference)
   if (reference.length < typedCharactersMin || !nodes.some(isMeant)) return found
   const text = `node ${reference} is ambiguous: it is both a hostname and a prefix of another node's ID`

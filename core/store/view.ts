@@ -23,15 +23,18 @@ export interface View {
   readonly tasksOfContainer: (id: string) => readonly Task[]
   /** Returns cache tokens that stay identical for as long as the node's tasks are unchanged. */
   readonly turnOfNode: (id: NodeId) => readonly (object | undefined)[]
-  /** Returns the pending tasks, which are waiting for any suitable node or for their own node. */
+  /**
+   * Returns the pending tasks. Each waits either for any suitable node or for the specific node on
+   * which it must run.
+   */
   readonly pendingTasks: () => readonly Task[]
   /** Returns the tasks in the state `ready`, which are prepared but have not started yet. */
   readonly readyTasks: () => readonly Task[]
   /** Returns the services whose labels may define host names. */
   readonly servicesWithHosts: () => readonly Service[]
   /**
-   * Returns cache tokens that stay identical while the services with host labels are unchanged.
-   * Empty if there has never been such a service.
+   * Returns cache tokens that stay identical until a service with host name labels changes. The
+   * list is empty if there has never been such a service.
    */
   readonly turnOfHosts: () => readonly object[]
   /** Returns the cluster object, or undefined before the cluster is initialized. */

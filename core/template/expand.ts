@@ -100,8 +100,8 @@ function expander(task: TemplateTask, node: TemplateHost): Expand {
   return (text) => {
     if (!text.includes('{{')) return text
     context ??= contextOf(task, node, '*template.Context')
-    // Lone surrogates are replaced, because volume names are written to the Raft log, which does
-    // not accept lone surrogates.
+    // Lone UTF-16 surrogates in the result are replaced. The result can be a volume name, which is
+    // written to the Raft log, and the log accepts only well-formed Unicode.
     return run(text, context, functions).toWellFormed()
   }
 }

@@ -16,7 +16,10 @@ export interface Struct {
   readonly shown?: readonly unknown[]
   /** The text to print instead of the fields, like the result of a String method in Go. */
   readonly text?: string
-  /** The text that the %s verb prints, if it differs from the default format. */
+  /**
+   * The text that the printf format `%s` prints for this struct, if it differs from the default
+   * output.
+   */
   readonly asText?: string
   /** The value to encode as JSON. Defaults to the fields. */
   readonly json?: unknown

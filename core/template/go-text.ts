@@ -55,7 +55,7 @@ function byteText(data: Uint8Array): string {
 }
 
 /**
- * The number of bytes to convert in one call. Each byte is an argument, and a call is limited to
- * some tens of thousands of arguments.
+ * The number of bytes to convert to characters in one function call. Each byte is passed as a
+ * separate argument, and JavaScript allows only some tens of thousands of arguments.
  */
 const partBytes = 8_192

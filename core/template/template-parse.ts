@@ -123,9 +123,9 @@ const asciiPatterns: TokenPatterns = [
 ]
 
 /**
- * Returns the token patterns for a template. Names in a template may contain any Unicode letter,
- * but compiling the Unicode patterns takes longer than the rest of a command such as `service ls`.
- * The Unicode patterns are therefore used only for non-ASCII templates.
+ * Returns the token patterns for a template. Unicode patterns are needed because names can contain
+ * any Unicode letter. They are used only for non-ASCII templates, because compiling them takes
+ * longer than all other work of a command such as `service ls`.
  */
 function patternsFor(text: string): TokenPatterns {
   if (!/[^\0-\x7f]/.test(text)) return asciiPatterns
@@ -248,7 +248,7 @@ interface Source {
   readonly tokens: readonly Token[]
 }
 
-/** The keywords that terminate a list of nodes. */
+/** The keywords that end the body of a template block such as `if` or `range`. */
 type Ending = 'end' | 'else'
 
 class Parser {
@@ -434,8 +434,8 @@ class Parser {
   #parseOperand(token: Token): Operand {
     const { at, text } = token
     const second = this.#peek()
-    // Go's parser reports a field chain at the position of its second field, so errors here do the
-    // same.
+    // Go's parser reports an error in a field chain such as `.A.B` at the position of the second
+    // field. This parser uses the same position.
     const place = second?.type === 'field' && !second.isAfterSpace ? second.at : at
     switch (token.type) {
       case 'field': {

@@ -56,7 +56,7 @@ interface Run {
   readonly options: RunOptions
   readonly functions: Readonly<Record<string, TemplateFunction>>
   readonly output: string[]
-  /** The number of nodes and range iterations executed so far. */
+  /** The number of syntax tree nodes and `range` iterations that have been executed so far. */
   steps: number
   /** The names of the templates that are currently being executed, with the innermost last. */
   readonly calls: string[]
@@ -74,8 +74,8 @@ function runNodes(run: Run, nodes: readonly TemplateNode[], dot: unknown): Signa
 }
 
 /**
- * The step limit. It is far more than the output of any list command needs, and it makes a runaway
- * template fail before memory is exhausted.
+ * The maximum number of execution steps for a template. It is far more than any list command needs,
+ * but it stops a runaway template before memory is exhausted.
  */
 const stepsMax = 1_000_000
 /**

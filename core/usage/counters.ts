@@ -4,8 +4,8 @@
 import type { MissedNode } from './usage.ts'
 
 /**
- * All values except `memoryBytes` only increase while the node's agent runs. A value that the
- * kernel does not track is absent.
+ * All values except `memoryBytes` are counters that never decrease until the node's agent restarts.
+ * A value that the kernel does not track is absent.
  */
 export interface Totals {
   readonly cpuSeconds?: number
@@ -18,7 +18,7 @@ export interface Totals {
 
 export interface NodeCounters extends Totals {
   readonly nodeId: string
-  /** The host name, which is not necessarily unique. */
+  /** The node's host name, which is not necessarily unique in the cluster. */
   readonly node: string
   readonly cpus: number
   readonly memoryTotalBytes: number
@@ -27,8 +27,9 @@ export interface NodeCounters extends Totals {
 }
 
 /**
- * The totals of all tasks that a slot has run on one node. Restarting a task does not reset them.
- * The row remains for a few minutes after the last task exits, without `memoryBytes`.
+ * The total usage of all tasks that have run for one replica (slot) on one node. Restarting a task
+ * does not reset the totals. They are still reported for a few minutes after the last task exits,
+ * but without `memoryBytes`.
  */
 export interface SlotCounters extends Totals {
   readonly service: string

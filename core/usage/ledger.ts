@@ -35,8 +35,8 @@ export interface TotalsReport {
 }
 
 /**
- * How long a slot without a container is kept. The delay lets the slot's next task add to the same
- * totals, and lets Prometheus scrape the last values.
+ * How long the totals of a replica (slot) are kept after its container has exited. The delay lets
+ * the replica's next task add to the same totals, and lets Prometheus scrape the last values.
  */
 const slotKeptMs = 10 * 60_000
 
@@ -69,14 +69,15 @@ export class Ledger {
     const totals = addAmounts(this.#slots.get(key)?.totals, grown)
     this.#slots.delete(key)
     this.#slots.set(key, { service, slot, totals, atMs })
-    // The task's memory is recorded now, because the task may exit before the next full reading.
+    // The task's memory usage is recorded now, because the task may exit before all containers are
+    // measured again.
     const sum = addAmounts(this.#services.get(service), grown)
     this.#services.set(service, withHighest(sum, task.amounts))
   }
 
   /**
-   * Completes a reading whose tasks have all been passed to `takeTask`. It sums the memory of each
-   * service and drops containers that have exited.
+   * Finishes one round of measurements. Call this after each measured task has been passed to
+   * `takeTask`. It sums the memory usage of each service and forgets containers that have exited.
    */
   closeReading({ node, tasks }: Reading): void {
     for (const [service, sum] of sumsBy(tasks, (task) => task.service)) {
@@ -114,8 +115,9 @@ export class Ledger {
 }
 
 /**
- * Returns the increase of each counter. If this agent did not start a container, the container's
- * first reading covers an unknown period. That reading is therefore used only as a baseline.
+ * Returns the increase of each counter since the previous reading. If this agent did not start the
+ * container, the first reading includes usage from an unknown period. That reading is therefore
+ * used only as a baseline.
  */
 function grownSince(last: Amounts, now: Pick<TaskReading, 'amounts' | 'isFresh'>): Amounts {
   return amountsBy((measure) => {

@@ -18,12 +18,12 @@ export const counterMeasures = [
 ] as const
 /** The gauges, which measure the bytes in use at one moment. */
 export const levels = ['Memory', 'Disk'] as const
-/** All measures. Nodes of every version send them in this order. */
+/** All metrics, in the order in which nodes of every version send them. */
 export const measures = [...counterMeasures, ...levels] as const
 
 export type Measure = (typeof measures)[number]
 
-/** A value for each measure that is known. */
+/** A value for each metric. Metrics whose value is unknown are absent. */
 export type Amounts = Readonly<Partial<Record<Measure, number>>>
 
 export const absentCode = 0
@@ -47,20 +47,23 @@ export function isLevel(measure: Measure): boolean {
   return measure === 'Memory' || measure === 'Disk'
 }
 
-/** Encodes a value. A value that is too large gets the largest code. */
+/**
+ * Encodes a metric's value as a 16-bit number. A value that is too large is encoded as the largest
+ * number.
+ */
 export function encodeAmount(measure: Measure, amount: number | undefined): number {
   if (amount === undefined) return absentCode
   if (!(amount >= least[measure])) return zeroCode
   return Math.min(codeMax, 2 + Math.round(Math.log(amount / least[measure]) * codesPerE))
 }
 
-/** Decodes a value. All 65,536 codes are valid. */
+/** Decodes a metric's value from its 16-bit encoding. All 65,536 possible inputs are valid. */
 export function decodeAmount(measure: Measure, code: number): number | undefined {
   if (code === absentCode) return undefined
   return code === zeroCode ? 0 : least[measure] * Math.exp((code - 2) / codesPerE)
 }
 
-/** Builds a set of amounts by calling a function for each measure. */
+/** Builds an `Amounts` object by calling `amountOf` for each metric. */
 export function amountsBy(amountOf: (measure: Measure) => number | undefined): Amounts {
   const amounts: Partial<Record<Measure, number>> = {}
   for (const measure of measures) {
@@ -80,8 +83,8 @@ export function addAmounts(one: Amounts | undefined, other: Amounts): Amounts {
 }
 
 /**
- * Rounds a value for JSON to the precision of the encoding, because more digits would only waste
- * bytes.
+ * Rounds a value for JSON output. Values are stored in 16 bits, so further digits would carry no
+ * information.
  */
 export function rounded(amount: number): number {
   return Number(amount.toPrecision(4))

@@ -21,8 +21,8 @@ export interface TaskReading extends Counted {
   readonly service: string
   readonly slot: number
   /**
-   * True if this agent started the container. All usage in the container's first reading then
-   * occurred after the node's previous reading.
+   * True if this agent started the container. In that case, all usage in the container's first
+   * measurement has occurred since the node was last measured.
    */
   readonly isFresh: boolean
 }
@@ -69,16 +69,17 @@ export function containerKey({ id, pid }: Pick<TaskReading, 'id' | 'pid'>): stri
 }
 
 /**
- * Returns the increase of a counter, or 0 if the counter has decreased. A decrease is possible
- * because a sum over interfaces or disks drops when one of them is removed.
+ * Returns the increase of a counter, or 0 if the counter has decreased. A counter can decrease if
+ * it is a sum over network interfaces or disks, and one of them is removed.
  */
 export function growth(before: number | undefined, now: number | undefined): number | undefined {
   return before === undefined || now === undefined ? undefined : Math.max(0, now - before)
 }
 
 /**
- * Limits the CPU usage of a node to what its processors can deliver. The kernel counts CPU time in
- * ticks, and a busy agent takes its readings late, so a measured value can be too high.
+ * Caps a node's measured CPU usage at the capacity of its processors. A measured value can be too
+ * high, because the kernel counts CPU time in whole ticks and because a busy agent reads the
+ * counters late.
  */
 export function withCpuAtMost(amounts: Amounts, cpuMax: number): Amounts {
   return (amounts.Cpu ?? 0) > cpuMax ? { ...amounts, Cpu: cpuMax } : amounts

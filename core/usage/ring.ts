@@ -1,10 +1,11 @@
 // Stores one day of usage history for a node and each of its services in fixed-size ring buffers.
-// Each measure has 348 codes of 16 bits (measure.ts), and the oldest code is overwritten:
+// Each metric stores 348 samples of 16 bits (measure.ts), and a new sample overwrites the oldest
+// one:
 //
 //   | 60 points of one minute | 288 points of five minutes |     counters store the increase, levels the peak
 //
-// Minutes are numbered consecutively and no dates are stored. The reader converts the age of a
-// point to a time.
+// Minutes are numbered consecutively, and no dates are stored. The code that reads the history
+// computes the time of each sample from its age.
 
 import { limits } from '../base/limits.ts'
 import { minuteMs } from '../base/time.ts'
@@ -23,18 +24,21 @@ export const hourPoints = 60
 export const dayPoints = 288
 export const minutesPerDayPoint = 5
 const dayMinutes = dayPoints * minutesPerDayPoint
-/** A minute may be recorded this late without appearing as a gap. */
+/**
+ * The usage of one minute can be recorded up to this much too late without causing a gap in the
+ * history.
+ */
 const lateMsMax = 5_000
 
 /**
- * The encoded values of each recorded measure. The points of the last hour come first, followed by
- * the points of the last day. Both parts start with their oldest point.
+ * The encoded samples of each recorded metric. The samples of the last hour come first, followed by
+ * the samples of the last day. Both parts start with their oldest sample.
  */
 export type Codes = Readonly<Partial<Record<Measure, Uint16Array>>>
 
 /** The time series of a node, or of one service on it, up to the time of the request. */
 export interface Excerpt {
-  /** The time since this ring began recording. */
+  /** The time since this node began to record its usage history. */
   readonly ageMs: number
   /** The number of minutes covered by the newest five-minute point, which is still incomplete. */
   readonly newestMinutes: number
@@ -43,8 +47,8 @@ export interface Excerpt {
 
 export interface RecordedMinutes extends Collected {
   /**
-   * The time at which the recorded minutes end, on a monotonic clock. Any time between the previous
-   * record and the start of these minutes is a gap.
+   * The end of the period that this record covers, on a monotonic clock. If the period starts later
+   * than the previous record ended, the history has a gap.
    */
   readonly atMs: number
   /**
@@ -58,7 +62,7 @@ export class Ring {
   readonly #node = new Track({ isHoleIdle: false })
   /** The services, least recently updated first. */
   readonly #services = new Map<string, Track>()
-  /** The number of the newest minute. */
+  /** The sequence number of the most recently recorded minute. */
   #minute = -1
   #beganMs: number | undefined
   #recordedMs: number | undefined
@@ -70,7 +74,8 @@ export class Ring {
     this.#recordedMs = atMs
     const span = { last: this.#minute, minutes }
     this.#node.write(span, node)
-    // Known services are written first, so that a running service is never evicted by new services.
+    // Services that already have a history are written first. This marks them as running, so that
+    // their histories are not evicted to make room for new services.
     const isKnown = ([name]: readonly [string, Amounts]): boolean => this.#services.has(name)
     const all = [...services]
     for (const [name, amounts] of [...all.filter(isKnown), ...all.filter((one) => !isKnown(one))]) {
@@ -104,7 +109,8 @@ export class Ring {
 
   /**
    * Returns the time series of a service, and creates it if necessary. Returns undefined if the
-   * limit is reached and every existing series belongs to a running service.
+   * maximum number of series is reached and none can be evicted, because all of them belong to
+   * running services.
    */
   #trackFor(name: string): Track | undefined {
     const known = this.#services.get(name)
@@ -124,13 +130,19 @@ export class Ring {
 class Track {
   /** The number of the last minute that was written. */
   newest = -1
-  /** The measures that have ever been recorded, in the order in which their codes are stored. */
+  /**
+   * The metrics that have been recorded at least once, in the order in which their samples are
+   * stored.
+   */
   #measures: readonly Measure[] = []
-  /** All measures share one array, because separate arrays would need a third more memory. */
+  /**
+   * The samples of all metrics share one array, because separate arrays would need a third more
+   * memory.
+   */
   #codes = new Uint16Array(0)
   /**
-   * True for a service, where a gap means that there was no usage. For a node, a gap means only
-   * that no measurement was taken.
+   * True if a gap in the history means that there was no usage, which is the case for a service.
+   * For a node, a gap means only that no measurement was taken.
    */
   readonly #isHoleIdle: boolean
 
@@ -145,7 +157,8 @@ class Track {
       const [amount, codes] = [amounts[measure], this.#codesOf(measure)]
       const share = amount === undefined || isLevel(measure) ? amount : amount / minutes
       const first = isLevel(measure) ? last : last - minutes + 1
-      // Skipped minutes are overwritten too, because the ring still holds old values for them.
+      // Minutes without a measurement are overwritten too, because their positions in the ring
+      // buffer still hold old samples.
       for (let minute = Math.max(this.newest + 1, last - dayMinutes); minute <= last; minute++) {
         codes[minute % hourPoints] = minute < first ? absentCode : encodeAmount(measure, share)
         const point = Math.floor(minute / minutesPerDayPoint)
@@ -155,7 +168,9 @@ class Track {
     this.newest = last
   }
 
-  /** Returns the codes up to the given minute, which must not be earlier than `newest`. */
+  /**
+   * Returns the encoded samples up to the given minute, which must not be earlier than `newest`.
+   */
   read(minute: number): Codes {
     const pointOf = (one: number): number => Math.floor(one / minutesPerDayPoint)
     const read: Partial<Record<Measure, Uint16Array>> = {}
@@ -185,8 +200,8 @@ class Track {
   }
 
   /**
-   * Returns the code of the five-minute point that contains the given minute, based on the minutes
-   * recorded so far.
+   * Computes the encoded sample for the five-minute interval that contains the given minute. Only
+   * the minutes recorded so far are included.
    */
   #dayCode(
     measure: Measure,
@@ -206,7 +221,10 @@ class Track {
   }
 }
 
-/** Returns the points up to number `now` in chronological order. Points after `newest` are gaps. */
+/**
+ * Returns the samples of a ring buffer in chronological order, ending with sample number `now`.
+ * Samples after number `newest` were never written and are returned as absent.
+ */
 function unroll(
   ring: Uint16Array,
   { newest, now }: { readonly newest: number; readonly now: number },

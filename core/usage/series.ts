@@ -1,6 +1,6 @@
-// Merges the histories from several nodes into the time series that the API returns. Each excerpt
-// ends at the time of the request, so points of equal age are added and the nodes' clocks do not
-// matter.
+// Merges the usage histories from several nodes into the time series that the API returns. Each
+// node's history ends at the time of the request. Samples of equal age can therefore be added, even
+// if the nodes' clocks differ.
 
 import { minuteMs } from '../base/time.ts'
 import {
@@ -30,8 +30,8 @@ export interface Trend {
 type Values = readonly (number | undefined)[]
 
 /**
- * Merges excerpts into one history. For the history of a node, `cpus` is the upper limit of the CPU
- * values.
+ * Merges the time series from several nodes into one history. For the history of a single node,
+ * `cpus` is the upper limit of the CPU values.
  */
 export function historyOf(
   excerpts: readonly Excerpt[],
@@ -68,7 +68,10 @@ export function trendCodes(excerpt: Excerpt): Uint16Array {
   })
 }
 
-/** Adds the trends of one service from several nodes. Returns undefined if there is no data. */
+/**
+ * Adds up the CPU usage series that several nodes have reported for one service. Returns undefined
+ * if there is no data.
+ */
 export function addTrends(trends: readonly Trend[]): Points | undefined {
   return addSeries(
     trends.map(({ codes }) => Array.from(codes, (code) => decodeAmount('Cpu', code))),

@@ -52,8 +52,8 @@ export function snapshotOf(
       Cpus: cpus,
       MemoryTotal: memoryBytes,
       ...defined({ DiskTotal: diskBytes }),
-      // The CPU usage is limited again here, because older nodes do not limit it and because the
-      // encoding can round it up.
+      // The CPU usage is capped at the node's processor count here too. Older agents do not cap it
+      // themselves, and the 16-bit encoding can round it up.
       ...shown(withCpuAtMost(report.node, cpus)),
       Tasks: tasks.length - countBefore,
     }
@@ -66,7 +66,7 @@ export function snapshotOf(
   }
 }
 
-/** Builds the trends of the existing services. `services` maps names to IDs. */
+/** Builds a short CPU usage series for each existing service. `services` maps names to IDs. */
 export function trendsOf(
   { answered, missed }: Answers<readonly Trend[]>,
   { services, atMs }: { readonly services: ReadonlyMap<string, string>; readonly atMs: number },

@@ -40,7 +40,7 @@ export interface Usage {
 export interface UsageSnapshot {
   /** The Unix time in milliseconds on the responding node. */
   readonly AtMs: number
-  /** The interval between lines with `follow=true`. */
+  /** The interval at which new snapshots are sent if the request has `follow=true`. */
   readonly EveryMs: number
   /**
    * Set if the responding node reports only its own usage. This applies to every node except an
@@ -49,7 +49,9 @@ export interface UsageSnapshot {
   readonly IsAlone?: true
   /** The nodes that responded, sorted by name. Every other node of the cluster is in `Missed`. */
   readonly Nodes: readonly NodeUsage[]
-  /** The total usage of each service that has a container on one of these nodes, sorted by name. */
+  /**
+   * The total usage of each service that has a container on a node that responded, sorted by name.
+   */
   readonly Services: readonly ServiceUsage[]
   /** The tasks that the request selected. */
   readonly Tasks: readonly TaskUsage[]
@@ -125,9 +127,9 @@ export interface History {
    */
   readonly AtMs: number
   /**
-   * The start of the history, if it is less than a day old. The history is kept in memory and is
-   * lost when the agent restarts. This equals `AtMs` until the first point is recorded, one minute
-   * after a node's first container starts.
+   * The time at which the history starts, if that is less than a day ago. The history is kept in
+   * memory and is lost when the agent restarts. The first sample is recorded one minute after a
+   * node's first container starts. Until then, this field equals `AtMs`.
    */
   readonly SinceMs?: number
   /** 60 points of one minute each. */

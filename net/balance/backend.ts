@@ -4,11 +4,11 @@
 //   in the table -> not tried yet -> not backing off -> on this node, if preferred -> fewest connections, with ties
 //                                                                                     in rotation, or client affinity
 //
-// A backend that has just failed has no connections, so it would always be chosen first. It is
-// therefore skipped for a back-off period that grows from 1 s to 10 s, unless it is the only
-// backend. A backend that accepts connections and then breaks them is avoided too. At most half of
-// all backends are avoided for that reason, because a client could send data that makes every
-// backend break its connection.
+// A backend that has just failed has no connections, so the rule "fewest connections" would always
+// choose it first. It is therefore skipped for a back-off period that grows from 1 s to 10 s,
+// unless it is the only backend. A backend that accepts connections but closes them without
+// responding is avoided too. At most half of all backends are avoided for that reason, because one
+// client could send data that makes every backend close its connection.
 //
 // Client affinity uses rendezvous hashing. Every node makes the same choice without coordination.
 // When a task is added or removed, only that task's share of the clients moves.
@@ -46,31 +46,38 @@ export interface ClientFlow {
   /** Reports whether the client sent the most recent data, and so may still be waiting for a response. */
   readonly isAwaited: () => boolean
   /**
-   * Closes the flow gracefully. The caller calls this function repeatedly until the flow has ended.
+   * Asks the connection to close gracefully. The caller repeats the call until the connection has
+   * closed.
    */
   readonly end: () => void
-  /** Resets the flow immediately. */
+  /** Resets the connection immediately. */
   readonly destroy: () => void
 }
 
-/** A backend with its counters. It stays in its pool as long as it is in the table or in use. */
+/**
+ * A backend with its counters. It stays in its pool while the ingress table lists it or while it
+ * still has connections.
+ */
 export interface TaskBackend {
   readonly key: string
   /** The hash of the task's ID, which is the same on every node. */
   readonly hash: number
   readonly place: BackendAddress
   readonly flows: Set<ClientFlow>
-  /** Counts the connections in which the task did not see the client's address. */
+  /**
+   * Counts, for each reason, the connections in which the task saw the node's address instead of
+   * the client's address.
+   */
   readonly hidden: Map<HiddenReason, number>
   /**
    * The number of connection attempts in progress. They count as connections when a backend is
    * chosen. Only `TaskConnector` changes this field.
    */
   connecting: number
-  /** True while the backend may receive new connections. */
+  /** True while the load balancer is allowed to send new connections to this backend. */
   isChosen: boolean
   flowCount: number
-  /** The part of `flowCount` that came from other nodes. */
+  /** The number of connections in `flowCount` that other nodes forwarded to this node. */
   carriedCount: number
   bytesIn: number
   bytesOut: number
@@ -86,8 +93,9 @@ export interface TaskBackend {
 }
 
 /**
- * Measures one flow: it counts the bytes for the backend, tracks activity, and decides whether the task has broken the
- * connection. The TCP relays extend this class, so that a connection needs no additional object.
+ * Measures one connection. It counts the bytes for the backend, tracks activity, and detects
+ * whether the task closed the connection without responding. The TCP relays extend this class,
+ * which saves one object per connection.
  */
 export class FlowMeter {
   readonly backend: TaskBackend
@@ -95,8 +103,8 @@ export class FlowMeter {
   #activeAtMs: number
   #isAwaited = false
   /**
-   * True once the task has responded or has closed the connection. The connection can count as
-   * broken only while this is false.
+   * True once the task has responded or has closed the connection. After that, a close or reset no
+   * longer counts as a failure of the task.
    */
   #isJudged = false
 
@@ -150,8 +158,8 @@ export class FlowMeter {
 const backoffMsMin = 1_000
 const backoffMsMax = 10_000
 /**
- * A backend is avoided after this many consecutive broken connections, because a single bad request
- * is unlikely to cause that many.
+ * A backend is avoided after it has closed this many consecutive connections without responding. A
+ * single bad request is unlikely to cause that many failures.
  */
 const breaksInRowMin = 3
 
@@ -164,8 +172,8 @@ export class BackendPool {
   #past: PortTotals = noTotals
 
   /**
-   * Replaces the backends that may be chosen. A backend that is no longer listed stays in the pool
-   * as long as it is in use.
+   * Replaces the list of backends that can receive new connections. A backend that is no longer
+   * listed stays in the pool as long as it has connections.
    */
   set(
     addresses: readonly BackendAddress[],
@@ -182,7 +190,7 @@ export class BackendPool {
     this.sweep()
   }
 
-  /** Removes the backends that are neither in the table nor in use. */
+  /** Removes the backends that are no longer in the ingress table and have no connections. */
   sweep(): void {
     for (const backend of this.#backends.values()) {
       if (backend.isChosen || !isUnused(backend)) continue
@@ -250,12 +258,15 @@ export function noteBreak(backend: TaskBackend, nowMs: number): void {
   backend.avoidedUntilMs = nowMs + Math.min(backoffMsMin * 2 ** beyond, backoffMsMax)
 }
 
-/** Reports whether the backend has neither flows nor attempts in progress. */
+/** Reports whether the backend has no open connections and no connection attempts in progress. */
 export function isUnused(backend: TaskBackend): boolean {
   return backend.flows.size === 0 && backend.connecting === 0
 }
 
-/** Leaves out the backends that refuse or break connections. If all of them refuse, returns them all. */
+/**
+ * Filters out the backends that have recently refused connections or closed them without
+ * responding. If all backends refuse connections, returns all of them.
+ */
 function healthiest(candidates: readonly TaskBackend[], nowMs: number): readonly TaskBackend[] {
   const taking = candidates.filter((backend) => backend.backoffUntilMs <= nowMs)
   if (taking.length === 0) return candidates
@@ -263,7 +274,10 @@ function healthiest(candidates: readonly TaskBackend[], nowMs: number): readonly
   return fit.length * 2 >= taking.length ? fit : taking
 }
 
-/** Returns the candidate with the highest rendezvous weight for the client. */
+/**
+ * Returns the backend that rendezvous hashing selects for the client, which is the one with the
+ * highest hash value.
+ */
 function highest(candidates: readonly TaskBackend[], client: string): TaskBackend | undefined {
   // A dual-stack socket reports an IPv4 client as ::ffff:1.2.3.4.
   const seed = hash(client.replace(/^::ffff:(?=\d+\.)/, ''))
@@ -278,7 +292,7 @@ function highest(candidates: readonly TaskBackend[], client: string): TaskBacken
   return best
 }
 
-/** FNV-1a. */
+/** Computes the FNV-1a hash of the text. */
 function hash(text: string): number {
   let value = 0x811c9dc5
   for (let at = 0; at < text.length; at++) {

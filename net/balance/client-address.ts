@@ -51,17 +51,21 @@ export type HiddenReason = keyof typeof hiddenReasons
 export type SourceChoice = { readonly from: string } | { readonly hidden: HiddenReason }
 
 export interface ClientAddresses {
-  /** Sets the addresses of this node's tasks, and creates the return routes for them. */
+  /**
+   * Sets the addresses of this node's tasks, and creates the routes that deliver the tasks' replies
+   * to the agent.
+   */
   readonly setTargets: (targets: readonly string[]) => void
   readonly sourceFor: (client: string, target: string) => SourceChoice
   /**
-   * Records that a task responded to a connection from the node's address, but not to one from the
-   * client's address. Client addresses are then not used for that task for a minute.
+   * Records that a task answered a connection from the node's address, but not one from the
+   * client's address. For the next minute, connections to that task use the node's address as their
+   * source.
    */
   readonly noteNoReturnRoute: (target: string) => void
   /**
-   * Recreates the rules if another program has removed any of them. Returns false if none were
-   * missing.
+   * Recreates the nftables and routing rules if another program has removed any of them. Returns
+   * false if none were missing.
    */
   readonly repair: () => boolean
   /** Removes the rules. */
@@ -72,11 +76,15 @@ const tableName = 'skep-ingress'
 /** The number of the routing table, chosen so that other programs are unlikely to use it. */
 const routeTable = 21_323
 /**
- * This priority places our rule before the catch-all rules of VPNs. That does not affect a VPN,
- * because our rule matches only our own bridge and mark.
+ * This priority places our routing rule before the catch-all rules of VPNs. VPN traffic is not
+ * affected, because our rule matches only packets that come from a container bridge and carry our
+ * mark.
  */
 const rulePriority = 1_000
-/** A bit that Kubernetes, Calico, Cilium, Tailscale and WireGuard leave alone by default. */
+/**
+ * A bit of the packet mark that Kubernetes, Calico, Cilium, Tailscale and WireGuard do not use by
+ * default.
+ */
 const defaultMarkBit = 0x2000
 const loopbackIndex = 1
 /**
@@ -85,7 +93,10 @@ const loopbackIndex = 1
  * soon as a task is attached to it.
  */
 const containerBridges = /^(docker\d+|br-[0-9a-f]{12}|docker_gwbridge|skep\d+|sk-[0-9a-z]+)$/
-/** The subnets are read again when a new client arrives and the cached list is older than this. */
+/**
+ * The list of container subnets is read again when a new client arrives and the cached list is
+ * older than this.
+ */
 const subnetsMsMax = 10_000
 const noReturnRouteMs = 60_000
 /** The maximum number of client addresses for which the result of the subnet check is cached. */
@@ -105,11 +116,14 @@ class TransparentAddresses {
   readonly #nowMs: () => number
   readonly #markBit: number
   /**
-   * Undefined until the first call of `setTargets`, which must also remove rules that an earlier
-   * agent left behind.
+   * The addresses of this node's tasks. It is undefined until the first call of `setTargets`. That
+   * call must also remove the kernel rules that an earlier run of the agent left behind.
    */
   #targets: ReadonlySet<string> | undefined
-  /** The task addresses whose bridge has the rules for a return route. */
+  /**
+   * The addresses of the tasks whose replies can be routed back to the agent, because the rules for
+   * their bridge are installed.
+   */
   #ready: ReadonlySet<string> = new Set()
   /** The bridges for which rules are installed. */
   #bridges: readonly string[] | undefined
@@ -252,8 +266,8 @@ function readLinkSubnets(): readonly LinkSubnet[] {
   const netlink = new Netlink()
   try {
     const addresses = netlink.addresses()
-    // Only links with an address are queried. This saves many queries, because every container adds
-    // a link and most of those links have no address.
+    // Only network interfaces with an IP address are queried. This saves many queries, because
+    // every container adds an interface and most of those interfaces have no address.
     const indexes = new Set(
       addresses.filter(({ scope }) => scope !== 'link').map(({ index }) => index),
     )
@@ -269,16 +283,16 @@ function readLinkSubnets(): readonly LinkSubnet[] {
 }
 
 /**
- * Reports whether the address is in fe80::/10, where the same address can mean a different host on
- * each link.
+ * Reports whether the address is link-local (fe80::/10). Such an address can mean a different host
+ * on each network interface.
  */
 function isLinkLocal({ version, value }: Ip): boolean {
   return version === 6 && value >> 118n === 0x3fan
 }
 
 /**
- * Installs the rules for exactly these bridges. All other rules are removed, including those of an
- * earlier agent.
+ * Installs the rules that route replies from these bridges back to the agent. Skep's rules for all
+ * other bridges are removed, including those from an earlier run of the agent.
  */
 function setRules(bridges: readonly string[], bit: number): void {
   const netlink = new Netlink()
@@ -356,7 +370,7 @@ function setReturnRoutes(
     for (const rule of found) if (!isRight(rule)) netlink.removeRule(rule)
     if (bridges.length === 0 && found.length > 0) netlink.removeRoute(route)
   } catch (error) {
-    // A kernel without IPv6 has no IPv6 clients, so it needs no IPv6 return route.
+    // A kernel without IPv6 has no IPv6 clients, so it needs no route for replies to them.
     if (version === 4 || !hasErrno(error, 'EAFNOSUPPORT', 'ENOTSUP', 'ENODEV')) throw error
   }
 }

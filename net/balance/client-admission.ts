@@ -8,8 +8,8 @@ import type { ClientFlow } from './backend.ts'
 import type { PortOptions } from './published-port.ts'
 
 /**
- * When the port is full, connections that have been open for this long without carrying any data
- * are closed.
+ * When the port has reached its connection limit, connections that have been open for this long
+ * without carrying any data are closed.
  */
 const silentMsMax = 10_000
 

@@ -34,7 +34,10 @@ import { TunnelDatagrams } from './mesh/tunnel-datagrams.ts'
 import type { PortOptions, PortState, ProtocolPort } from './published-port.ts'
 import { type RelayTools, relayTools } from './relay-tools.ts'
 
-/** The number of batches that one socket receives before other descriptors are served. */
+/**
+ * The maximum number of datagram batches that are read from one socket before other sockets are
+ * served.
+ */
 const batchesPerTurn = 8
 
 /** Identifies a client's address and port. */
@@ -48,7 +51,10 @@ interface Client extends ClientAddress {
 interface DatagramFlow extends ClientFlow {
   /** Returns the number of datagrams that the client has sent. */
   readonly received: () => number
-  /** True if `send` may be called in a callback of the poller, which the multiplexer does not allow. */
+  /**
+   * True if it is safe to call `send` from a callback of the poller. It is not safe if the
+   * datagrams go through the multiplexer.
+   */
   readonly isPolled: boolean
   readonly send: (data: Uint8Array) => void
 }
@@ -87,8 +93,9 @@ export class UdpPort implements ProtocolPort {
   }
 
   /**
-   * Ends the flows of tasks that have left the table without being drained, so that each client moves to another task
-   * with its next datagram. Call this after every change to the pool.
+   * Ends the UDP flows to tasks that were removed from the ingress table without being drained. The
+   * next datagram of each affected client then goes to another task. Call this after every change
+   * to the backend pool.
    */
   wake(isDraining: (backend: TaskBackend) => boolean): void {
     for (const backend of this.pool.all()) {
@@ -115,9 +122,10 @@ export class UdpPort implements ProtocolPort {
   }
 
   /**
-   * Forwards the datagrams of another node's client to a task on this node, until the returned pipe
-   * is closed. If `isPolled` is true, the event handlers may be called from callbacks of the
-   * poller. Throws with the errno if the task is unreachable.
+   * Forwards datagrams to a task on this node, for a client that has contacted another node.
+   * Forwarding continues until the returned pipe is closed. If `isPolled` is true, it is safe to
+   * call the event handlers from callbacks of the poller. Throws with the errno if the task is
+   * unreachable.
    */
   carry(
     backend: TaskBackend,
@@ -264,7 +272,7 @@ export class UdpPort implements ProtocolPort {
         : this.#openRemote(place, client, events)
     const flow: DatagramFlow = {
       activeAtMs: () => meter.activeAtMs(),
-      // A datagram does not have to be answered.
+      // A UDP client never counts as waiting for a response, because not every datagram gets one.
       isAwaited: () => false,
       received: () => received,
       isPolled: upstream instanceof PolledDatagrams || upstream instanceof TunnelDatagrams,

@@ -1,7 +1,7 @@
-// Limits the number of connections according to the file descriptors that the process may open.
-// Each connection needs two descriptors, and some are reserved for the rest of the agent. A client
-// above the limit is rejected immediately, so that it can try elsewhere instead of waiting for a
-// process that cannot serve it.
+// Limits the number of connections according to the process's limit on open file descriptors. Each
+// connection needs two descriptors, and some descriptors are reserved for the rest of the agent.
+// When the limit is reached, new clients are rejected immediately, so that they can try another
+// node instead of waiting.
 
 import { readFileSync } from 'node:fs'
 
@@ -15,7 +15,10 @@ const perConnection = 2
 
 export class Descriptors {
   readonly connectionsMax: number
-  /** The shared counter, through which another thread can use the same budget. */
+  /**
+   * The memory that holds the count of used descriptors. Another thread can use it to share the
+   * same limit.
+   */
   readonly shared: SharedArrayBuffer
   readonly #connections: Int32Array
 

@@ -24,11 +24,14 @@ import type { Pipe, RelayTools } from './relay-tools.ts'
 const allEvents = EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET
 const endEvents = EPOLLRDHUP | EPOLLHUP | EPOLLERR
 /**
- * After this many bytes have been moved in one direction, which takes about 0.2 ms, other
- * descriptors are served.
+ * The maximum number of bytes that are relayed in one direction before other sockets are served.
+ * Relaying this much takes about 0.2 ms.
  */
 const turnBytesMax = 512 * 1024
-/** After several consecutive reads of this size, a direction uses splice until its reads become small again. */
+/**
+ * After several consecutive reads of at least this size, the relay switches to splice(2) for that
+ * direction. It switches back when the reads become small again.
+ */
 const largeReadBytes = 16 * 1024
 const largeReadsMin = 4
 
@@ -43,9 +46,15 @@ class Direction {
   largeReads = 0
   /** The number of bytes moved since the poller last started to serve this direction. */
   movedBytes = 0
-  /** The receiver is full. Epoll reports when it becomes writable. */
+  /**
+   * True while the receiving socket's buffer is full. Epoll reports when that socket becomes
+   * writable again.
+   */
   isBlocked = false
-  /** Epoll has reported the end of the stream, so reading continues even after a short read. */
+  /**
+   * True once epoll has reported the end of the stream. The relay must then keep reading until it
+   * reaches the end, even if a read returns fewer bytes than requested.
+   */
   isEnding = false
   hasEnded = false
   /** The half-close has been forwarded. */
@@ -99,7 +108,8 @@ export class FastRelay extends FlowMeter implements ClientFlow, PolledDescriptor
     // On a busy node, the client may have sent data that has not been read yet.
     if (!this.#up.isBlocked) this.#pump(this.#up)
     if (!this.#isOpen || (this.isAwaited() && !wasAwaited)) return
-    // The relay stays open while data is undelivered. The caller will try again.
+    // The relay is closed only if all data has been delivered. Otherwise the caller asks it to
+    // close again later.
     if (!this.#up.isBlocked && !this.#down.isBlocked) this.#close(false)
   }
 
@@ -111,8 +121,8 @@ export class FastRelay extends FlowMeter implements ClientFlow, PolledDescriptor
     const isClient = fd === this.#up.from
     const out = isClient ? this.#up : this.#down
     const into = isClient ? this.#down : this.#up
-    // The relay no longer reads from a side that has half-closed. If that side then resets the
-    // connection, only this event shows it.
+    // The relay no longer reads from a socket whose peer has half-closed. If that peer then resets
+    // the connection, EPOLLERR is the only sign of the reset.
     if ((events & EPOLLERR) !== 0 && out.hasEnded) return this.#close(true)
     if ((events & endEvents) !== 0) out.isEnding = true
     if ((events & EPOLLOUT) !== 0 && into.isBlocked) {
@@ -182,7 +192,8 @@ export class FastRelay extends FlowMeter implements ClientFlow, PolledDescriptor
       direction.rest = calls.bytes(read).slice(Math.max(0, sent))
       return this.#block(direction)
     }
-    // A short read has emptied the socket, but the end of the stream may still have to be read.
+    // A read that does not fill the buffer has emptied the socket. Another read is needed only if
+    // epoll has reported the end of the stream.
     return read === bufferBytes || direction.isEnding
   }
 

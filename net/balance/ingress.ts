@@ -66,10 +66,10 @@ export interface Ingress {
   /** Replaces the table of host names. */
   readonly setHosts: (table: HostTable) => void
   /**
-   * Removes a task from the table immediately and permanently, and closes each of its connections
-   * that has been idle for 2 s. Resolves when all connections of the task have closed, or at
-   * `deadlineMs` (Unix time) at the latest. TCP connections that are still busy at the deadline
-   * stay open until the task stops.
+   * Removes a task from the ingress table immediately and permanently, and closes each of its
+   * connections that has been idle for 2 s. Resolves when all connections of the task have closed,
+   * or at `deadlineMs` (Unix time) at the latest. TCP connections that are still busy at the
+   * deadline stay open until the task stops.
    */
   readonly drain: (taskId: TaskId, deadlineMs: number) => Promise<void>
   /**
@@ -81,18 +81,24 @@ export interface Ingress {
   readonly hostStats: () => readonly HostStats[]
   /**
    * Relays a client connection from another node to a task on this node, and calls `onConnected`
-   * when the task has accepted the connection. If the task accepts no connections on this node,
-   * rejects with `unavailable` without reading from the client.
+   * when the task has accepted the connection. If the task cannot be reached on this node, the
+   * promise rejects with `unavailable`, and no data has been read from the client.
    */
   readonly carry: (to: MeshTarget, client: Duplex, onConnected: () => void) => Promise<void>
-  /** Like `carry`, for a stream of a tunnel. The result is sent to the other node. */
+  /**
+   * Like `carry`, for a client connection that arrives through a tunnel. The other node is told
+   * whether the task has accepted the connection.
+   */
   readonly carryStream: (tunnel: IngressTunnel, id: number, to: MeshTarget) => void
   /**
    * Like `carry`, for datagrams. Throws `unavailable`, and calls `onFailed` later if the flow to
    * the task fails.
    */
   readonly carryDatagrams: (to: MeshTarget, events: DatagramEvents) => DatagramPipe
-  /** Like `carryDatagrams`, for a flow of a tunnel. The result is sent to the other node. */
+  /**
+   * Like `carryDatagrams`, for datagrams that arrive through a tunnel. The other node is told if
+   * the task cannot be reached.
+   */
   readonly carryFlow: (tunnel: IngressTunnel, id: number, to: MeshTarget) => void
   /**
    * Restores kernel rules that other programs have removed, and returns descriptions of the
@@ -145,8 +151,8 @@ export function createIngress(
     ...defined({ markBit }),
   })
   const limits = { ...defaultLimits, ...options.limits }
-  // The limit on open files is read now. Reading it needs a descriptor, and none may be free when
-  // the first client arrives.
+  // The limit on open files is read in advance. Reading it needs a free file descriptor, and there
+  // might be none when the first client arrives.
   const descriptors = new Descriptors()
   return new NodeIngress({ ...options, clients, limits, descriptors }).port()
 }
@@ -162,14 +168,14 @@ class NodeIngress {
   /** Ports that were removed from the table but still have open connections. */
   readonly #leaving = new Set<ProtocolPort>()
   /**
-   * The tasks that were drained. They are remembered because a table that was computed before the
-   * drain may still list them.
+   * The tasks that were drained. They are remembered so that they get no new connections, even if
+   * an outdated ingress table still lists them.
    */
   readonly #drained = new Set<TaskId>()
   readonly #closing = new AbortController()
   /**
-   * An index that is built on demand, when the first client arrives from another node after a table
-   * change.
+   * An index of the ports that can reach each local task. A change to the ingress table discards
+   * it, and it is rebuilt when another node next forwards a client.
    */
   #carriers: Carriers | undefined
   #sweeping: Promise<void> | undefined
@@ -335,7 +341,10 @@ class NodeIngress {
     port.wake((backend) => this.#drained.has(backend.place.taskId))
   }
 
-  /** Returns the connectors and UDP ports that can relay another node's client to the target. */
+  /**
+   * Returns the TCP connectors and UDP ports that can reach the target task, for a client that
+   * another node has forwarded.
+   */
   #carriersOf(to: MeshTarget): {
     readonly streams: readonly TaskConnector[]
     readonly datagrams: readonly UdpPort[]
@@ -356,7 +365,8 @@ class NodeIngress {
   }
 
   /**
-   * Forgets a drained task that is no longer in any table, unless the task still has connections.
+   * Forgets a drained task once neither the port table nor the host name table lists it and it has
+   * no connections.
    */
   #forget(taskId: TaskId): void {
     if (backendsOf(taskId, this.#owners()).length === 0) this.#drained.delete(taskId)
@@ -374,8 +384,8 @@ class NodeIngress {
       if (isOver || signal.aborted) return
       const nowMs = this.#clock.nowMs()
       const isLate = nowMs >= deadlineMs
-      // Connections for host names are skipped, because the web thread on the client's node closes
-      // them between requests.
+      // Connections that were routed by host name are skipped. The web thread on the node that
+      // accepted the client closes them between requests.
       for (const flow of backendsOf(taskId, this.#ports()).flatMap(({ flows }) => [...flows])) {
         const isIdle = nowMs - flow.activeAtMs() >= this.#limits.drainIdleMs
         if (isIdle && !flow.isAwaited()) flow.end()
@@ -444,7 +454,10 @@ interface Carriers {
   readonly datagrams: ReadonlyMap<string, readonly UdpPort[]>
 }
 
-/** Groups the owners by the local tasks and target ports that their pools contain. */
+/**
+ * Groups TCP connectors or UDP ports by the local backends in their pools. A backend is identified
+ * by its task and target port.
+ */
 function byTarget<Owner extends PoolOwner>(
   owners: readonly Owner[],
 ): ReadonlyMap<string, readonly Owner[]> {

@@ -1,6 +1,6 @@
-// The listening socket of a published TCP port. It accepts clients in the poller, and pauses while
-// the process has no free descriptors. The socket can be lent to the web thread, which then accepts
-// the clients instead.
+// The listening socket of a published TCP port. Clients are accepted in callbacks of the poller.
+// Accepting pauses while the process has no free file descriptors. The socket can be lent to the
+// web thread, which then accepts the clients instead.
 
 import { CodedError, hasCode } from '../../core/base/error.ts'
 import { EAGAIN } from '../linux/constants.ts'
@@ -61,8 +61,9 @@ export class TcpListener {
   }
 
   /**
-   * Stops accepting and returns a duplicate of the descriptor, which the caller must close. Returns undefined and changes
-   * nothing if the listener is closed or already lent, or if no descriptor is free.
+   * Lends the listening socket to another thread. Stops accepting clients here, and returns a
+   * duplicate of the descriptor, which the caller must close. Returns undefined and changes nothing
+   * if the listener is closed or already lent, or if no descriptor is free.
    */
   lend(): number | undefined {
     if (this.#fd === undefined || this.#isLent) return undefined

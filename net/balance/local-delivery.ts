@@ -86,7 +86,9 @@ export function openTaskDescriptor(
   return { target, fd, hidden: 'hidden' in source ? source.hidden : 'unsupported' }
 }
 
-/** Counts a connection whose task does not see the client's address. */
+/**
+ * Counts a connection in which the task sees the node's address instead of the client's address.
+ */
 export function noteHidden(backend: TaskBackend, reason: HiddenReason | undefined): void {
   if (reason === undefined) return
   backend.hidden.set(reason, (backend.hidden.get(reason) ?? 0) + 1)

@@ -10,8 +10,8 @@ import { type ProxiedPair, parseProxyHeader } from './proxy-protocol.ts'
 import type { RelayTools } from './relay-tools.ts'
 
 /**
- * A valid header has no address pair if the load balancer opened the connection for itself, as in a
- * health check.
+ * The result of reading a PROXY header. A valid header contains no addresses if the load balancer
+ * opened the connection for itself, as in a health check.
  */
 export type HeaderResult =
   | { readonly type: 'header'; readonly pair: ProxiedPair | undefined }
@@ -25,8 +25,9 @@ export function readProxyHeader(
   { fd, timeoutMs }: { readonly fd: number; readonly timeoutMs: number },
   settle: (result: HeaderResult) => void,
 ): void {
-  // Reading starts after the poller's current batch of events. That batch may still contain an end
-  // event for a closed descriptor that had the same number.
+  // Reading starts only after the poller has handled its current batch of events. Descriptor
+  // numbers are reused, so that batch may still contain an end-of-stream event for a closed socket
+  // with the same number.
   poller.soon(() => {
     const finish = (result: HeaderResult): void => {
       clearTimeout(timer)
@@ -47,7 +48,10 @@ export function readProxyHeader(
   })
 }
 
-/** Returns undefined if more bytes are needed and can still arrive. */
+/**
+ * Reads the PROXY header from the socket. Returns undefined if the header is incomplete and more
+ * bytes can still arrive.
+ */
 function takeHeader(calls: SocketCalls, fd: number, hasEnded: boolean): HeaderResult | undefined {
   const count = calls.peek(fd)
   if (count === -EAGAIN) return undefined

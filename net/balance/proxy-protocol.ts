@@ -23,7 +23,10 @@ export interface ProxiedPair {
 export interface ProxyHeader {
   /** The length of the header in bytes. The client's data follows the header. */
   readonly length: number
-  /** Absent if the connection is the load balancer's own, or if the header names no client. */
+  /**
+   * Absent if the load balancer opened the connection for itself, as in a health check, or if the
+   * header names no client.
+   */
   readonly pair?: ProxiedPair
 }
 

@@ -44,7 +44,10 @@ type Borrower = (fd: number) => void
 /** An admitted client that has no relay yet. */
 interface Arrival extends ConnectRequest {
   readonly fd: number
-  /** The address under which the client was admitted. Behind a load balancer, this is the balancer's address. */
+  /**
+   * The address that is used for the limit on connections per client. Behind a load balancer, this
+   * is the balancer's address.
+   */
   readonly peerAddress: string
   /** The address that the client connected to, if a load balancer has reported it. */
   readonly destination?: ClientAddress
@@ -102,19 +105,22 @@ export class TcpPort implements ProtocolPort {
 
   expire(nowMs: number): void {
     this.connector.expire(nowMs)
-    // The listener is lent again, because an earlier attempt may have failed when no descriptor was
-    // free.
+    // The listening socket is offered to the web thread again. An earlier attempt may have failed
+    // because no file descriptor was free.
     if (this.#borrower !== undefined) this.lend(this.#borrower)
   }
 
-  /** Call this after every change to the pool. */
+  /**
+   * Lets the clients that are waiting for a backend try again. Call this after every change to the
+   * backend pool.
+   */
   wake(): void {
     this.connector.wake()
   }
 
   /**
-   * Lets the borrower accept the clients as soon as the port is listening. If `borrower` is
-   * undefined, the port accepts its clients itself again.
+   * Lends the listening socket to `borrower` as soon as the port is listening. The borrower then
+   * accepts the clients. If `borrower` is undefined, the port accepts its clients itself again.
    */
   lend(borrower: Borrower | undefined): void {
     this.#borrower = borrower
@@ -123,7 +129,10 @@ export class TcpPort implements ProtocolPort {
     if (fd !== undefined) borrower(fd)
   }
 
-  /** Serves a client that the borrower has accepted but not read. If this returns false, the caller keeps the descriptor. */
+  /**
+   * Serves a client that the web thread has accepted and handed back without consuming its data. If
+   * this returns false, the caller still owns the descriptor.
+   */
   takeBack(fd: number, peer: SocketAddress): boolean {
     if (this.#listener === undefined) return false
     this.#serve(fd, peer)
@@ -178,8 +187,9 @@ export class TcpPort implements ProtocolPort {
         pair === undefined
           ? balancer
           : { ...balancer, client: pair.source, destination: pair.destination }
-      // Health checks often reset the connection right after the header, and must not then keep
-      // waiting for a backend. No events are requested, because epoll always reports a reset.
+      // The socket is watched so that the search for a backend stops if the client resets the
+      // connection. Health checks often do that right after the PROXY header. No event types are
+      // requested, because epoll always reports a reset.
       const isWatched = tools.poller.add(fd, EPOLLET, { onReady: () => pending.cancel() })
       const pending = this.connector.connect(arrival, (upstream) => {
         if (isWatched) tools.poller.remove(fd)

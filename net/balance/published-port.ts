@@ -18,8 +18,9 @@ export interface IngressLimits {
   readonly connectionsPerPortMax: number
   readonly connectTimeoutMs: number
   /**
-   * How long a connection waits for a backend to appear or respond. This is longer than it takes to
-   * replace a service's only task, or to retry a connection attempt that was lost on a bad network.
+   * How long a client connection waits for a backend to appear or respond. The wait is long enough
+   * for a service's only task to be replaced. It also allows a lost connection attempt to be
+   * retried on a bad network.
    */
   readonly holdMs: number
   readonly tcpIdleMs: number
@@ -81,6 +82,8 @@ export interface PortOptions {
   readonly limits: IngressLimits
   readonly mesh: MeshDialer
   readonly clients: ClientAddresses
-  /** The descriptor budget of the process, which all ports share. */
+  /**
+   * The limit on the file descriptors that connections can use. All ports of the process share it.
+   */
   readonly descriptors: Descriptors
 }

@@ -12,8 +12,8 @@ import { SocketCalls } from '../linux/sockets/socket-calls.ts'
 import { Memory } from '../native/memory.ts'
 
 /**
- * The maximum number of empty pipes that are kept for reuse. A stream holds a pipe only while its
- * receiver is full.
+ * The maximum number of empty kernel pipes that are kept for reuse with splice(2). A connection
+ * keeps a pipe only while its receiving socket is full.
  */
 const sparePipesMax = 32
 
@@ -57,7 +57,10 @@ export class RelayTools {
 
 let shared: RelayTools | undefined
 
-/** Returns the shared tools, and creates them on first use. Throws `unavailable` if the poller gets no descriptor. */
+/**
+ * Returns the shared poller and buffers, and creates them on first use. Throws `unavailable` if no
+ * file descriptor is free for the poller.
+ */
 export function relayTools(): RelayTools {
   shared ??= new RelayTools(new Poller(), new SocketCalls())
   return shared

@@ -1,8 +1,9 @@
-// The relay for connections that cross the multiplexer, whose streams are Node streams. The multiplexer is used for older
-// agents, for nodes that only a manager can reach, and until a tunnel is established.
+// The relay for connections that pass through the multiplexer, which provides Node.js streams. The
+// multiplexer is used in three cases: the other agent is older, only a manager can reach the other
+// node, or the tunnel is not established yet.
 //
-// The relay preserves TCP semantics: it forwards a half-close as a half-close and a reset as a reset, and it stops
-// reading from one side while the other side is full.
+// The relay preserves TCP semantics: it forwards a half-close as a half-close and a reset as a
+// reset, and it stops reading from one side while the other side is full.
 
 import type { Socket, SocketConstructorOpts } from 'node:net'
 import type { Duplex } from 'node:stream'
@@ -13,7 +14,10 @@ import { type ClientFlow, FlowMeter, type TaskBackend } from './backend.ts'
 import { reset } from './mesh/mesh.ts'
 
 const keepAliveMs = 60_000
-/** How long the peers may take to close their sides after `end`. */
+/**
+ * How long the client and the task have to close their sides of the connection after `end` is
+ * called.
+ */
 const endMs = 1_000
 
 export interface StreamRelayPlan {
@@ -50,8 +54,9 @@ export class StreamRelay extends FlowMeter implements ClientFlow {
       this.#endedAtMs = nowMs
       for (const side of this.#sides) side.end()
     } else if (nowMs - this.#endedAtMs >= endMs) {
-      // The peers have not closed their sides in time, so the sockets are destroyed. A connection
-      // pool often does not notice that a connection has ended until it uses that connection again.
+      // The client or the task has not closed its side in time, so both sockets are destroyed. This
+      // is common with connection pools, which often do not notice a closed connection until they
+      // use it again.
       for (const side of this.#sides) side.destroy()
     }
   }

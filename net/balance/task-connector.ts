@@ -49,8 +49,9 @@ const retryMs = 250
  */
 const answerMs = 500
 /**
- * The number of attempts to connect from the client's address. One dropped SYN does not prove that
- * the return route is missing, so there is a second attempt.
+ * The number of attempts to connect to a task with the client's address as the source. A timeout
+ * can mean that the task's replies are not routed back to the agent, but it can also mean that one
+ * SYN was dropped. There is therefore a second attempt.
  */
 const clientAddressTries = 2
 /**
@@ -64,7 +65,7 @@ export type ConnectorOptions = Pick<PortOptions, 'clock' | 'limits' | 'mesh' | '
 
 export interface ConnectRequest {
   readonly client: ClientAddress
-  /** This task is chosen only if there is no other. */
+  /** A task to avoid. It is chosen only if no other task is available. */
   readonly avoided?: TaskId | undefined
   /**
    * If set, only this backend is dialed, and only once. The node that accepted the client is
@@ -100,8 +101,8 @@ class Search implements PendingConnect {
   /** Present while the client is waiting for a backend. */
   hold: AbortController | undefined
   /**
-   * If true, further attempts do not use tunnels. It is set after a timeout, because a tunnel can
-   * be dead for some seconds before it is closed.
+   * If true, further attempts use the multiplexer instead of a tunnel. It is set after an attempt
+   * through a tunnel has timed out, because it takes some seconds to detect that a tunnel is dead.
    */
   avoidsTunnels = false
   isCanceled = false
@@ -120,14 +121,18 @@ class Search implements PendingConnect {
   }
 }
 
-/** A dial from the node's own address, which hides the client's address from the task. */
+/**
+ * A connection attempt that uses the node's own address as the source, so the task does not see the
+ * client's address.
+ */
 interface HiddenDial {
   readonly to: SocketAddress
   readonly timeoutMs: number
   readonly reason: HiddenReason
   /**
-   * Set if the task did not answer a dial from the client's address. If the task answers this dial,
-   * it has no return route to the client.
+   * Set if the task did not answer an earlier attempt that used the client's address as the source.
+   * If the task answers this attempt, its replies to the client's address are evidently not routed
+   * back to the agent.
    */
   readonly isAfterSilence?: true
 }
@@ -154,9 +159,10 @@ export class TaskConnector {
   }
 
   /**
-   * Connects to a task and calls `settle` exactly once, possibly before returning and possibly in a callback of the
-   * poller. The argument is undefined if no task answered in time. Otherwise `settle` owns the upstream, and must either
-   * close it or add a flow to its backend before returning.
+   * Connects to a task and calls `settle` exactly once. That call can happen before this method
+   * returns, or in a callback of the poller. `settle` receives undefined if no task answered in
+   * time. Otherwise it receives the connection and owns it. Before `settle` returns, it must either
+   * close the connection or add it to the backend's `flows`.
    */
   connect(request: ConnectRequest, settle: Settle): PendingConnect {
     const { clock, limits } = this.#options
@@ -194,8 +200,9 @@ export class TaskConnector {
     }
     await new Promise<void>((resolve, reject) => {
       this.connect({ client: from, only: backend }, (upstream) => {
-        // This code may run in a callback of the poller. `setImmediate` then also makes Node run
-        // the `nextTick` callbacks that the streams have queued.
+        // This code may run in a callback of the poller, after which Node does not run the
+        // `nextTick` callbacks that streams have queued. Calling `setImmediate` makes Node run
+        // them.
         try {
           join(upstream)
           setImmediate(resolve)
@@ -217,7 +224,8 @@ export class TaskConnector {
     const abandon = (): void => {
       isWanted = false
     }
-    // If any frame arrives before the outcome has been sent, the client has disconnected.
+    // The other node sends no data before it learns whether the task has accepted the connection.
+    // Any earlier frame therefore means that the client has disconnected.
     tunnel.use(id, { onFrame: abandon, onLost: abandon })
     this.connect({ client: from, only: backend }, (upstream) => {
       if (upstream === undefined) {
@@ -247,7 +255,10 @@ export class TaskConnector {
     })
   }
 
-  /** Counts a stream relay as a flow of its backend until the connection to the task has closed. */
+  /**
+   * Counts the relay as an open connection of its backend until the connection to the task has
+   * closed.
+   */
   track(relay: StreamRelay, upstream: Duplex): void {
     relay.backend.flows.add(relay)
     if (upstream.closed) this.#untrack(relay)
@@ -265,8 +276,9 @@ export class TaskConnector {
     for (const backend of this.pool.all()) {
       for (const flow of [...backend.flows]) {
         if (nowMs - flow.activeAtMs() < idleMs) continue
-        // The connection counts as broken. Otherwise a task that never responds would have the
-        // fewest connections and be chosen first.
+        // An idle connection whose client is still waiting counts as a failure of the task.
+        // Otherwise a task that never responds would have the fewest connections and be chosen
+        // first.
         if (flow.isAwaited()) noteBreak(backend, nowMs)
         flow.destroy()
       }
@@ -310,7 +322,8 @@ export class TaskConnector {
     const leftMs = search.giveUpAtMs - nowMs
     const isFull = this.#held.size >= limits.connectionsPerPortMax
     if (leftMs <= 0 || this.#isClosed || isFull) return search.settle(undefined)
-    // If there is no backend at all, only a change to the pool can help.
+    // If there is no backend at all, periodic retries are useless. The client then waits until the
+    // backend pool changes or its time runs out.
     const waitMs = search.failed === undefined ? leftMs : Math.min(leftMs, retryMs)
     const hold = new AbortController()
     const resume = (): void => {
@@ -341,7 +354,8 @@ export class TaskConnector {
 
   #succeed(search: Search, upstream: Upstream): void {
     noteSuccess(upstream.backend)
-    // The attempt is counted until `settle` has added its flow, so that the backend never appears unused in between.
+    // The connection attempt stays counted until `settle` has registered the new connection.
+    // Otherwise the backend would briefly appear to be unused.
     search.settle(upstream)
     this.#endAttempt(upstream.backend)
   }
@@ -368,9 +382,10 @@ export class TaskConnector {
   }
 
   /**
-   * Dials from the client's address if possible. The return route may be missing unexpectedly, for
-   * example in a container that has its own routes. If the task does not answer, it is therefore
-   * dialed from the node's address too.
+   * Connects to a task on this node, with the client's address as the source if possible. The
+   * task's replies to that address might not reach the agent, for example if the container has its
+   * own routes. If the task does not answer, the node's address is therefore tried as the source
+   * too.
    */
   #dialLocal(search: Search, backend: TaskBackend, place: LocalBackend, tries: number): void {
     const client = search.request.client.address
@@ -414,11 +429,13 @@ export class TaskConnector {
     tunnel: IngressTunnel,
   ): void {
     const timer = setTimeout(() => {
-      // The stream is dropped before the reset is sent. Sending can break the tunnel, which would
-      // call `onLost` and start a second attempt in addition to the one below.
+      // The stream is unregistered before the reset frame is sent, because sending can make the
+      // tunnel fail. A registered stream would then get `onLost`, which would start a second retry
+      // in addition to the one below.
       tunnel.drop(id)
       tunnel.send(frame.reset, id)
-      // The backend is not excluded from the search, because the tunnel may be at fault.
+      // The backend can still be chosen again for this client, because the timeout may be the fault
+      // of the tunnel.
       const nowMs = this.#options.clock.nowMs()
       search.avoidsTunnels = true
       noteFailure(backend, nowMs)

@@ -23,7 +23,7 @@ export function createAsyncQueue<T>(options: AsyncQueueOptions<T>): AsyncQueue<T
   return {
     push: (item) => {
       if (items.length >= itemsMax) items = [summary]
-      // A summary item is not queued directly after another summary item.
+      // The item that marks an overflow (`summary`) is never queued twice in a row.
       if (item !== summary || items.at(-1) !== summary) items.push(item)
       wake()
     },

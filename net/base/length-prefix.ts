@@ -21,7 +21,8 @@ export class FrameReader {
   push(data: Uint8Array): void {
     const held = this.#bytes.subarray(this.#from, this.#to)
     if (this.#to + data.length > this.#bytes.length) {
-      // Doubling the size avoids a copy for every byte of a message that arrives byte by byte.
+      // The new buffer has twice the needed size. Otherwise a message that arrives byte by byte
+      // would be copied again for every byte.
       this.#bytes = Buffer.alloc(2 * (held.length + data.length))
       this.#bytes.set(held)
       this.#from = 0

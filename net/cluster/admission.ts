@@ -20,9 +20,14 @@ import { FairShare } from '../../core/base/fair-share.ts'
 import type { SteadyClock } from '../base/clock.ts'
 
 export interface AdmissionLimits {
-  /** The maximum number of connections in a handshake. Each costs a socket and up to 64 KiB. */
+  /**
+   * The maximum number of connections whose handshake has not finished. Each uses a socket and up
+   * to 64 KiB of memory.
+   */
   readonly halfOpenMax: number
-  /** The sustained rate. One handshake takes half a millisecond of CPU time. */
+  /**
+   * The maximum sustained rate of handshakes. One handshake takes half a millisecond of CPU time.
+   */
   readonly handshakesPerSecond: number
   /** The maximum number of handshakes in one iteration of the event loop. */
   readonly handshakesBurst: number
@@ -41,7 +46,10 @@ export interface PendingHandshake {
    * closes first.
    */
   readonly turn: () => Promise<void>
-  /** Releases the slot, after the handshake has finished or the connection has closed. */
+  /**
+   * Stops counting the connection as a pending handshake. Call this when the handshake has finished
+   * or the connection has closed.
+   */
   readonly leave: () => void
 }
 
@@ -87,8 +95,9 @@ export function createAdmission(clock: SteadyClock, limits = admissionLimits): A
       waiting.delete(pending)
       resolve()
     }
-    // Only the timer refills the bucket, so a slow iteration of the event loop cannot earn more
-    // tokens while it runs.
+    // The token bucket is refilled by a timer instead of by the elapsed time. Otherwise a slow
+    // iteration of the event loop would gain tokens while it runs, and could perform even more
+    // handshakes.
     if (tokens >= limits.handshakesBurst || cancelTimer !== undefined) return
     cancelTimer = clock.after(1_000 / limits.handshakesPerSecond, () => {
       cancelTimer = undefined

@@ -28,7 +28,10 @@ export interface BulkRoutingOptions {
    */
   readonly control: () => Mux | undefined
   readonly bulk: () => Mux | undefined
-  /** Reports whether the round trip is so long that a large message would delay other messages. */
+  /**
+   * Reports whether the round-trip time to the peer is so long that a large message would delay
+   * other messages.
+   */
   readonly isFar: () => boolean
   readonly after: (ms: number, callback: () => void) => () => void
   /** Dials a bulk connection. Returns undefined if the dial is unlikely to succeed soon. */
@@ -43,14 +46,14 @@ export interface BulkRouting {
 }
 
 /**
- * A message counts as large if its size plus the size of the already queued messages exceeds this
- * value, which is the size of one record.
+ * A message counts as large if it exceeds this size together with the messages that are already
+ * queued. The value is the size of one encrypted record.
  */
 export const bulkRoutingBytesMin = recordTargetBytes
 
 /**
- * How long messages stay on the bulk connection after the last large message. Each switch costs a
- * round trip.
+ * How long messages keep using the bulk connection after the last large message. Switching back is
+ * delayed because each switch between the control and bulk connections costs a round trip.
  */
 const lingerMs = 1_000
 
@@ -65,8 +68,8 @@ export function createBulkRouting(options: BulkRoutingOptions): BulkRouting {
     try {
       const bulk = await connecting
       if (bulk === undefined) return
-      // If the control connection fails, its messages are lost and there is nothing left to wait
-      // for.
+      // Waits until the earlier messages on the control connection have been delivered. A failure
+      // of that connection is ignored, because those messages are then lost anyway.
       await options.control()?.flushed().catch(ignoreLoss)
       if (!bulk.isUsable) return
       bulk.attachQueue(bulkQueue)

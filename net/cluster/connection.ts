@@ -22,7 +22,7 @@ export interface MemberPeer {
   readonly nodeId: NodeId
   readonly role: PeerRole
   readonly certificate: Certificate
-  /** Changes every time the peer's agent starts. */
+  /** Identifies one run of the peer's agent. The value changes every time that agent starts. */
   readonly incarnation: string
   /** The remote address of the socket. */
   readonly host: string
@@ -30,13 +30,16 @@ export interface MemberPeer {
   readonly agreement: Agreement
 }
 
-/** A node that has only a join token. */
+/** A node that is not a member of the cluster yet, and has authenticated only with a join token. */
 export interface Newcomer {
   /** The newcomer's X25519 public key, which the handshake has authenticated. */
   readonly key: Uint8Array
   /** The role that the join token grants. */
   readonly role: CertificateRole
-  /** The secret of the join token. The token may be rotated while the connection is open. */
+  /**
+   * The secret of the join token that the node presented. The cluster's token might be rotated
+   * while the connection is open.
+   */
   readonly secret: string
   readonly host: string
 }
@@ -51,8 +54,8 @@ export interface MessageHandler {
 export interface RequestHandler {
   readonly from: readonly PeerRole[]
   /**
-   * Returns the reply or a promise of the reply. A synchronous reply avoids the cost of a timer,
-   * which matters for heartbeats.
+   * Handles a request, and returns the reply or a promise of the reply. A synchronous reply needs
+   * no timeout timer, which makes frequent requests such as heartbeats cheaper.
    */
   readonly handle: (peer: MemberPeer, body: unknown, served: RequestContext) => unknown
 }
@@ -62,7 +65,7 @@ export interface StreamHandler {
   readonly handle: (peer: MemberPeer, stream: MuxStream) => Promise<void>
 }
 
-/** The handlers for incoming traffic, keyed by kind. */
+/** The handlers for incoming traffic, keyed by the kind of message. */
 export interface PeerHandlers {
   readonly messages: Readonly<Record<string, MessageHandler>>
   readonly requests: Readonly<Record<string, RequestHandler>>
@@ -100,7 +103,10 @@ export interface Connection {
   readonly connectionClass: ConnectionClass
   readonly isDialer: boolean
   readonly openedAtMs: number
-  /** Returns the peer, or undefined if the peer is a newcomer or its hello has not arrived yet. */
+  /**
+   * Returns the cluster member at the other end. Returns undefined if the other node is still
+   * joining or its hello message has not arrived yet.
+   */
   readonly peer: () => MemberPeer | undefined
   /** Updates the peer's role after the member table has changed. */
   readonly setRole: (role: PeerRole) => void
@@ -150,9 +156,9 @@ export function createConnection(options: ConnectionOptions): Connection {
 }
 
 /**
- * Returns the record size for a connection. Records are small if urgent messages may have to wait
- * behind them. A newcomer has no urgent messages and only waits for the member table, so it gets
- * the largest size.
+ * Returns the size of the encrypted records on a connection. Records are small if urgent messages
+ * might have to wait behind them. A joining node has no urgent messages and only waits for the
+ * member table, so it gets the largest size.
  */
 function recordBytesOf(proof: PeerProof): number {
   if (proof.type === 'guest') return recordBytesMax
@@ -233,7 +239,7 @@ function permitted(
   )
 }
 
-/** Returns the node ID for logging, or "guest" for a newcomer. */
+/** Returns the node ID for logging, or "guest" for a node that is still joining. */
 function nodeIdOf(proof: PeerProof): string {
   return proof.type === 'member' ? proof.certificate.nodeId : 'guest'
 }

@@ -56,7 +56,9 @@ export async function dialFirst<T>(
   addresses: readonly Address[],
   options: DialOptions & {
     readonly attempt: (address: Address, signal: AbortSignal) => Promise<T>
-    /** Closes the result of an attempt that succeeded after the winner. */
+    /**
+     * Closes the result of an attempt that succeeded after another attempt had already been chosen.
+     */
     readonly dispose: (late: T) => void
   },
 ): Promise<T> {

@@ -8,12 +8,15 @@ import { type Connection, closeGraceMs } from './connection.ts'
 
 const checkMs = 2_000
 /**
- * A ping is sent after this many checks without a received record. The next constant is the number
- * of such checks after which the connection is closed.
+ * A ping is sent after this many consecutive keepalive checks have found that nothing was received.
+ * After `silentChecksMax` such checks, the connection is closed.
  */
 const silentChecksToPing = 2
 const silentChecksMax = 6
-/** The number of idle checks before a bulk connection is closed, which amounts to one minute. */
+/**
+ * A bulk connection is closed after this many consecutive keepalive checks have found it unused.
+ * This takes one minute.
+ */
 const idleChecksMax = 30
 /**
  * How long a connection stays open after the peer has rotated its key. The delay lets the other
@@ -31,7 +34,10 @@ interface Watch {
   silentChecks: number
   messagesMoved: number
   idleChecks: number
-  /** The time at which this node noticed that the peer had replaced the key of this connection. */
+  /**
+   * The time at which this node noticed that the peer no longer uses the key that authenticated
+   * this connection.
+   */
   supersededAtMs: number | undefined
 }
 
@@ -76,8 +82,8 @@ export class Keepalive {
     const dueAtMs = this.#clock.steadyMs() + checkMs
     this.#cancelCheck = this.#clock.after(checkMs, () => {
       this.#cancelCheck = undefined
-      // If this process was suspended, the peers' data is still unread in the sockets, so the peers
-      // must not be considered dead.
+      // A late timer means that this process was suspended. The peers may have sent data in the
+      // meantime that is still unread, so they must not be considered dead.
       const wasStopped = this.#clock.steadyMs() - dueAtMs > checkMs
       for (const [connection, watch] of [...this.#watches]) {
         this.#update(connection, watch, wasStopped)

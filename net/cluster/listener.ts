@@ -32,7 +32,10 @@ export interface ListenerOptions {
 }
 
 export interface Listener {
-  /** The listening address. If port 0 was requested, this has the assigned port. */
+  /**
+   * The listening address. If port 0 was requested, this contains the port that the kernel
+   * assigned.
+   */
   readonly address: Address
   readonly counts: () => {
     readonly halfOpen: number

@@ -29,7 +29,7 @@ export interface CallOptions {
    * responds.
    */
   readonly addresses: readonly Address[]
-  /** The newcomer's key pair. */
+  /** The key pair of the joining node. */
   readonly keys: KeyPair
   readonly token: JoinToken
   readonly kind: string
@@ -86,14 +86,14 @@ async function request(
   const value = await mux
     .request(kind, body, { timeoutMs: context.leftMs(), signal })
     .catch((error: unknown) => {
-      // If the connection was lost, the request may or may not have been executed, so the manager
-      // must recognize a retry.
+      // If the connection was lost, it is unknown whether the manager executed the request. The
+      // manager must therefore be able to recognize a repeated request.
       const isLost = mux.loss !== undefined && error instanceof CodedError
       if (!isLost) throw error
       throw new CodedError(error.code, error.message, { detail: { isLost }, cause: error })
     })
-    // No other request is in progress, so the stream can be closed without sending a `leave` frame
-    // first.
+    // A `leave` frame would give other requests time to finish. There are none on this connection,
+    // so it is closed without that frame.
     .finally(() => stream.close())
   const { certificate, clusterKey, successions } = proof
   return { value, certificate, clusterKey, successions, localHost }

@@ -1,5 +1,6 @@
-// Tracks all open connections of this node, both to members and to newcomers. After the handshake,
-// the peer has 5 s to send its hello. The keepalive then monitors the connection until it closes.
+// Tracks all open connections of this node, both to cluster members and to joining nodes. After the
+// handshake, the peer has 5 s to send its hello message. keepalive.ts then monitors the connection
+// until it closes.
 
 import type { Socket } from 'node:net'
 import { CodedError } from '../../core/base/error.ts'
@@ -48,7 +49,10 @@ const newcomerMs = 60_000
 export class OpenConnections {
   readonly #options: OpenConnectionsOptions
   readonly #all = new Set<Connection>()
-  /** Maps each newcomer's connection to the function that cancels its time limit. */
+  /**
+   * Maps the connection of each joining node to the function that cancels the connection's time
+   * limit.
+   */
   readonly #newcomers = new Map<Connection, () => void>()
   readonly #keepalive: Keepalive
   readonly #isAesQuick = hasAes()
@@ -106,8 +110,9 @@ export class OpenConnections {
       ),
     )
     const opened = mux.opened().then(() => connection)
-    // The member table may have changed since the handshake. `recheck` would have missed this
-    // connection, which was not registered yet, so the connection is checked now.
+    // The member table may have changed since the handshake. A call of `recheck` in that period
+    // would have missed this connection, because it was not registered yet. The connection is
+    // therefore checked now.
     if (options.isSingleUse !== true) this.#recheck(connection)
     mux.start()
     opened.then(cancel, cancel)
@@ -115,8 +120,8 @@ export class OpenConnections {
   }
 
   /**
-   * Accepts a newcomer's connection for up to one minute, unless too many newcomers are already
-   * connected.
+   * Accepts the connection of a joining node and keeps it open for at most one minute. The
+   * connection is rejected if too many joining nodes are already connected.
    */
   openForNewcomer(stream: SecureStream, options: OpenOptions): void {
     if (this.#newcomers.size >= newcomersMax) return stream.destroy()

@@ -28,7 +28,7 @@ export class PeerConnections {
     return this.#byClass.get(connectionClass)
   }
 
-  /** Returns the connection of this class, unless either side is closing it. */
+  /** Returns the connection of this class (control or bulk), unless either side is closing it. */
   usable(connectionClass: ConnectionClass): Connection | undefined {
     const connection = this.#byClass.get(connectionClass)
     return connection?.mux.isUsable === true ? connection : undefined
@@ -47,8 +47,8 @@ export class PeerConnections {
   }
 
   /**
-   * Makes the connection the current one of its class. If an existing connection takes precedence,
-   * closes the new connection and returns false.
+   * Makes this the peer's current control or bulk connection, according to its class. If an
+   * existing connection takes precedence, closes the new connection and returns false.
    */
   add(connection: Connection, ownId: () => NodeId): boolean {
     const { connectionClass, mux, proof } = connection
@@ -71,8 +71,8 @@ export class PeerConnections {
   }
 
   /**
-   * Returns an error if a later incarnation of the peer's agent is connected, and undefined
-   * otherwise.
+   * Returns an error if `incarnation` identifies an earlier run of the peer's agent while a later
+   * run is connected. Returns undefined otherwise.
    */
   refusalOf(incarnation: string): CodedError | undefined {
     if (!this.#formerIncarnations.has(incarnation) || this.#byClass.size === 0) return undefined
@@ -87,8 +87,8 @@ export class PeerConnections {
   #isPreferred(connection: Connection, old: Connection, ownId: () => NodeId): boolean {
     if (!old.mux.isUsable) return true
     if (old.isDialer === connection.isDialer) return true
-    // A node does not dial while it has a connection. If the new connection opened much later than
-    // the old one, the peer must therefore have lost the old one.
+    // A new connection that opened much later than the old one replaces it. A node dials only when
+    // it has no connection, so the peer must have lost the old one.
     if (connection.openedAtMs - old.openedAtMs > crossingMs) return true
     return connection.isDialer === ownId() < this.#nodeId
   }

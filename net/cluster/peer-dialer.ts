@@ -54,13 +54,13 @@ const shortLivedMs = 5_000
 const closingTries = 20
 const closingMs = 25
 /**
- * The minimum time between bulk dials for one-way messages, which can fall back to the control
- * connection.
+ * The minimum time between attempts to open a bulk connection for one-way messages. In the
+ * meantime, these messages can use the control connection.
  */
 const bulkRetryMs = 5_000
 /**
- * How long large messages wait for a bulk connection. It allows several round trips on a slow
- * network.
+ * How long large messages wait for a bulk connection to open. This is enough for several round
+ * trips on a slow network.
  */
 const bulkWaitMs = 2_000
 
@@ -74,7 +74,8 @@ export class PeerDialer {
   #cancelRetry: (() => void) | undefined
   #bulkRetryAtMs = 0
   /**
-   * Whether the last bulk dial for messages failed. If so, messages do not wait for the next dial.
+   * True if the last attempt to open a bulk connection for one-way messages failed. Messages then
+   * use the control connection without waiting for the next attempt.
    */
   #hasBulkDialFailed = false
 
@@ -115,9 +116,10 @@ export class PeerDialer {
   }
 
   /**
-   * Returns a connection of the class, and dials if there is none. Rejects immediately during the
-   * backoff after a failure. If both nodes dial simultaneously, the connection that this node
-   * dialed may already be closing. This method then waits for the connection that the peer dialed.
+   * Returns the control or bulk connection to the peer, and dials if there is none. Rejects
+   * immediately during the backoff after a failure. If both nodes dial simultaneously, the
+   * connection that this node dialed may already be closing. This method then waits for the
+   * connection that the peer dialed.
    */
   async connect(connectionClass: ConnectionClass): Promise<Connection> {
     for (let tries = closingTries; ; tries--) {

@@ -53,7 +53,8 @@ export interface PeersOptions {
   readonly clock: PeersClock
   readonly log: Log
   /**
-   * Called when a disconnected peer gets a control connection, including after the peer restarts.
+   * Called when a control connection opens to a peer that had none. This includes a peer that
+   * reconnects after a restart.
    */
   readonly onPeerUp?: (peer: MemberPeer) => void
   /** Called when the last control connection to the peer closes. The peer may still be running. */
@@ -69,7 +70,10 @@ export interface PeersOptions {
   readonly onPortsConnection?: (connection: PortsConnection) => void
 }
 
-/** A connection of the class `ports`. Its owner uses it directly, without a multiplexer. */
+/**
+ * A connection between two nodes that carries the traffic of published ports. Its owner reads and
+ * writes it without a multiplexer.
+ */
 export interface PortsConnection {
   readonly stream: SecureStream
   readonly proof: PeerProof & { readonly type: 'member' }
@@ -80,7 +84,10 @@ export interface PortsConnection {
 export interface RequestOptions {
   readonly timeoutMs: number
   readonly signal?: AbortSignal
-  /** The connection class. Use `bulk` if the reply is large and not urgent. */
+  /**
+   * Selects the connection that carries the request. Use `bulk` if the reply is large and not
+   * urgent.
+   */
   readonly lane?: ConnectionClass
 }
 
@@ -101,10 +108,10 @@ export interface Peers {
   /** Sends the same one-way message to several nodes, and encodes it only once. */
   readonly sendToAll: (nodeIds: readonly NodeId[], kind: string, body: unknown) => void
   /**
-   * Sends a request, and dials first if necessary. Rejects with the handler's CodedError, with
-   * timeout, or with unavailable if the node is unreachable or the connection closes. In the last
-   * case, the request may have been executed. If `body` is a function, it is called once the
-   * connection is open, so that it can return current data.
+   * Sends a request, and dials first if necessary. Rejects with the handler's CodedError or with
+   * `timeout`. Rejects with `unavailable` if the node is unreachable or the connection closes. If
+   * the connection closes, the request may already have been executed. If `body` is a function, it
+   * is called once the connection is open, so that it can return current data.
    */
   readonly request: (
     nodeId: NodeId,
@@ -129,19 +136,21 @@ export interface Peers {
    * error that names the address and the reason.
    */
   readonly probe: (address: Address, timeoutMs: number) => Promise<void>
-  /** Sends one request as a newcomer that authenticates with a join token. */
+  /** Sends one request on behalf of a joining node, which authenticates with a join token. */
   readonly call: (options: CallOptions) => Promise<CallReply>
   /**
-   * Reports whether a stream to the node can be opened. This is true if a bulk connection is open.
-   * It is also true if the node's address is known and that node did not dial the control
-   * connection. A node that dialed the control connection can be asked to open the stream itself.
+   * Reports whether a stream to the given peer can be opened. This is true if a bulk connection is
+   * open. Otherwise the peer's address must be known, and the control connection must not have been
+   * dialed by the peer. A peer that dialed the control connection may be behind a NAT, but it can
+   * be asked to open the stream itself.
    */
   readonly isStreamable: (nodeId: NodeId) => boolean
   /** Returns the peer if a control connection to it is open. */
   readonly peer: (nodeId: NodeId) => MemberPeer | undefined
   readonly list: () => readonly MemberPeer[]
   /**
-   * Returns the number of records received from the node. An increase shows that the node is alive.
+   * Returns the number of encrypted records received from the node. An increase shows that the node
+   * is alive.
    */
   readonly heard: (nodeId: NodeId) => number
   /** Reports whether a large one-way message is being received from any peer. */
@@ -234,7 +243,8 @@ class PeerTable implements Peers {
   }
 
   setAddresses(nodeId: NodeId, addresses: readonly Address[]): void {
-    // In a large cluster, a node has no address for most members, and it keeps no state for them.
+    // No state is created for a peer without addresses. In a large cluster, that applies to most
+    // members.
     if (addresses.length === 0 && !this.#peers.has(nodeId)) return
     this.#ensurePeer(nodeId).dialer.setAddresses(addresses)
   }
@@ -383,8 +393,9 @@ class PeerTable implements Peers {
   }
 
   /**
-   * Returns the routing for a message. If the node has neither a connection nor an address, counts
-   * a dropped message and returns undefined.
+   * Returns the object that chooses between the control and bulk connections for a message to the
+   * node. If the node has neither a connection nor an address, counts a dropped message and returns
+   * undefined.
    */
   #routingTo(nodeId: NodeId): BulkRouting | undefined {
     const peer = this.#peers.get(nodeId)
@@ -426,8 +437,8 @@ class PeerTable implements Peers {
   }
 
   /**
-   * Returns the peer that owns the connection, or undefined for a newcomer's connection or a
-   * replaced connection.
+   * Returns the peer that owns the connection. Returns undefined if the connection belongs to a
+   * joining node or has been replaced.
    */
   #peerOf(connection: Connection): Peer | undefined {
     const { proof } = connection
@@ -470,8 +481,8 @@ class PeerTable implements Peers {
   }
 
   /**
-   * Makes a newly opened connection the peer's current connection of its class, unless an existing
-   * connection takes precedence.
+   * Makes a newly opened connection the peer's current control or bulk connection, unless an
+   * existing connection takes precedence.
    */
   #opened(connection: Connection): void {
     const { proof, connectionClass, mux } = connection

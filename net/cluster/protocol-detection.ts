@@ -1,5 +1,6 @@
 // Recognizes a second protocol on the cluster port by the first bytes of a connection. The data
-// plane needs this because it has no TCP port of its own.
+// plane of the overlay networks uses this to share the cluster port, because it has no TCP port of
+// its own.
 
 import type { Socket } from 'node:net'
 import { CodedError } from '../../core/base/error.ts'
@@ -19,8 +20,9 @@ export interface OtherProtocol {
 const firstBytesMsMax = 10_000
 
 /**
- * Reads the first bytes of a connection, and reports whether the other protocol has taken it. If
- * not, the bytes are put back. Throws `unavailable` if the connection closes or times out first.
+ * Reads the first bytes of a connection. If they belong to the other protocol on the cluster port,
+ * hands the socket to that protocol and returns true. Otherwise the bytes are put back into the
+ * socket. Throws `unavailable` if the connection closes or times out first.
  */
 export async function isTakenByOther(
   socket: Socket,

@@ -23,8 +23,8 @@ const keepAliveMs = 10_000
 /** The value of TCP_USER_TIMEOUT. It equals the timeout in keepalive.ts. */
 const userTimeoutMs = 12_000
 /**
- * The limit on unsent data in the kernel. It is small because a heartbeat cannot overtake that data
- * on a slow network.
+ * The maximum amount of unsent data in the socket's kernel buffer. The limit is small because a new
+ * heartbeat must wait behind that data, which takes long on a slow network.
  */
 const unsentBytesMax = 64 * 1024
 

@@ -75,10 +75,10 @@ export interface Resolver {
   readonly host: string
   readonly port: number
   /**
-   * Opens a non-blocking UDP socket that is bound to `host` in a container's namespace, for a
-   * resolver that only the container can reach. Throws CodedError. If this function is absent, the
-   * agent's own namespace is used. TCP queries for truncated responses always use the agent's
-   * namespace.
+   * Opens a non-blocking UDP socket that is bound to `host` in a container's network namespace.
+   * This is needed for a resolver that only the container can reach. Throws CodedError. If this
+   * function is absent, the agent's own namespace is used. A query that is repeated over TCP after
+   * a truncated response always uses the agent's namespace.
    */
   readonly openDatagramFd?: (host: string) => number
 }
@@ -98,8 +98,8 @@ export interface ForwarderOptions {
 }
 
 /**
- * The response codes with which a resolver reports that it cannot or will not answer. All other
- * responses are usable.
+ * The response codes with which a resolver reports that it has failed or refuses to answer. Any
+ * other response is accepted as the answer.
  */
 const failures: ReadonlySet<number> = new Set([
   rcodes.serverFailure,
@@ -125,8 +125,8 @@ export class Forwarder {
   }
 
   /**
-   * Forwards a query with one question, and returns a resolver's response under the query's ID.
-   * Throws `unavailable` immediately if no resolver is configured or reachable,
+   * Forwards a query that has one question. Returns a resolver's response, with its ID set to the
+   * ID of the query. Throws `unavailable` immediately if no resolver is configured or reachable,
    * `resource-exhausted` if there are too many pending queries, and `timeout` if no resolver
    * responds in time.
    */
@@ -196,8 +196,9 @@ function openOwnDatagramFd(host: string): number {
 }
 
 /**
- * Returns the key of a resolver. If the resolver is queried from a container's namespace, the key
- * includes the container. A resolver that is unreachable from one namespace may respond in another.
+ * Returns the key under which an unresponsive resolver is remembered. If the resolver is queried
+ * from a container's network namespace, the key includes the container, because the same resolver
+ * might respond in another namespace.
  */
 function keyOf({ host, port, openDatagramFd }: Resolver, asker: string): string {
   return `${host} ${port} ${openDatagramFd === undefined ? '' : asker}`
@@ -344,8 +345,8 @@ class ForwardedQuery {
   }
 
   /**
-   * Schedules `act` for the end of the query. The returned function runs `act` early, and returns
-   * false if `act` has already run.
+   * Registers the cleanup function `act`, which runs when the query finishes. The returned function
+   * runs `act` early, and returns false if `act` has already run.
    */
   #onceAtEnd(act: () => void): () => boolean {
     const end = (): boolean => {

@@ -41,7 +41,10 @@ export const dnsLimits = {
   labelBytesMax: 63,
   /** The maximum size of a UDP message without EDNS. */
   datagramBytesMin: 512,
-  /** The UDP message size that this server advertises, and the most that it sends to any client. */
+  /**
+   * The UDP message size that this server advertises. It never sends a larger UDP message to any
+   * client.
+   */
   datagramBytesMax: 4_096,
   /** The maximum size of a TCP message, whose length prefix has two bytes. */
   messageBytesMax: 65_535,
@@ -53,7 +56,7 @@ export const dnsLimits = {
 } as const
 
 const headerBytes = 12
-/** Pointers have 14 bits. */
+/** The largest offset that a DNS compression pointer can hold in its 14 bits. */
 const pointerMax = 0x3fff
 /**
  * The maximum number of compression pointers in a name. A name has at most this many labels, and no
@@ -196,8 +199,8 @@ function isNameType(type: number): boolean {
 }
 
 /**
- * Returns the name in a record's data without compression, because pointers are valid only within
- * their message.
+ * Decompresses the name in a record's data. Compression pointers are offsets into the message, so
+ * they would be invalid outside it.
  */
 function readNameData(reader: Reader, end: number): Uint8Array {
   const name = readName(reader)
@@ -221,8 +224,8 @@ function readName(reader: Reader): string {
   let size = 1
   let at = reader.at
   /**
-   * The start of the name or the target of the last pointer. The next pointer must point before
-   * this offset.
+   * The next compression pointer must point before this offset, which prevents loops. The offset is
+   * initially the start of the name, and later the target of the last pointer.
    */
   let floor = at
   let end: number | undefined
@@ -439,7 +442,10 @@ export function decodeAddress(data: Uint8Array): Ip | undefined {
 
 const reverseSuffixes = { 4: '.in-addr.arpa', 6: '.ip6.arpa' } as const
 
-/** Returns the address of a lower-case reverse name (RFC 1035 section 3.5, RFC 3596), or undefined for other names. */
+/**
+ * Returns the IP address that a lower-case reverse lookup name (in-addr.arpa or ip6.arpa) stands
+ * for. Returns undefined for other names. See RFC 1035 section 3.5 and RFC 3596.
+ */
 export function parseReverseName(name: string): Ip | undefined {
   if (name.endsWith(reverseSuffixes[4])) {
     const parts = name.slice(0, -reverseSuffixes[4].length).split('.')

@@ -34,7 +34,7 @@ const resolvers: NftSet = { ...where, set: 'resolvers', key: ['ipv4'] }
 /** Packets with this mark are not redirected. */
 export const passMark = 0x5344_4e53
 
-/** This priority precedes Docker's rules (dstnat, -100). */
+/** With this priority, our nftables chain runs before Docker's NAT rules (dstnat, -100). */
 const priority = -105
 
 /** The address of Docker's embedded resolver inside a container. */

@@ -6,7 +6,9 @@
 import { formatIp, parseIp } from '../../core/base/address.ts'
 import { foldName, isDnsName } from './message.ts'
 
-/** The C library reads only 3 resolvers, so this limit is generous. */
+/**
+ * The maximum number of resolvers that are kept. It is generous, because the C library uses only 3.
+ */
 const resolversMax = 8
 /** The maximum number of search domains that are kept. */
 const searchMax = 32

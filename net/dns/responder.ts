@@ -31,8 +31,8 @@ import {
 import { answerQuestion, type ZoneAnswer, type ZoneView } from './zone.ts'
 
 /**
- * How long a response waits for the VIP map. Some clients time out after one second, so the wait is
- * only half a second.
+ * How long a DNS response waits until the container's NAT rules for virtual IPs (VIPs) are
+ * installed. Some clients time out after one second, so the wait is only half a second.
  */
 export const vipWaitMs = 500
 
@@ -47,8 +47,8 @@ export interface QuerySource {
   /** Returns the networks whose names the client may currently resolve. */
   readonly view: () => ZoneView
   /**
-   * Returns undefined if the VIP map is installed. Otherwise returns a promise for its
-   * installation, which may never resolve.
+   * Returns undefined if the container's NAT rules for virtual IPs (VIPs) are installed. Otherwise
+   * returns a promise that resolves when they are installed, which might never happen.
    */
   readonly whenVipsStand: () => Promise<void> | undefined
   /**
@@ -82,8 +82,9 @@ export function createResponder(options: DnsResponderOptions): DnsResponder {
   const { asker, log } = options
 
   /**
-   * Forwards the query. If forwarding fails or the name does not exist, and `inside` is given, that
-   * question is answered from the zone instead.
+   * Forwards the query to the upstream resolvers. `inside` is an optional fallback question for a
+   * name in the container's networks. That question is answered locally if forwarding fails or the
+   * queried name does not exist.
    */
   async function forward(asked: ParsedQuery, inside: Question | undefined): Promise<Uint8Array> {
     try {
@@ -118,15 +119,16 @@ function zoneAnswer(
   question: Question,
   change: Partial<ZoneView> = {},
 ): ZoneAnswer {
-  // The limit is deliberately higher than the number of records that fit. If there are too many
-  // records, the response then overflows and is marked as truncated.
+  // This limit is deliberately higher than the number of records that fit into the response. An
+  // answer with too many records then exceeds the size limit and is marked as truncated, instead of
+  // losing records silently.
   const recordsMax = Math.ceil(bytesMax / recordBytesMin)
   return answerQuestion({ ...asker.view(), ...change }, question, { random, recordsMax })
 }
 
 /**
- * Strips a search domain from the queried name. Returns the resulting question if the zone knows
- * the short name.
+ * Strips a search domain from the queried name. Returns the resulting question if the short name
+ * exists in the container's networks.
  */
 function questionInside(options: DnsResponderOptions, asked: ParsedQuery): Question | undefined {
   const { question } = asked
@@ -138,8 +140,9 @@ function questionInside(options: DnsResponderOptions, asked: ParsedQuery): Quest
 }
 
 /**
- * Answers from the zone, under the name that the client queried. A response with a VIP may wait for
- * the VIP map.
+ * Answers a question about a name in the container's networks. The records carry the name that the
+ * client queried. A response with a virtual IP may be delayed until the container's NAT rules for
+ * virtual IPs are installed.
  */
 function answerInside(
   options: DnsResponderOptions,
@@ -239,7 +242,8 @@ function malformedAnswer(query: Uint8Array): Uint8Array | undefined {
 }
 
 function refusal(message: DnsMessage, rcode: number): Uint8Array {
-  // Only the first question is echoed, because several questions might not fit.
+  // The response repeats only the first question of the query, because several questions might
+  // exceed its size limit.
   const questions = message.questions.slice(0, 1)
   return buildMessage({ ...answerTo(message), questions, rcode }, dnsLimits.datagramBytesMin)
 }

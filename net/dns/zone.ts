@@ -50,10 +50,16 @@ import {
 /** The TTL is one second, so that clients notice any change within a second. */
 export const ttlS = 1
 
-/** The networks of the querying container, and whether VIPs work in it. */
+/**
+ * The networks of the querying container, and whether the virtual IPs (VIPs) of services work in
+ * that container.
+ */
 export interface ZoneView {
   readonly networks: readonly NetworkState[]
-  /** If false, the container has no VIP map, and service names resolve to task addresses. */
+  /**
+   * If false, the container has no NAT rules for virtual IPs, so service names resolve to the
+   * addresses of tasks.
+   */
   readonly hasVips: boolean
 }
 
@@ -63,8 +69,8 @@ export type ZoneAnswer =
       readonly type: 'known'
       readonly records: readonly ResourceRecord[]
       /**
-       * True if one of the addresses is a VIP, which works only after the container's VIP map is
-       * installed.
+       * True if one of the addresses is a virtual IP. Such an address works only after the
+       * container's NAT rules for virtual IPs are installed.
        */
       readonly isVip: boolean
     }
@@ -81,9 +87,9 @@ interface Target {
 }
 
 /**
- * Answers one question with at most `recordsMax` records. The list starts at a random record, so
- * that clients that use only the first address are spread over all addresses. Only the types A,
- * AAAA, PTR and ANY have records.
+ * Answers one question with at most `recordsMax` records. The list starts at a random record. This
+ * spreads the load, because many clients use only the first address. Only the types A, AAAA, PTR
+ * and ANY have records.
  */
 export function answerQuestion(
   view: ZoneView,
@@ -239,7 +245,10 @@ const subnetsOf = memoized(({ subnets }: OverlayNetwork): readonly Cidr[] =>
   subnets.flatMap(({ subnet }) => parseCidr(subnet) ?? []),
 )
 
-/** Maps each address, as `formatIp` writes it, to its name followed by the network's name. */
+/**
+ * Maps each IP address, as `formatIp` writes it, to the result of a reverse lookup. The result is
+ * the name of the endpoint or service, followed by the name of the network.
+ */
 const reverseNames = memoized(({ network, endpoints, services }: NetworkState) => {
   const reverse = new Map<string, string>()
   const add = (addresses: readonly string[], name: string | undefined): void => {

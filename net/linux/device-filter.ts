@@ -65,10 +65,10 @@ function loadProgram(instructions: Buffer): number {
 }
 
 /**
- * Runs `act` with all signals blocked. The BPF verifier fails with EAGAIN if a signal is pending
- * (do_check in kernel/bpf/verifier.c). The signal may come from an exiting child process or from
- * the profiler. On a slow machine, the profiler would interrupt every attempt, so retrying would
- * not help.
+ * Runs `act` with all signals blocked, because the BPF verifier fails with EAGAIN if a signal is
+ * pending (do_check in kernel/bpf/verifier.c). Signals come from exiting child processes and from
+ * the CPU profiler. Retrying instead would not help, because on a slow machine the profiler would
+ * interrupt every attempt.
  */
 function withoutSignals<T>(act: () => T): T {
   const [all, before] = [Buffer.alloc(sigsetBytes, 0xff), Buffer.alloc(sigsetBytes)]

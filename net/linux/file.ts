@@ -43,7 +43,7 @@ export function setAttribute(fd: number, name: string, value: Uint8Array): void 
 export function readAttribute(path: string, name: string): string | undefined {
   const value = Buffer.alloc(attributeBytesMax)
   const length = libc().lgetxattr(cString(path), cString(name), value, BigInt(value.length))
-  // Values that the kernel has set end with a zero byte.
+  // An attribute value that the kernel has set ends with a zero byte, which is removed here.
   return length < 0n ? undefined : value.toString('utf8', 0, Number(length)).replace(/\0$/, '')
 }
 

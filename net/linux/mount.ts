@@ -28,8 +28,8 @@ const containerLabel = 'context="system_u:object_r:container_file_t:s0"'
  */
 export function mountTmpfs(directory: string): void {
   const labels = existsSync('/sys/fs/selinux/enforce') ? [`,${containerLabel}`, ''] : ['']
-  // Older kernels reject `noswap`, and an SELinux policy without container support rejects the
-  // label.
+  // Several sets of mount options are tried. Older kernels reject `noswap`, and an SELinux policy
+  // without container support rejects the SELinux label.
   const choices = labels.flatMap((label) => [`mode=0700,noswap${label}`, `mode=0700${label}`])
   for (const [index, options] of choices.entries()) {
     try {
@@ -76,8 +76,8 @@ export function openTmpfs(): number {
 }
 
 /**
- * Unmounts the directory. Throws an error with the code `internal` with the errno, which is EINVAL if nothing is mounted
- * there.
+ * Unmounts the directory. On failure, throws an `internal` error that includes the errno. The errno
+ * is EINVAL if nothing is mounted there.
  */
 export function unmount(directory: string): void {
   checked(`unmount of ${directory}`, libc().umount2(cString(directory), MNT_DETACH))

@@ -59,7 +59,8 @@ function runElsewhere<T>(leave: () => void, act: () => T): T {
       }
       return result
     } finally {
-      // A thread that failed to return would do all of its later work in the wrong namespace.
+      // If the thread could not switch back to its own network namespace, all of its later work
+      // would happen in the wrong namespace.
       assert(libc().setns(home, CLONE_NEWNET) === 0, 'the thread is back in its own namespace')
     }
   } finally {

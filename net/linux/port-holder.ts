@@ -12,8 +12,8 @@ export interface PortHolder {
 }
 
 /**
- * Returns undefined if no process listens on the port, or if the agent may not inspect that
- * process.
+ * Returns the process that listens on the port. Returns undefined if there is none, or if the agent
+ * lacks permission to inspect that process.
  */
 export function findPortHolder(port: number): PortHolder | undefined {
   const found = (listeningSockets('self') ?? []).filter((socket) => socket.port === port)

@@ -70,8 +70,8 @@ export function openPipe(): { readonly read: number; readonly write: number } {
 }
 
 /**
- * Creates an in-memory location for an executable. Write the program to `path`, and close `fd`
- * after the program has started. The file disappears when its last process exits.
+ * Creates an in-memory file for an executable. Write the program to `path`, and close `fd` after
+ * the program has started. The file disappears when the last process that runs the program exits.
  */
 export function openProgramFile(name: string): { readonly path: string; readonly fd: number } {
   const { memfd_create: create } = libc()
@@ -90,9 +90,9 @@ export function openProgramFile(name: string): { readonly path: string; readonly
 }
 
 /**
- * Moves a descriptor above the descriptor numbers that the child inherits. Those numbers are
- * reassigned before the kernel opens the executable, so a descriptor among them would be
- * overwritten.
+ * Moves a descriptor to a number that is higher than all descriptor numbers that the child
+ * inherits. The child's descriptors are assigned before the kernel opens the executable, so a
+ * descriptor with a lower number could be overwritten.
  */
 function raise(fd: number): number {
   try {

@@ -21,7 +21,7 @@ export function setSysctl(name: string, value: string): boolean {
   return true
 }
 
-/** Lists a directory of parameters, such as the links in "net/ipv6/conf". */
+/** Lists a directory of kernel parameters, such as the network interfaces in "net/ipv6/conf". */
 export function listSysctls(directory: string): readonly string[] {
   return ifThere(() => readdirSync(`${root}/${directory}`)) ?? []
 }

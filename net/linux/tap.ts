@@ -36,17 +36,17 @@ const TUNSETIFF = 0x400454can
 const TUNSETPERSIST = 0x400454cbn
 const TUNSETOFFLOAD = 0x400454d0n
 /**
- * The offloads for checksums and for TCP segmentation over IPv4 and IPv6 with ECN. UDP segmentation
- * needs Linux 6.2.
+ * The flags that enable checksum offload and TCP segmentation offload (for IPv4, IPv6 and ECN). UDP
+ * segmentation offload needs Linux 6.2.
  */
 const offloads = 0x01 | 0x02 | 0x04 | 0x08
 const offloadsWithUdp = offloads | 0x20 | 0x40
 
 /**
- * Creates a non-blocking TAP in the thread's current network namespace, or attaches to the
- * persistent TAP with that name. Sets the MTU and MAC address, but does not bring the link up.
- * Throws `unavailable` if /dev/net/tun is missing or not accessible, and throws with EBUSY if
- * another process has the TAP open.
+ * Creates a non-blocking TAP device in the thread's current network namespace, or attaches to the
+ * persistent TAP device with that name. Sets the MTU and MAC address, but does not bring the
+ * interface up. Throws `unavailable` if /dev/net/tun is missing or not accessible, and throws with
+ * EBUSY if another process has the device open.
  */
 export function openTap(options: {
   readonly name: string

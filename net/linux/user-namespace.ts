@@ -14,7 +14,10 @@ export function isInUserNamespace(map = readTextIfAny('/proc/self/uid_map')): bo
   return map !== '' && mappedFromZero(map) !== hostIds
 }
 
-/** Returns the highest group ID that the kernel accepts as the end of a range in this namespace. */
+/**
+ * Returns the highest group ID that is usable in this user namespace, for example as the upper
+ * bound of net.ipv4.ping_group_range.
+ */
 export function highestGroup(map = readTextIfAny('/proc/self/gid_map')): number {
   return map === '' ? lastGroup : Math.min(lastGroup, mappedFromZero(map) - 1)
 }
@@ -28,8 +31,8 @@ export function overlayAttribute(name: string): string {
 }
 
 /**
- * Counts the consecutive mapped IDs from 0. Each line of the map has the first inner ID, the first
- * outer ID and a count.
+ * Counts how many consecutive IDs, starting at 0, a uid_map or gid_map file covers. Each line of
+ * the file has the first ID inside the namespace, the first ID outside it, and a count.
  */
 function mappedFromZero(map: string): number {
   const ranges = map

@@ -43,7 +43,10 @@ export class Sealer {
     this.#syscalls.add(this.#callees.EVP_CipherInit_ex, this.#at, 0, 0, 0, nonce, 1)
   }
 
-  /** Adds the next part of the message. `to` may equal `from`. */
+  /**
+   * Adds the next part of the message. To encrypt in place, pass the same address as `to` and
+   * `from`.
+   */
   add(to: number, from: number, length: number): void {
     this.#syscalls.add(this.#callees.EVP_EncryptUpdate, this.#at, to, this.#length, from, length)
   }
@@ -125,7 +128,10 @@ export class MessageCipher {
     this.#opening = openContext(this.#calls, { cipher, key, isSealing: false })
   }
 
-  /** Writes the ciphertext and then the tag to `to`, which must have exactly that length. */
+  /**
+   * Writes the ciphertext and then the authentication tag to `to`. The length of `to` must equal
+   * their combined length.
+   */
   seal(message: KeyUse & { readonly plain: Uint8Array; readonly to: Uint8Array }): void {
     const { key, nonce, plain, to } = message
     const calls = this.#calls

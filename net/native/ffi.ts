@@ -83,9 +83,10 @@ const signatures = {
 } as const
 
 /**
- * The functions that are called for every packet. They include the OpenSSL functions that Node
- * exports. Sizes are plain numbers, because numbers are cheaper than bigints and all sizes fit into
- * 31 bits. The table is loaded separately, because only some threads need it.
+ * The C functions that are called for every packet. They include the OpenSSL functions that Node
+ * exports. Sizes are passed as plain numbers, because numbers are cheaper than bigints and all
+ * sizes fit into 31 bits. These functions are bound separately from the other libc functions,
+ * because only some threads need them.
  */
 const fastSignatures = {
   read: { arguments: ['int32', 'pointer', 'int32'], return: 'int32' },
@@ -207,9 +208,9 @@ export function fastAddresses(): Record<FastName, number> {
 }
 
 /**
- * Binds a caller's own table of functions from a library that Node exports. Each function's
- * `pointer` property is its address for a syscall batch. Throws `unavailable` if Node lacks
- * node:ffi.
+ * Binds the C functions that the caller has declared. They must belong to a library that Node
+ * exports. Each function's `pointer` property holds its address, which is needed to call the
+ * function in a syscall batch. Throws `unavailable` if Node lacks node:ffi.
  */
 export function bindFunctions<const Table extends FunctionDefinitions>(
   table: Table,
@@ -220,7 +221,7 @@ export function bindFunctions<const Table extends FunctionDefinitions>(
 /**
  * Returns a C function pointer for `act`. The pointer is valid only on this thread, for the
  * thread's lifetime. `act` must not throw. The syscall batch is not reentrant. If `act` uses the
- * batch, the C function that calls `act` must therefore not run in the batch.
+ * batch, do not also use the batch to call the C function that invokes `act`.
  */
 export function registerCallback<const Signature extends FunctionSignature>(
   signature: Signature,
@@ -316,8 +317,8 @@ export function checkedSize(what: string, result: bigint): number {
 }
 
 /**
- * The errors that mean a missing feature, privilege or resource. All other errors are attributed to
- * the call itself.
+ * The errno values that mean a missing feature, privilege or resource. All other values are treated
+ * as internal errors.
  */
 const unavailableErrors: ReadonlySet<string> = new Set([
   ...['ENOSYS', 'ENOTSUP', 'EPROTONOSUPPORT', 'EAFNOSUPPORT', 'ESOCKTNOSUPPORT'],
@@ -349,7 +350,8 @@ export function systemError(what: string, number: number, text?: string): CodedE
 }
 
 /**
- * Reports whether the error is from a system call that failed with one of the named errno values.
+ * Reports whether the error comes from a system call that failed with one of the errno values in
+ * `names`.
  */
 export function hasErrno(error: unknown, ...names: readonly string[]): error is CodedError {
   return error instanceof CodedError && names.some((name) => error.detail['name'] === name)
@@ -365,14 +367,17 @@ export function cString(text: string): Buffer {
   return Buffer.from(`${text}\0`)
 }
 
-/** Closes a descriptor. Throws an error with the code `internal` with EBADF for one that is not open. */
+/**
+ * Closes a descriptor. If the descriptor is not open, throws an `internal` error whose errno is
+ * EBADF.
+ */
 export function closeFd(fd: number): void {
   checked(`close of descriptor ${fd}`, libc().close(fd))
 }
 
 /**
- * Tells madvise that the pages are not needed now. File-backed pages are reloaded on the next
- * access.
+ * The madvise(2) advice that tells the kernel that the pages are not needed now. File-backed pages
+ * are reloaded on the next access.
  */
 export const MADV_DONTNEED = 4
 
@@ -391,6 +396,7 @@ function loadFfi(): LoadedFfi {
   }
   // A null path means this program itself: libc, and whatever else Node exports (OpenSSL, libuv).
   const { functions } = ffi.dlopen(null, signatures)
-  // Each thread has its own errno, and also its own instance of this module.
+  // Each thread has its own errno. Its address can be stored here, because each thread also has its
+  // own instance of this module.
   return { ffi, functions, errnoAddress: functions.__errno_location() }
 }

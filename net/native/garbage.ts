@@ -13,8 +13,8 @@ export function collectGarbage(type: 'major' | 'minor' = 'major'): void {
 }
 
 /**
- * V8 flags are shared by all threads, so this returns undefined if another thread has just cleared
- * the flag. The next call tries again.
+ * Returns V8's `gc` function, which requires the flag --expose-gc. All threads share V8's flags, so
+ * the result is undefined if another thread has just cleared that flag. The next call tries again.
  */
 function findCollector(): NodeJS.GCFunction | undefined {
   const { setFlagsFromString } = process.getBuiltinModule('node:v8')

@@ -23,8 +23,8 @@ export class Memory {
       const block = new ArrayBuffer(size)
       const base = addressOf(block)
       const low = Number(base & 0xffff_ffffn)
-      // Rejected blocks are kept until the loop ends, because the allocator would otherwise return
-      // the same address again.
+      // A block that crosses a 4 GiB boundary is rejected. It stays referenced until the loop ends,
+      // because the allocator would otherwise return the same address again.
       tries.push(block)
       if (low + size > 2 ** 32) continue
       this.bytes = new Uint8Array(block)
@@ -55,7 +55,10 @@ export class Memory {
     return this.#start + offset
   }
 
-  /** Writes the address of `target` at `at`, as a pointer inside a structure. */
+  /**
+   * Stores a C pointer at the offset `at`. The pointer refers to the offset `target` in this memory
+   * block.
+   */
   setPointer(at: number, target: number): void {
     this.view.setUint32(at, this.#low + target, true)
     this.view.setUint32(at + 4, this.#high, true)

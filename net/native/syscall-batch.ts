@@ -20,8 +20,8 @@ import { Memory } from './memory.ts'
 const callsMax = 32
 const tooMany = `a batch has at most ${callsMax} calls`
 /**
- * Each slot has 8 bytes. The table starts with the tree node, whose key and two children are zero.
- * The calls follow it.
+ * The table of calls consists of 8-byte slots. It starts with a dummy tree node for twalk(3), whose
+ * key and two child pointers are zero. The calls follow that node.
  */
 const nodeSlots = 8
 const callSlots = 8
@@ -50,7 +50,7 @@ export class SyscallBatch {
   readonly #results = new Int32Array(this.#memory.bytes.buffer)
   readonly #table: bigint
   readonly #code: bigint
-  /** The index of the slot after the last call. */
+  /** The index of the first free slot in the table of queued calls. */
   #end = nodeSlots
 
   /**

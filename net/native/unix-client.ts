@@ -49,14 +49,20 @@ interface Bindings {
   readonly PipeConnectWrap: new () => Request
   readonly constants: { readonly SOCKET: number }
   readonly WriteWrap: new () => Request
-  /** Holds the results of the last call, at the three indexes below. */
+  /**
+   * Node stores the results of the last libuv read or write in this array, at the three indexes
+   * that are declared below.
+   */
   readonly streamBaseState: Int32Array
   readonly kReadBytesOrError: number
   readonly kArrayBufferOffset: number
   readonly kLastWriteWasAsync: number
 }
 
-/** The members that this file uses, by the name of their binding. */
+/**
+ * The properties of Node's private bindings that this file uses, grouped by the name of the
+ * binding.
+ */
 const required = {
   pipe_wrap: [
     'PipeConnectWrap',
@@ -103,7 +109,7 @@ function findBinding(name: string): unknown {
   try {
     return (process as { binding?: (name: string) => unknown }).binding?.(name)
   } catch {
-    // Node throws for a binding that it no longer exposes.
+    // Node throws an error if it no longer exposes the requested private binding.
     return undefined
   }
 }

@@ -13,8 +13,8 @@ import { ethernetBytes, etherType, ip6HeaderBytes, ipProtocol } from './ethernet
 /** The length of each interval in which a flow's bytes are counted. */
 export const countMs = 250
 /**
- * A flow becomes bulk when it sends this much in one interval, and stays bulk until it sends less
- * than `bulkBytesLeast`.
+ * A TCP flow counts as a bulk transfer once it sends this many bytes in one measuring interval. It
+ * stops counting as one when it sends less than `bulkBytesLeast` in an interval.
  */
 export const bulkBytes = 64 * 1024
 const bulkBytesLeast = 8 * 1024
@@ -27,8 +27,8 @@ export class BulkFlows {
   readonly #isBulk = new Uint8Array(slots)
 
   /**
-   * Counts the frame and reports whether its flow is bulk. The caller has checked that the frame's
-   * headers are complete.
+   * Adds the frame's size to the byte count of its TCP flow, and reports whether that flow is a
+   * bulk transfer. The caller has checked that the frame's headers are complete.
    */
   isBulk(
     frame: { readonly view: DataView; readonly at: number; readonly length: number },
@@ -39,7 +39,8 @@ export class BulkFlows {
     const slot = number & (slots - 1)
     const ageMs = nowMs - (this.#sinceMs[slot] ?? 0)
     if (this.#numbers[slot] !== number) {
-      // An active bulk flow owns this slot, so the colliding flow is not counted.
+      // Two TCP flows have hashed to the same table slot. An active bulk transfer keeps the slot,
+      // so the bytes of the other flow are not counted.
       if (this.#isBulk[slot] === 1 && ageMs < 2 * countMs) return false
       this.#numbers[slot] = number
       this.#start(slot, nowMs, 0)
@@ -85,8 +86,8 @@ function flowNumber(frame: {
 }
 
 /**
- * Multiplies by an odd constant and folds the high bits down, so that every input bit affects the
- * slot.
+ * Mixes a value into a hash. It multiplies by an odd constant and folds the high bits into the low
+ * bits, so that every input bit affects the index in the hash table.
  */
 function mix(number: number, more: number): number {
   const product = Math.imul(number ^ more, 0x9e37_79b1)

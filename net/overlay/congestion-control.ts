@@ -10,21 +10,21 @@
 import type { TcpInfo } from '../linux/sockets/socket.ts'
 
 /**
- * A round-trip time above this value means that the path is not local. On such a path, cubic would
- * need seconds to recover from a loss.
+ * A round-trip time above this value means that the peer is not on the local network. At such a
+ * distance, TCP's cubic congestion control would need seconds to recover from a lost packet.
  */
 const longMs = 3
 /** A sample counts as lossy if more than this fraction of its segments was lost. */
 const lossyShare = 1 / 1_000
 /**
- * The minimum number of segments in a sample. With fewer segments, loss and round-trip time cannot
- * be measured reliably, because both ends may have been busy.
+ * The minimum number of TCP segments in a sample. A smaller sample is unreliable, because its loss
+ * and round-trip time may only show that both nodes were busy.
  */
 const segmentsMin = 100
 /**
- * The minimum interval between samples. A transfer that starts quickly overflows a queue once, and
- * that loss can affect two samples. Three lossy samples in a row therefore show that the path
- * itself is lossy.
+ * The minimum interval between samples of packet loss. A transfer that starts quickly overflows a
+ * network queue once, and the resulting loss can appear in two samples. Only three lossy samples in
+ * a row show that the network path itself is lossy.
  */
 const sampleMsMin = 200
 const lossySamplesMax = 3
@@ -48,8 +48,8 @@ export const noSamples: PathSample = { atMs: -Infinity, sent: 0, lost: 0, lossy:
 export function samplePath(info: TcpInfo, before: PathSample, nowMs: number): PathSample {
   const sent = info.sent - before.sent
   if (nowMs - before.atMs < sampleMsMin || sent < segmentsMin) return before
-  // Duplicates are subtracted, because TCP also retransmits segments that were only reordered, as
-  // happens on a busy host.
+  // TCP also retransmits segments that were only reordered, as happens on a busy host. These
+  // unnecessary retransmissions (`duplicates`) are not losses, so they are subtracted.
   const lost = info.retransmitted - info.duplicates
   const isLossy = lost - before.lost > sent * lossyShare
   const lossy = isLossy ? before.lossy + 1 : 0

@@ -90,8 +90,8 @@ class WorkerDataPlane implements DataPlane {
     this.#options = options
     this.#worker = worker
     this.#wakeFd = wakeFd
-    // Without this wake-up, an exiting process would wait for the thread, which may be blocked in a
-    // system call.
+    // An exiting process waits for the worker thread, which may be blocked in a system call. The
+    // thread is therefore woken on exit.
     process.on('exit', this.#wake)
     this.#ended = new Promise<void>((resolve) => {
       worker.once('exit', () => {

@@ -4,7 +4,7 @@
 export const ethernetBytes = 14
 export const arpBytes = 28
 export const ip6HeaderBytes = 40
-/** The size of a neighbor solicitation or advertisement with one option. */
+/** The size of an IPv6 neighbor solicitation or neighbor advertisement that has one option. */
 export const neighborBytes = 32
 
 export const etherType = { ip4: 0x0800, arp: 0x0806, ip6: 0x86dd } as const
@@ -56,8 +56,9 @@ export function isLinkLocal(view: DataView, at: number): boolean {
 }
 
 /**
- * Returns the unfolded ones' complement sum of 16-bit words. An odd last byte counts as the high
- * byte of a word.
+ * Returns the sum of 16-bit words for an Internet checksum (ones' complement). The carries are not
+ * yet folded into the low 16 bits. If the length is odd, the last byte counts as the high byte of a
+ * word.
  */
 export function sumWords(
   view: DataView,

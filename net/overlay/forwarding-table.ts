@@ -32,8 +32,8 @@ import {
 } from './ethernet.ts'
 
 /**
- * The number that stands for this node as the owner of an endpoint. The caller assigns the numbers
- * of other nodes.
+ * The forwarding table identifies the node of each endpoint by a number. This number means the
+ * local node. The caller assigns the numbers of other nodes.
  */
 export const ownNode = 0
 
@@ -66,8 +66,9 @@ export type DropReason =
   | 'not-forwarded'
 
 /**
- * The action for a frame. For 'forward', the table's `target` is the destination. For 'answer', its
- * `asked` is the requested endpoint.
+ * What to do with an Ethernet frame. After 'forward', the forwarding table's `target` field holds
+ * the destination node. After 'answer', its `asked` field holds the endpoint whose MAC address was
+ * requested.
  */
 export type ForwardingVerdict = 'forward' | 'flood' | 'answer' | 'deliver' | DropReason
 
@@ -76,9 +77,15 @@ const tagged: ReadonlySet<number> = new Set([0x8100, 0x88a8, 0x9100])
 
 /** The endpoints of one network. */
 export class ForwardingTable {
-  /** After a 'forward' verdict, the node that hosts the destination MAC address. */
+  /**
+   * The node that hosts the destination MAC address. It is set when a frame check returns
+   * 'forward'.
+   */
   target = ownNode
-  /** After an 'answer' verdict, the endpoint whose address was requested. */
+  /**
+   * The endpoint whose MAC address an ARP or neighbor discovery request asks for. It is set when a
+   * frame check returns 'answer'.
+   */
   asked: TableEndpoint | undefined
   readonly #byMac = new Map<number, TableEndpoint>()
   readonly #byIp4 = new Map<number, TableEndpoint>()
@@ -171,8 +178,8 @@ export class ForwardingTable {
     const source = this.#source(frame)
     if (typeof source === 'string') return source
     const type = view.getUint16(at + 12)
-    // Each node responds to ARP and neighbor discovery from its own table, so a peer has no reason
-    // to send them.
+    // Each node responds to ARP and neighbor discovery requests from its own forwarding table, so a
+    // peer has no reason to send such packets.
     if (type === etherType.arp) return 'not-forwarded'
     if (type === etherType.ip6 && isNeighborDiscovery(view, at, length)) return 'not-forwarded'
     const destination = readMac(view, at)
@@ -214,8 +221,8 @@ export class ForwardingTable {
   #ownsIp6(endpoint: TableEndpoint, view: DataView, at: number): boolean {
     const key = ip6Key(view, at)
     if (endpoint.ip6.includes(key) || key === '0,0,0,0') return true
-    // A container may choose additional link-local addresses, but may not use the address of
-    // another container.
+    // A container is allowed to choose additional link-local addresses, but must not use the
+    // address of another container.
     return isLinkLocal(view, at) && !this.#byIp6.has(key)
   }
 
@@ -256,8 +263,8 @@ export class ForwardingTable {
 }
 
 /**
- * Reports whether the frame is a neighbor or router discovery message (RFC 4861), which is valid
- * only on one link.
+ * Reports whether the frame is an IPv6 neighbor or router discovery message (RFC 4861). Such
+ * messages are valid only within one network segment.
  */
 function isNeighborDiscovery(view: DataView, at: number, length: number): boolean {
   const icmpAt = at + ethernetBytes + ip6HeaderBytes

@@ -15,13 +15,15 @@ import { vnetBytes } from './wire.ts'
 /** virtio_net_hdr's gso_type (linux/virtio_net.h). */
 export const gsoType = { none: 0, tcp4: 1, tcp6: 4, udp: 5, ecnBit: 0x80 } as const
 
-/** The offsets of the vnet header fields that this module uses. */
+/** The offsets of the fields of struct virtio_net_hdr (the "vnet header") that this module uses. */
 const vnet = { flags: 0, gsoType: 1, headerLength: 2, gsoSize: 4, csumStart: 6 } as const
 
 const tcpFlags = { fin: 0x01, psh: 0x08, cwr: 0x80 } as const
 const headerBytesMax = 256
 
-/** The layout of a GSO frame. */
+/**
+ * The layout of a GSO frame, which is an oversized frame that the kernel later splits into packets.
+ */
 export interface GsoShape {
   /** The combined length of the Ethernet, IP and transport headers. */
   readonly headerLength: number
@@ -57,9 +59,10 @@ export function readGsoShape(view: DataView, at: number, length: number): GsoSha
 }
 
 /**
- * Returns the length of the slice that starts at `offset`, given `room` bytes of space. TCP data
- * can be split anywhere, so each TCP slice fills the space. The datagrams then have equal sizes and
- * can be sent in one batch. UDP data is split only at packet boundaries.
+ * A large frame is sent in slices. Returns the length of the slice that starts at `offset`, given
+ * `room` bytes of space. TCP data can be split anywhere, so each TCP slice fills the space. The
+ * datagrams then have equal sizes and can be sent in one batch. UDP data is split only at packet
+ * boundaries.
  */
 export function sliceLength(plan: {
   readonly shape: GsoShape
@@ -105,8 +108,8 @@ export function patchHeaders(view: DataView, at: number, part: GsoPart, shape: G
   else view.setUint16(transportAt + 4, transportBytes)
   const protocol = shape.isTcp ? ipProtocol.tcp : ipProtocol.udp
   const addresses = isIp4 ? { at: ipAt + 12, length: 8 } : { at: ipAt + 8, length: 32 }
-  // The kernel or the network card completes the checksum, so only the pseudo-header sum is stored,
-  // without the complement.
+  // Only the sum of the pseudo-header is stored in the checksum field, and it is not complemented.
+  // The kernel or the network card computes the rest of the checksum.
   const sum = sumWords(view, { ...addresses, start: protocol + transportBytes })
   view.setUint16(transportAt + (shape.isTcp ? 16 : 6), foldSum(sum))
   if (bytes <= shape.gsoSize) {

@@ -16,8 +16,8 @@ import type { TcpLinks } from './tcp-links.ts'
 import { datagramType, groupKind, handshakeBytes, relayHeadBytes, writeKind } from './wire.ts'
 
 /**
- * The number of sent hellos that are remembered. It exceeds the main thread's limit on pending
- * handshakes.
+ * The maximum number of sent hello messages that are remembered in order to recognize their
+ * responses. It exceeds the main thread's limit on pending handshakes.
  */
 const sentHellosMax = 8_192
 
@@ -48,9 +48,9 @@ export class HandshakeTransport {
   }
 
   /**
-   * Passes a handshake message to the main thread, or returns false if the message is dropped. To
-   * protect the main thread from floods, hello messages are rate-limited, and a welcome message
-   * must match a hello that this node has sent.
+   * Passes a handshake message to the main thread, or returns false if the message is dropped. Two
+   * checks protect the main thread from floods. Incoming requests (hellos) are rate-limited, and a
+   * response (welcome) must match a hello that this node has sent.
    */
   receive(bytes: Uint8Array, origin: Origin): boolean {
     if (bytes.length !== handshakeBytes) return false

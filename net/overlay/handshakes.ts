@@ -32,13 +32,13 @@ const prologueText = encodeText('skep-overlay-1')
 const payloadBytes = 5
 const hasAesFlag = 1
 /**
- * The resolution of a hello's timestamp. It is shorter than the minimum interval between two hellos
- * to one node, so consecutive hellos have different timestamps.
+ * The resolution of the timestamp in a hello message. Two hellos to the same node are always
+ * further apart than this, so they have different timestamps.
  */
 const clockMs = 500
 /**
- * The minimum interval between responses to hellos that may be replays. It is shorter than the
- * retry interval `attemptMs`, so a real peer's retry still gets a response.
+ * The minimum interval between responses to hello messages that an attacker might have replayed. It
+ * is shorter than the retry interval `attemptMs`, so a real peer's retry still gets a response.
  */
 const oldHelloMs = 800
 /** The maximum number of hellos that await a response. Each takes about 300 bytes. */
@@ -72,7 +72,7 @@ interface Pending {
   readonly sentMs: number
 }
 
-/** The most recent hello from a peer to which this node has responded. */
+/** The most recent hello message that this node has answered for one peer. */
 interface Answered {
   readonly hello: Uint8Array
   readonly welcome: Uint8Array
@@ -177,7 +177,8 @@ export class Handshakes {
     if (welcome === undefined || keys === undefined) return
     const latest = Math.max(clock, last?.clock ?? 0)
     this.#answers.set(node.id, { hello, welcome, clock: latest, atMs: nowMs })
-    // The keys are installed before the welcome is sent, because the peer may use them immediately.
+    // The session keys are installed before the response (welcome) is sent, because the peer can
+    // start to use them as soon as it receives the response.
     this.#options.onKeys(node.id, keys, route)
     this.#options.send(node.id, welcome, route)
   }
@@ -209,8 +210,8 @@ export class Handshakes {
     const index = viewOf(bytes).getUint32(4, true)
     const waiting = this.#pending.get(index)
     if (waiting === undefined || !this.#byId.has(waiting.peer)) return
-    // The attempt is removed before the response is authenticated. A forged response can therefore
-    // abort this attempt, but a retry follows soon.
+    // The pending handshake is removed before the response is authenticated. A forged response can
+    // therefore abort this handshake, but a retry follows soon.
     this.#pending.delete(index)
     const { noise, peer } = waiting
     const welcome = readPayload(noise.read(bytes.slice(headerBytes)))
@@ -267,7 +268,8 @@ function readPayload(bytes: Uint8Array): { readonly hasAes: boolean; readonly in
 }
 
 /**
- * Returns a random session index, so that an off-path attacker cannot guess the index of a session.
+ * Returns a random session index, so that an attacker who cannot see the traffic cannot guess the
+ * index.
  */
 function freshIndex(taken: ReadonlyMap<number, unknown>): number {
   for (;;) {

@@ -12,7 +12,7 @@
 
 import type { HandshakeRoute } from './plane-messages.ts'
 
-/** The number of responses per second for each kind of path. */
+/** The maximum number of handshake responses per second for each transport. */
 const perSecond = { udp: 400, tcp: 100, relay: 100 } as const
 
 export interface Hello {
@@ -26,7 +26,8 @@ export class HelloBudget {
   readonly #steadyMs: () => number
   readonly #left = { ...perSecond }
   /**
-   * The responses used in this second, counted by address and by the pair of address and node tag.
+   * The number of handshake responses sent in the current second. Each response is counted under
+   * two keys: the source address alone, and the source address together with the sender's node tag.
    */
   readonly #taken = new Map<string, number>()
   #startedMs = Number.NEGATIVE_INFINITY
@@ -35,7 +36,10 @@ export class HelloBudget {
     this.#steadyMs = steadyMs
   }
 
-  /** Reports whether any budget remains in this second for this kind of path. */
+  /**
+   * Reports whether another handshake response is allowed in the current second for this transport
+   * (UDP, TCP or relay).
+   */
   hasAny(type: HandshakeRoute['type']): boolean {
     const nowMs = this.#steadyMs()
     if (nowMs - this.#startedMs > 1_000) {
@@ -53,7 +57,8 @@ export class HelloBudget {
     const address = addressOf(route)
     const name = `${address} ${tag}`
     const [ofAddress, ofName] = [this.#taken.get(address) ?? 0, this.#taken.get(name) ?? 0]
-    // An address gets a larger share than a single node, because many nodes may be behind one NAT.
+    // The limit for a source address is higher than the limit for a single node, because many nodes
+    // can share one address behind a NAT.
     if (ofName >= left || ofAddress >= 2 * left) return false
     this.#taken.set(address, ofAddress + 1)
     this.#taken.set(name, ofName + 1)

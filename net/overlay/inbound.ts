@@ -56,7 +56,10 @@ export interface Datagram {
   readonly origin: Origin
 }
 
-/** The location of a decrypted group in memory. */
+/**
+ * The location in memory of a decrypted group. A group is one encrypted message, which can span
+ * several datagrams.
+ */
 export interface OpenedDatagram {
   readonly memory: Memory
   readonly at: number
@@ -73,8 +76,8 @@ export interface InboundOptions {
   >
   readonly networks: ReadonlyMap<number, AttachedNetwork>
   /**
-   * Called for every authenticated group. `isNewest` is true if the group's counter is the highest
-   * received so far.
+   * Called for every encrypted message (group) that passes authentication. `isNewest` is true if
+   * the message's counter is the highest received so far.
    */
   readonly onAuthenticated: (group: {
     readonly peer: OverlayPeer
@@ -85,8 +88,8 @@ export interface InboundOptions {
   readonly onPing: (peer: OverlayPeer, origin: Origin, ping: OpenedDatagram) => void
   readonly onPong: (peer: OverlayPeer, pong: OpenedDatagram) => void
   /**
-   * Called for a group that must be forwarded to the node with this tag. `opened.at` is the offset
-   * of the relay header.
+   * Called for a message that this node must relay to the node that `tag` identifies. `opened.at`
+   * is the offset of the relay header.
    */
   readonly onRelay: (from: OverlayPeer, tag: number, opened: OpenedDatagram) => void
   /**
@@ -102,7 +105,10 @@ export class Inbound {
   readonly #slices: SliceReassembly
   readonly #syscalls = syscallBatch()
   readonly #copyAt: number
-  /** Whether slice reassembly has taken ownership of the current group's slot. */
+  /**
+   * Whether the slice reassembler has taken ownership of the buffer (`GroupSlot`) that holds the
+   * current message.
+   */
   #isSlotKept = false
   #slot: GroupSlot | undefined
 
@@ -113,7 +119,7 @@ export class Inbound {
     this.#copyAt = options.memory.take(groupBytesMax)
   }
 
-  /** Processes one UDP datagram or one unit from a TCP link. */
+  /** Processes one UDP datagram or one length-prefixed message from a TCP connection. */
   take(datagram: Datagram): void {
     const { drops, sessions } = this.#options
     const { memory, at, length } = datagram
@@ -147,7 +153,7 @@ export class Inbound {
     this.#slices.flush()
   }
 
-  /** Discards the incomplete groups of a session that has ended. */
+  /** Discards the partly received messages (groups) of a session that has ended. */
   forget(session: OverlaySession): void {
     this.#pieces.forget(session)
   }
@@ -258,16 +264,16 @@ export class Inbound {
     }
     if (!isSliceValid(slice)) return count(peer.tally.dropped, 'malformed')
     const frame = { view, at: opened.at + sliceHeadBytes, length: headerLength, owner: peer.index }
-    // A slice that continues a frame needs no check, because it is written with the checked header
-    // of the first slice.
+    // Only the first slice of a large frame needs the address check. The slices that continue it
+    // are written to the TAP device with the first slice's header.
     if (!this.#slices.continues(slice) && !this.#isAllowed(peer, network, frame)) return
     if (!this.#slices.add(slice, this.#slot)) return count(peer.tally.dropped, 'malformed')
     this.#isSlotKept = this.#slot !== undefined
   }
 
   /**
-   * Handles a relayed slice that arrived over TCP. The slice is first copied into the UDP socket's
-   * memory, because slices can be reassembled only there.
+   * Handles a slice of a large frame that a relay has forwarded over TCP. The slice is first copied
+   * into the UDP socket's memory, because slices can be reassembled only there.
    */
   #takeCopied(peer: OverlayPeer, opened: OpenedDatagram): void {
     const { memory } = this.#options
@@ -290,7 +296,8 @@ export class Inbound {
   #takeRelayed(via: OverlayPeer, opened: OpenedDatagram): void {
     if (opened.length < relayHeadBytes + headerBytes) return count(via.tally.dropped, 'malformed')
     const { memory } = opened
-    // The two bytes after the tag are 0 on the way to the relay, and 1 on the way from the relay.
+    // The two bytes after the node tag give the direction. They are 0 on the way to the relay, and
+    // 1 on the way from the relay.
     const tag = readMac(memory.view, opened.at + 4)
     if (memory.view.getUint16(opened.at + 10) === 0) return this.#options.onRelay(via, tag, opened)
     const at = opened.at + relayHeadBytes

@@ -28,8 +28,8 @@ export class AttachedNetwork {
   }
 
   /**
-   * Takes a token from the flood limit's bucket, and reports whether another frame may be sent to
-   * all peers.
+   * Applies the rate limit for broadcast and multicast frames. Takes a token from the token bucket,
+   * and reports whether another frame is allowed to go to all peers.
    */
   mayFlood(nowMs: number): boolean {
     const more = ((nowMs - this.#budgetMs) * floodPerSecond) / 1000

@@ -28,17 +28,21 @@ import {
 
 /** The free space that is reserved before a frame. It is large enough for the longest header. */
 export const frameRoomBytes = 64
-/** The maximum size of the frame headers that are copied into each slice. */
+/**
+ * A large frame is sent in slices, and each slice carries a copy of the frame's headers. This is
+ * the maximum size of that copy.
+ */
 const copyBytesMax = 256
 
 /**
- * The size of the largest group that a relay can forward over any path. The calculation assumes the
- * minimum MTU.
+ * The size of the largest encrypted message (group) that a relay can forward over any network path.
+ * The calculation assumes the minimum MTU.
  */
 const relayedBytesMax = piecesMax * strideOf(pathMtuMin, 6) - groupTagBytes
 
 /**
- * The location of a frame that was read from a TAP device. Its vnet header directly precedes it.
+ * The location in memory of a frame that was read from a TAP device. The frame's virtio_net_hdr is
+ * stored immediately before it.
  */
 export interface OutboundFrame {
   readonly network: AttachedNetwork
@@ -46,7 +50,7 @@ export interface OutboundFrame {
   readonly length: number
 }
 
-/** The plaintext of one group, given as two ranges of memory. */
+/** The plaintext of one message (group), given as two ranges of memory. */
 export interface Plain {
   readonly headAt: number
   readonly headLength: number
@@ -73,7 +77,10 @@ export class Outbound {
   constructor(options: {
     readonly memory: Memory
     readonly batch: SendBatch
-    /** Called when a bulk flow targets a peer that has no TCP connection for bulk traffic. */
+    /**
+     * Called when a container sends a bulk transfer to a peer that does not yet have a TCP
+     * connection for bulk traffic.
+     */
     readonly onBulk: (peer: OverlayPeer) => void
   }) {
     const { memory } = options
@@ -118,8 +125,8 @@ export class Outbound {
   }
 
   /**
-   * Encrypts one group and sends it over `path`. Returns false if the group was dropped, and counts
-   * the drop.
+   * Encrypts one message (group) and sends it over `path`. Returns false if the message was
+   * dropped, and counts the drop.
    */
   send(peer: OverlayPeer, path: Path, plain: Plain): boolean {
     const session = peer.current
@@ -130,7 +137,10 @@ export class Outbound {
     return this.#sendByRelay(peer, session, path.via, plain)
   }
 
-  /** Returns how much plaintext fits in a group of `pieces` datagrams on the peer's path. */
+  /**
+   * Returns how many bytes of plaintext fit into one encrypted message that is sent to the peer as
+   * `pieces` datagrams.
+   */
   #roomOf(peer: OverlayPeer, pieces: number): number {
     const { path } = peer
     if (path?.type === 'relay') {
@@ -176,7 +186,8 @@ export class Outbound {
       const headAt = isFirst ? frame.at - sliceHeadBytes : this.#headAt
       const copied = isFirst ? 0 : shape.headerLength
       const least = sliceHeadBytes + copied + shape.gsoSize + shape.headerLength
-      // A slice must hold at least one packet, even if high loss has reduced the group size.
+      // High packet loss reduces the size of messages. Even then, each slice of a large frame must
+      // hold at least one whole packet.
       const room = Math.max(
         this.#roomOf(peer, pieces),
         Math.min(least, this.#roomOf(peer, piecesMax)),
@@ -234,7 +245,7 @@ export class Outbound {
     return true
   }
 
-  /** Encrypts a group for the peer, and then encrypts the result again for the relay. */
+  /** Encrypts a message for the peer, and then encrypts the result again for the relay. */
   #sendByRelay(
     peer: OverlayPeer,
     session: OverlaySession,

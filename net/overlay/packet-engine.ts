@@ -50,8 +50,8 @@ const receivesPerTurn = 4
  */
 const sleepMsMax = 1_000
 /**
- * While a congested connection pauses all traffic, the thread rechecks the congestion at this
- * interval.
+ * While a congested TCP connection keeps the thread from reading container traffic, the thread
+ * rechecks the congestion at this interval.
  */
 const congestedWakeMs = 2
 
@@ -298,7 +298,7 @@ export class PacketEngine {
     this.#pausedTaps.length = 0
   }
 
-  /** Forwards a group from one peer to another, acting as their relay. */
+  /** Forwards an encrypted message from one peer to another. This node acts as their relay. */
   #relay(from: OverlayPeer, tag: number, opened: OpenedDatagram): void {
     const to = this.#peers.withTag(tag)
     const { path } = to ?? {}

@@ -12,7 +12,7 @@ import { piecesMax } from './wire.ts'
 /** The kinds of path, best first. */
 const pathsByPreference: readonly PathKind[] = ['udp', 'tcp', 'relay']
 
-/** The state of one kind of path to one peer. */
+/** The state of one path (UDP, TCP or relay) to one peer. */
 export interface PathState {
   readonly kind: PathKind
   /** The time of the last pong, or -Infinity if there has been none. */
@@ -96,8 +96,9 @@ export function shorterMtu(mtu: number): number {
 }
 
 /**
- * Returns the number of datagrams (pieces) per group for a loss rate between 0 and 1. If one piece
- * is lost, its whole group is lost, so groups get smaller as loss increases.
+ * Returns the number of datagrams that one encrypted message (group) should span, given a loss rate
+ * between 0 and 1. If one datagram is lost, the whole message is lost, so messages get smaller as
+ * loss increases.
  */
 export function groupPiecesAt(loss: number): number {
   if (loss <= 0.002) return piecesMax
@@ -115,7 +116,7 @@ export function nextLoss(
 ): number {
   if (sent <= 0) return loss
   const seen = Math.min(1, Math.max(0, 1 - received / sent))
-  // A sample with few datagrams gets a small weight.
+  // A sample with few datagrams gets a small weight in the moving average.
   const weight = Math.min(0.5, sent / 2_000)
   return loss * (1 - weight) + seen * weight
 }

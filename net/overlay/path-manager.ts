@@ -33,8 +33,8 @@ import { countersOf } from './tally.ts'
 import { TcpLinks } from './tcp-links.ts'
 
 /**
- * `bulkTryMs` is the retry interval for opening a bulk connection. `bulkIdleMs` is the idle time
- * after which the connection is no longer used.
+ * These values apply to the TCP connection for bulk transfers. `bulkTryMs` is the interval between
+ * attempts to open it. `bulkIdleMs` is the idle time after which it is no longer used.
  */
 const bulkTryMs = 1_000
 const bulkIdleMs = 10_000
@@ -50,8 +50,8 @@ const relaysTried = 3
  */
 const extraPingPauseMs = 500
 /**
- * The responder of the last handshake waits this much longer before rekeying, so that only one side
- * starts a handshake.
+ * The node that responded to the last handshake waits this much longer than the initiator before it
+ * renews the session keys. This keeps both nodes from starting a handshake at the same time.
  */
 const rekeyGraceMs = 10_000
 const rekeyBytes = 2 ** 36
@@ -66,7 +66,7 @@ interface PeerState {
   candidates: readonly Uint8Array[]
   link: PeerLink | undefined
   relay: OverlayPeer | undefined
-  /** The time of the last attempt to open a bulk connection. */
+  /** The time of the last attempt to open a TCP connection for bulk transfers. */
   bulkTriedMs: number
   dials: number
   /** The number of hellos sent since the last completed handshake. */
@@ -118,7 +118,10 @@ export class PathManager {
     this.#handshakes = new HandshakeTransport(shared)
   }
 
-  /** Updates the peer's candidate addresses from its node record. */
+  /**
+   * Updates the addresses at which the peer might be reachable. They come from the peer's entry in
+   * the list of nodes.
+   */
   setAddresses(peer: OverlayPeer, nowMs: number): void {
     const { addresses = [], port = 0 } = peer.node ?? {}
     this.#stateOf(peer).candidates = addresses.flatMap(
@@ -135,8 +138,8 @@ export class PathManager {
   }
 
   /**
-   * Sends a handshake message over its route or, without a route, over all paths that may reach the
-   * peer.
+   * Sends a handshake message over the given route. If no route is given, sends it over all paths
+   * that might reach the peer.
    */
   sendHandshake(
     peer: OverlayPeer | undefined,
@@ -161,8 +164,9 @@ export class PathManager {
   }
 
   /**
-   * Sends a hello through managers that may be able to reach the peer. If this node has no session
-   * with such a manager yet, it requests a handshake with that manager.
+   * Sends the first handshake message (hello) through managers that might be able to relay it to
+   * the peer. If this node has no session with such a manager yet, it requests a handshake with
+   * that manager.
    */
   #sendThroughRelays(peer: OverlayPeer, bytes: Uint8Array): void {
     let tried = 0
@@ -199,9 +203,9 @@ export class PathManager {
         this.#answered(peer, 'relay', nowMs)
       }
     }
-    // The peer switches to the new keys, and learns this node's path, only when it receives data
-    // under those keys. Without this ping, a peer on an idle path would keep the old keys until the
-    // next rekey.
+    // This node sends a ping that is encrypted with the new keys. The peer switches to those keys,
+    // and learns the path to this node, only when it receives such data. Without the ping, an idle
+    // peer would keep the old keys until the next key renewal.
     const kind = peer.path?.type
     if (kind !== undefined) this.#pingPath(peer, state, { kind, nowMs })
     this.wakeAtMs = nowMs
@@ -210,8 +214,8 @@ export class PathManager {
   // Received traffic
 
   /**
-   * Updates the paths after an authenticated group has arrived. `isNewest` is true if the group's
-   * counter is the highest received so far.
+   * Updates the state of the peer's paths after an authenticated message has arrived. `isNewest` is
+   * true if the message's counter is the highest received so far.
    */
   onAuthenticated(
     group: {
@@ -273,8 +277,8 @@ export class PathManager {
   }
 
   /**
-   * Pings over UDP when the peer uses a worse path than this node, so that the peer discovers the
-   * UDP path.
+   * Sends a ping over UDP if this node uses UDP but the peer still uses TCP or a relay. The ping
+   * lets the peer discover that UDP works.
    */
   #advertiseUdpPath(peer: OverlayPeer, nowMs: number): void {
     if (!this.#mayPing(peer, nowMs)) return
@@ -282,8 +286,8 @@ export class PathManager {
   }
 
   /**
-   * Reports whether the rate limit allows an extra ping. Scheduled pings do not count toward the
-   * limit, because both sides would otherwise ping at the same time.
+   * Reports whether the rate limit allows an extra, unscheduled ping. Scheduled pings do not count
+   * toward this limit. If they did, both nodes would send their pings at the same time.
    */
   #mayPing(peer: OverlayPeer, nowMs: number): boolean {
     const state = this.#stateOf(peer)
@@ -408,8 +412,8 @@ export class PathManager {
       const dueMs = nextPingMs(path, use)
       if (dueMs > nowMs) {
         this.#wake(Math.max(dueMs, nowMs))
-        // The thread wakes within a second, so that it can notice new traffic and then ping the
-        // path more often.
+        // The thread must wake within a second to check for new traffic, because a path that
+        // carries traffic is pinged more often than an idle one.
         if (path.kind === current) this.#wake(nowMs + 1_000)
         continue
       }
@@ -490,8 +494,8 @@ export class PathManager {
       })
     }
     if (peer.path === undefined) {
-      // No path responds. Raising the count makes the next handshake use TCP and relays from its
-      // first attempt, in addition to UDP.
+      // No path to the peer responds. The first handshake attempts normally use only UDP. Raising
+      // the count of attempts makes the next handshake also use TCP and relays immediately.
       state.handshakesSent = Math.max(state.handshakesSent, 2)
       peer.current = undefined
     }

@@ -38,9 +38,15 @@ interface Ping {
 
 /** The measurements of the UDP path to a peer. */
 interface UdpProbes {
-  /** The counts in the last pong, which are the baseline for the next loss sample. */
+  /**
+   * The counts of sent and received datagrams in the last pong. They are the baseline for the next
+   * measurement of packet loss.
+   */
   counts: PieceCounts | undefined
-  /** The number of long datagrams that have been sent since the last one that arrived. */
+  /**
+   * The number of consecutive long datagrams that were sent but have not arrived. A datagram is
+   * long if it needs more than the minimum MTU.
+   */
   lostLong: number
   mtuProbeAtMs: number
   mtuProbes: number
@@ -132,8 +138,8 @@ export class PathProbes {
   }
 
   /**
-   * Processes a pong and returns the kind of path that responded. Returns undefined for MTU probes
-   * and unknown pongs.
+   * Processes a pong and returns the path (UDP, TCP or relay) that it confirms. Returns undefined
+   * if the pong answers an MTU probe or matches no known ping.
    */
   takePong(peer: OverlayPeer, pong: OpenedDatagram, nowMs: number): PathKind | undefined {
     const token = pong.memory.view.getUint32(pong.at + 4, true)
@@ -158,14 +164,16 @@ export class PathProbes {
     if (before === undefined) return
     const sent = (counts.sent - before.sent) >>> 0
     const received = (counts.received - before.received) >>> 0
-    // The counts have decreased, which means that the peer has restarted.
+    // A difference this large means that the datagram counters have decreased, which happens when
+    // the peer restarts.
     if (sent > 2 ** 31 || received > 2 ** 31) return
     peer.loss = nextLoss(peer.loss, { sent, received })
     peer.groupPieces = groupPiecesAt(peer.loss)
     if (counts.receivedLong !== before.receivedLong) probes.lostLong = 0
     else probes.lostLong += (counts.sentLong - before.sentLong) >>> 0
     if (probes.lostLong < lostLongMax || peer.pathMtu === pathMtuMin) return
-    // Pings arrive but long datagrams do not, so the path MTU has decreased.
+    // Pings arrive, but datagrams that need more than the minimum MTU do not. The path MTU must
+    // therefore have decreased.
     this.#setPathMtu(peer, pathMtuMin)
     probes.lostLong = 0
     probes.mtuProbeAtMs = nowMs
@@ -193,9 +201,9 @@ export class PathProbes {
   probeMtu(peer: OverlayPeer, nowMs: number): number | undefined {
     const probes = this.#probesOf(peer)
     if (nowMs < probes.mtuProbeAtMs) return undefined
-    // A probe may fail locally with "message too long". `shortenMtu` recognizes a peer by the
-    // offset of its address, so probes use a copy of the address to avoid lowering the peer's path
-    // MTU.
+    // The kernel can reject an MTU probe as too long, which must not lower the peer's path MTU.
+    // `shortenMtu` handles that error, and finds the peer by the memory offset of its address.
+    // Probes therefore use a copy of the address, which matches no peer.
     const address = this.#addresses.copy(peer.addressAt)
     for (const mtu of pathMtus) {
       if (mtu <= peer.pathMtu) continue

@@ -15,8 +15,8 @@ import { keepsCurrentSession } from './session-choice.ts'
 const peersMax = 4_096
 const addressBytes = 32
 /**
- * The number of sessions kept per peer. Old sessions are kept to decrypt packets that are still in
- * flight, and new sessions are kept until the peer confirms them.
+ * The maximum number of sessions kept per peer. Old sessions are kept to decrypt packets that are
+ * still in flight, and new sessions are kept until the peer confirms them.
  */
 const sessionsMax = 4
 
@@ -29,10 +29,7 @@ export interface PeerTableOptions {
 }
 
 export class PeerTable {
-  /**
-   * The peers, indexed by the number that identifies them as endpoint owners in the forwarding
-   * tables. Index 0 is this node.
-   */
+  /** The peers, indexed by their node number in the forwarding tables. Index 0 is this node. */
   readonly byIndex: (OverlayPeer | undefined)[] = [undefined]
   /** All sessions, keyed by their local index. */
   readonly sessions = new Map<
@@ -130,7 +127,7 @@ export class PeerTable {
     this.#forgetUnused(peer)
   }
 
-  /** Removes a peer that is neither in the node list nor the owner of an endpoint. */
+  /** Removes a peer if it is not in the list of nodes and hosts no network endpoint. */
   #forgetUnused(peer: OverlayPeer): void {
     if (peer.node !== undefined) return
     const { networks } = this.#options
@@ -154,8 +151,8 @@ export class PeerTable {
     peer.handshakes++
     this.sessions.set(session.localIndex, { session, peer })
     this.#trimSessions(peer, session)
-    // The hello may have been a replay, so the responder uses a session only after the initiator
-    // has sent data in that session.
+    // An attacker might have replayed the handshake request (hello). The responder therefore uses a
+    // session only after the initiator has sent data in that session.
     if (!session.isConfirmed) return
     this.confirm(peer, session, nowMs)
     paths().onSession(peer, made.route, nowMs)
@@ -171,7 +168,7 @@ export class PeerTable {
 
   /**
    * Records that the peer has this session's keys. This node encrypts with those keys from now on,
-   * unless the current session is preferred.
+   * unless `keepsCurrentSession` decides to keep the session that is already in use.
    */
   confirm(peer: OverlayPeer, session: OverlaySession, nowMs: number): void {
     session.isConfirmed = true

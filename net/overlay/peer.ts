@@ -13,14 +13,14 @@ export const pathMtuMin = 1_280
 /** A TCP connection to a peer. */
 export type PeerLink = TcpLink<OverlayPeer>
 
-/** The route over which a group is sent. */
+/** The route over which encrypted data is sent to a peer. */
 export type Path =
   | { readonly type: 'udp'; readonly addressAt: number; readonly stride: number }
   | { readonly type: 'tcp'; readonly link: PeerLink }
   | { readonly type: 'relay'; readonly via: OverlayPeer }
 
 export class OverlayPeer {
-  /** The number that identifies the peer as an endpoint owner in the forwarding tables. */
+  /** The number by which the forwarding tables refer to this peer. */
   readonly index: number
   readonly id: string
   /** The hash of the node ID that identifies the peer on the wire. */
@@ -40,7 +40,9 @@ export class OverlayPeer {
   /** The offset of the peer's UDP socket address in the thread's memory. */
   readonly addressAt: number
   pathMtu = pathMtuMin
-  /** The number of encrypted bytes in each datagram (piece) of a group. */
+  /**
+   * The number of encrypted bytes in each datagram when a message is split into several datagrams.
+   */
   stride = strideOf(pathMtuMin, 6)
   groupPieces = piecesMax
   /**
@@ -48,7 +50,7 @@ export class OverlayPeer {
    */
   sentPieces = 0
   receivedPieces = 0
-  /** The same counts for long datagrams, which need more than the minimum MTU. */
+  /** The numbers of sent and received datagrams that need more than the minimum MTU. */
   sentLong = 0
   receivedLong = 0
   loss = 0

@@ -1,8 +1,8 @@
-// Reassembles encrypted groups from the datagrams (pieces) into which they were split.
+// Reassembles encrypted messages (groups) from the datagrams (pieces) into which they were split.
 //
-// A slot holds one group while its pieces arrive in any order. Groups arrive one after another, so
-// few slots are needed. A group that stays incomplete has lost a piece, so the oldest slot is
-// reused when no slot is free.
+// A slot is a buffer that holds one group while its pieces arrive in any order. Groups arrive one
+// after another, so few slots are needed. When no slot is free, the oldest slot is reused, because
+// its group has probably lost a piece and will never be complete.
 
 import type { Memory } from '../native/memory.ts'
 import type { OverlaySession } from './session.ts'
@@ -10,18 +10,21 @@ import { groupBytesMax, piecesMax } from './wire.ts'
 
 const slotsCount = 32
 
-/** The buffer for a group that is being reassembled. */
+/** The buffer for an encrypted message (group) that is being reassembled from its datagrams. */
 export class GroupSlot {
   readonly at: number
   session: OverlaySession | undefined
   counter = 0
   count = 0
   stride = 0
-  /** The encrypted length of the group, which is known once the last piece has arrived. */
+  /** The length of the encrypted message, which is known once its last datagram has arrived. */
   length = 0
-  /** A bitmap of the pieces that have arrived. */
+  /** A bitmap that records which datagrams of the message have arrived. */
   got = 0
-  /** A sequence number that orders the slots by the time at which they were taken. */
+  /**
+   * A sequence number that is assigned when this buffer starts to collect a message. It is used to
+   * find the oldest buffer.
+   */
   age = 0
 
   constructor(at: number) {
@@ -33,7 +36,7 @@ export class GroupSlot {
   }
 }
 
-/** The header fields and the location of one piece. */
+/** The header fields and the memory location of one datagram of an encrypted message. */
 export interface DatagramPiece {
   readonly session: OverlaySession
   readonly counter: number
@@ -62,8 +65,9 @@ export class PieceReassembly {
   }
 
   /**
-   * Adds a piece. If the group is now complete, returns its slot, which the caller must pass to
-   * `release`. Returns undefined if the group is incomplete or the piece is invalid.
+   * Adds a datagram to its message. If the message is now complete, returns its buffer, which the
+   * caller must pass to `release`. Returns undefined if the message is incomplete or the datagram
+   * is invalid.
    */
   add(piece: DatagramPiece): GroupSlot | undefined {
     const isLast = piece.index === piece.count - 1
@@ -98,13 +102,14 @@ export class PieceReassembly {
     this.#free.push(slot)
   }
 
-  /** Discards the incomplete groups of a session that has ended. */
+  /** Discards the partly received messages (groups) of a session that has ended. */
   forget(session: OverlaySession): void {
     for (const slot of this.#open.filter((one) => one.session === session)) this.#drop(slot)
   }
 
   #find(piece: DatagramPiece): GroupSlot | undefined {
-    // The search starts with the newest slot, because it is almost always the match.
+    // The search starts with the newest buffer, because the datagram almost always belongs to the
+    // newest message.
     for (let index = this.#open.length - 1; index >= 0; index--) {
       const slot = this.#open[index]
       if (slot?.counter === piece.counter && slot.session === piece.session) return slot

@@ -25,8 +25,8 @@ export interface PlaneNetwork {
 }
 
 /**
- * An endpoint, which consists of a MAC address, the node that hosts the endpoint, and the IP
- * addresses that the endpoint may use.
+ * A container's interface on an overlay network. It has a MAC address, the node that hosts it, and
+ * the IP addresses that it is allowed to use.
  */
 export interface PlaneEndpoint {
   readonly mac: string
@@ -67,7 +67,9 @@ export interface PeerStats extends Counters {
   readonly loss: number
   /** The size of the largest IP packet that is known to reach the peer. */
   readonly pathMtu: number
-  /** Whether bulk flows use a TCP connection alongside the UDP path. */
+  /**
+   * Whether bulk transfers to this peer use a separate TCP connection while other traffic uses UDP.
+   */
   readonly hasBulkPath: boolean
   /** The number of completed handshakes with the peer. */
   readonly handshakes: number

@@ -4,10 +4,11 @@
 /** How far a counter may lag behind the highest counter and still be accepted. */
 export const replayWindowSize = 2_048
 
-// The ring has one extra word, so that a word that is being cleared is never inside the window.
+// The bitmap is a ring buffer of 32-bit words. It has one extra word, so that clearing a word for
+// reuse never erases counters that are still inside the replay window.
 const words = replayWindowSize / 32 + 1
 
-/** Tracks the received counters of one session. */
+/** Tracks the packet counters that one session has received, in order to detect replays. */
 export class ReplayWindow {
   #highest = -1
   readonly #seen = new Uint32Array(words)

@@ -14,11 +14,14 @@ import { groupBytesMax, headerBytes } from './wire.ts'
 
 /** The maximum number of datagrams into which the kernel splits one buffer (UDP_MAX_SEGMENTS). */
 const batchPiecesMax = 64
-/** A batch must fit into one IP packet before segmentation. */
+/**
+ * A batch of datagrams must fit into one IP packet, because the kernel treats it as one packet
+ * until it splits the batch.
+ */
 const batchBytesMax = 65_000
 /**
- * The size of the buffer for encrypted groups. The batch is sent when more than `flushBytes` of it
- * is used.
+ * The size of the buffer for encrypted messages. The batch is sent when more than `flushBytes` of
+ * this buffer is used.
  */
 const bufferBytes = 192 * 1024
 const flushBytes = bufferBytes - groupBytesMax - 4_096
@@ -42,8 +45,8 @@ export interface SendBatchOptions {
 
 export class SendBatch {
   /**
-   * Whether the socket's queue is full. While this is true, no groups are accepted. A successful
-   * `flush` resets it.
+   * Whether the socket's send queue is full. While this is true, the batch accepts no more
+   * messages. A successful `flush` resets it.
    */
   isBlocked = false
   readonly #options: SendBatchOptions
@@ -72,16 +75,16 @@ export class SendBatch {
   }
 
   /**
-   * The offset at which the caller must write the next group's header, followed by its encrypted
-   * bytes.
+   * The offset at which the caller must write the header of the next message (group), followed by
+   * its encrypted bytes.
    */
   get groupAt(): number {
     return this.#groupAt
   }
 
   /**
-   * Adds the group that the caller has written at `groupAt`. `length` counts the encrypted bytes
-   * after the header.
+   * Adds the message (group) that the caller has written at `groupAt`. `length` counts the
+   * encrypted bytes after the header.
    */
   add(group: {
     readonly addressAt: number
@@ -114,7 +117,7 @@ export class SendBatch {
     if (this.#groupAt > this.#bufferAt + flushBytes) this.flush()
   }
 
-  /** Sends the pending pieces. */
+  /** Sends the datagrams that are waiting in the batch. */
   flush(): void {
     if (this.#pieces > 0) this.#sendBatch()
     if (this.#pieces === 0) this.#groupAt = this.#bufferAt
@@ -164,7 +167,8 @@ export class SendBatch {
     }
     this.isBlocked = false
     if ((error === EIO || error === EOPNOTSUPP) && this.#hasSegments && socket.hasSegments) {
-      // The kernel does not segment batches for a device that lacks checksum offload.
+      // The kernel cannot split a batch into datagrams if the network device lacks checksum
+      // offload. From now on, the datagrams are sent one by one.
       this.#hasSegments = false
       this.#sendBatch()
       return
@@ -174,8 +178,8 @@ export class SendBatch {
   }
 
   /**
-   * Sends the pieces with one call each. Pieces that no longer fit into the socket's queue are
-   * dropped.
+   * Sends each datagram with its own system call. Datagrams that no longer fit into the socket's
+   * queue are dropped.
    */
   #sendOneByOne(): number {
     for (let index = 0; index < this.#pieces; index++) {
@@ -201,7 +205,7 @@ export class SendBatch {
       const length = this.#pieceLength[index] ?? 0
       if (headerAt + headerBytes === at) {
         if (headerAt === end) {
-          // Small groups are adjacent in memory, so they share one iovec.
+          // Small messages are adjacent in memory, so they share one iovec.
           const sizeAt = this.#iovecsAt + (count - 1) * 16 + 8
           memory.view.setUint32(
             sizeAt,

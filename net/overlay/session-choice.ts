@@ -13,9 +13,9 @@ export interface SessionCandidate {
 export const crossingMs = 3_000
 
 /**
- * Reports whether the current session (`rival`) should be kept although the peer has just used
- * `session`. A peer that still uses `session` after `crossingMs` may have restarted and lost its
- * other sessions. This node then switches to `session`.
+ * Reports whether this node should keep its current session (`rival`) although the peer has just
+ * used another one (`session`). If the peer still uses `session` after `crossingMs`, it might have
+ * restarted and lost its other sessions. This node then switches to `session`.
  */
 export function keepsCurrentSession(
   session: SessionCandidate,

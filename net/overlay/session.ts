@@ -1,5 +1,6 @@
 // A session holds the sending key and the receiving key from one handshake with a peer. It encrypts
-// each group with a unique counter, and tracks received counters to detect replays.
+// each message (called a group) with a unique counter, and tracks received counters to detect
+// replays.
 
 import { type CipherName, Opener, Sealer } from '../native/aead.ts'
 import type { Memory } from '../native/memory.ts'
@@ -23,8 +24,8 @@ export interface SessionKeys {
 }
 
 /**
- * Groups sent over TCP use a separate counter range that starts here. They may arrive long after
- * newer UDP datagrams, so a shared replay window would reject them as too old.
+ * Messages sent over TCP use a separate range of counters that starts at this value. They can
+ * arrive long after newer UDP datagrams, so a shared replay window would reject them as too old.
  */
 const linkCounter = 2 ** 48
 
@@ -71,7 +72,7 @@ export class OverlaySession {
     this.#opener = new Opener(keys.cipher, keys.receiveKey)
   }
 
-  /** The number of groups encrypted so far. */
+  /** The number of messages (groups) encrypted so far. */
   get count(): number {
     return this.#counter + this.#linkCounter - linkCounter
   }
@@ -89,7 +90,9 @@ export class OverlaySession {
     return counter >= linkCounter ? this.#linkWindow : this.#window
   }
 
-  /** Writes the header of the next UDP group at `at` and starts encrypting the group. */
+  /**
+   * Writes the header of the next UDP message (group) at `at` and starts encrypting the message.
+   */
   begin(at: number, group: { readonly count: number; readonly stride: number }): void {
     this.#begin(this.#memory.view, at, {
       type: datagramType.data,
@@ -102,7 +105,8 @@ export class OverlaySession {
   }
 
   /**
-   * Writes the header of the next TCP group into the link's memory and starts encrypting the group.
+   * Writes the header of the next TCP message (group) into the connection's buffer and starts
+   * encrypting the message.
    */
   beginIn(memory: Memory, at: number): void {
     this.#begin(memory.view, at, {
@@ -122,22 +126,22 @@ export class OverlaySession {
   }
 
   /**
-   * Encrypts the next part of the group. `to` and `from` are absolute addresses, because they may
-   * be in different buffers.
+   * Encrypts the next part of the message. `to` and `from` are absolute addresses instead of
+   * offsets, because they can be in different buffers.
    */
   add(to: number, from: number, length: number): void {
     this.#sealer.add(to, from, length)
     this.sentBytes += length
   }
 
-  /** Writes the group's authentication tag. */
+  /** Writes the message's authentication tag. */
   finish(tagTo: number): void {
     this.#sealer.finish(tagTo)
   }
 
   /**
-   * Decrypts a group in place, and returns false if authentication fails. `length` includes the
-   * tag. The caller must reject replayed counters first.
+   * Decrypts a message in place, and returns false if authentication fails. `length` includes the
+   * authentication tag. The caller must reject replayed counters first.
    */
   open(
     memory: Memory,

@@ -14,7 +14,7 @@ import { frameBytesMax, vnetBytes } from './wire.ts'
 const headerBytesMax = 256
 const partsMax = 64
 
-/** A slice that was decrypted and checked. */
+/** A part of a large frame, after it has been decrypted and checked. */
 export interface Slice {
   readonly network: AttachedNetwork
   readonly peer: OverlayPeer
@@ -63,9 +63,9 @@ export class SliceReassembly {
   }
 
   /**
-   * Adds a slice, and takes ownership of `slot` if it is given. If the slice does not directly
-   * follow the collected slices, those are written to the TAP device first. Returns false if the
-   * slice is inconsistent and was dropped.
+   * Adds a slice of a large frame. If `slot` is given, this object takes ownership of that buffer.
+   * If the slice does not continue the slices collected so far, they are written to the TAP device
+   * first. Returns false if the slice is inconsistent and was dropped.
    */
   add(slice: Slice, slot: GroupSlot | undefined): boolean {
     if (!this.continues(slice)) {

@@ -31,8 +31,8 @@ export class SocketAddresses {
   }
 
   /**
-   * Copies an address into a ring of slots and returns its offset. A pending batch can use the copy
-   * even if the peer's address changes.
+   * Copies an address into a ring buffer and returns the offset of the copy. Datagrams that are
+   * waiting to be sent can use the copy even if the peer's address changes.
    */
   keep(address: Uint8Array): number {
     this.#lastSlot = (this.#lastSlot + 1) % slots
@@ -61,8 +61,8 @@ export class SocketAddresses {
   }
 
   /**
-   * Returns the IP version of packets sent to this address. A dual-stack socket also holds
-   * IPv4-mapped addresses.
+   * Returns the IP version of packets sent to this address. The result can be 4 even for an IPv6
+   * socket, because such a socket also uses IPv4-mapped addresses.
    */
   familyOf(at: number): 4 | 6 {
     if (this.#family === 4) return 4

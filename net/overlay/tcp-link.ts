@@ -37,7 +37,9 @@ export class TcpLink<Peer> {
   /** Whether the TCP handshake is still in progress. */
   isOpening: boolean
   isBroken = false
-  /** Whether this is an accepted connection whose greeting has not arrived yet. */
+  /**
+   * Whether this is an incoming connection whose first bytes (`tcpGreeting`) have not arrived yet.
+   */
   awaitsGreeting: boolean
   readonly createdMs: number
   /** The time at which authenticated data last arrived. */
@@ -82,7 +84,7 @@ export class TcpLink<Peer> {
     return this.#outEnd - this.#outStart
   }
 
-  /** Whether a unit of the maximum size still fits into the queue. */
+  /** Whether a message (unit) of the maximum size still fits into the send queue. */
   get hasRoom(): boolean {
     return this.waiting + lengthBytes + unitBytesMax <= outBytes && !this.isBroken
   }
@@ -93,21 +95,21 @@ export class TcpLink<Peer> {
   }
 
   /**
-   * The offset at which the caller must write the next unit's header. It is valid only if `hasRoom`
-   * is true.
+   * The offset at which the caller must write the header of the next message (unit). It is valid
+   * only if `hasRoom` is true.
    */
   get unitAt(): number {
     if (this.#outEnd + lengthBytes + unitBytesMax > outBytes) this.#compact()
     return this.#outAt + this.#outEnd + lengthBytes
   }
 
-  /** Queues the unit that the caller has written at `unitAt`. `length` excludes the header. */
+  /** Queues the message that the caller has written at `unitAt`. `length` excludes the header. */
   add(length: number): void {
     this.memory.view.setUint32(this.#outAt + this.#outEnd, headerBytes + length, true)
     this.#outEnd += lengthBytes + headerBytes + length
   }
 
-  /** Queues raw bytes, such as the greeting or a unit that already has its length prefix. */
+  /** Queues raw bytes, such as `tcpGreeting` or a message that already has its length prefix. */
   write(bytes: Uint8Array): void {
     if (this.#outEnd + bytes.length > outBytes) this.#compact()
     if (this.#outEnd + bytes.length > outBytes) return
@@ -115,7 +117,7 @@ export class TcpLink<Peer> {
     this.#outEnd += bytes.length
   }
 
-  /** Queues a handshake message as a unit. */
+  /** Queues a handshake message with a length prefix. */
   writeHandshake(bytes: Uint8Array): void {
     const head = new Uint8Array(lengthBytes)
     new DataView(head.buffer).setUint32(0, bytes.length, true)
@@ -165,8 +167,9 @@ export class TcpLink<Peer> {
   }
 
   /**
-   * Reads once, and calls `onUnit` with the offset and length of each complete unit. Returns false
-   * if no more data is available now. An invalid length marks the connection as broken.
+   * Reads from the socket once, and calls `onUnit` with the offset and length of each complete
+   * message. Returns false if no more data is available now. An invalid length prefix marks the
+   * connection as broken.
    */
   receive(onUnit: (at: number, length: number) => void): boolean {
     const room = inBytes - this.#inEnd
@@ -181,7 +184,7 @@ export class TcpLink<Peer> {
     return got === room && !this.isBroken
   }
 
-  /** Calls `onUnit` for each complete unit in the receive buffer. */
+  /** Calls `onUnit` for each complete length-prefixed message in the receive buffer. */
   takeUnits(onUnit: (at: number, length: number) => void): void {
     let start = this.#takeGreeting()
     if (this.awaitsGreeting) return

@@ -21,8 +21,9 @@ const dialMs = 5_000
 /** The maximum number of reads from one connection before other descriptors are served. */
 const readsPerTurn = 4
 /**
- * How long a congested connection may pause all other traffic. The first limit is for a peer's main
- * path, and the second for a bulk connection.
+ * How long a congested TCP connection is allowed to pause all other overlay traffic.
+ * `congestedMsMax` applies if the connection is the main path to a peer. `bulkCongestedMsMax`
+ * applies if it carries only bulk transfers.
  */
 const congestedMsMax = 50
 const bulkCongestedMsMax = 2
@@ -45,7 +46,10 @@ export class TcpLinks {
     this.#options = options
   }
 
-  /** Returns the link with this number. Unlike file descriptors, link numbers are never reused. */
+  /**
+   * Returns the TCP connection with this number. Unlike file descriptors, these numbers are never
+   * reused.
+   */
   get(number: number): PeerLink | undefined {
     return this.#byNumber.get(number)
   }
@@ -100,7 +104,10 @@ export class TcpLinks {
     return link
   }
 
-  /** Handles the epoll events of a descriptor. A descriptor that is not a link is ignored. */
+  /**
+   * Handles the epoll events of a descriptor. A descriptor that is not one of the data plane's TCP
+   * connections is ignored.
+   */
   serve(fd: number, events: number, nowMs: number): void {
     const link = this.#byFd.get(fd)
     if (link === undefined) return
@@ -140,8 +147,8 @@ export class TcpLinks {
   }
 
   /**
-   * Reports whether any link's queue is above its high-water mark. Links that have been congested
-   * for too long are ignored.
+   * Reports whether the send queue of any TCP connection is above its high-water mark. Connections
+   * that have been congested for too long are ignored.
    */
   isCongested(nowMs: number): boolean {
     let isAny = false

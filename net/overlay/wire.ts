@@ -38,15 +38,18 @@ export const wireVersion = 1
 
 /** The values of the first byte of a datagram. */
 export const datagramType = { hello: 1, welcome: 2, data: 4 } as const
-/** The values of the first plaintext byte of a group. */
+/** The message types. The type is the first plaintext byte of an encrypted message (group). */
 export const groupKind = { frame: 1, slice: 2, relay: 3, ping: 4, pong: 5 } as const
 
 export const headerBytes = 16
 export const groupTagBytes = 16
 export const vnetBytes = 10
-/** The number of bytes in a group before the Ethernet frame. */
+/** The number of plaintext bytes that precede the Ethernet frame in a message. */
 export const frameHeadBytes = 4 + vnetBytes
-/** The number of bytes in a slice before the copied header or the frame data. */
+/**
+ * The size of the fixed fields at the start of a slice, which is a part of a large frame. These
+ * fields are followed by a copy of the frame's headers or by the frame data.
+ */
 export const sliceHeadBytes = 16 + vnetBytes
 export const relayHeadBytes = 12
 export const pingBytes = 16
@@ -58,8 +61,8 @@ export const nodeTagBytes = 6
 
 export const piecesMax = 16
 /**
- * The maximum encrypted size of a group that spans several datagrams. A reassembly slot has the
- * same size.
+ * The maximum encrypted size of a message (group) that spans several datagrams. Each reassembly
+ * buffer has this size.
  */
 export const groupBytesMax = 24 * 1024
 /**
@@ -68,8 +71,8 @@ export const groupBytesMax = 24 * 1024
  */
 export const frameBytesMax = 65_536 + 14
 /**
- * The maximum size of a unit on a TCP connection, which holds the headers, a whole frame and the
- * authentication tag.
+ * The maximum size of a message on a TCP connection. Such a message holds the headers, a whole
+ * frame and the authentication tag.
  */
 export const unitBytesMax = headerBytes + frameHeadBytes + frameBytesMax + groupTagBytes
 
@@ -107,8 +110,8 @@ export function readCounter(view: DataView, at: number): number {
 }
 
 /**
- * Writes the 12-byte nonce of a group. The nonce is the group's header without the piece index and
- * the `receiver` field.
+ * Writes the 12-byte nonce of an encrypted message. The nonce is the message's header without the
+ * index of the datagram and without the `receiver` field.
  */
 export function writeNonce(view: DataView, headerAt: number, nonce: Int32Array): void {
   nonce[0] = view.getInt32(headerAt, true) & ~0xf000
@@ -116,7 +119,10 @@ export function writeNonce(view: DataView, headerAt: number, nonce: Int32Array):
   nonce[2] = view.getInt32(headerAt + 12, true)
 }
 
-/** Writes the kind and the VNI of a group. */
+/**
+ * Writes the message type (`groupKind`) and the overlay network's ID (VNI) at the start of a
+ * message's plaintext.
+ */
 export function writeKind(
   view: DataView,
   at: number,

@@ -27,7 +27,10 @@ export interface Certificate {
   readonly role: CertificateRole
   /** The node's X25519 public key (32 bytes), which is its static key in every handshake. */
   readonly key: Uint8Array
-  /** Increases with each new key of the node. A higher generation replaces all lower ones. */
+  /**
+   * Increases with each new key of the node. A certificate with a higher generation replaces all of
+   * the node's earlier certificates.
+   */
   readonly generation: number
   /**
    * The Raft log index at which the certificate was issued. It shows whether a member table is
@@ -109,14 +112,14 @@ export function keyInCertificate(bytes: Uint8Array): Uint8Array {
   return readBody(decode(bodyBytes(body, 'body'), limits)).key
 }
 
-/** The next cluster key, signed by the one before it. */
+/** Records one rotation of the cluster key. It holds the new key, signed with the previous key. */
 export interface Succession {
   readonly nextKey: Uint8Array
   /** The previous key's signature of `nextKey`. */
   readonly signature: Uint8Array
 }
 
-/** Reads one link of a chain of cluster keys. Throws `bad-request` if it is malformed. */
+/** Reads the record of one cluster key rotation. Throws `bad-request` if it is malformed. */
 export const readSuccession = struct<Succession>('succession', {
   nextKey: bytes(keyBytes),
   signature: signatureSchema,
@@ -128,9 +131,9 @@ export function signSuccession(clusterKey: Uint8Array, nextKey: Uint8Array): Suc
 }
 
 /**
- * Follows the chain of successions from the known key, and returns the newest key that it reaches.
- * Returns the known key if that key has signed no succession. Successions that precede the known
- * key are ignored.
+ * Follows the chain of key rotations (successions) from the known cluster key, and returns the
+ * newest key in that chain. Returns the known key if it has not signed a successor. Rotations that
+ * happened before the known key are ignored.
  */
 export function followSuccessions(known: Uint8Array, chain: readonly Succession[]): Uint8Array {
   let key = known

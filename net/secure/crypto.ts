@@ -68,8 +68,9 @@ export function makeRandomBytes(count: number): Uint8Array {
 }
 
 /**
- * Nonces are generated in batches. Requesting the 24 random bytes of one nonce takes 15 us, which
- * is longer than encrypting a record. Requesting 4 KiB takes no longer than that.
+ * Random nonces are generated in batches, because a request for 4 KiB of random bytes takes no
+ * longer than a request for one 24-byte nonce. Each request takes 15 us, which is longer than
+ * encrypting a record.
  */
 const noncesAtOnce = 160
 let nonces: Uint8Array = new Uint8Array(0)
@@ -87,9 +88,9 @@ function freshNonce(): Uint8Array {
 
 /**
  * Encrypts data at rest with XSalsa20-Poly1305 and prepends a random nonce. The result has the
- * format of a NaCl secretbox. Encrypting in place and using OpenSSL's Poly1305 takes half as long
- * as tweetnacl's secretbox. The speed matters because everything that a manager stores is encrypted
- * here.
+ * format of a NaCl secretbox. This function takes half as long as tweetnacl's secretbox, because it
+ * encrypts in place and uses OpenSSL's Poly1305. The speed matters because everything that a
+ * manager stores is encrypted here.
  */
 export function seal(key: Uint8Array, plain: Uint8Array): Uint8Array {
   assert(key.length === keyBytes, 'an encryption key has 32 bytes')
@@ -176,8 +177,9 @@ type Curve = 'ed25519' | 'x25519'
 type Part = 'private' | 'public'
 
 /**
- * Caches imported keys, because the node's and the cluster's keys are used constantly. The cache
- * key is the byte array, which is safe because these arrays are never modified.
+ * Caches the KeyObject for each raw key, because the node's and the cluster's keys are used
+ * constantly. The cache is indexed by the identity of the byte array. This is safe because these
+ * arrays are never modified.
  */
 const imported = new WeakMap<Uint8Array, { readonly kind: string; readonly key: KeyObject }>()
 
@@ -197,7 +199,8 @@ function importKey(curve: Curve, part: Part, raw: Uint8Array): KeyObject {
 function makeKeys(curve: Curve): KeyPair {
   const pair = curve === 'ed25519' ? generateKeyPairSync('ed25519') : generateKeyPairSync('x25519')
   const privateKey = new Uint8Array(pair.privateKey.export({ format: 'raw-private' }))
-  // The key is cached now, because importing it later would cost as much as generating it.
+  // The KeyObject is cached now, because recreating it from the raw bytes later would cost as much
+  // as generating the key.
   imported.set(privateKey, { kind: `${curve} private`, key: pair.privateKey })
   return { publicKey: rawOf(pair.publicKey), privateKey }
 }
@@ -249,8 +252,8 @@ export function exchangePublicKey(privateKey: Uint8Array): Uint8Array {
 }
 
 /**
- * Returns the X25519 shared secret. Returns undefined if the peer's key has low order, because the
- * secret would then be all zeros.
+ * Returns the X25519 shared secret. Returns undefined if the peer's key is a low-order point of the
+ * curve, because the secret would then be all zeros.
  */
 export function exchange(privateKey: Uint8Array, peersKey: Uint8Array): Uint8Array | undefined {
   try {
@@ -260,7 +263,8 @@ export function exchange(privateKey: Uint8Array, peersKey: Uint8Array): Uint8Arr
     })
     return secret.every((byte) => byte === 0) ? undefined : new Uint8Array(secret)
   } catch {
-    // OpenSSL rejects low-order keys with a generic error, so all errors are caught.
+    // OpenSSL has no specific error code for a weak (low-order) public key, so every error is
+    // treated as such a key.
     return undefined
   }
 }

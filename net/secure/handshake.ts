@@ -44,15 +44,16 @@ import { checkFingerprint, type JoinToken } from './join-token.ts'
 import { createNoise, type Noise, type NoiseResult } from './noise.ts'
 
 /**
- * The kinds of connection between two nodes. `control` and `bulk` carry a multiplexer. `ports`
- * carries the traffic of published ports, and is driven directly by system calls.
+ * The kinds of connection between two nodes. `control` and `bulk` connections multiplex messages,
+ * requests and streams. A `ports` connection carries the traffic of published ports, and uses raw
+ * system calls instead of Node's sockets.
  */
 export const connectionClasses = ['control', 'bulk', 'ports'] as const
 export type ConnectionClass = (typeof connectionClasses)[number]
 
 /**
  * A peer's role according to the local member table. A `newcomer` has a certificate that is newer
- * than the table, and may use only the overlay and relaying.
+ * than the table. It is allowed to use only overlay networks and relaying.
  */
 export type PeerRole = 'manager' | 'worker' | 'newcomer'
 
@@ -69,7 +70,8 @@ export interface Identity {
   /** The chain of signatures that leads from earlier cluster keys to `clusterKey`. */
   readonly successions: readonly Succession[]
   /**
-   * Changes every time the agent starts, which lets peers distinguish a restart from a copied node.
+   * An ID that changes every time the agent starts. Peers use it to distinguish a restarted node
+   * from a clone that has the same identity.
    */
   readonly incarnation: string
 }
@@ -91,7 +93,7 @@ export type PeerProof =
     }
   | {
       readonly type: 'guest'
-      /** The newcomer's public key, for which a certificate will be issued. */
+      /** The public key of the joining node. A certificate will be issued for this key. */
       readonly key: Uint8Array
       /** Whether the newcomer presented the worker token or the manager token. */
       readonly role: CertificateRole
@@ -135,7 +137,10 @@ export interface HandshakeResponderOptions {
  * The size limits of the three handshake messages. They are checked before a message is buffered.
  */
 export const handshakeBytesMax: readonly [number, number, number] = [96, 4096, 4096]
-/** The size limit of the verdict, which is the responder's first record. */
+/**
+ * The size limit of the responder's first encrypted record, which accepts or rejects the
+ * connection.
+ */
 export const verdictBytesMax = 2048
 /**
  * The maximum number of cluster key rotations that a handshake carries. Only an administrator can
@@ -327,9 +332,10 @@ async function checkInitiator(
 }
 
 /**
- * Checks the signature, the cluster ID and the member table. This order makes the error name the
- * real cause. The code `not-a-member` is used only to reject an initiator, which then checks
- * whether it was removed from the cluster.
+ * Checks a peer's certificate. The signature is checked first, then the cluster ID, and then the
+ * member table, so that the error names the real cause. The code `not-a-member` is used only to
+ * reject the node that opened the connection. That node then checks whether it was removed from the
+ * cluster.
  */
 function checkMember(
   introduction: Introduction,
@@ -351,8 +357,8 @@ function checkMember(
     )
   }
   const role = trust.roleOf(certificate)
-  // A newcomer is rejected if its certificate was signed with an old cluster key, because anyone
-  // who has stolen that key could claim any node ID.
+  // A node that is not yet in the member table is rejected if its certificate was signed with an
+  // old cluster key. Otherwise, anyone who has stolen that key could claim any node ID.
   const current = [newest, known[0] ?? newest]
   const isNewByOldKey =
     role === 'newcomer' && known.length > 1 && !isSignedBy(introduction.certificate, current)

@@ -68,7 +68,10 @@ class Nonces {
   }
 }
 
-/** Derives the AES key and the ChaCha20 key for one direction of an in-place connection. */
+/**
+ * Derives the AES key and the ChaCha20 key for one direction of a connection whose records are
+ * encrypted in place.
+ */
 function inPlaceKeys(key: Uint8Array): { readonly aes: Uint8Array; readonly chacha: Uint8Array } {
   const own = deriveKey({ secret: key, purpose: 'placed records' })
   return { aes: aesKey(own), chacha: own }
@@ -79,10 +82,13 @@ export class InPlaceSealer {
   readonly #nonces = new Nonces()
   readonly #aes: Contexts<Sealer>
   readonly #chacha: Contexts<Sealer>
-  /** Whether to use AES. Set it only if both processors have AES instructions. */
+  /** Whether to use AES. Set it only if the processors of both nodes have AES instructions. */
   isAes = false
 
-  /** Only tests override `perKey`. */
+  /**
+   * `perKey` is the number of records that are encrypted before the key changes. Only tests
+   * override it.
+   */
   constructor(key: Uint8Array, perKey: number = recordsPerKey) {
     const keys = inPlaceKeys(key)
     this.#aes = new Contexts(keys.aes, perKey, (next) => new Sealer('aes-256-gcm', next))

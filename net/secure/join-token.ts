@@ -29,7 +29,10 @@ export interface JoinToken {
 }
 
 export const joinPort = 2377
-/** The maximum number of addresses in a token, which exceeds the usual number of managers. */
+/**
+ * The maximum number of manager addresses in a join token. Clusters usually have fewer managers
+ * than this.
+ */
 export const joinAddressesMax = 16
 const digestCharacters = 50
 const secretCharacters = 25

@@ -35,7 +35,10 @@ export type NoiseSide = 'initiator' | 'responder'
 type Token = 'e' | 's' | 'ee' | 'es' | 'se' | 'ss'
 export type NoisePattern = 'XX' | 'KK'
 
-/** The tokens of each message in a pattern. The initiator writes the first message. */
+/**
+ * For each Noise handshake pattern, the steps (called tokens) of each message. The initiator writes
+ * the first message.
+ */
 const patterns: Readonly<Record<NoisePattern, readonly (readonly Token[])[]>> = {
   XX: [['e'], ['e', 'ee', 's', 'es'], ['s', 'se']],
   KK: [
@@ -44,7 +47,7 @@ const patterns: Readonly<Record<NoisePattern, readonly (readonly Token[])[]>> = 
   ],
 }
 
-/** The number of bytes that each KK message adds to its payload. */
+/** The number of bytes that each message of the Noise KK handshake adds to its payload. */
 export const noiseKnownOverheadBytes: number = keyBytes + aeadTagBytes
 
 /**
@@ -90,7 +93,7 @@ export interface NoiseOptions {
   readonly staticKeys: KeyPair
   /** The peer's static key. If it is set, the handshake uses the KK pattern instead of XX. */
   readonly knownPeersKey?: Uint8Array
-  /** Data that must be identical on both sides, or the handshake fails. */
+  /** Data that must be identical on both sides. If it differs, the handshake fails. */
   readonly prologue: Uint8Array
   /** Fixed ephemeral keys for the published test vectors. Normally they are generated randomly. */
   readonly ephemeralKeys?: KeyPair
@@ -195,8 +198,8 @@ class HandshakeState implements Noise {
 
   #mix(token: 'ee' | 'es' | 'se' | 'ss'): void {
     const { side, staticKeys } = this.#options
-    // The token's first letter names the initiator's key, and the second letter names the
-    // responder's key.
+    // In a key exchange token such as "es", the first letter selects the initiator's key and the
+    // second letter selects the responder's key (e is ephemeral, s is static).
     const [first, second] = side === 'initiator' ? [token[0], token[1]] : [token[1], token[0]]
     const ours = first === 'e' ? present(this.#ephemeralKeys, 'our ephemeral key') : staticKeys
     const theirs = second === 'e' ? this.#peersEphemeral : this.#peersStatic

@@ -22,8 +22,8 @@ import { nextKey, noiseNonce } from './noise.ts'
 
 const lengthBytes = 2
 /**
- * The maximum size of a unit, whose length must fit into 16 bits. Noise messages have the same
- * limit.
+ * The maximum size of a unit, which is a handshake message or an encrypted record. Its length must
+ * fit into a 16-bit prefix. Noise messages have the same limit.
  */
 export const unitBytesMax = 65_535
 /** The maximum plaintext size of one record. */
@@ -31,8 +31,8 @@ export const recordBytesMax = unitBytesMax - aeadTagBytes
 /** The size of a record's length prefix and tag. */
 export const unitOverheadBytes = lengthBytes + aeadTagBytes
 /**
- * The number of records per key. It is far below the cipher's limit, so that a compromised key
- * exposes little data.
+ * The number of records that are encrypted before the key changes. It is far below the cipher's
+ * limit, so that a compromised key exposes little data.
  */
 export const recordsPerKey = 2 ** 20
 
@@ -51,19 +51,18 @@ function writeLength(unit: Uint8Array, length: number): void {
 }
 
 /**
- * Splits a byte stream into units. It buffers at most one unit plus the most recently pushed bytes.
+ * Splits a byte stream into length-prefixed messages (units). It buffers at most one unit plus the
+ * most recently pushed bytes.
  */
 export interface UnitParser {
   readonly push: (bytes: Uint8Array) => void
   /**
-   * Returns the next complete unit, which may be a view of the pushed bytes. If the announced
-   * length exceeds `bytesMax`, throws `bad-request` without allocating a buffer, and throws again on
-   * later calls.
+   * Returns the next complete message, which can share memory with the pushed bytes. If the length
+   * prefix exceeds `bytesMax`, throws `bad-request` without allocating a buffer, and throws again
+   * on later calls.
    */
   readonly next: (bytesMax: number) => Uint8Array | undefined
-  /**
-   * Returns the pushed bytes that have not been parsed. It may be called only at a unit boundary.
-   */
+  /** Returns the pushed bytes that have not been parsed. Call it only between two messages. */
   readonly rest: () => Uint8Array
 }
 
@@ -145,8 +144,8 @@ export interface RecordOptions {
 }
 
 /**
- * Returns a function that encrypts consecutive records into complete units. If the buffer `room` is
- * given, the unit is written at the start of that buffer.
+ * Returns a function that encrypts consecutive records and adds their length prefixes. If the
+ * buffer `room` is given, the result is written at the start of that buffer.
  */
 export function createRecordSealer(
   key: Uint8Array,
@@ -164,7 +163,10 @@ export function createRecordSealer(
   }
 }
 
-/** Derives the key that a direction uses after both sides have switched to AES. */
+/**
+ * Derives the AES key for one direction of a connection. It is used after both sides have switched
+ * to AES.
+ */
 export function aesKey(key: Uint8Array): Uint8Array {
   return deriveKey({ secret: key, purpose: 'records, aes-256-gcm' })
 }

@@ -36,7 +36,10 @@ import {
   unitOverheadBytes,
 } from './records.ts'
 
-/** The time limit for the whole handshake, including the responder's verdict. */
+/**
+ * The time limit for the whole handshake, including the final message in which the responder
+ * accepts or rejects the connection.
+ */
 export const handshakeTimeoutMs = 5_000
 /** How long a closing stream waits for the peer's close record. */
 const lingerMs = 2_000
@@ -222,8 +225,8 @@ export class SecureStream {
   }
 
   /**
-   * Encrypts and sends one record. `onSent` is called when the kernel has accepted the record. That
-   * may happen immediately, later or never.
+   * Encrypts and sends one record. `onSent` is called when the kernel has accepted the record,
+   * which can be before this method returns. It is never called if the record cannot be sent.
    */
   send(plain: Uint8Array, onSent: () => void): void {
     if (this.#isClosing || plain.length === 0) return
@@ -266,12 +269,18 @@ function closedUnexpectedly(): CodedError {
 }
 
 interface UnitListener {
-  /** Handles one unit. If it throws a CodedError, the socket is closed. */
+  /**
+   * Handles one length-prefixed message. If this callback throws a CodedError, the socket is
+   * closed.
+   */
   readonly onUnit: (unit: Uint8Array) => void
   readonly onEnd: (error: CodedError | undefined) => void
 }
 
-/** Reads a Duplex as a sequence of units, first on demand and later through a listener. */
+/**
+ * Reads length-prefixed messages (units) from a Duplex. At first, the caller requests each message
+ * with `read`. Later, `stream` delivers them to a listener.
+ */
 class UnitSocket {
   /**
    * Whether this is a TCP socket. A TCP socket does not share its buffers with the peer, whereas
@@ -290,7 +299,8 @@ class UnitSocket {
     this.#socket = socket
     this.isOwn = isTcp(socket)
     socket.on('data', (bytes: Buffer) => {
-      // The Buffer is converted to a Uint8Array, because `slice` on a Buffer does not copy.
+      // The Buffer is converted to a Uint8Array, because later code expects `slice` to make a copy,
+      // and `Buffer.slice` does not.
       const { buffer, byteOffset, length } = bytes
       this.#received(
         this.isOwn ? new Uint8Array(buffer, byteOffset, length) : new Uint8Array(bytes),

@@ -29,7 +29,7 @@ import { keyBytes, sign, signatureBytes, verify } from './crypto.ts'
 const purpose = encodeText('skep members\n')
 const formatVersion = 1
 const bytesMax = 8 * 1024 * 1024
-/** A row takes about 150 bytes. */
+/** The maximum number of nodes in the member table. Each node takes about 150 bytes. */
 const membersMax = coreLimits.nodesMax
 const limits = { bytesMax, depthMax: 6, itemsMax: membersMax * 16 }
 
@@ -65,7 +65,10 @@ const readParts = struct('signed table', {
   links: list(readSuccession, coreLimits.formerKeysMax),
 })
 
-/** Returns the successions that lead to the cluster's current key, oldest first. */
+/**
+ * Returns the signed key rotations (successions) that lead to the cluster's current key, oldest
+ * first.
+ */
 export function successionsOf({
   key,
   formerKeys = [],
@@ -84,14 +87,19 @@ export function successionsOf({
 
 export interface SignedTable {
   readonly table: MemberTable
-  /** The newest cluster key, found by following the table's chain from the first known key. */
+  /**
+   * The newest cluster key. It is found by following the key rotations that accompany the member
+   * table, starting from the first known key.
+   */
   readonly clusterKey: Uint8Array
   readonly chain: readonly Succession[]
 }
 
 /** The differences between an older table and a newer one. */
 export interface TableChange {
-  /** The epoch of both tables. The default is 1. */
+  /**
+   * The cluster epoch to which the older and the newer member table both belong. The default is 1.
+   */
   readonly epoch?: number
   /** The index of the older table. */
   readonly from: number
@@ -103,8 +111,8 @@ export interface TableChange {
 }
 
 /**
- * Encodes the table and signs it with the cluster's private key. The chain of successions must end
- * at that key.
+ * Encodes the member table and signs it with the cluster's private key. The chain of key rotations
+ * (successions) must end at that key.
  */
 export function encodeTable(
   table: MemberTable,
@@ -126,7 +134,10 @@ function bodyOf({ clusterId, epoch, index, rows }: MemberTable): Uint8Array {
   })
 }
 
-/** Encodes a row. The result is cached, because consecutive tables share most rows. */
+/**
+ * Encodes one node's row of the member table. The result is cached, because most rows stay the same
+ * from one version of the table to the next.
+ */
 const encodeRow = memoized((row: MemberRow): Uint8Array => {
   const { id, role, generation, rotation, managerAddress } = row
   const keys = { worker: row.keys.worker, manager: row.keys.manager }
@@ -186,8 +197,9 @@ export const readTableChange = struct<TableChange>('table change', {
 })
 
 /**
- * Decodes a table signed by the newest cluster key or, with `isOld`, by any known key. Throws `bad-request` if it is
- * malformed, and `permission-denied` if another cluster has signed it.
+ * Decodes a signed member table. It must be signed with the newest cluster key, unless `isOld` is
+ * set, which allows any known key. Throws `bad-request` if the table is malformed, and
+ * `permission-denied` if another cluster has signed it.
  */
 export function decodeTable(
   bytes: Uint8Array,
@@ -224,7 +236,10 @@ function checkSignature(
   throw new CodedError('permission-denied', 'the member table is signed by another cluster')
 }
 
-/** The body and the signature are views of the input. The chain is copied, because callers keep it. */
+/**
+ * Splits a signed member table into its parts. The body and the signature share memory with the
+ * input. The chain of key rotations is copied, because callers keep it.
+ */
 function partsOf(bytes: Uint8Array): Parts {
   const parts = decodeViews(bytes, limits)
   const [body, signature, links = []] = Array.isArray(parts) ? parts : []

@@ -17,8 +17,8 @@ export interface Chain {
    */
   readonly chain: string
   /**
-   * The subject alternative names in lower case, including IP addresses. Clients ignore the common
-   * name.
+   * The subject alternative names in lower case, including IP addresses. The certificate's common
+   * name is not included, because TLS clients ignore it.
    */
   readonly names: readonly string[]
   readonly notBeforeMs: number
@@ -47,8 +47,9 @@ const keyTypes = ['rsa', 'rsa-pss', 'ec', 'ed25519']
 const hostName = /^[\w*.-]{1,253}$/
 
 /**
- * Parses a PEM chain that starts with the site's certificate. Throws `invalid-argument` with an
- * incomplete sentence such as "has no certificate". The caller must prepend the name of the input.
+ * Parses a PEM chain that starts with the website's certificate. Throws `invalid-argument` if the
+ * chain is invalid. The error message has no subject (for example, "has no certificate"), so the
+ * caller must prepend the name of the input.
  */
 export function readChain(text: string): Chain {
   return chainOf(certificatesIn(text))
@@ -62,8 +63,8 @@ export function fitsKey(site: { readonly chain: string; readonly key: string }):
 
 /**
  * Parses certificates and one private key in any order. The certificate that matches the key
- * becomes the site's certificate. Throws `invalid-argument` with an incomplete sentence, to which
- * the caller must prepend the name of the input.
+ * becomes the website's certificate. Throws `invalid-argument` if the input is invalid. The error
+ * message has no subject, so the caller must prepend the name of the input.
  */
 export function readKeyedChain(text: string): KeyedChain {
   const certificates = certificatesIn(text)

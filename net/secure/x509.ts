@@ -32,8 +32,9 @@ export interface Validity {
 }
 
 /**
- * A root certificate is valid from 1970 to 9999. Users would have to replace an expired root
- * manually, and the machine that creates the root may have the wrong date.
+ * A root certificate is valid from 1970 to 9999. It never expires, because users would have to
+ * replace it manually. It starts in 1970, because the clock of the node that creates it might be
+ * wrong.
  */
 const forever: Validity = { notBeforeMs: 0, notAfterMs: 253_402_300_799_000 }
 const keyIdBytes = 20

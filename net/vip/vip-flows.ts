@@ -1,16 +1,17 @@
-// Computes which conntrack flows to a VIP must be deleted because their task has stopped serving or
-// no longer exists.
+// Computes which conntrack entries (flows) for a service's virtual IP (VIP) must be deleted. A flow
+// is deleted when the task that it leads to has stopped serving or no longer exists.
 
 import { containsIp, parseCidr, parseIp } from '../../core/base/address.ts'
 import type { NetworkState } from '../../core/dispatch/overlay.ts'
 import type { ConntrackFlow, FlowFilter } from '../linux/netlink/conntrack.ts'
 import type { VipPlan } from './vip.ts'
 
-/** The protocols that have no way to close a flow. */
+/** The connectionless protocols. They cannot signal that a conversation has ended. */
 const connectionless = ['udp', 'icmp', 'icmpv6'] as const
 
 /**
- * Returns filters for the flows that must be deleted when the plan changes from `before` to `next`.
+ * Returns filters for the conntrack entries that must be deleted when the mapping of virtual IPs to
+ * tasks changes from `before` to `next`.
  */
 export function flowsToDelete(before: VipPlan, next: VipPlan): readonly FlowFilter[] {
   const filters: FlowFilter[] = []
@@ -29,8 +30,8 @@ export function flowsToDelete(before: VipPlan, next: VipPlan): readonly FlowFilt
       }
     }
   }
-  // The flows to a new VIP are deleted. A flow that began before the VIP's NAT rule existed would
-  // otherwise stay untranslated.
+  // The conntrack entries for a new virtual IP are deleted. An entry that was created before the
+  // NAT rule existed would otherwise keep its packets from being translated.
   for (const row of next.values()) {
     if (!before.has(row.vip)) {
       filters.push({ originalDestination: row.vip, replySource: row.vip })
@@ -40,10 +41,10 @@ export function flowsToDelete(before: VipPlan, next: VipPlan): readonly FlowFilt
 }
 
 /**
- * Returns filters for the conntrack flows that an earlier run of the agent left in a container's
- * namespace and that contradict the VIP plan. There are two kinds:
- * - flows to a VIP that do not lead to one of the VIP's tasks
- * - translated flows to an address that is in the container's subnets but is no longer a VIP
+ * Returns filters for outdated conntrack entries that an earlier run of the agent has left in a
+ * container's namespace. An entry is outdated in two cases:
+ * - Its destination is a virtual IP (VIP), but it does not lead to one of that VIP's tasks.
+ * - It is translated, and its destination is in the container's subnets but is no longer a VIP.
  */
 export function strayFlows(
   flows: readonly ConntrackFlow[],

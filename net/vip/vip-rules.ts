@@ -24,8 +24,8 @@ const natPriority = -105
 const families = { 4: 'ip', 6: 'ip6' } as const
 
 /**
- * Rejections are in an inet table, because only that family can use one expression for both ICMP
- * versions.
+ * The rules that reject packets are in an nftables table of the inet family. Only that family has
+ * one reject expression for both ICMP and ICMPv6.
  */
 const refusing = { family: 'inet', table: vipTable } as const
 
@@ -36,9 +36,9 @@ interface Sets {
 }
 
 /**
- * Returns the operations that change a namespace's rules from the VIP plans in `before` to those in
- * `next`. If `before` is undefined, the current state is unknown and the tables are recreated. The
- * result is empty if nothing has changed.
+ * Returns the nftables operations that update a namespace's virtual IP rules from `before` to
+ * `next`. If `before` is undefined, the current rules are unknown, so the nftables tables are
+ * recreated. The result is empty if nothing has changed.
  */
 export function vipBatch(
   before: readonly VipPlan[] | undefined,
@@ -147,8 +147,8 @@ function makeRefusal(): readonly NftOperation[] {
 }
 
 /**
- * Builds the operations for one IP version. `from` and `to` hold only the rows that have changed,
- * but `sizes` holds the task counts of all rows.
+ * Builds the nftables operations for one IP version. `from` and `to` hold only the virtual IPs that
+ * have changed, but `sizes` holds the task counts of all virtual IPs.
  */
 function change(
   version: 4 | 6,
@@ -172,7 +172,8 @@ function change(
   const chains = [...sizes.to].filter((size) => !sizes.from.has(size))
   const unused = [...sizes.from].filter((size) => !sizes.to.has(size))
   const where = { family: families[version], table: vipTable }
-  // Elements are deleted before others are added, because the same key may be in both lists.
+  // Deletions of nftables elements come before additions, because the same key can be both deleted
+  // and added.
   return [
     ...chains.flatMap((size) => makeChain(version, size)),
     ...merged('delete-elements', goes),
@@ -185,8 +186,8 @@ function change(
 }
 
 /**
- * Returns, for each IP version, the distinct numbers of tasks that the VIPs have. Each number needs
- * its own nftables chain.
+ * Returns the distinct task counts of the virtual IPs, separately for each IP version. Virtual IPs
+ * with the same number of tasks share one nftables chain.
  */
 const sizesOf = memoized((plan: VipPlan) => {
   const sizes = { 4: new Set<number>(), 6: new Set<number>() }
@@ -257,7 +258,7 @@ function textsOf(elements: readonly NftElement[]): {
   return { list, set: new Set(list) }
 }
 
-/** Merges the changes of one type into a single operation for each set. */
+/** Merges all changes of the given type into one operation for each nftables set. */
 function merged(type: Change['type'], changes: readonly Change[]): readonly NftOperation[] {
   const bySet = new Map<string, { of: NftSet; elements: NftElement[] }>()
   for (const change of changes) {

@@ -1,5 +1,6 @@
-// Computes the changes (a "step") that update a container's VIP translation from the current VIP
-// plans of its networks to the next plans. The result is cached, so that all containers on the same
+// Computes the changes (a "step") that update the virtual IP (VIP) rules of a container. Each
+// network has a VIP plan, which maps its VIPs to tasks. A step leads from the current plans of the
+// container's networks to the next plans. The result is cached, so that all containers on the same
 // networks share one computation.
 
 import { memoized } from '../../core/base/maps.ts'
@@ -17,7 +18,10 @@ export interface VipStep {
   readonly flows: readonly FlowFilter[]
 }
 
-/** Returns the step. Callers with the same plans in the same order get the same object. */
+/**
+ * Returns the changes that update a container's virtual IP rules from `before` to `next`. The
+ * result is cached, so equal arguments in the same order give the same object.
+ */
 export function vipStep(before: Plans, next: Plans): VipStep {
   return stepsFrom(interned(before))(interned(next))
 }

@@ -31,14 +31,14 @@ export interface VipRow {
   readonly others: readonly string[]
 }
 
-/** Maps each VIP to its row. */
+/** Maps each virtual IP (VIP) to the addresses of its tasks. */
 export type VipPlan = ReadonlyMap<string, VipRow>
 
 export const noVips: VipPlan = new Map()
 
 /**
- * The VIP plan of one network and the state from which the plan was computed. All containers on a
- * node share this object.
+ * The mapping of virtual IPs to tasks for one network, and the network state from which it was
+ * computed. All containers on a node share this object.
  */
 export interface NetworkVips {
   readonly state: NetworkState
@@ -46,10 +46,10 @@ export interface NetworkVips {
 }
 
 /**
- * Computes the VIP plan of a network. A service's row is recomputed only if the service or its
- * tasks have changed since `before`. Other rows remain the same objects, and backends keep their
- * indexes. The VIP of a removed service stays and rejects traffic until the service's last task is
- * gone.
+ * Computes the mapping of virtual IPs (VIPs) to tasks for a network. A service's row is recomputed
+ * only if the service or its tasks have changed since `before`. Other rows remain the same objects,
+ * and task addresses keep their indexes. The VIP of a removed service stays and rejects traffic
+ * until the service's last task is gone.
  */
 export function planVips(state: NetworkState, before?: NetworkVips): NetworkVips {
   const had = before?.plan ?? noVips
@@ -83,22 +83,23 @@ function changedServices(before: NetworkState, after: NetworkState): ReadonlySet
   return new Set([...changedKeys(before.services, after.services), ...ofEndpoints])
 }
 
-/** The rows that differ between two plans. */
+/** The virtual IPs whose tasks differ between two versions of a `VipPlan`. */
 export interface VipDifference {
   readonly from: VipPlan
   readonly to: VipPlan
 }
 
 /**
- * The difference is cached for each pair of plans, because many containers request the same pair.
+ * The difference is cached for each pair of old and new `VipPlan`, because many containers need the
+ * same difference.
  */
 const differencesFrom = memoized((before: VipPlan) =>
   memoized((next: VipPlan) => differenceOf(before, next)),
 )
 
 /**
- * Returns the rows that differ between two lists of plans. Both lists must cover the same networks
- * in the same order.
+ * Returns the virtual IPs whose tasks differ between `before` and `next`. Both lists have one
+ * `VipPlan` per network, and must cover the same networks in the same order.
  */
 export function vipDifference(before: readonly VipPlan[], next: readonly VipPlan[]): VipDifference {
   const parts = next.map((plan, at) => differencesFrom(before[at] ?? noVips)(plan))
@@ -165,7 +166,10 @@ function groupsOf(state: NetworkState, ids: ReadonlySet<ServiceId>): ReadonlyMap
   return groups
 }
 
-/** Returns the row for a removed service, or undefined once all of its tasks are gone. */
+/**
+ * Returns the `VipRow` that a removed service keeps while it still has tasks. Returns undefined
+ * once all of its tasks are gone.
+ */
 function leftOf(row: VipRow, groups: ReadonlyMap<ServiceId, Group>): VipRow | undefined {
   const group = (groups.get(row.serviceId) ?? noGroup)[row.version]
   const there = new Set([...group.serving, ...group.others])
@@ -174,8 +178,9 @@ function leftOf(row: VipRow, groups: ReadonlyMap<ServiceId, Group>): VipRow | un
 }
 
 /**
- * Orders the wanted addresses so that existing ones keep their index. Gaps are filled with new
- * addresses first. Any remaining gaps are filled by moving addresses from the end of the list.
+ * Orders the `wanted` addresses so that those already in `places` keep their index. The gaps left
+ * by removed addresses are filled with new addresses first. Any remaining gaps are filled by moving
+ * addresses from the end of the list.
  */
 function placed(places: readonly string[], wanted: readonly string[]): readonly string[] {
   const want = new Set(wanted)

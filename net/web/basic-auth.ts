@@ -35,15 +35,18 @@ export const passwordLimits = {
   waitingMax: 32,
   waitingPerClientMax: 4,
   /**
-   * The maximum number of requests that wait for the same check. A browser requests all resources
-   * of a page concurrently.
+   * The maximum number of requests that wait for the same password check. Many requests can share a
+   * check, because a browser requests all resources of a page concurrently.
    */
   requestsPerCheckMax: 256,
   /**
    * The size of each cache: accepted passwords, rejected passwords, and failure counts per client.
    */
   rememberedMax: 4_096,
-  /** The thread exits after this idle time. It uses about 10 MB, and takes 50 ms to start. */
+  /**
+   * The password hashing thread exits after this idle time. It uses about 10 MB, and takes 50 ms to
+   * start.
+   */
   idleMs: 5_000,
 } as const
 
@@ -52,8 +55,8 @@ interface Check {
   readonly client: string
   readonly question: PasswordQuestion
   /**
-   * If false, the hash belongs to another user, and the verdict is "wrong" regardless of the
-   * comparison.
+   * False if the user name is unknown. The password is then compared with another user's hash, and
+   * is rejected even if it matches.
    */
   readonly isUser: boolean
   readonly requests: ((verdict: Verdict) => void)[]
@@ -63,7 +66,10 @@ export class PasswordChecker {
   readonly #onError: ((error: unknown) => void) | undefined
   /** Cache keys are hashed with this salt, so that no password stays in memory. */
   readonly #salt = makeRandomBytes(32)
-  /** The two caches are separate, so that failed attempts cannot evict accepted passwords. */
+  /**
+   * Accepted and rejected passwords have separate caches, so that failed attempts cannot evict
+   * accepted passwords.
+   */
   readonly #right = new Map<string, true>()
   readonly #wrong = new Map<string, true>()
   /** The number of failed attempts per client since the thread started. */
@@ -84,7 +90,8 @@ export class PasswordChecker {
   /**
    * Checks the password and calls `onVerdict` once. The call is synchronous if the result is cached
    * or the queue is full, and otherwise comes from Node's event loop. `client` is an address
-   * without a port. This method may be called from callbacks that run outside Node's event loop.
+   * without a port. It is safe to call this method from callbacks that run outside Node's event
+   * loop.
    */
   check(
     auth: BasicAuth,
@@ -137,7 +144,8 @@ export class PasswordChecker {
 
   /**
    * Returns the htpasswd line to check. If several lines have the same user name, the last one is
-   * used, as in Traefik. An unknown user name always maps to the same existing user.
+   * used, as in Traefik. For an unknown user name, the line of an existing user is returned, and it
+   * is always the same line for that name.
    */
   #lineFor({ users }: BasicAuth, name: string): { line: string; isUser: boolean } {
     const start = `${name}:`
@@ -163,8 +171,9 @@ export class PasswordChecker {
   }
 
   /**
-   * Sorts the waiting checks by priority. A check goes first if its client has fewer attempts that
-   * have failed or are already queued. Ties are broken by the order of arrival.
+   * Sorts the waiting password checks by priority. For each check, the failed attempts and the
+   * already queued attempts of its client are added up. The check with the lowest total goes first.
+   * Ties are broken by the order of arrival.
    */
   #inPriorityOrder(): readonly Check[] {
     const counts = new Map<string, number>()

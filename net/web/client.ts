@@ -38,15 +38,15 @@ export interface ClientHost extends ExchangeHost {
   readonly descriptors: Descriptors
   readonly sites: () => Sites
   /**
-   * Reports whether a service also publishes the port. Such a service receives the clients that
-   * request other host names.
+   * Reports whether a service also publishes the web proxy's port (80 or 443). That service
+   * receives the clients that request a host name that the proxy does not know.
    */
   readonly isShared: (scheme: Scheme) => boolean
   readonly budget: HeadBudget
   readonly checkPassword: PasswordChecker['check']
   /**
-   * The number of connections for each upstream and client address. Only upstreams with a limit are
-   * counted.
+   * The number of open connections from each client address to each upstream service. Only
+   * upstreams that have a connection limit are counted.
    */
   readonly connectionCounts: Map<string, number>
 }
@@ -63,8 +63,8 @@ export interface Arrival {
 }
 
 /**
- * The client's identity for one upstream, which depends on the load balancers that the upstream
- * trusts.
+ * The client's address as one upstream service sees it. The address can differ between upstreams,
+ * because each upstream trusts its own list of load balancers.
  */
 interface ClientIdentity {
   readonly upstream: Upstream
@@ -79,8 +79,8 @@ const challengePath = /^\/\.well-known\/acme-challenge\/([\w-]{1,256})$/
  */
 const graceMs = 2_000
 /**
- * The maximum number of link pools per connection. There is a pool for each upstream and server
- * name.
+ * The maximum number of pools of task connections that one client connection can have. There is a
+ * pool for each combination of upstream service and TLS server name.
  */
 const poolsMax = 256
 
@@ -93,12 +93,12 @@ export class WebClient {
   /** The keys of `connectionCounts` under which this connection is counted. */
   #counted: Set<string> | undefined
   #connection: ClientConnection | undefined
-  /** The name of the site whose certificate was presented. */
+  /** The name of the website whose TLS certificate was presented to this client. */
   #shownName = ''
   #idleMsMax: number
   #linkCount = 0
-  // The last lookups are cached, because most clients repeatedly request the same host name and
-  // service.
+  // The result of the last lookup is cached, because most clients repeatedly request the same host
+  // name and service.
   #last: { authority: string; sites: Sites; name: string; site: Site | LocalResponse } | undefined
   #visit: ClientIdentity | undefined
 
@@ -265,8 +265,9 @@ export class WebClient {
   }
 
   /**
-   * Drops unused pools and reports whether another pool may be created. The limit is needed because
-   * a load balancer may request any number of host names over one long-lived connection.
+   * Drops unused pools of task connections, and reports whether another pool is allowed. The number
+   * of pools is limited because a load balancer can request any number of host names over one
+   * long-lived connection.
    */
   #hasRoomForPool(): boolean {
     for (const [key, pool] of this.#pools) if (pool.isEmpty) this.#pools.delete(key)
@@ -311,8 +312,8 @@ export class WebClient {
   }
 
   /**
-   * Reserves file descriptors for links to tasks. The reservation for the client connection already
-   * includes the first link.
+   * Reserves file descriptors for this client's connections to tasks. The first such connection
+   * needs no reservation, because it is included in the reservation for the client connection.
    */
   readonly #places = {
     take: (): boolean => {
@@ -339,8 +340,9 @@ export class WebClient {
 }
 
 /**
- * Reports whether the client used HTTPS. This includes requests for which a trusted load balancer
- * has terminated TLS, because redirecting those to HTTPS would loop forever.
+ * Reports whether the client used HTTPS. A request also counts as HTTPS if a trusted load balancer
+ * has terminated TLS and forwarded it as plain HTTP. Redirecting such a request to HTTPS would
+ * cause an endless loop.
  */
 function isSecure(head: RequestHead, origin: Origin): boolean {
   if (origin.scheme === 'https') return true

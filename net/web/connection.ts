@@ -4,9 +4,9 @@
 import type { RequestHead, RequestSink, ResponseSink } from './message.ts'
 
 /**
- * A bidirectional byte stream over a socket, with or without TLS. Its user is the object that
- * receives its events. The stream never delivers an event while one of the user's calls to the
- * stream is in progress.
+ * A bidirectional byte stream over a socket, with or without TLS. The object that receives the
+ * stream's events is called its user. The stream never delivers an event while the user is calling
+ * one of the stream's methods.
  */
 export interface ByteStream {
   /** Sets the receiver of the stream's events. */
@@ -24,11 +24,11 @@ export interface ByteStream {
   /** Half-closes the stream after all written data has been sent. */
   readonly end: () => void
   /**
-   * Closes the stream gracefully after all written data has been sent. The user gets no more
-   * events.
+   * Closes the stream gracefully after all written data has been sent. No more events are
+   * delivered.
    */
   readonly close: () => void
-  /** Closes the stream immediately, so that the peer sees a reset. The user gets no more events. */
+  /** Closes the stream immediately, so that the peer sees a reset. No more events are delivered. */
   readonly reset: () => void
   /** Runs `act` after all ready descriptors of this event loop iteration have been served. */
   readonly soon: (act: () => void) => void
@@ -53,7 +53,10 @@ export interface ByteStreamUser {
 export interface ClientConnection {
   /** True if no request is in progress or partly received. */
   readonly isIdle: boolean
-  /** Closes the connection if a request head is taking too long. It is called once a second. */
+  /**
+   * Closes the connection if the client takes too long to send the headers of a request. It is
+   * called once a second.
+   */
   readonly expire: (nowMs: number) => void
   /**
    * Stops accepting requests, and closes the connection when the current requests have finished.

@@ -27,7 +27,7 @@ import {
 } from './message.ts'
 import type { TaskLink } from './task-links.ts'
 
-/** The functions and state of the web thread that an exchange uses. */
+/** The functions and state of the web thread that an `Exchange` needs to proxy one request. */
 export interface ExchangeHost {
   readonly soon: (act: () => void) => void
   /** Counts the status of each final response. */
@@ -35,11 +35,12 @@ export interface ExchangeHost {
 }
 
 const idempotent: ReadonlySet<string> = new Set(['GET', 'HEAD', 'OPTIONS', 'PUT', 'DELETE'])
-/** The estimated memory use of an exchange, not counting the request head. */
+/** The estimated memory use of one `Exchange` object, not counting the request line and headers. */
 const exchangeBytes = 1_024
 /**
- * Request bodies up to this size are kept for a retry. Most gRPC calls are smaller than this.
- * Without a retry, a call would fail if it was sent just as the task sent a GOAWAY.
+ * Request bodies up to this size are kept, so that the request can be retried. Most gRPC calls are
+ * smaller than this. Without a retry, a call would fail if the task started to close its HTTP/2
+ * connection (GOAWAY) at the same moment.
  */
 const copiedBytesMax = 16 * 1024
 
@@ -54,17 +55,23 @@ export class Exchange implements RequestSink, LinkUser {
   readonly #method: string
   /** The request head, which is kept from `forward` until the response begins. */
   #head: RequestHead | undefined
-  /** The bytes that are charged to the head budget until the response begins. */
+  /**
+   * The number of bytes that this request has reserved in the memory budget for request headers.
+   * They are released when the response begins.
+   */
   #takenBytes = 0
   #state: 'held' | 'sent' | 'answering' | 'over' = 'held'
   #pool: LinkPool | undefined
   #link: TaskLink | undefined
   #request: RequestSink | undefined
-  /** The part of the request body that has arrived while the request waits for a link to a task. */
+  /**
+   * The part of the request body that has arrived while the request waits for a connection to a
+   * task.
+   */
   #body: ByteQueue | undefined
   /**
-   * A copy of the body that was sent to an HTTP/2 task, for a retry. It is `lost` once the copy
-   * would be incomplete.
+   * A copy of the request body that was sent to an HTTP/2 task, kept for a retry. The value is
+   * 'lost' if the whole body is no longer available.
    */
   #copy: ByteQueue | 'lost' | undefined
   #onVerdict: ((verdict: Verdict) => void) | undefined
@@ -103,7 +110,7 @@ export class Exchange implements RequestSink, LinkUser {
     return this.#takeVerdict.bind(this)
   }
 
-  /** Forwards the request with this head over a link from the pool. */
+  /** Forwards the request to a task, using the given head and a connection from the pool. */
   forward(head: RequestHead, pool: LinkPool): void {
     this.#head = head
     this.#pool = pool
@@ -202,8 +209,8 @@ export class Exchange implements RequestSink, LinkUser {
   }
 
   /**
-   * Handles a failed link. `isUntouched` is true if the task guarantees that it has not processed
-   * the request.
+   * Handles a failed connection to the task. `isUntouched` is true if the task guarantees that it
+   * has not processed the request.
    */
   onBreak(isUntouched: boolean): void {
     const link = this.#link

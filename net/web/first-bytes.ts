@@ -17,13 +17,17 @@ export interface FirstBytes {
 }
 
 const preface = 'PRI * HTTP/2.0\r\n'
-/** A socket's receive buffer always holds at least this many bytes, so they can be peeked at. */
+/**
+ * The maximum number of bytes that are inspected with MSG_PEEK. A socket's receive buffer always
+ * has room for this many bytes.
+ */
 const lookedBytesMax = 32_768
 
 /**
- * Returns undefined if more bytes are needed. If `isProxy` is true, the bytes may start with a
- * PROXY header. If `isShared` is true, another service uses the same port, so a plaintext request
- * is read up to its Host header.
+ * Detects the protocol and host name from a client's first bytes. Returns undefined if more bytes
+ * are needed. If `isProxy` is true, a PROXY header is allowed at the start. If `isShared` is true,
+ * another service uses the same port. A plaintext request is then read up to its Host header, which
+ * decides who receives the connection.
  */
 export function readFirstBytes(
   all: Buffer,

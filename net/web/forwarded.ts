@@ -58,9 +58,9 @@ export function isForwardingHeader(name: string): boolean {
 }
 
 /**
- * Reports whether a header could be mistaken for a protected one. CGI and similar interfaces turn
- * headers into variables and replace punctuation with "_", so X_Real_IP equals X-Real-IP, and Proxy
- * becomes HTTP_PROXY (CVE-2016-5385).
+ * Reports whether a task could mistake this header for one that clients must not set. CGI and
+ * similar interfaces turn headers into variables and replace punctuation with "_". X_Real_IP then
+ * looks like X-Real-IP, and Proxy becomes HTTP_PROXY (CVE-2016-5385).
  */
 function isDisguised(name: string): boolean {
   if (name === 'proxy') return true

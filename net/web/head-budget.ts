@@ -9,7 +9,10 @@ const ownBytesMax = 16 * 1024
 /** The estimated memory overhead of a string. */
 const textBytes = 24
 
-/** The budget of the whole thread, or of one connection if `shared` is given. */
+/**
+ * A memory budget for request headers and trailers. It applies to one connection if `shared` is
+ * given, and to the whole thread otherwise.
+ */
 export class HeadBudget {
   readonly #shared: HeadBudget | undefined
   #bytes = 0
@@ -19,8 +22,8 @@ export class HeadBudget {
   }
 
   /**
-   * Charges the bytes to the budget, and returns false if the budget is exceeded. The caller must
-   * release the bytes later, whatever the result.
+   * Adds the bytes to the amount in use, and returns false if the budget is exceeded. The caller
+   * must release the bytes later, even if the result is false.
    */
   take(bytes: number): boolean {
     this.#bytes += bytes

@@ -7,28 +7,31 @@ import type { LinkRequest, TaskLink, TaskLinks } from './task-links.ts'
 
 export interface LinkUser {
   /**
-   * True if the request cannot be retried. Such a request would fail if it was sent on an idle link
-   * that the task has just closed.
+   * True if the request cannot be retried. An idle connection is risky for such a request, because
+   * the task might have just closed it.
    */
   readonly isFragile: boolean
   /**
-   * A task that has failed this request. The request then needs a new link, preferably to another
-   * task.
+   * The task on which this request has already failed. The retry needs a new connection, preferably
+   * to another task.
    */
   readonly avoided: TaskId | undefined
-  /** Called once with a link, or with undefined if no link can be established. */
+  /**
+   * Called once with a connection to a task, or with undefined if no connection can be established.
+   */
   readonly onLink: (link: TaskLink | undefined) => void
 }
 
 export interface LinkPoolOptions extends Omit<LinkRequest, 'avoided' | 'onDialed' | 'onClosed'> {
   readonly links: TaskLinks
-  /** Reserves a descriptor for each link that is open or being dialed. */
+  /** Reserves a file descriptor for each task connection that is open or being opened. */
   readonly places: { readonly take: () => boolean; readonly giveBack: () => void }
 }
 
 /**
- * A request that cannot be retried uses only links that were active this recently. Servers close
- * idle connections without warning after 2 s (gunicorn) or 5 s (Node, Apache).
+ * A request that cannot be retried reuses a connection only if that connection has been idle for no
+ * longer than this. Servers close idle connections without warning after 2 s (gunicorn) or 5 s
+ * (Node, Apache).
  */
 const freshMsMax = 1_000
 
@@ -42,12 +45,12 @@ export class LinkPool {
     this.options = options
   }
 
-  /** True if no link is open or being dialed. */
+  /** True if no connection to a task is open or being opened. */
   get isEmpty(): boolean {
     return this.#open.length + this.#dialing.size === 0
   }
 
-  /** Returns an open link that can take the request now, if there is one. */
+  /** Returns an open task connection that can take the request now, if there is one. */
   find(user: LinkUser): TaskLink | undefined {
     if (user.avoided !== undefined) return undefined
     const isShared = this.options.protocol === 'h2c'
@@ -63,8 +66,9 @@ export class LinkPool {
   }
 
   /**
-   * Queues a request. Its `onLink` is called later, unless the request is removed from the queue
-   * first. Returns false if no descriptor is free for a link.
+   * Queues a request until a connection to a task is available. The request's `onLink` is called
+   * later, unless the request is removed from the queue first. Returns false if no file descriptor
+   * is free for a new connection.
    */
   wait(user: LinkUser): boolean {
     if (this.#dialing.size < this.#needed(this.#waiting.length + 1) && !this.#dial(user))
@@ -121,8 +125,8 @@ export class LinkPool {
   #hand(link: TaskLink | undefined): void {
     const waiting = this.#waiting
     while (link?.connection.hasRoom === true && waiting.length > 0) waiting.shift()?.onLink(link)
-    // Some waiting requests may have no connection attempt in progress. Each of those either starts
-    // a new attempt or fails.
+    // There can be too few connection attempts in progress for the waiting requests. The loop
+    // starts more attempts, or fails requests, until there are enough.
     for (
       let [user] = waiting;
       this.#dialing.size < this.#needed(waiting.length);

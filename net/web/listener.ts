@@ -59,8 +59,8 @@ export class Listener {
   readonly #clients = new Set<WebClient>()
   #socket: { readonly fd: number; isWatched: boolean } | undefined
   /**
-   * The trusted load balancers of the service that publishes the port, or undefined if no service
-   * publishes it.
+   * A service can publish the same port on which this listener accepts clients. This field lists
+   * the load balancers that this service trusts. It is undefined if there is no such service.
    */
   #publisher: readonly Cidr[] | undefined
 
@@ -147,8 +147,8 @@ export class Listener {
       const fd = loop.calls.accept(socket.fd)
       if (fd === -EAGAIN) return
       if (fd < 0 && exhaustedResults.has(fd)) {
-        // The listening socket is removed from epoll, because epoll would otherwise keep reporting
-        // clients that cannot be accepted.
+        // No descriptors or memory are left for new clients. The listening socket is removed from
+        // epoll, which would otherwise keep reporting the waiting clients.
         socket.isWatched = false
         return loop.remove(socket.fd)
       }

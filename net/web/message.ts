@@ -23,7 +23,10 @@ export const unknownLength = -1
 
 export interface RequestHead {
   readonly method: string
-  /** The path and query, which start with a slash, or "*". */
+  /**
+   * The request target. It is either "*" or a path that starts with a slash, followed by the query
+   * if there is one.
+   */
   readonly target: string
   /** The value of Host or :authority, including the port if one was given. */
   readonly authority: string
@@ -38,13 +41,16 @@ export interface RequestHead {
   readonly takesTrailers: boolean
   /**
    * The protocol to which an HTTP/1.1 client wants to upgrade, such as "websocket". After status
-   * 101, all data in both directions is body.
+   * 101, all data in both directions is treated as body data.
    */
   readonly upgrade: string | undefined
 }
 
 export interface ResponseHead {
-  /** A status below 200, other than 101, is followed by another head. */
+  /**
+   * The HTTP status code. A status below 200, other than 101, marks an interim response, so another
+   * response head follows.
+   */
   readonly status: number
   /** The reason phrase, which may be empty. */
   readonly reason: string
@@ -55,16 +61,16 @@ export interface ResponseHead {
    */
   readonly fields: Fields
   /**
-   * The length of the body in bytes, or unknownLength. If it is 0, only `end` follows, without
-   * trailers.
+   * The length of the body in bytes, or unknownLength. If the length is 0, the next call is `end`,
+   * and there are no trailers.
    */
   readonly length: number
 }
 
 /**
- * One party of an exchange, as the other party sees it. The exchange is over when either party
- * calls `abort` or both have called `end`, and later calls do nothing. Any call may cause calls in
- * the opposite direction before it returns.
+ * The interface through which the client side and the task side of a proxied request call each
+ * other. The request is over when either side calls `abort` or both have called `end`. Later calls
+ * do nothing. During any call, the receiver can call back into the caller.
  */
 export interface MessageSink {
   /**
@@ -74,8 +80,8 @@ export interface MessageSink {
   readonly data: (bytes: Uint8Array) => boolean
   readonly end: (trailers?: Fields) => void
   /**
-   * Signals that the caller can accept data again, after the caller's `data` method had returned
-   * false.
+   * Signals that the caller is no longer full and can accept data again. The caller had reported
+   * that it was full by returning false from its own `data` method.
    */
   readonly resume: () => void
   /**
@@ -91,7 +97,9 @@ export interface ResponseSink extends MessageSink {
   readonly head: (head: ResponseHead) => void
 }
 
-/** Starts an exchange. `response` is not called before this function has returned. */
+/**
+ * Starts forwarding a request. No method of `response` is called before this function has returned.
+ */
 export type Send = (head: RequestHead, response: ResponseSink) => RequestSink
 
 /** The limits for heads and trailers in all HTTP versions. */

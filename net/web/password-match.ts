@@ -25,12 +25,12 @@ function isSame(left: string, right: string): boolean {
 }
 
 const alphabet = './0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz'
-/** The bytes of the digest in the order in which they are printed. */
+/** The order in which md5crypt writes the bytes of the digest into the hash string. */
 const printedBytes = [[0, 6, 12], [1, 7, 13], [2, 8, 14], [3, 9, 15], [4, 10, 5], [11]]
 
 /**
- * Implements FreeBSD's md5crypt. APR uses the same algorithm with a different magic string
- * (apr_md5_encode).
+ * Implements FreeBSD's md5crypt. Apache's htpasswd uses the same algorithm with a different magic
+ * string (apr_md5_encode).
  */
 function md5Crypt(password: Buffer, { magic, salt }: { magic: string; salt: string }): string {
   const start = [

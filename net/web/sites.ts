@@ -1,5 +1,5 @@
-// Maps host names and paths to upstreams. A `Sites` object is immutable, and each change to the
-// host table creates a new one.
+// Maps host names and URL paths to the upstream services that handle them. A `Sites` object is
+// immutable, so each change to the configured host names creates a new object.
 
 import { type Cidr, containsIp, formatIp, parseCidr, parseIp } from '../../core/base/address.ts'
 import type { HostSite, SiteRoute } from '../../core/dispatch/host-table.ts'
@@ -96,9 +96,10 @@ export class Sites {
   }
 
   /**
-   * Finds the site for a TLS client that sent no SNI, using the local IP address of the connection.
-   * If only one site has an IP address as its name, that site always matches, because NAT may have
-   * changed the address.
+   * Finds the website for a TLS client that sent no server name (SNI), using the local IP address
+   * of the connection. If only one website has an IP address as its name, that website always
+   * matches. The addresses are not compared in that case, because NAT might have changed the
+   * destination address.
    */
   findUnnamed(localAddress: string): Site | undefined {
     const sites = this.#ofAddresses
@@ -130,8 +131,8 @@ export function nameOf(authority: string): string {
 
 /**
  * Returns the route for a request target, or undefined if none matches. Returns 'ambiguous' if the
- * path is unsafe to forward. That is the case if some servers could interpret the path as lying
- * outside its route, or in a way that bypasses another route's password.
+ * path is unsafe to forward because servers could interpret it differently. Such a path could
+ * escape from its route, or bypass the password of another route.
  */
 export function findRoute(site: Site, target: string): Routed | 'ambiguous' | undefined {
   const { routes } = site
@@ -152,11 +153,12 @@ export function findRoute(site: Site, target: string): Routed | 'ambiguous' | un
   if (site.hasPasswords && isAmbiguous(routes, route, path)) return 'ambiguous'
   if (route.isStripped && route.path !== '/') {
     const rest = path.slice(route.path.length)
-    // Stripping a plain prefix can create a dot segment at the start of the remaining path.
+    // Removing the route's prefix can leave a path that starts with "." or "..". For example,
+    // removing "/app" from "/app../x" leaves "../x". Such segments are resolved here.
     return { route, target: (rest.startsWith('/') ? rest : withoutDots(`/${rest}`)) + query }
   }
-  // A path with dot segments is forwarded in resolved form, so that the task cannot resolve it
-  // differently.
+  // The segments "." and ".." are resolved before the path is forwarded, so that the task cannot
+  // resolve them differently.
   return { route, target: path === decoded ? target : path + query }
 }
 
@@ -178,16 +180,16 @@ function takes(
 }
 
 /**
- * Detects disguised parent segments in a normalized path. Some servers treat "..%2F", "..\" or
- * "..;" as a step upward.
+ * Detects disguised ".." segments in a normalized path. Some servers treat "..%2F", "..\" or "..;"
+ * as a reference to the parent directory.
  */
 function hidesDots(path: string): boolean {
   return path.includes('..') && /\/\.\.(?:[/;]|$)/.test(unwrap(path))
 }
 
 /**
- * Reports whether another interpretation of the path matches a route with a different password. A
- * server may:
+ * Reports whether a server could interpret the path so that it matches a route with a different
+ * password. Some servers do the following:
  * - decode slashes, treat backslashes as slashes, or merge slashes
  * - drop ";parameters" before or after decoding
  * - treat the text after "//" as a host
@@ -216,8 +218,9 @@ function unwrap(path: string): string {
 }
 
 /**
- * Decodes unreserved characters (RFC 3986, 6.2.2). A stray "%" is escaped, so that it cannot form a
- * new escape with decoded characters.
+ * Decodes the percent-encoded characters that need no encoding (RFC 3986, 6.2.2). A "%" that does
+ * not start a valid escape is itself escaped. Otherwise it could combine with the decoded
+ * characters to form a new escape.
  */
 function decodeUnreserved(path: string): string {
   return path.replaceAll(/%(?:[\da-f]{2})?/gi, (escaped) => {

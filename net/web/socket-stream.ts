@@ -44,15 +44,15 @@ export interface SocketStreamOptions {
    */
   readonly peer: 'client' | 'task'
   /**
-   * True for a socket pair to the main thread. Each write wakes that thread, so the small writes of
-   * one event loop iteration are sent together.
+   * True if the socket is one end of a socket pair whose other end belongs to the main thread. Each
+   * write wakes the main thread, so the small writes of one event loop iteration are sent together.
    */
   readonly isPair?: boolean
   /** Called when the TLS handshake has completed, before any data is delivered. */
   readonly onSecure?: () => void
   /**
-   * Called after the descriptor has been closed, and after the user has been notified of any
-   * failure.
+   * Called after the descriptor has been closed. If the stream has failed, the `ByteStreamUser` is
+   * notified before this call.
    */
   readonly onClosed: (how: 'closed' | 'reset' | 'broken') => void
 }
@@ -82,7 +82,10 @@ export class SocketStream implements ByteStream, LoopHandler {
   #early: Buffer[] | undefined
   #isPaused = false
   #isReadable = false
-  /** Epoll has reported the end of the stream, so reading continues even after a short read. */
+  /**
+   * True if epoll has reported that the peer has finished sending. Reading then continues until the
+   * end of the stream, even if a read does not fill the buffer.
+   */
   #isEnding = false
   #hasEnded = false
   /** Sending is no longer possible, and the end of the stream will be reported as a failure. */
@@ -193,13 +196,14 @@ export class SocketStream implements ByteStream, LoopHandler {
   }
 
   reset(): void {
-    // Staged data is sent first if possible, because a partial response is more useful than none.
+    // Buffered output is sent first if possible, because a partial response is more useful than
+    // none.
     this.flush()
     this.#user = noUser
     this.#finish('reset')
   }
 
-  /** Closes the stream and reports a failure to its user. */
+  /** Closes the stream and reports a failure to its `ByteStreamUser`. */
   fail(): void {
     this.#finish('broken')
   }
@@ -242,11 +246,13 @@ export class SocketStream implements ByteStream, LoopHandler {
   #readOnce(): void {
     const { loop, received, plain } = this.#tools
     const tls = this.#tls
-    // A close_notify that arrived with the last data is reported in a separate step, because the
-    // user may have paused the stream while handling that data.
+    // If the TLS close_notify arrived together with the last data, the end of the stream is
+    // reported in a separate step. The receiver might have paused the stream while it handled that
+    // data.
     if (tls?.state === 'ended' && this.#state === 'open') return this.#noteEnd()
     const count = loop.calls.readTo(this.#fd, received.at, readBytesMax)
-    // A short read has emptied the socket, but the end of the stream may still have to be read.
+    // A read that does not fill the buffer has emptied the socket. If the peer has finished
+    // sending, another read is still needed to see the end of the stream.
     if (count < readBytesMax && !this.#isEnding) this.#isReadable = false
     if (count === -EAGAIN && !this.#isFailing) {
       this.#isReadable = false
@@ -259,8 +265,8 @@ export class SocketStream implements ByteStream, LoopHandler {
     this.receivedBytes += count
     if (tls === undefined) return this.#user.onData(received.bytes.subarray(0, count))
     const wasShaking = tls.state === 'handshake'
-    // Flushing during the handshake appends the staged data to the earlier writes that are waiting
-    // for the handshake. This keeps the data in order.
+    // Data that is written during the TLS handshake waits in a queue. This flush moves the data in
+    // the staging buffer to the end of that queue, so that all data stays in order.
     if (wasShaking) this.flush()
     const plainCount = tls.open(received.at, count, plain.at)
     const replied = this.#sendSealed()
@@ -299,8 +305,8 @@ export class SocketStream implements ByteStream, LoopHandler {
   }
 
   #hasRoom(): boolean {
-    // A large amount of staged data is flushed now, because only sending reveals whether the socket
-    // is full.
+    // A large amount of buffered output is sent now, because only sending reveals whether the
+    // socket is full.
     if (this.#tools.stagedCount >= 2 * recordBytesMax) this.flush()
     if (this.#backlog === undefined && this.#early === undefined) return true
     this.#isDrainOwed = true
@@ -365,8 +371,8 @@ export class SocketStream implements ByteStream, LoopHandler {
   }
 
   /**
-   * Marks the stream as failed. The user is notified in a later event loop iteration, because a
-   * call from the user may still be in progress.
+   * Marks the stream as failed. The `ByteStreamUser` is notified in a later event loop iteration,
+   * because it might be calling one of this stream's methods right now.
    */
   noteFailure(): void {
     if (this.#isFailing) return

@@ -8,7 +8,10 @@ import { recordBytesMax, TlsEngine } from './tls-session.ts'
 import type { WebLoop } from './web-loop.ts'
 
 export const readBytesMax = 65_536
-/** The staging buffer holds one full read, plus a message head and chunk framing. */
+/**
+ * The size of the staging buffer, which collects outgoing data. It has room for the data of one
+ * full socket read, plus HTTP headers and the framing of chunked encoding.
+ */
 export const stagedBytesMax = readBytesMax + 2 * recordBytesMax
 
 /** A region of memory, as a Buffer for JavaScript and as an address for C. */
@@ -50,8 +53,9 @@ export class StreamTools {
   }
 
   /**
-   * Flushes the previous writer and assigns the staging buffer to this writer. The buffer is
-   * flushed by the end of the event loop iteration.
+   * Assigns the shared staging buffer for outgoing data to this writer. Any data from the previous
+   * writer is sent first. The new writer's data is sent no later than the end of this event loop
+   * iteration.
    */
   stageFor(writer: NonNullable<StreamTools['writer']>): void {
     this.writer?.flush()

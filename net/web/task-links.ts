@@ -34,7 +34,7 @@ export interface TaskLink {
   /** True if the link has exceeded its service's idle timeout. */
   isTimedOut: boolean
   hasAnswered: boolean
-  /** True if the task aborted a request before its first response on this link. */
+  /** True if the task aborted a request before it had sent any response on this connection. */
   hasFailed: boolean
 }
 
@@ -45,8 +45,8 @@ interface OpenLink {
 }
 
 /**
- * A link without requests is closed after this time, because an open connection uses resources in
- * the task.
+ * An unused connection to a task is closed after this time, because an open connection uses
+ * resources in the task.
  */
 const unusedMsMax = 60_000
 
@@ -72,7 +72,7 @@ export class TaskLinks {
     return this.#open.size
   }
 
-  /** Requests a link from the main thread, and returns an ID for `cancel`. */
+  /** Asks the main thread to open a connection to a task, and returns an ID for `cancel`. */
   dial(request: LinkRequest): number {
     const { upstream, avoided, pair } = request
     const id = ++this.#lastId
@@ -101,8 +101,8 @@ export class TaskLinks {
   }
 
   /**
-   * Marks a link as failed. Data that has already arrived is still read before the failure is
-   * reported.
+   * Marks a connection to a task as failed. Data that has already arrived is still read before the
+   * failure is reported.
    */
   noteBroken(id: number): void {
     const open = this.#open.get(id)
@@ -122,7 +122,7 @@ export class TaskLinks {
     }
   }
 
-  /** Reports each link's traffic since the previous report. */
+  /** Reports the traffic on each task connection since the previous report. */
   reportUse(): void {
     for (const [id, { link }] of this.#open) {
       if (link.stream.sentBytes + link.stream.receivedBytes > 0)
@@ -143,7 +143,8 @@ export class TaskLinks {
     const { protocol, policy } = request
     const onClosed = (how: 'closed' | 'reset' | 'broken'): void => {
       this.#open.delete(id)
-      // The report is deferred until the link's exchanges have recorded why they ended.
+      // The report to the main thread is deferred until the requests on this connection have
+      // recorded why they ended.
       tools.loop.soon(() => {
         const end = how === 'closed' ? 'closed' : link.hasFailed ? 'unanswered' : 'aborted'
         this.#reportLink(id, link, end)

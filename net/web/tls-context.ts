@@ -66,8 +66,9 @@ export class TlsContexts {
   }
 
   /**
-   * Returns the context for connecting to tasks. It accepts any certificate, because tasks are
-   * chosen by ID and usually have self-signed certificates. Throws `unavailable`.
+   * Returns the TLS context for connecting to tasks. It accepts any certificate, because the proxy
+   * identifies a task by its ID and not by a host name. Besides, tasks usually have self-signed
+   * certificates. Throws `unavailable`.
    */
   client(): bigint {
     this.#client ??= makeContext(openSsl().TLS_client_method())
@@ -125,7 +126,8 @@ function makeContext(method: bigint): bigint {
   if (context === 0n)
     throw new CodedError('unavailable', `cannot create a TLS context: ${takeOpenSslError()}`)
   calls.SSL_CTX_ctrl(context, SSL_CTRL_SET_MIN_PROTO_VERSION, TLS1_2_VERSION, null)
-  // Releasing the buffers saves 34 kB for each idle connection.
+  // SSL_MODE_RELEASE_BUFFERS makes OpenSSL free the buffers of an idle connection, which saves 34
+  // kB per connection.
   calls.SSL_CTX_ctrl(
     context,
     SSL_CTRL_MODE,
@@ -173,7 +175,8 @@ function useChain(context: bigint, source: bigint): boolean {
   for (let count = 0; ; count++) {
     const certificate = calls.PEM_read_bio_X509(source, null, null, noPassword)
     if (certificate === 0n) {
-      // OpenSSL reports the end of the text as an error, which must be cleared.
+      // OpenSSL reports the end of the PEM text as an error. That error is expected, so it is
+      // removed from OpenSSL's error queue.
       if (count > 0) calls.ERR_clear_error()
       return count > 0
     }

@@ -21,8 +21,8 @@ import {
 export const recordBytesMax = 16_384
 
 /**
- * The state that all TLS sessions of a thread share. Addresses are plain numbers, for the syscall
- * batch.
+ * The state that all TLS sessions of a thread share. Memory addresses are stored as plain numbers,
+ * because the syscall batch does not accept bigints.
  */
 export class TlsEngine {
   readonly calls = openSsl()
@@ -39,8 +39,8 @@ export class TlsEngine {
   readonly pending = Number(this.calls.BIO_ctrl_pending.pointer)
 
   /**
-   * Moves pending output from the outbox to `at`, and returns its size. Returns 0 if the outbox is
-   * empty.
+   * Moves pending TLS output from OpenSSL's output buffer to the address `at`, and returns its
+   * size. Returns 0 if there is no output.
    */
   takeOutput(at: number, room: number): number {
     return Math.max(0, this.batch.call(this.take, this.outboxAt, at, room))
@@ -54,8 +54,8 @@ export class TlsEngine {
 
 export class TlsSession {
   /**
-   * `ended` means that the peer has sent close_notify, but writing is still possible. After
-   * `broken`, only `free` may be called.
+   * `ended` means that the peer has sent close_notify, but writing is still possible. In the state
+   * `broken`, the only permitted call is `free`.
    */
   state: 'handshake' | 'open' | 'ended' | 'broken' = 'handshake'
   readonly #engine: TlsEngine
@@ -83,8 +83,9 @@ export class TlsSession {
   }
 
   /**
-   * Decrypts received records to `plainAt` and returns the number of plaintext bytes, which can
-   * exceed `length` by up to one record.
+   * Decrypts received TLS records to `plainAt` and returns the number of plaintext bytes. The
+   * result can exceed `length` by up to one record, because the input can complete a record that
+   * began in an earlier call.
    */
   open(recordsAt: number, length: number, plainAt: number): number {
     const { batch, give, read, pending, inboxAt } = this.#engine
@@ -102,7 +103,10 @@ export class TlsSession {
     return count
   }
 
-  /** Encrypts plaintext into the outbox. Call this only after the handshake. */
+  /**
+   * Encrypts plaintext. The caller fetches the result with `takeOutput`. Call this only after the
+   * handshake.
+   */
   seal(plainAt: number, length: number): void {
     const { batch, write } = this.#engine
     if (this.state === 'broken' || batch.call(write, this.#sslAt, plainAt, length) > 0) return

@@ -53,16 +53,17 @@ export class WebLoop {
   }
 
   /**
-   * Replaces the handler of a watched descriptor. Pass undefined for a descriptor that is about to
-   * be closed.
+   * Replaces the handler of a watched descriptor. If the descriptor is about to be closed, pass
+   * undefined as the handler.
    */
   pass(fd: number, served: LoopHandler | undefined): void {
     this.#served[fd] = served
   }
 
   /**
-   * Stops watching a descriptor. Call this before handing the descriptor over. Also call this
-   * before closing the descriptor if a duplicate keeps the socket open.
+   * Stops watching a descriptor. Call this before giving the descriptor to another owner. Also call
+   * it before closing a descriptor that has a duplicate, because epoll keeps watching the socket
+   * while the duplicate is open.
    */
   remove(fd: number): void {
     this.#served[fd] = undefined

@@ -59,8 +59,9 @@ export class WebServer {
   #sweepAtMs = 0
   #faults = 0
   /**
-   * True if a garbage collection is due. Startup and serving clients both leave garbage, and V8
-   * does not collect it while the idle thread allocates nothing.
+   * True if a garbage collection is due. The thread leaves garbage when it starts and when it
+   * serves clients. V8 does not collect that garbage on its own, because an idle thread allocates
+   * nothing.
    */
   #hasGarbage = true
   #busyAtMs = -Infinity
@@ -115,8 +116,9 @@ export class WebServer {
   }
 
   /**
-   * Collects garbage after a long idle period. A collection in a short pause between clients would
-   * make V8 discard the code that it has optimized for the shapes of the client objects.
+   * Collects garbage, but only after a long idle period. Collecting during a short pause would slow
+   * down the next clients, because V8 would discard the code that it has optimized for the client
+   * objects.
    */
   #collectWhenQuiet(isBusy: boolean): void {
     const { nowMs } = this.#loop

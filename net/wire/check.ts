@@ -13,7 +13,10 @@ import { sanitizeText } from '../../core/base/text.ts'
 /** Validates a value and returns it with its type. Error messages refer to the value as `name`. */
 export type Schema<T> = (value: unknown, name: string) => T
 
-/** A schema that has its own name, so that it can be called with a whole message. */
+/**
+ * A schema that already knows the name to use in error messages. It therefore takes only the value,
+ * which is usually a whole message.
+ */
 export type Reader<T> = (value: unknown) => T
 
 /**
@@ -35,8 +38,8 @@ export type Fields = Readonly<Record<string, unknown>>
 const timeMsMax = 8.64e15
 
 /**
- * Returns a schema for a record with the fields of the shape. The validated record has its keys in
- * the order of the shape, and omits any key whose schema returns undefined.
+ * Returns a schema for an object with the fields that `shape` lists. The validated object has its
+ * keys in the same order as `shape`. A key is omitted if its schema returns undefined.
  */
 export function struct<T>(name: string, shape: Shape<T>): Reader<T> {
   const rows = Object.entries<Schema<unknown>>(shape)
@@ -51,7 +54,10 @@ export function struct<T>(name: string, shape: Shape<T>): Reader<T> {
   }
 }
 
-/** A record whose field `type` selects one of the shapes. */
+/**
+ * Returns a schema for a discriminated union. The object's `type` field selects the shape against
+ * which it is validated.
+ */
 export function union<T extends { readonly type: string }>(
   name: string,
   shapes: { readonly [Variant in T as Variant['type']]: Shape<Omit<Variant, 'type'>> },
@@ -63,7 +69,10 @@ export function union<T extends { readonly type: string }>(
   return (value) => readers.get(readType(value))?.(value) as T
 }
 
-/** A record of which only one field is needed. The result is the value of that field. */
+/**
+ * Returns a schema that reads only the field `key` of an object. The result is the value of that
+ * field.
+ */
 export function field<T>(name: string, key: string, schema: Schema<T>): Reader<T> {
   return (value) => schema(readFields(value, name)[key], key)
 }
@@ -104,8 +113,9 @@ export function refine<Arguments extends readonly unknown[], T, U>(
 }
 
 /**
- * Validates with the schema, but returns the original value including its unknown fields. The schema need not cover
- * all of `T`, so use this only for data that a manager has produced.
+ * Validates with the schema, but returns the original value including its unknown fields. Parts of
+ * `T` that the schema does not cover stay unchecked, so use this only for data that a manager has
+ * produced.
  */
 export function trusted<T>(schema: Schema<unknown>): Schema<T> {
   return (value, name) => {
@@ -114,12 +124,12 @@ export function trusted<T>(schema: Schema<unknown>): Schema<T> {
   }
 }
 
-/** Any value. The caller validates it later or passes it on. */
+/** A schema that accepts any value. The caller validates the value later or passes it on. */
 export function anything(value: unknown): unknown {
   return value
 }
 
-/** Any record. */
+/** A schema that accepts any plain object, without validating its fields. */
 export function readFields(value: unknown, name: string): Fields {
   const isRecord = typeof value === 'object' && value !== null && !Array.isArray(value)
   if (!isRecord || value instanceof Uint8Array) throw wrongType(name, 'a record', value)
@@ -192,7 +202,10 @@ export function oneOf<const T extends string>(...words: readonly T[]): Schema<T>
   }
 }
 
-/** The error for an invalid field. `problem` continues the sentence "field NAME". */
+/**
+ * Returns the error for an invalid field. `problem` is the text that follows "field NAME" in the
+ * error message.
+ */
 export function invalid(name: string, problem: string): CodedError {
   return new CodedError('bad-request', `field ${name} ${problem}`)
 }
@@ -202,9 +215,9 @@ function wrongType(name: string, expected: string, value: unknown): CodedError {
   return invalid(name, `must be ${expected}, is ${actual}`)
 }
 
-// The functions below read one field at a time. They exist for raft-messages.ts, which runs for
-// every write to the cluster and therefore builds its results directly as object literals. Use
-// `struct` for other messages.
+// The functions below read one field at a time. They exist for raft-messages.ts, which must be fast
+// because it runs for every write to the cluster. That file builds its results as object literals.
+// Use `struct` for other messages.
 
 export function readText(fields: Fields, name: string, charactersMax: number): string {
   return text(charactersMax)(fields[name], name)

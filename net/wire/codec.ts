@@ -26,8 +26,8 @@ const scratchBytes = 16 * 1024
 const plainMaps = { useRecords: false, variableMapSize: true } as const
 const packr = new Packr(plainMaps)
 /**
- * Omits keys whose value is undefined, as JSON does. It is about 50% slower, so it is used only
- * when necessary.
+ * This encoder omits keys whose value is undefined, as JSON does. It is about 50% slower than the
+ * normal encoder, so it is used only when necessary.
  */
 const skipper = new Packr({ ...plainMaps, skipValues: [undefined] })
 const plainValues = { useRecords: false, mapsAsObjects: true, int64AsType: 'number' } as const
@@ -50,8 +50,8 @@ export function encode(value: unknown): Uint8Array {
 /** Like `encode`, but returns a view of the scratch buffer, which the next call overwrites. */
 export function encodeView(value: unknown): Uint8Array {
   const packed = (checkPlain(value, 0) ? skipper : packr).pack(value, RESET_BUFFER_MODE)
-  // All packers share this buffer. It must be a Node `Buffer`, because msgpackr writes long strings
-  // with a method of that class.
+  // All msgpackr encoders share one scratch buffer. It must be a Node `Buffer`, because msgpackr
+  // writes long strings with a method of that class.
   if (packed.buffer.byteLength > scratchBytesMax)
     packr.useBuffer(Buffer.allocUnsafeSlow(scratchBytes))
   return packed
@@ -81,7 +81,7 @@ export function decodeViews(bytes: Uint8Array, limits: DecodeLimits): unknown {
 
 /**
  * Checks that the value is plain data, and reports whether any key has the value undefined. It
- * allocates nothing, because it runs on everything that a manager writes.
+ * avoids allocations for speed, because it runs on everything that a manager writes.
  */
 function checkPlain(value: unknown, depth: number): boolean {
   if (typeof value === 'string') {

@@ -10,16 +10,16 @@
 
 import { CodedError } from '../../core/base/error.ts'
 
-/** Delta encoding is used only if both agents announce this feature in their hello. */
+/** Delta encoding is used only if both agents announce this feature in their hello messages. */
 export const deltaFeature = 'echo'
 
 const slotsMax = 8
-/** Messages longer than this are not remembered. */
+/** Messages longer than this are not stored as a base for delta encoding. */
 const rememberedBytesMax = 512
 const runHeaderBytes = 3
 /**
- * Two runs of changed bytes are merged if at most this many unchanged bytes separate them. Sending
- * those bytes is cheaper than sending another run header.
+ * Two ranges of changed bytes are merged if at most this many unchanged bytes separate them.
+ * Sending the unchanged bytes is cheaper than sending the offset and length of a second range.
  */
 const bridgeBytes = 2
 
@@ -34,7 +34,7 @@ export class DeltaHistory {
   /** Remembers a message that was sent in full. */
   remember(message: Uint8Array): void {
     if (message.length > rememberedBytesMax) return
-    // The message is copied, because a view would keep its whole record in memory.
+    // The message is copied, because a view would keep the whole buffer that contains it in memory.
     this.#slots[this.#next] = message.slice()
     this.#next = (this.#next + 1) % slotsMax
   }

@@ -19,7 +19,10 @@ const firstBytes = {
 } as const
 const fixCountMax = 15
 
-/** Builds a list from encoded values. Pass `count` if a part contains more than one value. */
+/**
+ * Builds a MessagePack array from values that are already encoded. If any element of `parts`
+ * contains more than one value, pass the total number of values as `count`.
+ */
 export function listOfEncoded(parts: readonly Uint8Array[], count = parts.length): Uint8Array {
   return concatBytes([headOfList(count), ...parts])
 }
@@ -39,7 +42,7 @@ export function itemsOfEncoded(list: Uint8Array): Uint8Array {
   return list.subarray(1)
 }
 
-/** Builds a record from at most 15 encoded values. */
+/** Builds a MessagePack map from at most 15 values that are already encoded. */
 export function recordOfEncoded(fields: Readonly<Record<string, Uint8Array>>): Uint8Array {
   const entries = Object.entries(fields)
   assert(entries.length <= fixCountMax, 'the length of the record has 4 bits')
@@ -48,8 +51,8 @@ export function recordOfEncoded(fields: Readonly<Record<string, Uint8Array>>): U
 }
 
 /**
- * Encodes a record whose last value is null, and substitutes the encoded value `last` for that
- * null.
+ * Encodes an object whose last field is null, and then replaces that null with `last`, which is
+ * already encoded.
  */
 export function recordEndingIn(record: object, last: Uint8Array): Uint8Array {
   const bytes = encodeView(record)

@@ -24,13 +24,15 @@ interface Run {
 }
 
 /**
- * The cache can be small, because a run of entries is either reused within one round trip to a
- * follower or never reused.
+ * The maximum number of cached sequences (runs) of log entries. The cache can be small, because
+ * entries are reused only within one round trip to a follower.
  */
 const runsMax = 32
 const runsBytesMax = 256 * 1024
 
-/** The cached runs, keyed by their first entry, oldest first. */
+/**
+ * The cached sequences of log entries, oldest first. The key is the first entry of each sequence.
+ */
 const runs = new Map<Entry, Run>()
 let runsBytes = 0
 
@@ -67,7 +69,10 @@ function knownRun(entries: readonly Entry[], from: number): Run | undefined {
   return run?.entries.every((entry, at) => entry === entries[from + at]) ? run : undefined
 }
 
-/** Encodes and caches the entries from `from` up to the start of the next cached run. */
+/**
+ * Encodes and caches a sequence of log entries. The sequence starts at `from` and ends where the
+ * next cached sequence begins.
+ */
 function newRun(all: readonly Entry[], from: number): Run {
   const next = all.findIndex((entry, at) => at > from && runs.has(entry))
   const entries = all.slice(from, next === -1 ? all.length : next)

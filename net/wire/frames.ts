@@ -40,11 +40,14 @@ export interface MuxFrame {
   readonly id: number
   /** Whether more frames of this message follow. */
   readonly isPart: boolean
-  /** The payload, which is a view of the record and not a copy. */
+  /** The payload. It shares memory with the received record that contained this frame. */
   readonly payload: Uint8Array
 }
 
-/** The maximum size of a record of frames. It takes 64 ms to send at 2 Mbit/s. */
+/**
+ * The maximum size of a record, which is a batch of frames that are encrypted together. Sending
+ * this much takes 64 ms at 2 Mbit/s.
+ */
 export const recordTargetBytes = 16 * 1024
 
 export const frameHeaderBytes = 7

@@ -45,9 +45,10 @@ export class FrameWriter {
 /** Splits a byte stream into the payloads of its frames. */
 export interface FrameParser {
   /**
-   * Returns the payloads that these bytes complete. They may be views of `bytes`, so use or copy
-   * them before reusing that buffer. Throws `too-large` if a length exceeds the limit. All later
-   * calls then throw too, and the caller must close the stream.
+   * Adds bytes, and returns the payloads of all frames that are now complete. The payloads can
+   * share memory with `bytes`, so use or copy them before reusing that buffer. Throws `too-large`
+   * if a length exceeds the limit. All later calls then throw too, and the caller must close the
+   * stream.
    */
   readonly push: (bytes: Uint8Array) => Uint8Array[]
   /** Returns the number of buffered bytes of an incomplete frame. */

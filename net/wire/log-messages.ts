@@ -36,8 +36,8 @@ export interface LogSelection {
   readonly sinceMs?: number
   readonly untilMs?: number
   /**
-   * A later start time for individual tasks. Agents of Skep's first release ignore this field and
-   * use `sinceMs`.
+   * Overrides `sinceMs` with a later start time for individual tasks. Agents of Skep's first
+   * release ignore this field and use `sinceMs`.
    */
   readonly sinceMsByTask?: Readonly<Record<string, number>>
   /** The number of most recent lines for each task. If absent, all lines are sent. */
@@ -64,8 +64,8 @@ const tasksMax = 20_000
 const pieceBytesMax = 256 * 1024
 const detailsBytesMax = 64 * 1024
 /**
- * No more entries are added to a frame once it reaches this size, which is the capacity of one
- * encrypted record.
+ * No more log entries are added to a frame once it reaches this size. This is the amount of data
+ * that the connection encrypts as one record.
  */
 export const logBundleBytes = 16 * 1024
 /** The approximate size of an entry without its data. */
@@ -112,7 +112,8 @@ export function encodeLogLines(lines: readonly LogLine[]): Uint8Array {
     bytes = 0
   }
   for (const { taskId, stream, time, data, ...line } of lines) {
-    // Oversized details are omitted, so that the line itself can still be sent.
+    // The line's `details` are omitted if they are too large, so that the line itself can still be
+    // sent.
     const details = isShort(line.details) ? line.details : undefined
     for (let at = 0; at === 0 || at < data.length; at += pieceBytesMax) {
       const piece = data.subarray(at, at + pieceBytesMax)

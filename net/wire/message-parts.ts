@@ -6,8 +6,8 @@ import { protocolError } from './mux-errors.ts'
 import { viewBytesMin } from './mux-stream.ts'
 
 /**
- * The maximum number of incomplete messages. It allows for a one-way message, a request, a reply
- * and some canceled messages.
+ * The maximum number of partly received messages. It leaves room for a one-way message, a request,
+ * a reply and a few messages that the sender has canceled.
  */
 const messagesMax = 8
 /**
@@ -47,7 +47,7 @@ export class MessageParts {
       throw protocolError('sends parts that are too small')
     }
     const message = held ?? { parts: [], bytes: 0 }
-    // A small payload is copied, because a view would keep its whole record in memory.
+    // A small payload is copied, because a view would keep the whole received buffer in memory.
     message.parts.push(payload.length < viewBytesMin ? payload.slice() : payload)
     message.bytes = bytes
     this.#byId.set(id, message)

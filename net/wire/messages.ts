@@ -25,14 +25,14 @@ export interface Hello {
   /** The agent's version, for display only. */
   readonly agentVersion: string
   readonly features: readonly string[]
-  /** The limits of the sender, which the peer must respect. */
+  /** The limits of the agent that sends this hello message. Its peer must stay within them. */
   readonly requestsMax: number
   readonly streamsMax: number
   readonly streamWindowBytes: number
   readonly messageBytesMax: number
 }
 
-/** The result of the negotiation. */
+/** The protocol version and the features on which two agents have agreed. */
 export interface Agreement {
   readonly version: number
   readonly features: ReadonlySet<string>
@@ -65,8 +65,8 @@ export function decodeHello(payload: Uint8Array): Hello {
 }
 
 /**
- * Negotiates the protocol version and the features. Throws `unavailable`, naming both ranges, if
- * there is no common version.
+ * Negotiates the protocol version and the features. Throws `unavailable` if there is no common
+ * version. The error message gives the version ranges of both agents.
  */
 export function agree(ours: Hello, peer: Hello): Agreement {
   const version = Math.min(ours.versionMax, peer.versionMax)
@@ -93,7 +93,8 @@ export function encodeError(error: CodedError): Uint8Array {
     const whole = encode({ code, message: text, detail })
     if (whole.length <= smallLimits.bytesMax) return whole
   } catch {
-    // A detail that is not plain data cannot be encoded, so only the code and the message are sent.
+    // The error's `detail` field is not plain data and cannot be encoded, so only the code and the
+    // message are sent.
   }
   return encode({ code, message: text })
 }

@@ -3,8 +3,8 @@
 import { CodedError } from '../../core/base/error.ts'
 
 /**
- * Returns the error for a protocol violation, which closes the connection. `what` continues the
- * sentence "the peer".
+ * Returns the error for a protocol violation, which closes the connection. `what` is the text that
+ * follows "the peer" in the error message.
  */
 export function protocolError(what: string): CodedError {
   return new CodedError('bad-request', `the peer ${what}`)

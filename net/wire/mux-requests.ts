@@ -101,8 +101,8 @@ export class MuxRequests {
 
   /** Resolves a request with its complete reply. Throws `bad-request` if the reply is malformed. */
   replied(id: number, bytes: Uint8Array): void {
-    // The reply is decoded while the request is still open, so that a decoding error closes the
-    // connection and rejects the request.
+    // The reply is decoded before the request is removed from the pending requests. A decoding
+    // error closes the connection, and only requests that are still pending are then rejected.
     const value = decode(bytes)
     this.#settle(id)?.resolve(value)
   }

@@ -57,7 +57,10 @@ interface OutgoingMessage {
 
 /** No frame is added to a record that has less free space than this. */
 const roomBytesMin = 64
-/** The size limit of a small request or reply. Urgent messages never exceed this size either. */
+/**
+ * A request or reply up to this size counts as small and is sent with higher priority. Urgent
+ * messages never exceed this size either.
+ */
 const smallBytesMax = recordTargetBytes / 4
 const controlFramesMax = 8_192
 const nothing = new Uint8Array(0)
@@ -71,7 +74,10 @@ export class MuxSender {
   #oneWay: OutgoingMessage | undefined
   readonly #small: OutgoingMessage[] = []
   readonly #large: OutgoingMessage[] = []
-  /** The round-robin position among one-way, small and large messages. */
+  /**
+   * Selects which queue sends next. The queues of one-way, small and large messages are served in
+   * round-robin order.
+   */
   #turn = 0
   readonly #readyStreams = new Set<MuxStream>()
   /**
@@ -84,7 +90,10 @@ export class MuxSender {
   #isSending = false
   #isPumping = false
   #isPumpDue = false
-  /** The timer of a delayed message that is waiting to share a record with other data. */
+  /**
+   * The timer of a message that is being delayed, so that it can be sent in the same encrypted
+   * record as later data.
+   */
   #wait: { readonly ms: number; readonly cancel: () => void } | undefined
   #isAesDue = false
   #isLeaveDue = false
@@ -190,8 +199,8 @@ export class MuxSender {
   }
 
   /**
-   * Queues a `leave` frame after the pending requests and replies, to announce that this side will
-   * start nothing new.
+   * Queues a `leave` frame after the pending requests and replies. The frame announces that this
+   * side will start no new requests or streams.
    */
   leave(): void {
     this.#isLeaveDue = true
@@ -220,8 +229,8 @@ export class MuxSender {
   }
 
   /**
-   * Schedules sending for the end of this event loop iteration, so that more data can share the
-   * record.
+   * Schedules sending for the end of this event loop iteration, so that all data queued until then
+   * can be sent together.
    */
   pump(): void {
     if (this.#isSending || this.#isPumpDue || this.#isClosed) return
@@ -234,7 +243,10 @@ export class MuxSender {
     })
   }
 
-  /** Schedules sending within `ms`. The message leaves earlier if another record is sent first. */
+  /**
+   * Schedules the queued message to be sent within `ms`. If other data is sent before then, the
+   * message is sent together with that data.
+   */
   #pumpWithin(ms: number): void {
     if (ms === 0) return this.pump()
     if (this.#isClosed || (this.#wait !== undefined && this.#wait.ms <= ms)) return
@@ -288,7 +300,7 @@ export class MuxSender {
       }
       while (room >= roomBytesMin && add(this.#takeUrgent(room)));
       const share = this.#readyStreams.size > 0 ? recordBytes / 4 : 0
-      // Small requests have priority because they include the heartbeats of worker sessions.
+      // Small requests have priority because the heartbeats of workers are sent as small requests.
       while (room > recordBytes / 2 && add(takeFrom(this.#small, room - share)));
       while (room - share >= roomBytesMin && add(this.#takeMessage(room - share)));
       while (room >= roomBytesMin && add(this.#takeData(room)));
@@ -310,7 +322,8 @@ export class MuxSender {
   }
 
   #takeUrgent(room: number): MuxFrame | undefined {
-    // If an urgent message might not fit, it waits for the start of the next record.
+    // If the largest possible urgent message would not fit into the rest of this record, urgent
+    // messages wait for the next record.
     if (room < smallBytesMax + frameHeaderBytes) return undefined
     const bytes = this.#sendQueue.take(true)
     if (bytes === undefined) return undefined

@@ -19,7 +19,10 @@ import { encodeError } from './messages.ts'
 export interface StreamHost {
   /** Reports that the stream has data to send. */
   readonly wake: (stream: MuxStream) => void
-  /** Reports that the stream has credit to grant. */
+  /**
+   * Reports that the stream can accept more data and wants to grant flow-control credit to the
+   * peer.
+   */
   readonly credit: (stream: MuxStream) => void
   /** Sends a control frame ahead of the stream data. */
   readonly control: (frame: MuxFrame) => void
@@ -33,7 +36,10 @@ export interface StreamHost {
 
 /** `write` waits while at least this many bytes are unsent. */
 const unsentBytesMax = 64 * 1024
-/** Received chunks below this size are merged, so that tiny frames do not each cost an object. */
+/**
+ * Received chunks below this size are merged, so that a separate object is not needed for each tiny
+ * frame.
+ */
 const pieceBytes = 4 * 1024
 /**
  * Chunks below this size are copied, because a view would keep a whole socket buffer of up to 64
@@ -182,7 +188,8 @@ export class MuxStream {
   }
 
   /**
-   * Returns the credit to grant to the peer, and doubles the window if the reader is keeping up.
+   * Returns the flow-control credit, which is the number of additional bytes that the peer is
+   * allowed to send. Doubles the receive window if the reader consumes data as fast as it arrives.
    */
   takeCredit(): number {
     const owed = this.#owed
@@ -199,8 +206,8 @@ export class MuxStream {
   }
 
   /**
-   * Buffers received data. Throws `bad-request` if the peer exceeds its credit or has already ended
-   * the stream.
+   * Buffers received data. Throws `bad-request` if the peer sends more than flow control allows or
+   * has already ended the stream.
    */
   receive(payload: Uint8Array): void {
     if (this.#failure !== undefined) return

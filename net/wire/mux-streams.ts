@@ -1,5 +1,5 @@
-// Tracks the open streams of one multiplexer. It limits their number and the combined growth of
-// their windows.
+// Tracks the open streams of one multiplexer. It limits the number of streams, and the total amount
+// by which their flow-control windows can grow.
 
 import { CodedError } from '../../core/base/error.ts'
 import { type MuxFrame, recordTargetBytes } from './frames.ts'
@@ -22,8 +22,8 @@ export interface MuxStreamsOptions {
 }
 
 /**
- * The limit on the combined growth of all windows. It lets a single stream reach 80 MB/s at a 100
- * ms round trip.
+ * The maximum number of bytes by which the flow-control windows of all streams can grow in total.
+ * It lets a single stream reach 80 MB/s at a 100 ms round trip.
  */
 const growthBytesMax = 8 * 1024 * 1024
 
@@ -32,7 +32,7 @@ export class MuxStreams {
   readonly #byId = new Map<number, MuxStream>()
   readonly #host: StreamHost
   #ownCount = 0
-  /** The combined growth of all windows so far. */
+  /** The number of bytes by which the flow-control windows of all streams have grown so far. */
   #growthBytes = 0
 
   constructor(options: MuxStreamsOptions) {

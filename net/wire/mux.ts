@@ -65,16 +65,16 @@ export interface MuxHandlers {
   /** Handles a one-way message. The handler must catch and log its own CodedErrors. */
   readonly onMessage: (kind: string, body: unknown) => void
   /**
-   * Called when the first part of a message that spans several records arrives. Such a message
-   * delays other traffic.
+   * Called when the first part of a large message arrives. A message is large if it spans several
+   * encrypted records. Such a message delays other traffic.
    */
   readonly onLargeMessage?: () => void
   /** Returns the reply or a promise of the reply. A thrown CodedError is sent to the requester. */
   readonly onRequest: (kind: string, body: unknown, served: RequestContext) => unknown
   readonly onStream: (stream: MuxStream) => void
   /**
-   * Called when the peer starts a graceful close. Open requests and streams continue, but no new
-   * ones may start.
+   * Called when the peer starts a graceful close. Open requests and streams continue, but new ones
+   * are not allowed.
    */
   readonly onLeave: () => void
   /** Called once, as the last event. `error` is undefined after a graceful close. */
@@ -98,13 +98,17 @@ export interface MuxOptions {
 }
 
 /**
- * The record size for bulk connections. It is slightly more than half of 64 KiB, so that the data
- * of one 64 KiB socket read fits into two records, with space left for credit frames.
+ * The size of an encrypted record on connections for bulk data. It is slightly more than half of 64
+ * KiB. The data of one 64 KiB socket read therefore fits into two records, with space left for
+ * flow-control frames.
  */
 export const bulkRecordBytes = 33 * 1024
 const closeGraceMs = 5_000
 
-/** The limits of a connection between members. Newcomers get the lower `newcomerLimits`. */
+/**
+ * The limits of a connection between cluster members. Nodes that are still joining get the lower
+ * `newcomerLimits`.
+ */
 export const muxLimits = {
   /** The maximum number of concurrent requests from the peer. */
   requestsMax: 1_024,
@@ -207,9 +211,9 @@ export class Mux {
   }
 
   /**
-   * Sends one-way messages from this queue from now on. The queue outlives the connection, so
-   * unsent messages wait for the next connection. Until a queue is attached, `send` uses a private
-   * queue.
+   * Makes this connection take its one-way messages from the given queue. The queue outlives the
+   * connection, so unsent messages wait for the next connection. Until a queue is attached, `send`
+   * uses a private queue.
    */
   attachQueue(queue: SendQueue): void {
     this.#sender.attachQueue(queue)
@@ -263,7 +267,10 @@ export class Mux {
     return this.#requests.size + this.#streams.size
   }
 
-  /** Queues a one-way message. The send queue may drop or replace it. */
+  /**
+   * Queues a one-way message. The message is dropped if the queue overflows, and a newer message
+   * with the same `replaces` key can replace it.
+   */
   send(kind: string, body: unknown, options: SendOptions = {}): void {
     this.#sender.sendQueue.push(kind, body, options)
   }
@@ -309,8 +316,9 @@ export class Mux {
   }
 
   /**
-   * Closes the connection gracefully. Neither side may start anything new, but requests and streams
-   * that are open or in transit have `graceMs` to finish. Resolves when the connection has closed.
+   * Closes the connection gracefully. Neither side is allowed to start new requests or streams.
+   * Those that are already open or in transit have `graceMs` to finish. Resolves when the
+   * connection has closed.
    */
   close(graceMs: number = closeGraceMs): Promise<void> {
     if (this.#isLeaving || this.#closed !== undefined) return this.#ended.promise
@@ -326,7 +334,8 @@ export class Mux {
   destroy(error?: CodedError): void {
     if (this.#closed !== undefined) return
     if (error !== undefined) {
-      // The error is sent in a final record that bypasses all queued frames.
+      // The error is sent immediately as the last data on the connection. Frames that are still
+      // queued are skipped.
       this.#link.send(encodeFrame(makeFrame('leave', 0, encodeError(error))), () => {})
       this.#finish(error)
       this.#link.close()
@@ -448,7 +457,8 @@ export class Mux {
     }
     if (this.#isPeerLeaving) return
     this.#isPeerLeaving = true
-    // Responding with `leave` tells the peer that no further requests or streams are in transit.
+    // This side responds with its own `leave` frame. When the peer receives that frame, it knows
+    // that no more requests or streams from this side are in transit.
     if (!this.#isLeaving) {
       this.#sender.leave()
       this.#options.handlers.onLeave()

@@ -71,8 +71,9 @@ const table: {
     }),
     send: urgent(),
   },
-  // A commit message may be delayed. The next append also carries the commit index, and waiting
-  // clients are not affected because the leader responds to them directly.
+  // It is safe to delay a commit message. The next append message also carries the commit index.
+  // Clients that wait for a write are not affected, because they get their response from the
+  // leader.
   commit: {
     read: (f) => ({ commit: count(f, 'commit') }),
     send: { replaces: 'raft.commit', mayWaitMs: commitMayWaitMs },

@@ -16,16 +16,16 @@ export interface SendOptions {
    */
   readonly isUrgent?: boolean
   /**
-   * A key that identifies the state that the message reports. An unsent message with the same key
-   * is dropped.
+   * A key that names what the message reports, such as a heartbeat. If an older message with the
+   * same key is still queued, that older message is dropped.
    */
   readonly replaces?: string
   /**
-   * Drops an unsent message with this `replaces` key, because the new message also carries that
-   * state.
+   * The `replaces` key of another message whose information this message also contains. If that
+   * other message is still queued, it is dropped.
    */
   readonly includes?: string
-  /** How long the message may be delayed in order to share a record with other data. */
+  /** How long the message is allowed to wait, so that it can be sent together with other data. */
   readonly mayWaitMs?: number
 }
 
@@ -35,7 +35,8 @@ export interface SendQueueLimits {
 }
 
 /**
- * The limits for one peer. They allow a few of the largest Raft appends, or many small messages.
+ * The limits of the send queue for one peer. They leave room for a few Raft append messages of the
+ * maximum size, or for many small messages.
  */
 export const sendQueueLimits: SendQueueLimits = { messagesMax: 1_024, bytesMax: 12 * 1024 * 1024 }
 
@@ -62,7 +63,7 @@ export interface SendQueue {
    * it exceeds the queue's size.
    */
   readonly push: (kind: string, body: unknown, options?: SendOptions) => void
-  /** Queues an envelope that is already encoded. */
+  /** Queues a message whose kind and body are already encoded. */
   readonly put: (bytes: Uint8Array, options?: SendOptions) => void
   /** Removes and returns the oldest urgent or non-urgent message, depending on `isUrgent`. */
   readonly take: (isUrgent: boolean) => Uint8Array | undefined

@@ -87,21 +87,24 @@ export interface SessionOpen {
   /** The node's named volumes. Absent if the agent is older or has not listed them yet. */
   readonly volumes?: NodeVolumes
   /**
-   * The cluster key that signed the node's certificate. If this key has been replaced, the node
-   * gets a new certificate.
+   * The cluster key that signed the node's certificate. If the cluster has since rotated that key,
+   * the node gets a new certificate.
    */
   readonly trustedKey?: Uint8Array
-  /** The index of the node's member table. */
+  /** The Raft log index of the member table that the node has. It serves as the table's version. */
   readonly tableIndex: number
   /** The reason why the node cannot run tasks. Absent on a healthy node. */
   readonly fault?: string
   /** The time on the node's clock, which may be wrong by years. */
   readonly sentAtMs: number
-  /** The cluster epoch that the node has followed so far, if any. */
+  /** The last cluster epoch that the node knows, if any. */
   readonly epoch?: Epoch
   /** Present if the node is a manager or is about to become one. */
   readonly manager?: SessionManager
-  /** The CPU time that the agent needed to start. It measures the machine's speed regardless of load. */
+  /**
+   * The CPU time that the agent needed to start. It indicates how fast the node's processor is,
+   * regardless of the current load.
+   */
   readonly startCpuMs?: number
 }
 
@@ -124,7 +127,10 @@ export interface SessionReport {
 export interface SessionWelcome {
   /** The interval between heartbeats. */
   readonly heartbeatMs: number
-  /** Reports whether the leader has a quorum. If so, tasks that need a lease may run. */
+  /**
+   * Whether the leader has a quorum. If it does, the node is allowed to run tasks that need a
+   * lease.
+   */
   readonly isQuorate: boolean
   /** The signed member table. Empty if the node already has it. */
   readonly table: Uint8Array
@@ -160,7 +166,10 @@ export interface SessionAssign {
   readonly assignments: Assignments
 }
 
-/** The heartbeats of several nodes, which a gateway relays to the leader. */
+/**
+ * The heartbeats of several nodes. Another node, their gateway, has collected them and relays them
+ * to the leader.
+ */
 export interface RelayedHeartbeats {
   readonly beats: readonly { readonly nodeId: NodeId; readonly session: string }[]
 }
@@ -173,7 +182,10 @@ export interface RelayedHeartbeatReplies extends Omit<HeartbeatReply, 'seq'> {
   readonly seqs: readonly number[]
 }
 
-/** The limit for short names, such as the random IDs of sessions and incarnations. */
+/**
+ * The length limit for short identifiers, such as the random IDs of a session or of one run of the
+ * agent.
+ */
 const nameMax = 64
 const textMax = 256
 /**
@@ -181,13 +193,18 @@ const textMax = 256
  * error from the kernel.
  */
 const sentenceMax = 1_024
-/** The limit for an engine's message about a container that cannot start. */
+/**
+ * The length limit for the container engine's error message about a container that cannot start.
+ */
 const longTextMax = 8 * 1024
 const certificateBytesMax = 8 * 1024
 const reportsMax = 20_000
 const itemsMax = 1_000
 const labelKeyMax = 1_024
-/** More addresses than this would not make a node easier to reach. */
+/**
+ * The maximum number of addresses that a node can announce. More addresses would not make the node
+ * easier to reach.
+ */
 const hostsMax = 16
 /**
  * The size limit of a node's description, which every manager must store. A description usually has
@@ -200,15 +217,18 @@ const pidMax = 2 ** 31 - 1
  * store only the routes with the shortest prefixes.
  */
 const routesMax = 50_000
-/** Each release adds at most one state level (core/store/level.ts), so this limit is generous. */
+/**
+ * The upper limit for the state level, which is the version of the cluster's data format
+ * (core/store/level.ts). Each release raises the level by at most one, so this limit is generous.
+ */
 const levelMax = 10_000
-/** The most heartbeats that a gateway relays in one message. */
+/** The maximum number of heartbeats that a gateway node relays in one message. */
 export const heartbeatsMax = 20_000
 
 const portNumber = count(1, 65_535)
 const protocol = oneOf('tcp', 'udp', 'sctp')
 
-/** The highest state level that an agent supports. */
+/** Reads the highest state level (version of the cluster's data format) that an agent supports. */
 export const stateLevel = count(1, levelMax)
 
 /** IP addresses in canonical form. Strings that are not addresses are omitted. */
@@ -323,7 +343,10 @@ const portConfig = struct<PortConfig>('port', {
 
 const endpointAddresses = ipAddresses(16)
 
-/** An endpoint without a valid unicast MAC is omitted, whatever its addresses are. The task keeps its assigned MAC. */
+/**
+ * A network endpoint without a valid unicast MAC address is omitted, even if its IP addresses are
+ * valid. The task then keeps the MAC address that was assigned to it.
+ */
 const endpoint = refine(
   struct<Omit<TaskEndpoint, 'addresses'> & { readonly addresses: unknown }>('endpoint', {
     networkId: id,
@@ -407,7 +430,10 @@ export const readWelcome = struct<SessionWelcome>('welcome', {
   certificate: optional(bytes({ max: certificateBytesMax })),
 })
 
-/** The delay is negative for a heartbeat that has waited at its gateway. */
+/**
+ * How late a heartbeat was. The value is negative if the heartbeat has waited at the gateway node
+ * that relayed it.
+ */
 const lateMs = optional(count(Number.MIN_SAFE_INTEGER))
 
 export const readHeartbeatReply = struct<HeartbeatReply>('pulse', {
@@ -431,7 +457,10 @@ export const readRelayedHeartbeatReplies = struct<RelayedHeartbeatReplies>('rela
 
 const items = list(anything, 100_000)
 
-/** Only the outer structure is validated, because a manager has produced the assignments. */
+/**
+ * Only the outer structure is validated. The contents are trusted, because a manager has produced
+ * the assignments.
+ */
 const assignments = trusted<Omit<Assignments, 'overlay' | 'mesh'> & Partial<Assignments>>(
   struct('assignments', {
     isComplete: flag,

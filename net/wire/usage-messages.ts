@@ -47,12 +47,15 @@ export type UsageRequest =
   | { readonly type: 'trends' }
 
 /**
- * The size limit of a frame. It is twice the size of a totals report that covers the maximum number
- * of slots.
+ * The size limit of a frame. It is twice the size of the largest `TotalsReport`, which covers the
+ * maximum number of task slots.
  */
 export const usageFrameBytesMax = 2 * 1024 * 1024
 const nameMax = 256
-/** The limit keeps sums over all nodes finite. */
+/**
+ * The upper limit for a reported amount. It ensures that the sum over all nodes cannot overflow to
+ * Infinity.
+ */
 const amountMax = 1e24
 
 const capacitySchema = struct<Capacity>('capacity', {
@@ -109,7 +112,10 @@ export function createUsageWriter(): (report: UsageReport) => unknown {
   }
 }
 
-/** Returns the matching decoder. It throws `bad-request`, and must not be used after an error. */
+/**
+ * Returns a decoder for the output of `createUsageWriter`. The decoder throws `bad-request` for an
+ * invalid message, and must not be used after an error.
+ */
 export function createUsageReader(): (message: unknown) => UsageReport {
   let capacity: Capacity | undefined
   let ids: readonly TaskId[] | undefined
@@ -153,7 +159,7 @@ const slotTotals = struct<SlotTotals>('slot', {
   totals: amounts,
 })
 
-/** Reads the totals, which are sent without further encoding. Throws `bad-request`. */
+/** Reads a `TotalsReport`, which is sent as a plain object. Throws `bad-request`. */
 export const readTotals = struct<TotalsReport>('totals', {
   capacity: capacitySchema,
   node: amounts,
@@ -199,7 +205,10 @@ function writeCodes(codes: Uint16Array): Uint8Array {
   return new Uint8Array(view.buffer)
 }
 
-/** Exactly `length` codes, as `writeCodes` encodes them. */
+/**
+ * Returns a schema for exactly `length` 16-bit metric samples, in the format that `writeCodes`
+ * produces.
+ */
 function packedCodes(length: number): Schema<Uint16Array> {
   return refine(bytes(length * 2), (packed) => {
     const view = new DataView(packed.buffer, packed.byteOffset, packed.length)

@@ -11,8 +11,8 @@ export interface DecodeLimits {
   /** The maximum nesting depth of arrays and maps. */
   readonly depthMax: number
   /**
-   * The maximum number of values, including keys. An empty array takes one byte on the wire but 16
-   * in memory.
+   * The maximum number of values, including map keys. A size limit alone would not protect memory,
+   * because an empty array takes one byte on the wire but 16 bytes in memory.
    */
   readonly itemsMax: number
 }
@@ -91,7 +91,8 @@ export function validate(bytes: Uint8Array, limits: DecodeLimits): void {
     at += size
     if (kind === 'array' || kind === 'map') {
       const count = kind === 'map' ? length * 2 : length
-      // Every value takes at least one byte, so a count above the remaining bytes is invalid.
+      // Every value takes at least one byte, so an array or map cannot have more values than there
+      // are bytes left.
       if (count > end - at) {
         throw malformed(`${count} values are announced, ${end - at} bytes left`, start)
       }

@@ -1,5 +1,5 @@
-// Holds a container's stdin pipe when a client attaches before the container has started. This file
-// also tracks the clients that are still reading a container's output.
+// Keeps a container's stdin pipe open when a client attaches before the container has started. This
+// file also tracks the clients that are still reading a container's output.
 
 import { closeSync } from 'node:fs'
 import type { Socket } from 'node:net'
@@ -20,7 +20,10 @@ export interface AttachPipes {
    */
   readonly take: (id: string) => number | undefined
   readonly close: (fd: number) => void
-  /** Records that a client is reading the container's output until `reading` settles. */
+  /**
+   * Records that a client is reading the container's output. The client counts as a reader until
+   * the promise `reading` settles.
+   */
   readonly read: (id: string, reading: Promise<unknown>) => void
   /** Resolves when all clients have finished reading the container's output. */
   readonly settled: (id: string) => Promise<unknown>

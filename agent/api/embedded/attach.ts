@@ -22,8 +22,9 @@ export async function attachContainer(call: EngineRequestContext): Promise<void>
   const isStarted = state.status === 'running'
   const hasInput = isOn(call, 'stdin') && config.hasInput
   const pipe = hasInput && !config.isTty && !isStarted ? attachments.hold(config.id) : undefined
-  // Suspend log rotation before responding. After the response, the client starts the container. If
-  // the container writes a lot immediately, rotation could remove output before it has been read.
+  // Suspend log rotation before responding, because the client starts the container as soon as it
+  // has the response. If the container then writes a lot of output, rotation could delete some of
+  // it before the client has read it.
   const directory = call.parts.runtime.containers.directoryOf(config.id)
   const releaseLog = isStarted ? () => undefined : holdLog(directory)
   const stream = hijack(call, { isFramed: !config.isTty })
@@ -70,7 +71,7 @@ async function copyOutput(
       stderr: isOn(call, 'stderr'),
       isRaw: true,
       follow,
-      // Earlier output is sent only if the client requested `logs`.
+      // Output from before the attach request is sent only if the client set the `logs` parameter.
       ...(isStarted && !isOn(call, 'logs') ? { tail: 0 } : {}),
       ...(isStarted ? {} : { sinceMs: state.startedAtMs ?? 0, heldUntil: releaseLog }),
     },

@@ -8,8 +8,8 @@ import { loadCreateRequest } from '../../containers/runtime/create-request.ts'
 import type { EngineParts } from './request-context.ts'
 
 /**
- * How long removal waits for attached clients to read the remaining output. A slower client loses
- * the rest.
+ * How long to wait for attached clients to read the remaining output before the container is
+ * removed. A client that takes longer loses the rest of the output.
  */
 const readMsMax = 30_000
 

@@ -67,7 +67,7 @@ export function parseCreateRequest(body: JsonRecord, context: CreateContext): Co
     },
     logDriver: logDriverOf(body, record(host['LogConfig'])),
     ...defined({
-      // A container on the host network uses the host's name by default.
+      // By default, a container that uses the host's network gets the same hostname as the host.
       hostname: word(body['Hostname']) ?? (network === 'host' ? hostname() : undefined),
       domainname: word(body['Domainname']),
       shmBytes: shmBytesOf(host),
@@ -176,8 +176,9 @@ export function readLimits(host: JsonRecord): ContainerLimits {
 }
 
 /**
- * Chooses the log driver. Attached clients read the output from the log (see attach.ts). A
- * container with an attached client therefore gets a small log even if its driver is `none`.
+ * Chooses the log driver. Attached clients read a container's output from its log (see attach.ts).
+ * A container with an attached client therefore needs a log, and gets a small one even if its log
+ * driver is `none`.
  */
 function logDriverOf(body: JsonRecord, log: JsonRecord): NonNullable<TaskSpec['logDriver']> {
   const isHeard = body['AttachStdout'] === true || body['AttachStderr'] === true
@@ -226,8 +227,8 @@ function privilegesOf(options: readonly string[]): Privileges {
 
 function appArmorOf(options: readonly string[]): string | undefined {
   const name = options.findLast((each) => /^apparmor[:=]/.test(each))?.slice('apparmor='.length)
-  // Reject whitespace in the profile name. The kernel reads the name only up to the end of the
-  // line, so a line break would cut the name short.
+  // Reject whitespace in the AppArmor profile name. The kernel reads the name only up to the end of
+  // the line, so a line break would truncate the name.
   if (name === undefined || /^[^\s]+$/.test(name)) return name
   throw new CodedError(
     'bad-request',
@@ -348,8 +349,8 @@ function networkOf(
   if (mode.includes(':')) throw unsupported(`--network ${mode}`)
   const places = record(record(body['NetworkingConfig'])['EndpointsConfig'])
   const own = ['', 'default', 'bridge']
-  // The agent's API has already replaced the names of cluster networks with their IDs and added the
-  // addresses.
+  // Before it forwarded this request, the agent's API server replaced the names of cluster networks
+  // with their IDs. It also added the container's IP addresses on those networks.
   const names = [...new Set([mode, ...Object.keys(places)])].filter((name) => !own.includes(name))
   const endpoints = names.map((name): ContainerEndpoint => {
     const place = record(places[name])
@@ -357,8 +358,8 @@ function networkOf(
     if (local !== undefined) return local
     const ipam = record(place['IPAMConfig'])
     const addresses = [ipam['IPv4Address'], ipam['IPv6Address']].map(text).filter((ip) => ip !== '')
-    // Do not use not-found here, because the Docker CLI would assume that the image is missing and
-    // pull it.
+    // Do not use the error code `not-found` here. The Docker CLI would take that code to mean that
+    // the image is missing, and would pull the image.
     if (addresses.length === 0) throw new CodedError('bad-request', `network ${name} not found`)
     const mac = text(place['MacAddress']) || (derivedMac(addresses) ?? '')
     return { networkId: asId<NetworkId>(name), addresses, mac }
@@ -369,15 +370,18 @@ function networkOf(
     throw new CodedError('bad-request', words)
   }
   const mac = ownPlaces.map((place) => text(place['MacAddress'])).find((each) => each !== '') ?? ''
-  // If the client did not choose a MAC address, no endpoint is listed. The runtime then allocates
-  // the whole endpoint on the default bridge.
+  // If the client did not choose a MAC address, the endpoint list stays empty. The runtime then
+  // chooses both the IP address and the MAC address on the default bridge network.
   const ownPlace = mac === '' ? [] : [{ addresses: [], mac }]
   return { network: 'own', endpoints: endpoints.length > 0 ? endpoints : ownPlace }
 }
 
 // Unsupported options
 
-/** The HostConfig fields that are either parsed here or irrelevant to this runtime. */
+/**
+ * The accepted HostConfig fields. Each is either parsed in this file or irrelevant to the built-in
+ * runtime.
+ */
 const known = new Set([
   ...['AutoRemove', 'Binds', 'CapAdd', 'CapDrop', 'ConsoleSize', 'ContainerIDFile', 'CpuPeriod'],
   'CpuShares',
@@ -403,7 +407,10 @@ const known = new Set([
   ...['Sysctls', 'Tmpfs', 'Ulimits', 'VolumeDriver'],
 ])
 
-/** The option values that are accepted because they match the runtime's fixed behavior. */
+/**
+ * The built-in runtime cannot change these options. The listed values are accepted anyway, because
+ * they describe what the runtime always does.
+ */
 const usual: Readonly<Record<string, readonly string[]>> = {
   IpcMode: ['private', 'shareable'],
   CgroupnsMode: ['private'],

@@ -1,5 +1,6 @@
 // Formats containers as JSON for Docker's API. The result combines the stored create request
-// (create-request.ts) with the runtime's current state, which takes precedence.
+// (create-request.ts) with the runtime's current state. If the two differ, the current state is
+// used.
 
 import { join } from 'node:path'
 import { record } from '../../../core/base/loose-json.ts'

@@ -57,8 +57,8 @@ function matches(call: EngineRequestContext, filters: QueryFilters, container: C
     exited: (value) => state.status === 'ended' && state.exitCode === Number(value),
     health: (value) => parts.runtime.health.statusOf(config.id) === value,
     id: (value) => config.id.startsWith(value),
-    // Container names start with a slash in the API, and a pattern may be written with or without
-    // that slash.
+    // Container names start with a slash in the API. The pattern in a `name` filter can include or
+    // omit that slash.
     name: (value) => isIn(value, `/${config.name}`) || isIn(value, config.name),
     network: (value) => networkNames(parts, config).includes(value),
     since: (value) => createdAtMs(value) < config.createdAtMs,

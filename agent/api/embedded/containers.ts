@@ -80,8 +80,9 @@ export async function createContainer(call: EngineRequestContext): Promise<void>
 }
 
 /**
- * Returns warnings about unsupported endpoint settings. These settings do not cause errors, because
- * Skep's first release accepted them and existing setups must keep working.
+ * Returns warnings about unsupported settings of network endpoints. They are warnings rather than
+ * errors, because Skep's first release accepted these settings and existing setups must keep
+ * working.
  */
 function endpointWarnings(networking: unknown): readonly string[] {
   const endpoints = Object.values(record(record(networking)['EndpointsConfig']))
@@ -124,8 +125,9 @@ export async function startContainer(call: EngineRequestContext): Promise<void> 
   const input = attachments.take(config.id)
   try {
     const wanted = restarts.want(config.id, true)
-    // The `finally` block closes stdin. Wait until both operations have settled, so that a failure
-    // to save the desired state does not close stdin while the container is still starting.
+    // Starting the container and saving its desired state run concurrently. Wait for both, even if
+    // saving fails. Otherwise the `finally` block could close stdin while the container is still
+    // starting.
     const started = runtime.containers.start(config.id, input === undefined ? {} : { input })
     await Promise.allSettled([wanted, started])
     await Promise.all([wanted, started])
@@ -184,8 +186,8 @@ export async function killContainer(call: EngineRequestContext): Promise<void> {
     await call.parts.restarts.want(config.id, false)
   const { containers } = call.parts.runtime
   containers.kill(config.id, signal)
-  // Wait for the exit as Docker does, so that a subsequent remove request does not find the
-  // container running.
+  // As Docker does, wait until the container has exited. Otherwise the client's next request to
+  // remove the container could find it still running.
   if (signal === SIGKILL) {
     const late = AbortSignal.timeout(killMsMax)
     await containers.wait(config.id, AbortSignal.any([late, call.signal])).catch(() => undefined)
@@ -246,7 +248,8 @@ export async function updateContainer(call: EngineRequestContext): Promise<void>
   const { parts } = call
   const { config } = requireContainer(call, param(call))
   const kept = loadCreateRequest(parts, config.id)
-  // The client sends all fields. A zero or empty value means that the field does not change.
+  // The client sends all fields, including those that it does not want to change. A zero or empty
+  // value means "no change".
   const { RestartPolicy: policy, ...resources } = record(await readJson(call))
   const changes = Object.entries(resources).filter(([, value]) => Boolean(value))
   const HostConfig = {
@@ -304,8 +307,8 @@ export async function waitContainer(call: EngineRequestContext): Promise<void> {
   }
   if (next === undefined || call.signal.aborted) return
   const end = next.state
-  // If the container failed to start, omit the error. The start request already reports that error,
-  // so the CLI would print it twice.
+  // If the container failed to start, omit the error from this response. The response to the start
+  // request already contains that error, and the CLI would otherwise print it twice.
   const hasRun = end.startedAtMs !== undefined
   const error = end.error === undefined || !hasRun ? null : { Message: end.error }
   call.response.end(`${JSON.stringify({ StatusCode: end.exitCode, Error: error })}\n`)

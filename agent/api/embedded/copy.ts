@@ -76,10 +76,10 @@ export async function exportFiles(call: EngineRequestContext): Promise<void> {
 }
 
 /**
- * Returns the name of the archive's top-level entry, in latin1. The name is the last component of
- * the requested path, even if that component is a symbolic link. Clients replace this name with the
- * destination name. The path "x/." means the contents of x rather than x itself. The root directory
- * has an empty name.
+ * Returns the name of the archive's top-level entry, in latin1. Clients replace this name with the
+ * destination name. The name is the last component of the requested path, even if that component is
+ * a symbolic link. The path "x/." means the contents of directory x rather than x itself. For the
+ * root directory, the name is empty.
  */
 function archiveName(path: string): string {
   if (/(^|\/)\.$/.test(path)) return '.'
@@ -152,9 +152,9 @@ async function writeInto(call: EngineRequestContext, view: ContainerFileView): P
 }
 
 /**
- * Returns the check that runs before an existing file is replaced. A mount point must not be
- * replaced, because the kernel would detach the mount and the container would see a different file
- * from then on.
+ * Returns a function that checks whether an existing file can safely be replaced. A file that is a
+ * mount point must not be replaced. The kernel would detach the mount, and the container would no
+ * longer see the mounted file.
  */
 function replacementRule(
   call: EngineRequestContext,

@@ -63,7 +63,8 @@ export async function startExec(call: EngineRequestContext): Promise<void> {
     execution = await call.parts.runtime.containers.exec(container.config.id, program)
   } catch (error) {
     if (isDetached || !hasCode(error, 'invalid-argument')) throw error
-    // Send the error as output, because an attached client would not display an error response.
+    // Send the error message as if it were output of the process. An attached client would not
+    // display an HTTP error response.
     exec.exitCode = notRunnableCode
     const stream = hijack(call, { isFramed })
     await writeError(stream, { isFramed, message: reasonOf(error) })

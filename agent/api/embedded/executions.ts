@@ -23,8 +23,9 @@ export interface Executions {
 }
 
 /**
- * Above this limit, the oldest exec instances are dropped. A limit is needed because external
- * health checks create an instance every few seconds.
+ * The maximum number of exec instances to keep. Above this limit, the oldest are dropped. A limit
+ * is needed because an external tool may run a health check through `docker exec` every few
+ * seconds.
  */
 const execsMax = 1_000
 

@@ -1,6 +1,7 @@
-// Computes the disk usage of a directory tree. A container may change the tree during the walk, and
-// could redirect the walk out of the tree. To prevent that, each directory is opened relative to
-// its parent, and symbolic links are never followed.
+// Computes the disk usage of a directory tree. A container can change the tree while it is being
+// scanned. For example, a new symbolic link could lead the scan to files outside the tree. To
+// prevent that, each directory is opened relative to its parent, and symbolic links are never
+// followed.
 
 import { constants, type Dirent } from 'node:fs'
 import { lstat, open, readdir } from 'node:fs/promises'
@@ -8,8 +9,9 @@ import { lstat, open, readdir } from 'node:fs/promises'
 const blockBytes = 512
 const directoryFlags = constants.O_RDONLY | constants.O_DIRECTORY
 /**
- * Files below this depth are not counted. The depth is limited because each directory level holds a
- * file descriptor open. Real trees have about twenty levels.
+ * The maximum directory depth to scan. Files that are nested more deeply are not counted. A limit
+ * is needed because the scan keeps one file descriptor open for each level. Real trees have about
+ * twenty levels.
  */
 const depthMax = 200
 

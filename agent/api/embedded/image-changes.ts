@@ -53,7 +53,10 @@ export function applyChanges(lines: readonly string[]): Config {
   return config
 }
 
-/** Parses a command. A JSON array is used directly, and any other text is run by the shell. */
+/**
+ * Parses a command in Dockerfile syntax. A JSON array is the list of arguments. Any other text
+ * becomes a shell command.
+ */
 function readCommand(rest: string): readonly string[] {
   const json = parseJson(rest)
   const isList = Array.isArray(json) && json.every((word) => typeof word === 'string')

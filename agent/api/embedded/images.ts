@@ -164,8 +164,8 @@ async function importImage(call: EngineRequestContext): Promise<void> {
 }
 
 /**
- * POST /images/load. With keep=0, the image is treated as if a task had pulled it, so it is
- * eventually garbage-collected.
+ * POST /images/load. With keep=0, the image is treated like an image that was pulled for a task.
+ * Such images are eventually garbage-collected.
  */
 export async function loadImages(call: EngineRequestContext): Promise<void> {
   const isQuiet = isOn(call, 'quiet')
@@ -261,7 +261,10 @@ function labelsOf(image: StoredImage): Readonly<Record<string, string>> {
   return texts(image.config.labels)
 }
 
-/** Returns the image with only the references that match one of the patterns. */
+/**
+ * Returns a copy of the image that keeps only the references (tags and digests) that match one of
+ * the patterns.
+ */
 function onlyMatching(image: StoredImage, patterns: readonly string[]): StoredImage {
   if (patterns.length === 0) return image
   const expressions = patterns.map(expressionOf)

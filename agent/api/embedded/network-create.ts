@@ -22,7 +22,10 @@ import {
 import type { LocalRuntimeNetwork } from '../../containers/runtime/network/networks.ts'
 
 const nameOption = 'com.docker.network.bridge.name'
-/** IFNAMSIZ minus the terminating NUL byte. */
+/**
+ * The maximum length of a bridge's name, which is the kernel's IFNAMSIZ minus the terminating NUL
+ * byte.
+ */
 const bridgeNameLengthMax = 15
 /**
  * A subnet needs at least four addresses: the network address, the gateway, one container and the

@@ -21,7 +21,8 @@ export function nextEvent(
     const stop = containers.listen((event) => {
       if (isMeant(event)) finish(event.container)
     })
-    // A signal that is already aborted does not fire its event again.
+    // An AbortSignal that is already aborted does not fire the `abort` event again, so check for
+    // that case here.
     if (signal.aborted) leave()
     else signal.addEventListener('abort', leave, { once: true })
   })

@@ -31,8 +31,8 @@ const types = {
 } as const
 
 /**
- * Hijacks the connection. After this call, the only way to report an error is to close the
- * connection.
+ * Hijacks the connection, which means switching it from HTTP to a raw byte stream. After this call,
+ * the only way to report an error is to close the connection.
  */
 export function hijack(
   call: EngineRequestContext,

@@ -27,8 +27,9 @@ export interface EngineRequestContext extends RequestContext {
 }
 
 /**
- * Streams progress as JSON lines. A failure before the first line becomes an ordinary error
- * response. A later failure is sent as the last line, as Docker's clients expect.
+ * Streams progress as JSON lines. A failure before the first line becomes an ordinary HTTP error
+ * response. A later failure is sent as the last JSON line, which is where Docker's clients expect
+ * it.
  */
 export async function streamJson(
   { response }: Pick<EngineRequestContext, 'response'>,

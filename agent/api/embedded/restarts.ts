@@ -1,13 +1,13 @@
 // Implements restart policies for standalone containers, such as `run --restart always`. Tasks do
-// not use these policies, because their service replaces them.
+// not use these policies, because a service replaces a failed task with a new task.
 //
 //   running --exits--> waiting --after the delay--> running     The delay starts at 100 ms. It doubles, up to
 //                         |                                     one minute, each time that the container exits
 //                         +--stopped by the user--> ended       within 10 s of starting.
 //
-// Whether the user wants a container to run is stored with the container, so it survives a restart
-// of the agent. Containers that exited while the agent or the machine was down are restarted when
-// the agent starts.
+// Each container has a stored flag that says whether the user wants it to run. The flag survives a
+// restart of the agent. Containers that exited while the agent or the machine was down are
+// restarted when the agent starts.
 
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import type { Log } from '../../../core/base/log-record.ts'
@@ -32,7 +32,7 @@ interface Attempt {
 }
 
 const names = ['', 'no', 'always', 'unless-stopped', 'on-failure']
-/** These delays are the same as Docker's. */
+/** The first and the maximum delay before a restart. Docker uses the same values. */
 const delayMs = { first: 100, max: 60_000 }
 const steadyMs = 10_000
 
@@ -143,8 +143,8 @@ export class ContainerRestarts {
       cancel: undefined,
     }
     const isDue = isRestartDue(policy, container, attempt.count)
-    // Persist the decision to give up, so that the container also stays stopped after the agent
-    // restarts.
+    // The `on-failure` policy allows no further restart. Save that decision, so that the container
+    // also stays stopped after the agent restarts.
     if (!isDue && policy.name === 'on-failure') this.#saveWanted(id, false)
     if (!isDue || this.#containers.isWanted(id) !== true || attempt.cancel !== undefined) return
     const { startedAtMs, endedAtMs = 0 } = container.state

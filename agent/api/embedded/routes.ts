@@ -58,9 +58,9 @@ const loadInstead = 'use a machine with Docker, and transfer the image with save
 type Shared = { readonly parts: EngineParts }
 
 /**
- * The routes, in the order in which they are matched. `docker inspect` tries the same name on every
- * object type, and image names can contain slashes. The inspect routes therefore accept slashes in
- * names.
+ * The routes, in the order in which they are matched. All inspect routes accept slashes in names.
+ * The reason is that `docker inspect` tries the same name on every object type, and that name may
+ * be an image name with slashes.
  */
 export const engineRoutes: readonly Route<Shared>[] = [
   { method: 'GET', path: '/_ping', handle: ping },
@@ -147,8 +147,8 @@ export const engineRoutes: readonly Route<Shared>[] = [
 export const findEngineRoute: Router<Shared> = createRouter(engineRoutes)
 
 /**
- * Always throws `not-found`, because there are no plugins. `docker inspect` tries this route for
- * names that match nothing else.
+ * Always throws `not-found`, because the built-in engine has no plugins. The route exists because
+ * `docker inspect` tries it when a name matches no other object.
  */
 async function inspectPlugin(call: EngineRequestContext): Promise<void> {
   throw new CodedError('not-found', `plugin "${param(call)}" not found`)

@@ -1,6 +1,7 @@
-// Runs the built-in engine, an HTTP server on a separate socket that replaces Docker on nodes
-// without Docker. The rest of the agent treats this server like any other engine: it forwards
-// requests to the server, and merges the server's lists and events with those of the cluster.
+// Runs the built-in engine, which replaces Docker on nodes without Docker. The engine is an HTTP
+// server with its own socket. The rest of the agent treats this server like any other engine. The
+// agent forwards requests to the server, and merges the server's object lists and events with those
+// of the cluster.
 //
 //   docker CLI --> agent.sock (agent/api) --pass-through--> engine.sock (here) --> runtime, images
 
@@ -22,8 +23,8 @@ import { ContainerRestarts } from './restarts.ts'
 import { findEngineRoute } from './routes.ts'
 
 /**
- * How long to keep reading a rejected request, such as an archive upload, so that the client
- * receives the error.
+ * How long to keep reading the body of a rejected request, such as an archive upload. A client that
+ * is still sending would otherwise see a closed connection instead of the error.
  */
 const unreadBodyMsMax = 5_000
 
@@ -75,9 +76,9 @@ function canUpgrade({ method = 'GET', url = '/' }: IncomingMessage): boolean {
 }
 
 /**
- * Creates an ordinary HTTP response for an upgrade request. This response is used unless `hijack`
- * (raw-stream.ts) grants the upgrade. If an earlier response on the connection is still pending,
- * this function closes the connection and returns undefined.
+ * Creates an ordinary HTTP response object for an upgrade request. The handler uses this response
+ * unless it accepts the upgrade with `hijack` (raw-stream.ts). If an earlier response on the
+ * connection is unfinished, this function closes the connection and returns undefined.
  */
 function answerOn(socket: Duplex, request: IncomingMessage): ServerResponse | undefined {
   const response = new ServerResponse(request)

@@ -173,7 +173,7 @@ export async function streamEvents(call: EngineRequestContext): Promise<void> {
     const { state } = container
     send(action, container, type === 'ended' ? { exitCode: String(state.exitCode) } : {})
   })
-  // Reverse proxies and watchdog tools depend on health events.
+  // Send health events too, because tools such as reverse proxies and watchdogs depend on them.
   const stopHealth = parts.runtime.onHealth((container, health) => {
     send(`health_status: ${health}`, container, {})
   })

@@ -80,8 +80,8 @@ export async function removeVolume(call: EngineRequestContext): Promise<void> {
 }
 
 /**
- * POST /volumes/prune removes unused anonymous volumes. With all=true, or up to API 1.41, it also
- * removes unused named volumes.
+ * POST /volumes/prune removes unused anonymous volumes. It also removes unused named volumes if
+ * all=true is set, or if the API version is 1.41 or older.
  */
 export async function pruneVolumes(call: EngineRequestContext): Promise<void> {
   const filters = parseFilters(call.query.get('filters') ?? undefined)

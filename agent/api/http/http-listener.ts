@@ -1,7 +1,7 @@
 // Runs an HTTP server on a unix socket or a TCP port, and protects the server from misbehaving
-// clients. An error affects only the request or connection on which it occurs. This rule also holds
-// for upgraded connections, which Node's server no longer manages, and for connections that the
-// kernel fails to accept.
+// clients. An error affects only the request or connection on which it occurs. That includes errors
+// on upgraded connections, which Node's HTTP server no longer manages. It also includes errors in
+// accepting a connection.
 
 import {
   createServer,
@@ -32,13 +32,13 @@ export interface HttpListenerOptions {
   readonly settings: ServerOptions
   readonly connectionsMax?: number
   /**
-   * Handles a request. The promise may reject only because of a failed assertion, which terminates
-   * the process.
+   * Handles a request. The promise must not reject, except on a failed assertion. A rejection
+   * terminates the process.
    */
   readonly answer: (request: IncomingMessage, response: ServerResponse) => Promise<void>
   /**
-   * Handles an upgrade request. As with `answer`, only a failed assertion may reject the promise.
-   * `head` contains the bytes received after the headers.
+   * Handles an upgrade request. The promise must not reject, except on a failed assertion. `head`
+   * contains the bytes received after the headers.
    */
   readonly upgrade: (
     request: IncomingMessage,
@@ -62,8 +62,8 @@ export function createHttpListener(options: HttpListenerOptions): HttpListener {
   const server = createServer(settings)
   if (connectionsMax !== undefined) server.maxConnections = connectionsMax
   const answer = (request: IncomingMessage, response: ServerResponse): void => {
-    // The connection can fail at any time. The error is not passed on, because a handler that needs
-    // to know about it listens on its own streams.
+    // The connection can fail at any time. The error is not passed to the request handler. A
+    // handler that needs to know about such errors adds its own listeners to the streams.
     response.on('error', () => response.destroy())
     void options.answer(request, response)
   }

@@ -24,13 +24,14 @@ export interface RequestContext {
 }
 
 /**
- * The maximum size of a JSON body. It is more than twice the size of a 1000 KiB config in base64.
+ * The maximum size of a JSON body. For comparison, a config object with 1000 KiB of data takes less
+ * than half of this size in base64.
  */
 export const bodyBytesMax = 4 * 1024 * 1024
 
 /**
- * The timeout for bodies that the agent reads itself. Bodies that are forwarded to the engine may
- * take hours.
+ * The timeout for request bodies that the agent reads itself. It does not apply to bodies that are
+ * forwarded to the engine, because those uploads can take hours.
  */
 export const bodyTimeoutMs = 30_000
 
@@ -125,9 +126,9 @@ export function readBody(
   { request }: Pick<RequestContext, 'request'>,
   bytesMax = bodyBytesMax,
 ): Promise<Buffer> {
-  // A short body arrives together with the headers and can be returned without waiting. Node
-  // buffers the body before it sets `request.complete`, so the body also counts as complete if the
-  // buffered length equals Content-Length.
+  // A short body arrives together with the headers and can be returned without waiting. Node may
+  // have buffered the whole body but not yet set `request.complete`. The body therefore also counts
+  // as complete if the buffered length equals Content-Length.
   const isHere =
     request.complete || request.readableLength === Number(request.headers['content-length'])
   if (isHere && request.readableLength <= bytesMax) {

@@ -68,8 +68,9 @@ export async function answerRequest<Shared extends object>(
 
 /**
  * Implements RequestContext. A class is used instead of an object literal to save memory. V8
- * allocates the getters of an object literal in the old generation of the heap. From there, the
- * getters would keep each request and its buffers alive until the next full garbage collection.
+ * allocates the getters of an object literal in the old generation of the heap, which only a full
+ * garbage collection frees. Until that collection, the getters would keep each request and its
+ * buffers in memory.
  */
 class Call implements RequestContext {
   readonly request: IncomingMessage
@@ -135,7 +136,8 @@ async function sendError<Shared extends object>(
   const message = api.formatError(error)
   if (status >= 500) api.logFailure(request, { status, message, error })
   if (socket !== undefined && response.socket === null) {
-    // The connection has been hijacked, so closing it is the only way to signal an error.
+    // The connection has switched from HTTP to a raw byte stream, so closing it is the only way to
+    // signal an error.
     socket.destroy()
     return
   }
@@ -165,8 +167,8 @@ export function statusOf(error: unknown): number {
 }
 
 /**
- * Discards the rest of the body. A client that is still sending would otherwise see a closed
- * connection instead of the response.
+ * Reads and discards the rest of the request body. A client that is still sending would otherwise
+ * see a closed connection instead of the response.
  */
 function readRest(request: IncomingMessage, msMax: number): Promise<void> {
   return new Promise((resolve) => {

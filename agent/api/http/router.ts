@@ -14,7 +14,9 @@ export interface Route<Shared> {
    */
   readonly path: string
   readonly handle: (call: RequestContext & Shared) => Promise<void>
-  /** Whether a client may hijack the connection with `Upgrade: tcp`. */
+  /**
+   * Whether a client is allowed to switch the connection to a raw byte stream with `Upgrade: tcp`.
+   */
   readonly canUpgrade?: boolean
 }
 

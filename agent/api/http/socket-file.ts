@@ -5,7 +5,10 @@ import { chmodSync, chownSync, lstatSync, readFileSync, unlinkSync } from 'node:
 import { CodedError } from '../../../core/base/error.ts'
 import { isListening } from '../../base/sockets.ts'
 
-/** The size of sun_path (see unix(7)) minus the terminating NUL byte. */
+/**
+ * The maximum length of a socket path, which is the size of sun_path (see unix(7)) minus the
+ * terminating NUL byte.
+ */
 const pathBytesMax = 107
 
 /** Throws `invalid-argument` if the path is too long for a unix socket. */

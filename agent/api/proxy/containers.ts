@@ -1,7 +1,8 @@
 // Handles the container routes that need more than forwarding to the engine. The engine does not
-// know cluster networks. A create request is therefore rewritten to use the local helper network
-// (the bridge that carries the cluster network) and the address that the cluster has allocated. The
-// rest of the request is forwarded unchanged.
+// know cluster networks. It knows only the helper network, which is a local bridge that the agent
+// creates for each cluster network. A create request is therefore rewritten to use the helper
+// network and the IP address that the cluster has allocated. The rest of the request is forwarded
+// unchanged.
 //
 //   {"NetworkMode": "uber-net"}  ->  {"NetworkMode": ID, "EndpointsConfig": {ID: {address}}}
 
@@ -38,8 +39,8 @@ interface AllocatedEndpoint {
 const modesOfEngine = new Set(['', 'default', 'bridge', 'host', 'none'])
 
 /**
- * GET /containers/json returns the engine's list. The `is-task` filter is applied here, because the
- * engine recognizes only the tasks of its own Swarm mode.
+ * GET /containers/json returns the engine's list. The agent applies the `is-task` filter itself,
+ * because the engine recognizes only the tasks of Docker Swarm and not those of Skep.
  */
 export async function listContainers(call: ClusterRequestContext): Promise<void> {
   const { engine } = call.api
@@ -65,7 +66,8 @@ export async function listContainers(call: ClusterRequestContext): Promise<void>
   const path = `/containers/json?${query}`
   const answer = await engine.json(call, { path, timeoutMs: listTimeoutMs })
   if (answer.status !== 200) return sendJsonText(call, answer.status, answer.body.trimEnd())
-  // Invalid JSON must fail the request, and not look like an empty list.
+  // If the engine's response is not valid JSON, JSON.parse throws. Otherwise the client would
+  // mistake the failure for an empty list.
   const rows = list(answer.json ?? JSON.parse(answer.body)).filter((row) => {
     return taskLabel in record(record(row)['Labels']) === wantsTasks
   })
@@ -140,7 +142,10 @@ async function attach(
   }
 }
 
-/** An attachment failure with Swarm's message and the HTTP status of its cause. */
+/**
+ * An error in attaching a container to a cluster network. It has Docker Swarm's message, and the
+ * HTTP status of the underlying error.
+ */
 class Refusal extends Error {
   readonly status: number
   constructor(network: string, cause: CodedError) {
@@ -229,7 +234,8 @@ async function connectOthers(
     }
   } catch (error) {
     const path = `/containers/${id}?force=1&v=1`
-    // The signal is omitted because the container must be removed even if the client has disconnected.
+    // No abort signal is passed, because the container must be removed even if the client has
+    // disconnected.
     await engine
       .json({ version: call.version }, { method: 'DELETE', path, timeoutMs: connectTimeoutMs })
       .catch(() => undefined)

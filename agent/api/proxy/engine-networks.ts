@@ -1,5 +1,6 @@
-// Lists and prunes the engine's networks. The agent creates bridges that carry cluster networks.
-// These bridges are marked with a label and must be hidden from clients.
+// Lists and prunes the engine's networks. For each cluster network on this node, the agent creates
+// a bridge network in the engine. These bridge networks are marked with a label and must be hidden
+// from clients.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { record, text, texts } from '../../../core/base/loose-json.ts'
@@ -7,14 +8,18 @@ import type { ClusterRequestContext } from '../cluster-context.ts'
 import { type EngineAnswer, engineErrorOf } from './engine.ts'
 
 /**
- * The label of a bridge that carries a cluster network. Its value is the ID of the cluster network.
+ * The label that marks a bridge network that the agent created for a cluster network. Its value is
+ * the ID of the cluster network.
  */
 export const helperLabel = 'skep.network'
 
 export interface EngineNetwork {
   readonly id: string
   readonly name: string
-  /** The ID of the cluster network that this bridge carries, or undefined for a user's network. */
+  /**
+   * The ID of the cluster network for which the agent created this bridge network. It is undefined
+   * if a user created the network.
+   */
   readonly helps: string | undefined
   readonly json: Readonly<Record<string, unknown>>
 }
@@ -24,8 +29,8 @@ const pruneTimeoutMs = 60_000
 
 /**
  * Lists the engine's networks that match the filters. The list is empty if there is no engine.
- * Networks that belong to the engine's own Swarm mode are omitted. Otherwise a Skep stack would use
- * the networks of a Swarm stack with the same name. Throws `unavailable`.
+ * Networks that belong to Docker's own Swarm mode are omitted. If they were listed, a Skep stack
+ * would use the networks of a Docker Swarm stack with the same name. Throws `unavailable`.
  */
 export async function engineNetworks(
   call: ClusterRequestContext,
@@ -48,8 +53,8 @@ export async function engineNetworks(
 }
 
 /**
- * Prunes the engine's networks, except for overlay bridges. Returns the names of the removed
- * networks.
+ * Prunes the engine's networks, except for the bridge networks that the agent created for overlay
+ * networks. Returns the names of the removed networks.
  */
 export async function pruneEngine(
   call: ClusterRequestContext,

@@ -1,14 +1,15 @@
-// The HTTP client with which the API reaches a container engine on a unix socket. The client caches
-// the engine's versions until the engine fails or reports another version.
+// The HTTP client that the agent's API server uses to reach a container engine on a unix socket.
+// The client caches the engine's version information until the engine fails or reports another
+// version.
 //
-// This file uses node:http, whereas the executor uses undici
-// (agent/containers/docker/docker-client.ts). undici cannot forward requests unchanged: it rejects
-// `Expect`, closes a connection that responds with 100 Continue, and writes the headers of an
-// upgrade itself. The agent's own requests use node:http too. The API server loads node:http
-// anyway, and undici would add 2 to 3 MB on nodes without Docker.
+// This file uses node:http, whereas the task executor uses the undici library
+// (agent/containers/docker/docker-client.ts). undici cannot forward requests unchanged. It rejects
+// the `Expect` header, closes a connection that responds with 100 Continue, and writes the headers
+// of an upgrade itself. Requests that the API server makes for itself use node:http too. That
+// module is already loaded, and undici would add 2 to 3 MB of memory on nodes without Docker.
 //
-// Each request opens its own connection. Opening one takes about 50 microseconds on a unix socket.
-// In return, no stale connection remains after the engine restarts.
+// Each request opens its own connection, so no stale connection remains after the engine restarts.
+// The cost is small, because connecting to a unix socket takes about 50 microseconds.
 
 import { type ClientRequest, type IncomingMessage, request } from 'node:http'
 import type { Duplex } from 'node:stream'
@@ -54,7 +55,7 @@ export interface EngineCaller {
 export interface EngineJsonRequest {
   /** The default is GET. */
   readonly method?: 'GET' | 'HEAD' | 'POST' | 'DELETE'
-  /** The path without a version prefix. It may contain a query only if `filters` is absent. */
+  /** The path without a version prefix. If `filters` is set, the path must not contain a query. */
   readonly path: string
   /** Docker's `filters` parameter as JSON text. An empty text is omitted. */
   readonly filters?: string
@@ -146,7 +147,10 @@ export class EngineProxy {
     return pathForEngine(url, facts && { min: facts.minApiVersion, max: facts.apiVersion })
   }
 
-  /** Drops the cached versions if a response has reported a different API version. */
+  /**
+   * Clears the cached version information if the engine has reported a different API version in a
+   * response.
+   */
   noteVersion(apiVersion: string | undefined): void {
     if (apiVersion !== undefined && this.#known?.apiVersion !== apiVersion) this.#known = undefined
   }
@@ -266,8 +270,8 @@ export function readAnswer(
   return new Promise((resolve, reject) => {
     let isBegun = false
     call.on('error', reject)
-    // If the engine sends status 101 although no upgrade was requested, the request closes without
-    // a response or an error.
+    // Handle a request that closes with neither a response nor an error. This happens if the engine
+    // sends status 101 although no upgrade was requested.
     call.on('close', () => isBegun || reject(noAnswer()))
     call.on('response', (answer) => {
       isBegun = true
@@ -282,7 +286,10 @@ export function noAnswer(): Error {
   return new Error('it closed the connection without a response')
 }
 
-/** The versions are validated because the agent copies them into its response headers. */
+/**
+ * The engine's version strings are validated because the agent copies them into its own response
+ * headers.
+ */
 const versionPattern = /^[\x21-\x7e]{1,100}$/
 const apiVersionPattern = /^\d{1,4}\.\d{1,4}$/
 

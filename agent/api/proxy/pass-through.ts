@@ -27,12 +27,15 @@ const hopHeaders = [
 ]
 
 /**
- * The headers that carry credentials: for a single registry, and for all registries that a build
- * may use.
+ * The headers that carry registry credentials. The first is for a single registry. The second is
+ * for all registries that an image build might use.
  */
 const loginHeaders = ['x-registry-auth', 'x-registry-config']
 
-/** How long a client may keep sending its body after the engine has responded early. */
+/**
+ * How long a client is allowed to keep sending its request body after the engine has already
+ * responded.
+ */
 const lingerMs = 500
 
 /**
@@ -54,12 +57,12 @@ export async function passThrough(
   let answered: IncomingMessage | undefined
   const unanswered = (error: Error): void => {
     if (answered === undefined) reject(engine.unreachable(error))
-    // After the response has begun, errors in sending the request are ignored. An engine that does
-    // not need the rest of the request body stops reading, which causes such an error.
+    // After the response has begun, errors in sending the request are ignored. Such errors are
+    // normal, because the engine stops reading when it does not need the rest of the request body.
   }
   call.on('error', unanswered)
-  // If the engine sends status 101 although no upgrade was requested, the request closes without a
-  // response or an error.
+  // Handle a request that closes with neither a response nor an error. This happens if the engine
+  // sends status 101 although no upgrade was requested.
   call.on('close', () => unanswered(noAnswer()))
   call.on('continue', () => {
     if (!response.headersSent) response.writeContinue()
@@ -74,8 +77,8 @@ export async function passThrough(
     answered = answer
     engine.noteVersion(headerText(answer.headers['api-version']))
     if (isUnframed(answer)) {
-      // Relay raw bytes until the connection closes. An attach request without an upgrade expects
-      // this format.
+      // Turn off chunked encoding, and relay raw bytes until the connection closes. A client that
+      // attaches to a container without an HTTP upgrade expects this format.
       response.useChunkedEncodingByDefault = false
       response.shouldKeepAlive = false
     }
@@ -197,8 +200,8 @@ async function enginePath(engine: EngineProxy, request: IncomingMessage): Promis
 }
 
 /**
- * Returns the request headers to forward, without hop-by-hop headers. Each request uses its own
- * connection.
+ * Returns the request headers to forward, without hop-by-hop headers. Each forwarded request uses a
+ * new connection to the engine.
  */
 function requestHeaders(request: IncomingMessage): readonly string[] {
   const headers = headersForEngine(request)
@@ -233,7 +236,8 @@ function hasBodyByDefault(method: string | undefined): boolean {
 }
 
 /**
- * Returns the response headers to relay. Node chooses the framing again, based on Content-Length.
+ * Returns the response headers to relay to the client. Node decides again whether to use chunked
+ * encoding, depending on whether Content-Length is present.
  */
 function responseHeaders(answer: IncomingMessage): string[] {
   return withoutHopHeaders(answer.rawHeaders)
@@ -294,7 +298,8 @@ export async function passUpgrade(
   })
   call.on('response', (answer) => {
     // The engine declined the upgrade, usually with an error. Close the connection after the
-    // response, so that later bytes cannot be mistaken for part of this stream.
+    // response. Otherwise any further bytes on the connection could be mistaken for part of this
+    // exchange.
     isAnswered = true
     socket.write(
       statusLines(answer, [...withoutHopHeaders(answer.rawHeaders), 'Connection', 'close']),
@@ -307,8 +312,8 @@ export async function passUpgrade(
 }
 
 /**
- * Returns the request headers, including the upgrade headers, but without the headers that frame
- * the body.
+ * Returns the request headers to forward, including the upgrade headers. Headers that describe the
+ * length or transfer encoding of the body are omitted.
  */
 function upgradeHeaders(request: IncomingMessage): readonly string[] {
   return without(request.rawHeaders, 'content-length', 'transfer-encoding', 'trailer')

@@ -1,7 +1,7 @@
-// Routes requests for a task's container to the node where the container runs, so that a manager's
-// socket works for the whole cluster. The routed requests are inspect, logs, top, stats, attach,
-// exec and cp. Requests such as stop or remove are not routed, because the service controls the
-// container's lifecycle.
+// Routes requests for a task's container to the node where the container runs. A client of a
+// manager's socket can therefore reach containers in the whole cluster. The routed requests are
+// inspect, logs, top, stats, attach, exec and cp. Requests such as stop or remove are not routed,
+// because the task's service decides when the container stops.
 //
 //   /containers/web.1.f3k9.../exec -> a local container?      -> the local engine
 //                                  -> a task on another node? -> that node's agent
@@ -76,7 +76,7 @@ export function createRemoteContainers(backend: ControlApi, local: EngineProxy):
   }
 }
 
-/** Evicts the oldest entries until there is space for one more. */
+/** Deletes the oldest entries of the map until there is space for one more entry. */
 function keep(map: Map<string, unknown>, countMax: number): void {
   for (const key of map.keys()) {
     if (map.size < countMax) return
@@ -97,8 +97,8 @@ function nodeOf(backend: ControlApi, reference: string): NodeId | undefined {
 }
 
 /**
- * Fails immediately if the node is down, so that a tool that inspects many containers does not wait
- * for a timeout on each.
+ * Throws immediately if the node is down. Otherwise a tool that inspects many containers would wait
+ * for one timeout per container.
  */
 function checkNode(backend: ControlApi, nodeId: NodeId): void {
   const node = backend.stale().view.get('node', nodeId)

@@ -1,5 +1,6 @@
-// Handles the removal and pruning of the engine's volumes. The node is notified of each volume that
-// the user removes. Otherwise, tasks that used the volume would wait for the volume to come back.
+// Handles the removal and pruning of the engine's volumes. The agent records each volume that the
+// user removes. Without that record, tasks that used the volume would treat it as temporarily
+// missing and wait for it.
 //
 // Up to API 1.41, `POST /volumes/prune` removes all unused volumes. From 1.42 on, it removes only
 // anonymous volumes unless `all` is set. A newer client tells its user that only anonymous volumes
@@ -78,7 +79,8 @@ function readBoolean(word: string): boolean {
 export async function removeVolume(call: ClusterRequestContext): Promise<void> {
   const { engine } = call.api
   const facts = await engine.facts()
-  // The engine is unreachable. Forwarding the request produces the appropriate error.
+  // The engine is unreachable. Forward the request anyway, so that `passThrough` reports the usual
+  // error for an unreachable engine.
   if (facts === undefined) return passThrough(engine, call.request, call.response)
   const name = param(call)
   const path = `/volumes/${encodeURIComponent(name)}?${call.query}`
@@ -92,7 +94,8 @@ export async function removeVolume(call: ClusterRequestContext): Promise<void> {
 export async function pruneVolumes(call: ClusterRequestContext): Promise<void> {
   const { engine } = call.api
   const facts = await engine.facts()
-  // The engine is unreachable. Forwarding the request produces the appropriate error.
+  // The engine is unreachable. Forward the request anyway, so that `passThrough` reports the usual
+  // error for an unreachable engine.
   if (facts === undefined) return passThrough(engine, call.request, call.response)
   const ask: Ask = (request) => engine.json(call, { timeoutMs: volumeTimeoutMs, ...request })
   const given = call.query.get('filters') ?? ''
@@ -138,7 +141,8 @@ export interface PrunedVolume {
 const ownUnnamedPattern = /^[0-9a-f]{32}-(image-)?\d+$/
 
 /**
- * Records that the user has removed these local volumes, so that tasks may create new, empty ones.
+ * Records that the user has removed these local volumes on purpose. Tasks that used them are then
+ * allowed to create new, empty volumes.
  */
 export async function releaseVolumes(
   { api }: Pick<ClusterRequestContext, 'api'>,

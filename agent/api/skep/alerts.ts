@@ -1,6 +1,6 @@
-// Serves POST /skep/alerts/{secret}/test (also served as /tell). This manager sends the current
-// problems to one alert target, so that the user can test the target. The test alert is not
-// recorded in the cluster state.
+// Serves POST /skep/alerts/{secret}/test (also served as /tell). This manager sends an alert about
+// the cluster's current problems to one alert target, such as a webhook. The user can thus check
+// that the target works. The test alert is not recorded in the cluster state.
 
 import { statusMessage } from '../../../core/alert/message.ts'
 import { CodedError } from '../../../core/base/error.ts'
@@ -16,7 +16,8 @@ import { readView } from '../read-view.ts'
 import { createViewSource } from './overview-source.ts'
 
 /**
- * Throws `not-found`, `failed-precondition` if the secret is not an alert target, or `unavailable` if
+ * Sends a test alert to the target that a secret describes. Throws `not-found`,
+ * `failed-precondition` if the secret does not describe an alert target, or `unavailable` if
  * delivery fails.
  */
 export async function sendTestAlert(call: ClusterRequestContext): Promise<void> {

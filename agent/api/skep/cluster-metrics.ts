@@ -1,9 +1,9 @@
-// Produces the cluster-wide metrics. Only the leader exports them, so scraping all managers yields
-// each series once.
+// Produces the cluster-wide metrics. Only the leader exports them, so Prometheus receives each
+// series once even if it scrapes all managers.
 //
-// The `instance` label is the cluster ID, so with `honor_labels` a series continues when the leader
-// changes. No label contains a task ID, because every restart would then create a new series.
-// docs/metrics.md lists all metrics.
+// The `instance` label is the cluster ID. If Prometheus has `honor_labels` enabled, a series
+// therefore continues when the leader changes. No label contains a task ID, because every restart
+// of a task would then create a new series. docs/metrics.md lists all metrics.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { certificateStatus } from '../../../core/control/certificate-status.ts'
@@ -73,8 +73,9 @@ export function clusterMetrics(view: View, facts: ClusterFacts): readonly Metric
 type NodeLabel = (id: string) => string
 
 /**
- * Returns a function that gives each node a label with its host name. If nodes share a host name,
- * the node ID is appended, because a duplicate series makes the whole scrape invalid.
+ * Returns a function that gives each node a Prometheus label with the node's host name. If nodes
+ * share a host name, the node ID is appended. Equal labels would produce duplicate series, which
+ * make the whole scrape invalid.
  */
 function nodeLabels(view: View): NodeLabel {
   const labels = new Map<string, string>()
@@ -107,7 +108,10 @@ function conditionMetrics({ conditions, moreCount }: Conditions): readonly Metri
   ]
 }
 
-/** Returns the resource usage metrics of a node or a slot. */
+/**
+ * Returns the resource usage metrics of a node or a slot. A slot is one replica of a service,
+ * across all the tasks that have run it.
+ */
 function usageColumns(of: 'node' | 'slot', who: string): readonly Column<Totals>[] {
   const counter = (name: string, help: string) =>
     ({ name: `skep_${of}_${name}_total`, type: 'counter', help }) as const
@@ -215,8 +219,9 @@ function serviceMetrics(view: View, labelOf: NodeLabel): readonly Metric[] {
     labels: { service: service.spec.name },
     row: countTasks(view, service),
   }))
-  // Only global services get a node label. In a replicated service, a slot's next task may run on
-  // another node, and a changed label would start a new series.
+  // Only global services get a node label. In a replicated service, a replica may move to another
+  // node when its task is replaced. A node label would then change, which would start a new
+  // Prometheus series.
   const slots = services.flatMap((service) =>
     newestTasks(view, service).map((row) => ({
       labels: {
@@ -254,8 +259,8 @@ function slotMetrics({ slots }: ClusterCounters, labelOf: NodeLabel): readonly M
 function certificateMetrics(view: View, nowMs: number): readonly Metric[] {
   const samples = [...hostsOf(view).keys()].flatMap((host) => {
     const { served, source } = certificateStatus(view, host, nowMs)
-    // A temporary certificate is omitted. Browsers do not trust such a certificate, so its distant
-    // expiry date would be misleading.
+    // Omit a temporary certificate from the metrics. Its expiry date is far in the future, which
+    // would suggest that all is well although browsers do not trust the certificate.
     if (served === undefined || served.isStandIn) return []
     return [{ labels: { host, source }, value: Math.floor(served.endMs / 1000) }]
   })

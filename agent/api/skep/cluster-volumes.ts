@@ -1,6 +1,6 @@
 // Serves the cluster-wide volume routes for `agent volume`. Each node's agent is queried through
-// Docker's API, and the results are combined with the managers' records. Nodes that do not respond
-// are listed. `?node=ID` selects a single node.
+// Docker's API. The results are combined with the volume locations that the managers have recorded.
+// The response lists the nodes that did not respond. `?node=ID` selects a single node.
 //
 //   GET /skep/volumes            --> GET /volumes on each node   + the tasks that use them, and missing volumes
 //   DELETE /skep/volumes/{name}  --> DELETE on its nodes         + the managers delete its recorded locations
@@ -53,7 +53,10 @@ interface Member {
 
 interface Members {
   readonly all: readonly Member[]
-  /** Removed nodes that still have recorded volumes. They cannot be queried. */
+  /**
+   * Nodes that have been removed from the cluster, but for which the managers still record volumes.
+   * These nodes cannot be queried.
+   */
   readonly removed: readonly Member[]
   /** The cluster state, or undefined outside a cluster. */
   readonly view: View | undefined
@@ -154,7 +157,10 @@ async function askAll<T>(
   return { answers, missed }
 }
 
-/** Replaces node IDs with names. Connection errors contain IDs, because that layer has no names. */
+/**
+ * Replaces the node IDs in an error message with node names. Connection errors contain only IDs,
+ * because the networking code does not know the names.
+ */
 function withNodeNames(reason: string, members: readonly Member[]): string {
   return members.reduce(
     (named, { id, name }) => (id === undefined ? named : named.replaceAll(id, () => name)),
@@ -235,8 +241,8 @@ function tasksWith(view: View | undefined, { id }: Member, name: string): readon
 }
 
 /**
- * Returns the volume names of a task. Until all managers support volume tracking, the names are
- * taken from the mounts.
+ * Returns the names of the volumes that a task uses. Tasks have a `volumes` field only after all
+ * managers support volume tracking. Without that field, the names are taken from the task's mounts.
  */
 function volumeNames({ volumes, spec }: Task): readonly string[] {
   if (volumes !== undefined) return volumes.map(({ name }) => name)
@@ -245,8 +251,8 @@ function volumeNames({ volumes, spec }: Task): readonly string[] {
 }
 
 /**
- * Returns the volumes that the managers have recorded but the node did not list, because the node
- * is unreachable or its disk is missing.
+ * Returns the volumes that the managers have recorded for a node but that the node did not list.
+ * This happens if the node is unreachable, or if the disk with the volume is missing.
  */
 function lostVolumes(
   view: View | undefined,
@@ -279,8 +285,9 @@ function lostVolumes(
 // Create, remove, prune
 
 /**
- * Handles POST /skep/volumes/create on the selected node, or else on this node. Without a selected
- * node, an existing volume is left where it is.
+ * Handles POST /skep/volumes/create. The volume is created on the node that `?node=` selects. If no
+ * node is selected, the volume is created on this node, unless it already exists somewhere in the
+ * cluster.
  */
 export async function createClusterVolume(call: ClusterRequestContext): Promise<void> {
   const { all, view } = await membersOf(call)
@@ -291,21 +298,22 @@ export async function createClusterVolume(call: ClusterRequestContext): Promise<
   const member = all.find(({ isOwn }) => isChosen || isOwn)
   if (member === undefined) throw new CodedError('unavailable', 'this node is not in the cluster')
   const question = { method: 'POST', path: '/volumes/create', body } as const
-  // This request uses the default timeout, which is longer, because the engine may have to locate a
-  // volume driver.
+  // This request uses the default timeout instead of a shorter one, because the engine may need
+  // time to find a volume driver.
   const made = await ask(call, member, question)
   if (member.id !== undefined) await awaitPlace(call, member.id, made)
   sendJson(call, 201, { ...made, ...factsOf(view, member, made) })
 }
 
 /**
- * A node reports a new volume to the managers after about a second, and a slow node takes longer.
+ * How long to wait for the managers to record a new volume. A node normally reports a new volume
+ * after about a second, but a slow node takes longer.
  */
 const placeTimeoutMs = 5_000
 
 /**
- * Waits until the managers have recorded the volume's location, so that a service that is created
- * immediately afterwards can find the volume.
+ * Waits until the managers have recorded which node has the volume. A service that is created
+ * immediately afterwards can then find the volume.
  */
 async function awaitPlace(
   { api: { backend }, signal }: ClusterRequestContext,
@@ -326,8 +334,8 @@ async function awaitPlace(
   try {
     if (levelInUse(view) < levelOfKind.volume) await backend.submit({ type: 'volumes.track' })
   } catch (error) {
-    // Ignore the error, because the volume has been created anyway. The managers will discover the
-    // volume as soon as any service uses a volume.
+    // Ignore the error, because the volume has been created anyway. The managers will learn about
+    // this volume later, as soon as any service in the cluster uses volumes.
     if (error instanceof CodedError) return
     throw error
   }
@@ -343,9 +351,10 @@ async function awaitPlace(
 }
 
 /**
- * Handles DELETE /skep/volumes/{name} on all nodes. With `force`, copies on unreachable nodes and
- * missing disks are abandoned too, so the tasks that used those copies start with an empty volume.
- * If `force` is needed but not set, the function throws before removing anything.
+ * Handles DELETE /skep/volumes/{name} on all nodes. With `force`, the managers also forget copies
+ * of the volume that are on unreachable nodes or missing disks. Tasks that used those copies then
+ * start with an empty volume. If such copies exist and `force` is not set, the function throws
+ * before removing anything.
  */
 export async function removeClusterVolume(call: ClusterRequestContext): Promise<void> {
   const name = param(call)
@@ -387,8 +396,9 @@ export async function removeClusterVolume(call: ClusterRequestContext): Promise<
     try {
       await call.api.backend.submit({ type: 'volume.remove', name, nodeId: member.id })
     } catch (error) {
-      // These errors mean that the node has already reported the removal. A conflict for an
-      // unreachable node is a real failure.
+      // `not-found` means that the node has already reported the removal to the managers.
+      // `conflict` means the same if the node responded to this request. For an unreachable node,
+      // `conflict` is a real failure.
       const isTold =
         hasCode(error, 'not-found') || (answers.has(member) && hasCode(error, 'conflict'))
       if (!isTold) throw error
@@ -416,8 +426,8 @@ function rejectIfUnavailable(
       reason === undefined
         ? 'previously had this volume, but it is missing there now (check that the disk is mounted)'
         : `has this volume but is unreachable (${reason})`
-    // If other nodes have a copy, the suggested command includes --node. Without that flag, a
-    // forced removal would delete those copies too.
+    // If other nodes have a copy of the volume, the command that the error message suggests
+    // includes --node. Without that flag, a forced removal would delete those copies too.
     const help =
       here.length === 0
         ? 'if the data is permanently lost, run "agent volume rm -f" to start its tasks WITHOUT THE EXISTING DATA'
@@ -459,8 +469,8 @@ export async function pruneClusterVolumes(call: ClusterRequestContext): Promise<
 }
 
 /**
- * Returns the volumes that belong to slots of existing services. Such a volume may be unused after
- * a drain or a scale-down, but the service will need it again.
+ * Returns the volumes that belong to replicas of existing services. Such a volume may be unused
+ * after its node is drained or its service is scaled down, but the service will need it again.
  */
 function keptVolumes(view: View | undefined, { id }: Member): ReadonlySet<string> {
   if (view === undefined) return new Set()

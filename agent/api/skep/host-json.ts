@@ -1,5 +1,5 @@
-// Formats host names as JSON. Each field is copied explicitly, because the stored objects contain
-// private keys.
+// Formats the cluster's Host objects as JSON. Fields are copied one by one, so that the private
+// keys in the stored objects never reach a response.
 
 import { formatTime } from '../../../core/base/time.ts'
 import {
@@ -20,8 +20,8 @@ import type { View } from '../../../core/store/view.ts'
 export type HostJson = ReturnType<typeof formatHost>
 
 /**
- * Formats one host name. Callers that format a list set `hasChain` to false, because a response
- * with a thousand certificate chains would be too large.
+ * Formats one Host object. For a list of hosts, callers set `hasChain` to false to omit the
+ * certificate chain. A response with a thousand chains would be too large.
  */
 export function formatHost(
   view: View,
@@ -55,8 +55,9 @@ function writtenName({ name, routes }: Host): string {
     .flatMap((value) => value.split(/[\s,:/`"'()]+/))
   const written = words.find((word) => /\P{ASCII}/u.test(word) && parseHostName(word) === name)
   const lowered = written?.toLowerCase().replace(/\.$/, '')
-  // Conversion to lower case can turn the Greek letter sigma into its word-final form, which gives
-  // a different host name. The original spelling is kept in that case.
+  // Conversion to lower case can turn the Greek letter Σ into ς, the form that is used at the end
+  // of a word. The result would be a different host name, so the original spelling is kept in that
+  // case.
   return (parseHostName(lowered ?? '') === name ? lowered : written) ?? name
 }
 
@@ -107,8 +108,8 @@ function formatCertificate(status: CertificateStatus) {
 }
 
 /**
- * Returns the warnings that do not concern a single host name: port conflicts on nodes, and
- * unsupported routers in Traefik or Caddy labels.
+ * Returns the warnings that are not specific to one host name. They report port conflicts on nodes,
+ * and routing rules in Traefik or Caddy labels that Skep does not support.
  */
 export function formatWarnings(
   view: View,

@@ -1,6 +1,7 @@
-// Serves /skep/host-labels, which controls whether Traefik or Caddy labels are read. GET returns
-// the setting and the resulting routes, and ?proxy=traefik previews another setting. POST with
-// {"Proxy": "traefik"} changes the setting.
+// Serves /skep/host-labels, the setting that controls whether Skep reads HTTP routes from the
+// Traefik or Caddy labels of services. GET returns the setting and the resulting routes. With
+// ?proxy=traefik, GET shows the routes that this value would produce. POST with {"Proxy":
+// "traefik"} changes the setting.
 
 import { readHostLabels } from '../../../core/command/host-labels.ts'
 import { hostLabelsObstacle, readingsIf } from '../../../core/store/foreign-hosts.ts'

@@ -64,8 +64,8 @@ export async function retryHost(call: ClusterRequestContext): Promise<void> {
 }
 
 /**
- * Finds a host by name. `host ls` may show a path after the host name, so such a path is accepted
- * and ignored.
+ * Finds a Host object by name. A URL path after the name, as in "shop.example/api", is ignored. It
+ * is accepted because `host ls` shows names in that form.
  */
 function findHost(view: View, text: string): Host {
   const host = hostsOf(view).get(parseHostName(text.replace(/\/.*/s, '')) ?? '')

@@ -26,8 +26,8 @@ import { hasBody } from '../proxy/pass-through.ts'
 import { readView } from '../read-view.ts'
 
 /**
- * The timeout is long because a registry may call a token service, which may in turn query a user
- * directory.
+ * The timeout for checking credentials with a registry. It is long because the registry may call a
+ * token service, which may in turn query a user database such as LDAP.
  */
 const registryTimeoutMs = 30_000
 
@@ -78,8 +78,9 @@ export async function removeLogin(call: ClusterRequestContext): Promise<void> {
 }
 
 /**
- * Verifies credentials through this node's engine. If the registry returns a token, the token is
- * not stored. It may expire within hours, and nobody would be present to log in again.
+ * Verifies registry credentials through this node's engine. If the registry returns a token, the
+ * token is not stored. The token could expire within hours, and the cluster must keep pulling
+ * images without a user who logs in again.
  */
 async function checkLogin(
   engine: EngineProxy,
@@ -149,7 +150,8 @@ export function addLogin(backend: Pick<ControlApi, 'stale'>, request: IncomingMe
   const sent = typeof header === 'string' ? header : undefined
   const auth = authFor(backend, image, sent)
   if (auth === undefined || auth === sent) return
-  // pass-through.ts forwards the raw headers, so the value must be set there.
+  // Set the header in `rawHeaders`, because pass-through.ts forwards that list and not
+  // `request.headers`.
   const { rawHeaders } = request
   const at = rawHeaders.findIndex(
     (name, index) => index % 2 === 0 && /^x-registry-auth$/i.test(name),
@@ -159,8 +161,9 @@ export function addLogin(backend: Pick<ControlApi, 'stale'>, request: IncomingMe
 }
 
 /**
- * Returns the image that a request pulls or looks up. Returns undefined if the engine might read a
- * different image name from the request, because credentials could then reach the wrong registry.
+ * Returns the name of the image that a request pulls or looks up. Returns undefined if the engine
+ * might interpret the request as naming a different image. In that case, adding credentials could
+ * send them to the wrong registry.
  */
 function imageAskedFor(request: IncomingMessage): string | undefined {
   const { method, url = '/', headers } = request
@@ -168,9 +171,10 @@ function imageAskedFor(request: IncomingMessage): string | undefined {
   const path = pathOf(rest)
   if (method === 'POST' && path === '/images/create') {
     const query = new URLSearchParams(rest.slice(path.length))
-    // In two cases, `fromImage` does not identify the registry. First, dockerd prefers a form body
-    // to the query. Second, a tag with a slash can change the registry: "reg.example" is an image
-    // on Docker Hub, but with the tag "5000/web" it becomes "reg.example:5000/web".
+    // In two cases, the query parameter `fromImage` does not identify the registry. First, if the
+    // request has a form-encoded body, dockerd prefers the values in the body. Second, a tag with a
+    // slash can change the registry. For example, "reg.example" is an image on Docker Hub, but with
+    // the tag "5000/web" it becomes "reg.example:5000/web".
     const hasForm = hasBody(request) && /urlencoded/i.test(headers['content-type'] ?? '')
     if (hasForm || query.get('tag')?.includes('/') === true) return undefined
     return query.get('fromImage') ?? undefined

@@ -60,8 +60,8 @@ export async function openMetricsServer(address: MetricsAddress, log: Log): Prom
     const message = `${reasonOf(cause)}; choose another --metrics-addr`
     throw new CodedError('unavailable', message, { cause })
   }
-  // The socket is open to everyone, like a TCP port. The permissions of its directory control
-  // access.
+  // Like a TCP port, the unix socket allows every user to connect. To restrict access, set the
+  // permissions of the directory that contains the socket.
   if (typeof address === 'string') chmodSync(address, 0o666)
   return {
     serve: (make) => {
@@ -76,7 +76,10 @@ interface Scraped {
   readonly gzipped: () => Promise<Buffer>
 }
 
-/** Shares one result among the callers that arrive during a scrape or shortly after it. */
+/**
+ * Wraps `make`, which computes the metrics, in a short-lived cache. Callers that arrive during a
+ * computation or shortly after it receive the same result.
+ */
 function shared(make: () => Promise<string>): () => Promise<Scraped> {
   let kept: Promise<Scraped> | undefined
   const scrape = async (): Promise<Scraped> => {

@@ -1,9 +1,9 @@
-// Streams the overview. All clients share one tracker, which exists only while at least one client
-// is connected.
+// Streams the cluster overview as JSON lines. One object tracks the changes for all clients, and
+// exists only while at least one client is connected.
 //
-// A change to the store is sent to all clients within 250 ms. The overview is also checked every
-// second, because it depends on the time and on the leader, which can change without a change to
-// the store.
+// A change to the store is sent to all clients within 250 ms. The overview is also recomputed every
+// second. It depends on the current time and on which manager is the leader, and both can change
+// without a change to the store.
 //
 // Nothing is queued for a slow client. Such a client misses lines, and receives the full state when
 // it has caught up.
@@ -21,8 +21,8 @@ const lookGapMsMax = 1_000
 /** After this long without a change, a keep-alive line that contains only the time is sent. */
 const silenceMsMax = 20_000
 /**
- * How often the leader is queried for its time and for the reachable managers. Each query costs a
- * round of Raft heartbeats.
+ * The interval between queries to the leader for its clock time and for the list of reachable
+ * managers. Each query costs a round of Raft heartbeats.
  */
 const catchUpMs = 10_000
 const readersMax = 64
@@ -58,11 +58,11 @@ class OverviewFeed {
   readonly #unwatch: () => void
   readonly #ready: Promise<void>
   /**
-   * This promise rejects on an unexpected error, so that a bug fails the streaming requests instead
-   * of crashing the agent.
+   * This promise rejects if computing the overview throws an unexpected error. A bug then fails
+   * only the streaming requests instead of crashing the agent.
    */
   readonly #failure = Promise.withResolvers<never>()
-  /** Maps each client to whether it has received every line so far. */
+  /** Maps each client's response to a flag that is true if the client has not missed any line. */
   readonly #readers = new Map<ServerResponse, boolean>()
   #readerCount = 0
   #cancelLook: (() => void) | undefined

@@ -1,6 +1,6 @@
-// Collects the input of the overview from this agent's current state. A manager knows the whole
-// cluster, even without a leader. Any other agent knows only its own node, and the reason why it
-// cannot see the rest of the cluster.
+// Collects the data for the cluster overview from this agent's current state. A manager knows the
+// whole cluster, even without a leader. Any other agent knows only its own node, and the reason why
+// it cannot see the rest of the cluster.
 
 import { CodedError } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
@@ -14,19 +14,19 @@ import type { ControlApi, OwnNode } from '../backend.ts'
 
 export interface ViewSource {
   /**
-   * Queries the leader for its log position, its time and the reachable managers. The promise
-   * resolves even if there is no leader.
+   * Queries the leader for its position in the Raft log, its clock time and the list of reachable
+   * managers. The promise resolves even if there is no leader.
    */
   readonly catchUp: () => Promise<void>
-  /** Returns the current input without any network request. */
+  /** Returns the current data for the overview without making any network request. */
   readonly now: () => OverviewInput
-  /** Works like `now`, but first runs the doctor's checks on this machine. */
+  /** Works like `now`, but first runs the diagnostic checks of `agent doctor` on this machine. */
   readonly examined: () => OverviewInput
 }
 
 /**
- * Creates a source that remembers when each state was first seen, so that start times stay stable
- * between calls.
+ * Creates the data source of the overview. The source remembers when it first saw each ongoing
+ * state, so that the reported start time of that state does not change between calls.
  */
 export function createViewSource(backend: ControlApi): ViewSource {
   let isLeaderHeard = true
@@ -89,7 +89,8 @@ async function probeManagers(backend: ControlApi): Promise<ReadonlySet<NodeId> |
 type Since = (what: string, atMs: number) => number
 
 /**
- * Returns the cluster state, or undefined unless this node is a manager that has loaded its log.
+ * Returns the cluster state if this node is a manager that has loaded its Raft log. Returns
+ * undefined otherwise.
  */
 function knownCluster(backend: ControlApi): ReturnType<ControlApi['stale']> | undefined {
   const { state, isManager } = backend.state()
@@ -133,8 +134,9 @@ function clusterOverviewInput(
 }
 
 /**
- * Replaces the stored doctor findings for this machine with fresh findings. The stored findings may
- * be minutes old, and a user who has just fixed a problem expects to see the result.
+ * Replaces the stored results of this machine's diagnostic checks (`agent doctor`) with fresh
+ * results. The stored results may be minutes old, and a user who has just fixed a problem expects
+ * it to disappear.
  */
 function withOwnMachine(view: View, own: Node, backend: ControlApi): View {
   if (own.description === undefined) return view

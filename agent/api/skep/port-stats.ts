@@ -1,7 +1,7 @@
 // Combines the statistics of a service's published ports from all nodes, for `agent service
 // inspect`. Connections are counted only on the node that accepted the client. Bytes are counted
-// only on the node that runs the task. The sums therefore contain no duplicates. However, a failure
-// between two nodes is counted by both nodes.
+// only on the node that runs the task. The sums therefore contain no duplicates, with one
+// exception. If forwarding a connection between two nodes fails, both nodes count the failure.
 
 import { defined } from '../../../core/base/defined.ts'
 import type { NodeId, TaskId } from '../../../core/base/id.ts'
@@ -73,7 +73,10 @@ export function formatPortStats(
   }
 }
 
-/** Ignores a node's claim to run a task that is assigned to another node. */
+/**
+ * Corrects a node's report. If the node claims to run a task that the managers have assigned to
+ * another node, the claim is removed.
+ */
 function boundToOwnTasks(view: View, nodeId: NodeId, report: PortReport): PortReport {
   const backends = report.backends.map((backend) => {
     const place = view.get('task', backend.taskId)?.nodeId ?? nodeId
@@ -137,7 +140,8 @@ function formatTask(
 }
 
 /**
- * Counts, for each reason, the connections for which the task could not see the client's address.
+ * Counts the connections in which the task could not see the client's IP address. The counts are
+ * grouped by reason.
  */
 function formatHidden(reports: readonly BackendReport[]): Document {
   const counts = new Map<string, number>()

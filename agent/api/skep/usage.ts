@@ -36,8 +36,8 @@ export async function showUsage(call: ClusterRequestContext): Promise<void> {
 }
 
 /**
- * Adds the field `UnavailableNodes`, which has the same value as `Missed` and is the standard name
- * for that value.
+ * Adds the field `UnavailableNodes` to the response. It is the preferred name of the field
+ * `Missed`, and has the same value.
  */
 function withAlias(body: Pick<UsageSnapshot, 'Missed'>): object {
   return { ...body, UnavailableNodes: body.Missed }

@@ -57,8 +57,8 @@ function readResponse(socket: Duplex): Promise<UpgradedConnection | UpgradeRejec
       bytes = Buffer.concat([bytes, chunk])
       const end = bytes.indexOf(headEnd)
       if (end < 0 && bytes.length > headBytesMax) finish(() => reject(new Error('not HTTP')))
-      // Only a 101 response is returned here. A rejection is read until the server closes the
-      // connection.
+      // Only a 101 response, which accepts the upgrade, is handled here. For any other status,
+      // reading continues until the server closes the connection.
       if (end < 0 || statusOf(bytes) !== 101) return
       socket.pause()
       finish(() => resolve({ socket, head: bytes.subarray(end + headEnd.length) }))

@@ -1,5 +1,5 @@
 // Configures the local terminal for a session with a container. The container's terminal already
-// processes lines, so the local terminal must pass every byte unchanged.
+// handles line editing and line endings, so the local terminal must pass every byte unchanged.
 
 import { checked, libc } from '../../../net/native/ffi.ts'
 

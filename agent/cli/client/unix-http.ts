@@ -37,7 +37,7 @@ export interface HttpRequest {
 
 /**
  * A response with a streamed body. The caller must read the body or call `leave`, because the
- * response holds a socket.
+ * socket stays in use until then.
  */
 export interface HttpResponse extends HttpHead {
   readonly body: AsyncIterable<Uint8Array>

@@ -107,8 +107,9 @@ function rowOf(
   return {
     fields: {
       ID: isWhole ? id : truncateId(id),
-      // A name with a second slash is a link alias, by which another container refers to this
-      // container.
+      // A name with a second slash, such as "/web/db", is an alias. Docker creates it when another
+      // container uses --link to refer to this container. Aliases are shown only if `isWhole` is
+      // true.
       Names: (container.Names ?? [])
         .map((name) => name.replace(/^\//, ''))
         .filter((name) => isWhole || !name.includes('/'))
@@ -159,8 +160,9 @@ export function formatPorts(ports: readonly PortJson[]): string {
       (a.PublicPort ?? 0) - (b.PublicPort ?? 0) ||
       compareText(a.Type, b.Type),
   )
-  // For each address and protocol, `open` holds the port range that can still be extended. These
-  // ranges are printed after the finished ranges in `closed`, in insertion order.
+  // For each address and protocol, `open` holds the latest port range, which the next port can
+  // still extend. `closed` holds the finished ranges. The output lists `closed` first and then
+  // `open`, each in insertion order.
   const open = new Map<string, PortGroup>()
   const closed: PortGroup[] = []
   const moved: string[] = []

@@ -20,8 +20,8 @@ export interface ContainerSources {
   readonly image: string
   readonly command: readonly string[]
   /**
-   * All environment variables. Here and in `labels`, entries from files come before entries from
-   * flags.
+   * All environment variables of the container. Variables from files come before variables from
+   * flags. The field `labels` uses the same order.
    */
   readonly env: readonly string[]
   readonly labels: readonly string[]
@@ -82,8 +82,8 @@ export function buildContainer(sources: ContainerSources): ContainerJson {
 const streams = ['stdin', 'stdout', 'stderr']
 
 /**
- * Chooses the streams to attach. The default is stdout and stderr, --attach selects streams,
- * --interactive adds stdin, and --detach attaches nothing.
+ * Chooses the container's streams that the CLI attaches to. The default is stdout and stderr, and
+ * --attach replaces that default. --interactive adds stdin. With --detach, no stream is attached.
  */
 function attachedOf(flags: FlagValues) {
   const named = flags.all('attach').map((name) => name.toLowerCase())

@@ -70,8 +70,8 @@ export async function showContainerStats(context: CommandContext): Promise<undef
       const nextMs = io.now() + roundMsMin
       const { rows, errors } = await readRows(context, signal)
       if (signal.aborted) return
-      // A missing container is an error only in the first sample, because a container may be
-      // removed while the command runs.
+      // A missing container is an error only in the first round of sampling. In later rounds, it
+      // just means that the container was removed while this command was running.
       if (round === 0 && errors.length > 0) throw exitError(errors.join('\n'), 1)
       if (args.length > 0 && rows.length === 0) return
       const parts: string[] = []
@@ -164,8 +164,8 @@ function cpuPercent({ cpu_stats: now = {}, precpu_stats: before = {} }: StatsJso
 }
 
 /**
- * Returns the memory usage without the page cache that the kernel can reclaim. The first key is for
- * cgroup v1, and the second is for cgroup v2.
+ * Returns the memory usage without the page cache that the kernel can reclaim. The size of that
+ * cache is `total_inactive_file` in cgroup v1, and `inactive_file` in cgroup v2.
  */
 function usedMemory({ usage = 0, stats = {} }: NonNullable<StatsJson['memory_stats']>): number {
   const idle = stats['total_inactive_file'] ?? stats['inactive_file'] ?? 0

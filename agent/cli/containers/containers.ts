@@ -64,8 +64,8 @@ export async function inspectContainers({
 }
 
 /**
- * An action that takes one request for each container. The value is the last segment of the API
- * path.
+ * An action that the CLI performs with one API request per container. The value is the last segment
+ * of the request's path.
  */
 export type ContainerVerb = 'stop' | 'restart' | 'kill' | 'pause' | 'unpause'
 

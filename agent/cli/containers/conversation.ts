@@ -115,8 +115,8 @@ export interface LogFrame {
 }
 
 /**
- * Splits a multiplexed stream into frames. Throws if the daemon sends an error on the system
- * stream.
+ * Splits Docker's multiplexed stream into stdout and stderr frames. Throws if the stream contains a
+ * `system` frame, which the daemon uses to report its own errors.
  */
 export async function* readFrames(body: AsyncIterable<Uint8Array>): AsyncGenerator<LogFrame> {
   const decoder = new FrameDecoder()

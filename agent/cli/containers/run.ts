@@ -206,8 +206,8 @@ interface AttachedContainer {
   readonly isRemoved: boolean
   readonly isTerminal: boolean
   /**
-   * Whether `run` has just created the container. If so, a failure to start the container produces
-   * the exit codes of `run`.
+   * Whether `container run` has just created the container. If so, a failure to start the container
+   * gives exit code 125, 126 or 127, as in `docker run`.
    */
   readonly isNew?: boolean
   /** Whether the container is already running and must not be started. */
@@ -319,9 +319,9 @@ async function withRunExitCodes<T>(
 }
 
 /**
- * Maps an error to exit code 125, 126 or 127. If the daemon has not been called yet (`isAsked` is
- * false), the code is always 125. At that point, a missing or unreadable file is a local file and
- * not the container's command.
+ * Maps an error to exit code 125, 126 or 127. Codes 126 and 127 mean that the container's command
+ * could not be run or found. Before the daemon has been called (`isAsked` is false), an error can
+ * concern only a local file, so the code is always 125.
  */
 function runError(
   { path }: CommandContext,

@@ -1,6 +1,7 @@
 // Parses flags in the same way as the Docker CLI: `--name=value`, `--name value`, `-abc`,
-// `-p8080:80`, repeated flags, and `--` to end the flags. Each value is validated according to its
-// kind and then stored as text. The command converts the text when it needs the value.
+// `-p8080:80`, repeated flags, and `--` to end the flags. Each value is validated according to the
+// flag's kind, such as a number or a duration, and then stored as text. The command converts the
+// text when it needs the value.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { parseMemoryBytes, parseNanoCpus } from '../../../core/base/quantity.ts'
@@ -89,7 +90,10 @@ export interface Flag {
   readonly default?: string
   /** The first API version that supports the flag. */
   readonly since?: string
-  /** The `docker run` flags that this flag replaces, with an example value for the error hint. */
+  /**
+   * The `docker run` flags that are equivalent to this flag. If the user types one of them, the
+   * error suggests this flag with the example `value`.
+   */
   readonly replaces?: readonly { readonly runFlags: readonly string[]; readonly value: string }[]
 }
 
@@ -261,7 +265,10 @@ function unknownFlag(name: string, flags: readonly Flag[]): CodedError {
   return invalid(`unknown flag: --${name}${guess}${runFlagHint(`--${name}`, flags)}`)
 }
 
-/** Returns a hint if an unknown flag belongs to `docker run` and the command has an equivalent. */
+/**
+ * Returns a hint if the user typed a flag of `docker run` that has a different name in this
+ * command.
+ */
 function runFlagHint(typed: string, flags: readonly Flag[]): string {
   const examples = flags.flatMap(({ name, replaces = [] }) =>
     replaces

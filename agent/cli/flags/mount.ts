@@ -123,8 +123,8 @@ function switchOf(field: FieldText): boolean {
 }
 
 /**
- * Pairs each mount type, which is also the prefix of its option keys, with the JSON field that
- * holds those options.
+ * Pairs each mount type with the JSON field that holds its options. In --mount, these options start
+ * with the name of the type, as in `bind-propagation`.
  */
 const optionKinds = [
   { type: 'bind', field: 'BindOptions' },

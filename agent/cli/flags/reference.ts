@@ -77,7 +77,10 @@ export function parseNetwork(text: string): NetworkAttachmentJson {
   return network
 }
 
-/** Returns the values that one --network flag gives for a container-only key, such as `ip`. */
+/**
+ * Returns the values of `key` in one --network flag. The function is meant for keys such as `ip`,
+ * which apply only to standalone containers.
+ */
 export function networkValues(text: string, key: string): readonly string[] {
   const fields = parseCsv(text.toLowerCase()).map((field) => cut(field, '='))
   return fields

@@ -25,7 +25,10 @@ export interface RouteJson extends Progress {
 interface Progress {
   /** A sentence that describes the problem, or '' if there is no problem. */
   readonly Trouble: string
-  /** Whether work is in progress, so that the status may change within moments. */
+  /**
+   * Whether the cluster is still setting up the host name's certificate or routes. If so, the
+   * status may change soon.
+   */
   readonly Pending: boolean
 }
 

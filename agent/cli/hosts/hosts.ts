@@ -97,9 +97,9 @@ function pathPart(name: string): string {
 }
 
 /**
- * Implements `host ca`. The command waits for pending certificates, because a script may run it
- * right after the first `service create --detach`. At that moment, the internal CA does not exist
- * yet.
+ * Implements `host ca`, which prints the certificate of the cluster's internal CA. The command
+ * first waits for any certificates that are being issued. Without this wait, a script that runs the
+ * command right after the first `service create --detach` would find no CA yet.
  */
 export async function showHostRoot(context: CommandContext): Promise<undefined> {
   const { api, io } = context

@@ -3,12 +3,12 @@
 //   local engine or archive --> layers that the node lacks --> node of --host --> other nodes, on demand
 //
 // The command uses only the Docker API, so it also works with nodes that run Docker. The archive
-// omits the base layers that the node already has.
+// that is sent omits the base layers that the node already has.
 //
-// A large image is sent in parts, so that an interrupted push can resume. Each part is a temporary,
-// unnamed image that contains all layers sent so far. The parts are removed at the end. Docker's
-// containerd image store accepts only complete archives, so that store always receives the whole
-// image.
+// A large image is sent in parts, so that an interrupted push can resume. Each part is loaded as a
+// temporary, unnamed image that contains all layers sent so far. The temporary images are removed
+// at the end. Docker's containerd image store accepts only complete archives, so a node with that
+// store always receives the whole image.
 
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
 import { formatImage, imageFault, parseImage } from '../../../core/spec/image.ts'
@@ -23,12 +23,15 @@ import { truncateId } from '../output/table.ts'
 import { withDefaultTag } from './image-names.ts'
 import { type ImageJson, readProgress, splitTag } from './images.ts'
 
-/** Layers are added to one part of the push until their total size reaches this value. */
+/**
+ * A large image is pushed in several parts. Layers are added to a part until their total size
+ * reaches this value.
+ */
 const partBytes = 32 * 1024 * 1024
 /**
- * The node's images are searched for matching layers in three groups: parts of an earlier push,
- * images with the same name, and all others. At most this many images are inspected in each group.
- * An image with the same name usually has the layers.
+ * The maximum number of images to inspect per group when searching for layers that the node already
+ * has. There are three groups: temporary images from an earlier push, images with the same name,
+ * and all other images. The layers are usually found in an image with the same name.
  */
 const inspectionsMax = 64
 /** The label of the temporary images that a push creates. */
@@ -110,7 +113,10 @@ export async function pushImages(context: CommandContext): Promise<undefined> {
   return undefined
 }
 
-/** Throws if the node is a worker, because only managers decide which image a name refers to. */
+/**
+ * Throws if the node is a worker. An image must be pushed to a manager, because only managers can
+ * assign a name to an image in the cluster.
+ */
 function checkRole({ Name, Swarm }: InfoJson, host: string): void {
   if (Swarm?.LocalNodeState !== 'active' || Swarm.ControlAvailable === true) return
   const managers = (Swarm.RemoteManagers ?? []).map(({ Addr = '' }) => Addr.replace(/:\d+$/, ''))
@@ -262,8 +268,8 @@ async function findLayers(
   let count = 0
   const parts: string[] = []
   for (const group of [begun, others.get(true) ?? [], others.get(false) ?? []]) {
-    // Unrelated images are searched only if no matching layers were found in the parts of an
-    // earlier push or in other versions of this image.
+    // Skip the search of unrelated images if matching layers have already been found, either in
+    // temporary images from an earlier push or in other versions of this image.
     if (count > 0 && group === others.get(false)) break
     for (const { Id } of group.slice(0, inspectionsMax)) {
       const there = (await inspect(api, Id))?.RootFS?.Layers ?? []
@@ -338,7 +344,8 @@ async function load(target: Target, image: ArchivedImage, count: number): Promis
     return await loadOnce(target, image, count)
   } catch (error) {
     const isBroken = hasCode(error, 'unavailable') && error.detail['isConnect'] !== true
-    // An error without a cause was reported by the node itself, so the connection did not break.
+    // An error without a `cause` is a response from the node, not a broken connection, so rethrow
+    // it unchanged.
     if (!isBroken || error.cause === undefined) throw error
     const { host } = target.context.api
     const help = target.isPartial

@@ -68,7 +68,7 @@ async function readConfig(io: CliIo, path: string): Promise<string> {
     // A missing file, like an empty file, means that the user has not logged in.
     if (reasonOf(error).endsWith(describeErrorCode('ENOENT') ?? '')) return '{}'
     if (!(error instanceof CodedError) || error.detail['line'] === undefined) throw error
-    // The original message is replaced because it could quote a character of a password.
+    // Do not show the decoder's error message, because it could quote a character of a password.
     const text = `${path}:${error.detail['line']}: the file is neither UTF-8 nor UTF-16; save it as UTF-8`
     throw new CodedError('invalid-argument', text)
   }
@@ -94,8 +94,8 @@ function rowsOf(value: unknown): Readonly<Record<string, unknown>> {
 }
 
 /**
- * Parses one entry of `auths`. The entry may be empty if the credentials are in a credential
- * helper, or were in one earlier.
+ * Parses one entry of `auths` in Docker's config file. The entry can be empty if a credential
+ * helper stores the credentials now or stored them in the past.
  */
 function loginIn(entry: unknown, place: string): RegistryLogin | undefined {
   const login = readLogin(entry)

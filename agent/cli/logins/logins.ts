@@ -108,7 +108,7 @@ async function readPassword(io: CliIo): Promise<string> {
   try {
     return decodeTextFile(bytes).replace(/\r?\n$/, '')
   } catch {
-    // The original message is replaced because it would reveal a character of the password.
+    // Do not show the original error message, because it would reveal a character of the password.
     throw exitError(
       '--password-stdin: the password is neither UTF-8 nor UTF-16: save it as UTF-8',
       1,

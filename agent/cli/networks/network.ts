@@ -110,7 +110,10 @@ function ipamConfigs(flags: FlagValues): readonly IpamConfig[] {
   return configs
 }
 
-/** Reports whether a subnet contains an address, or the first address of another subnet. */
+/**
+ * Reports whether `subnet` contains `address`. If `address` is itself a subnet, its first address
+ * is tested.
+ */
 function subnetContains(subnet: string, address: string): boolean {
   const net = parseCidr(subnet)
   if (net === undefined) throw invalid(`invalid subnet: invalid CIDR address: ${subnet}`)
@@ -216,7 +219,7 @@ export async function connectNetwork({ api, args, flags }: CommandContext): Prom
   return undefined
 }
 
-/** Returns an object with the one field, or an empty object if the value is empty. */
+/** Returns `{ [name]: value }`, or an empty object if the value is empty. */
 function given(name: string, value: string | readonly string[]): Readonly<Record<string, unknown>> {
   return value.length === 0 ? {} : { [name]: value }
 }
@@ -255,8 +258,8 @@ async function isIngress({ api }: CommandContext, path: string): Promise<boolean
   try {
     return (await api.get<NetworkJson>(path)).Ingress === true
   } catch (error) {
-    // The error is ignored here because the DELETE request will report it. `messageOf` still
-    // rethrows bugs.
+    // The error is ignored here, because the DELETE request that follows will report the same
+    // problem. `messageOf` is called only because it rethrows errors that indicate a bug.
     messageOf(error)
     return false
   }

@@ -8,8 +8,8 @@ import type { Flag } from '../flags/flags.ts'
 import { parseTimestamp } from '../flags/timestamp.ts'
 
 /**
- * Prints the log of a node's agent. `known` lists the flags that apply to this log. The list is
- * needed because `agent logs` also accepts flags that apply only to task logs.
+ * Prints the log of a node's agent. `known` lists the flags that apply to an agent's log. The list
+ * is needed because `agent logs` also accepts flags that apply only to task logs.
  */
 export async function showNodeLog(
   { api, args, flags, io }: CommandContext,

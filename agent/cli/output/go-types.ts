@@ -1,7 +1,8 @@
 // Describes the Go structs into which the Docker CLI decodes API objects. An `inspect` template
-// operates on these structs instead of the JSON. A field that the daemon omitted therefore has its
-// zero value, and an unknown field is an error. Each row lists the fields and types of one struct
-// in Go's order, and `@T` embeds the struct T.
+// operates on these structs instead of the JSON. In a template, a field that the daemon omitted
+// therefore has Go's zero value, and a field that the struct lacks is an error. Each row of the
+// table lists the fields and types of one struct, in their order in the Go source. `@T` embeds the
+// struct T.
 
 import { formatDuration } from '../../../core/base/time.ts'
 import { isMap, makeStruct, type Struct } from '../../../core/template/go-print.ts'
@@ -142,7 +143,7 @@ function goStruct(value: Readonly<Record<string, unknown>>, type: string): Struc
     shown.push(fields[name])
   }
   const made = { ...makeStruct(type, fields), types, shown, json: value }
-  // Go prints a swarm.Version as its index.
+  // Go prints a swarm.Version as the value of its `Index` field.
   return type === 'swarm.Version' ? { ...made, text: String(fields['Index']) } : made
 }
 

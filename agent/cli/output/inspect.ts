@@ -19,8 +19,8 @@ export interface InspectedObject {
 }
 
 /**
- * Prints every named object that exists, and then throws a single error for the objects that could
- * not be printed. `format` is '', "json" or a template.
+ * Prints each of the named objects. If some objects are missing or cannot be printed, throws one
+ * combined error at the end. `format` is '', "json" or a template.
  */
 export async function inspectAll(
   output: CliOutput,
@@ -29,7 +29,10 @@ export async function inspectAll(
     readonly format: string
     /** The Go type on which a template operates. */
     readonly type: string
-    /** Whether a template that fails on the Go type is run again on the raw JSON. */
+    /**
+     * Whether to retry a template on the raw JSON if it fails on the Go struct that Docker decodes
+     * from the JSON.
+     */
     readonly isRawToo?: boolean
     readonly find: (name: string) => Promise<InspectedObject>
   },

@@ -78,8 +78,8 @@ const rowJson: TemplateFunction = (value) => {
 }
 
 /**
- * These functions replace the template functions while column headings are printed. Each returns
- * its input, so that the headings stay unchanged.
+ * While column headings are printed, these functions replace template functions such as `upper` and
+ * `truncate`. Each returns its input, so that the headings stay unchanged.
  */
 const headingFunctions: Readonly<Record<string, TemplateFunction>> = Object.fromEntries(
   ['json', 'split', 'join', 'title', 'lower', 'upper', 'truncate'].map((name) => [

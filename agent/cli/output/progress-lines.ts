@@ -1,7 +1,8 @@
-// Draws progress lines. On a terminal, each ID has its own line, which is rewritten in place: the
-// cursor moves up, erases the line, writes the new text and moves back down. On other outputs, a
-// line is printed again whenever it changes, and lines with a progress bar are omitted. A long line
-// is wrapped instead of truncated, because it usually explains why a task is pending or failing.
+// Draws progress lines, each of which has an ID. On a terminal, the line for an ID is rewritten in
+// place. The cursor moves up, the line is erased and written again, and the cursor moves back down.
+// If the output is not a terminal, a line is printed again whenever it changes, and lines with a
+// progress bar are omitted. A long line is wrapped instead of truncated, because it usually
+// explains why a task is pending or failing.
 //
 //   ESC[3A ESC[2K \r 1/3: running   [=====>     ] \r ESC[3B
 
@@ -71,7 +72,8 @@ function drawLine(
   const at = lines.findLastIndex(({ id }) => id === line.id)
   const old = lines[at]
   const up = lines.slice(at).flatMap(({ rows }) => rows).length
-  // The cursor cannot reach a line that has scrolled off the screen, so that line is added again.
+  // The cursor cannot reach a line that has scrolled off the screen, so that line is printed again
+  // at the bottom.
   if (old === undefined || up >= (output.rows || Number.POSITIVE_INFINITY)) {
     if (old?.rows.join('\n') === line.rows.join('\n')) return lines
     output.write(line.rows.map((row) => `\n${rewriteRow(row, 1)}`).join(''))
@@ -81,7 +83,7 @@ function drawLine(
   if (old.rows.length === line.rows.length) {
     output.write(line.rows.map((row, index) => rewriteRow(row, up - index)).join(''))
   } else {
-    // The line has grown or shrunk, so all lines below it move too.
+    // The line now takes more or fewer terminal rows, so all lines below it must be redrawn too.
     const rest = next.slice(at).flatMap(({ rows }) => rows)
     output.write(`\x1b[${up}A\r\x1b[J${rest.join('\n')}\n`)
   }
@@ -94,8 +96,9 @@ function rewriteRow(text: string, up: number): string {
 }
 
 /**
- * Splits a line into rows that fit the terminal, at spaces where possible. Cursor movements are
- * computed from the number of rows, so they would be wrong if the terminal wrapped a line itself.
+ * Splits a line into rows that fit the terminal, at spaces where possible. The terminal must not
+ * wrap lines itself, because cursor movements are computed from the number of rows that this
+ * function returns.
  */
 function wrapLine(text: string, columns = 0): readonly string[] {
   const widthMax = (columns < columnsMin ? columnsDefault : columns) - 1

@@ -1,7 +1,7 @@
 // Aligns columns of text in the same way as Go's text/tabwriter, which Docker uses for its tables.
-// A tab terminates each cell, so the text after the last tab of a line is not part of a column. A
-// column consists of consecutive lines that all have a cell at that position. A line without that
-// cell ends the column, and the following lines get a new width.
+// A tab terminates each cell, so the text after the last tab of a line is not part of a column. The
+// width of a column is computed over consecutive lines that all have a cell in that column. After a
+// line without such a cell, the width is computed again for the following lines.
 //
 //     ID \t NAME \t PORTS        ->  ID        NAME      PORTS
 //     k1 \t web  \t                  k1        web

@@ -1,6 +1,6 @@
-// Builds the error for a command that waited for a deployment that failed. The first line gives the
-// reason, and uses Docker's wording if Docker reports the same failure. The second line names the
-// service, describes its state and suggests the next command.
+// Builds the error that a command reports when the deployment it was waiting for fails. The first
+// line gives the reason, in Docker's wording if Docker reports the same failure. The second line
+// names the service, describes its state and suggests the next command.
 
 import type { CodedError } from '../../../core/base/error.ts'
 import { type ApiClient, formatFilters } from '../api.ts'
@@ -20,7 +20,7 @@ export function pauseError(service: ServiceJson): CodedError {
 
 /**
  * Returns the error for a service whose update was rolled back. `reason` is absent if the rollback
- * completed before the CLI noticed the rollback. In that case, the newest task error is reported
+ * was already complete when the CLI first saw it. In that case, the newest task error is reported
  * instead.
  */
 export async function rollbackError(

@@ -16,9 +16,10 @@ interface DistributionJson {
 }
 
 /**
- * Returns the spec with a tag on its image. If `isResolving` is set and the registry responds, the
- * image is also pinned by digest and the spec lists the image's platforms. If the lookup fails, the
- * function prints a warning with the cause, and then Swarm's standard warning.
+ * Returns the spec with the default tag added to an untagged image. If `isResolving` is set, the
+ * image is also looked up in its registry. After a successful lookup, the spec has the image's
+ * digest and platforms. After a failed lookup, the function prints a warning with the cause, and
+ * then Swarm's standard warning.
  */
 export async function resolveImage(
   api: ApiClient,
@@ -77,7 +78,7 @@ function encodePath(image: string): string {
 
 /**
  * Returns the image's platforms, excluding duplicates and attestation manifests. The architecture
- * "arm" is omitted, because nodes report a specific ARM variant that would not match "arm".
+ * name "arm" is omitted. Nodes report a specific ARM variant, so no node would match "arm".
  */
 function platformsOf(answer: DistributionJson): readonly PlatformJson[] {
   const platforms = new Map<string, PlatformJson>()

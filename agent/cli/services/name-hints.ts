@@ -7,9 +7,9 @@ import type { ServiceJson } from '../api-json.ts'
 import type { CliCommand } from '../command.ts'
 
 /**
- * Wraps a command whose arguments name services, as NAME, NAME.SLOT or NAME=REPLICAS. If the command
- * fails on a name that exists only with a stack prefix, the error suggests the full name. The
- * original message and exit code are kept.
+ * Wraps a command whose arguments name services, as NAME, NAME.SLOT or NAME=REPLICAS. If the
+ * command fails because the user typed "web" for the stack service "shop_web", the error suggests
+ * the full name. The original message and exit code are kept.
  */
 export function withNameHints(command: CliCommand): CliCommand {
   const run: CliCommand['run'] = async (context) => {
@@ -17,7 +17,8 @@ export function withNameHints(command: CliCommand): CliCommand {
       return await command.run(context)
     } catch (error) {
       if (!(error instanceof CodedError)) throw error
-      // Only the first argument is a name if a command line follows it, as in `exec`.
+      // In a command such as `exec`, only the first argument is a service name. The other arguments
+      // are the command to run.
       const args = command.isInterspersed === false ? context.args.slice(0, 1) : context.args
       const mentioned = args.filter((arg) => error.message.includes(splitArgument(arg).name))
       const hints = await findFullNames(context.api, mentioned)
@@ -31,8 +32,8 @@ export function withNameHints(command: CliCommand): CliCommand {
 }
 
 /**
- * For each argument that is not the name of a service, returns the matching service names that have
- * a stack prefix.
+ * Returns the full names of the stack services that the arguments might mean, such as "shop_web"
+ * for "web". Arguments that already name a service are skipped.
  */
 async function findFullNames(api: ApiClient, args: readonly string[]): Promise<readonly string[]> {
   if (args.length === 0) return []

@@ -1,6 +1,6 @@
-// Shows the progress of a service's tasks, with one summary line and one line for each slot or
-// node. Each service mode has its own view. A view remembers what it has drawn, and reports when
-// the service has converged.
+// Shows the progress of a service's tasks. The display has one summary line, and one line for each
+// replica or node. Each service mode, such as replicated or global, has its own drawing function,
+// called a view. A view remembers what it has drawn, and reports when the service has converged.
 
 import type { ServiceJson, TaskJson } from '../api-json.ts'
 import { exitError } from '../command.ts'
@@ -130,10 +130,10 @@ function globalView(write: ProgressWriter): ProgressView {
 }
 
 /**
- * Chooses one task to show for each slot or node. States are compared in the order of a task's
- * lifecycle. The task with the earliest desired state is chosen, so that after a restart the new
- * task is shown instead of the task that is shutting down. If the desired states are equal, as in a
- * start-first update, the task with the earliest actual state is chosen.
+ * Chooses one task to show for each replica or node. States are ordered by a task's lifecycle, so
+ * "running" is earlier than "shutdown". The task with the earliest desired state is chosen. After a
+ * restart, this rule selects the new task instead of the task that is shutting down. If the desired
+ * states are equal, as in a start-first update, the task with the earliest actual state is chosen.
  */
 function currentTaskByKey<Key extends string | number>(
   tasks: readonly TaskJson[],
@@ -170,7 +170,10 @@ function writeTask(
     readonly id: string
     readonly task: TaskJson
     readonly total: number
-    /** Whether the task belongs to a job. The final state of a job's task is shown too. */
+    /**
+     * Whether the task belongs to a job. A task that has ended is shown only if it belongs to a
+     * job.
+     */
     readonly isJob?: boolean
   },
 ): void {
@@ -189,7 +192,7 @@ function isOfIteration(task: TaskJson, iteration: number): boolean {
   return task.JobIteration !== undefined && (task.JobIteration.Index ?? 0) === iteration
 }
 
-/** Returns whichever of two tasks is in the earlier state. */
+/** Returns the task whose state comes earlier in the lifecycle of a task. */
 function earlier(one: TaskJson | undefined, other: TaskJson): TaskJson {
   return one !== undefined && numberOf(one.Status?.State) <= numberOf(other.Status?.State)
     ? one
@@ -273,8 +276,8 @@ function hasFailed(task: TaskJson): boolean {
 }
 
 /**
- * Throws if every task of a job has finished and some have failed. The failures counted here are
- * final, because a failed task that will be restarted has already been replaced by a new task.
+ * Throws if every task of a job has finished and some have failed. None of these failed tasks will
+ * be retried. If a retry were planned, a new task would already have replaced the failed one.
  */
 function checkFailed(job: {
   readonly complete: number

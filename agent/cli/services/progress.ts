@@ -1,6 +1,7 @@
 // Waits until a changed service has converged, and shows the progress. A service has converged when
-// its tasks have run for the monitoring period and can no longer fail the update. The service
-// is polled five times a second. Ctrl-C stops the wait, but not the update.
+// its tasks have run for the whole monitoring period of the update. After that period, a task
+// failure no longer causes the update to fail. The service is polled five times a second. Ctrl-C
+// stops the wait, but not the update.
 //
 //   polling --all tasks run--> verifying --monitoring period over--> converged (exit status 0)
 //    |  ^------ a task fails ------'
@@ -23,8 +24,8 @@ import { type ProgressView, progressView, type ServiceProgress } from './progres
 
 const monitorMsDefault = 5000
 /**
- * The extra time to wait after the monitoring period, so that a task failure at the very end of the
- * period can reach the manager.
+ * The extra time to wait after the monitoring period of an update. If a task fails at the very end
+ * of that period, its node needs this time to report the failure to the manager.
  */
 const reportMsMax = 3000
 
@@ -166,9 +167,9 @@ async function poll(service: ServiceJson, state: WatchState, watched: Watch): Pr
 }
 
 /**
- * Returns how long the tasks must have run before the manager can no longer fail the update, or 0
- * if no update is under way. The manager monitors a task for at least the update delay, and uses
- * the rollback settings during a rollback.
+ * Returns how long the manager monitors new tasks, or 0 if no update is in progress. A task failure
+ * within this time can cause the update to fail. The time is never shorter than the update's
+ * `Delay` setting. During a rollback, the rollback settings apply instead of the update settings.
  */
 function managerMonitorMs({ Spec: spec, UpdateStatus: status }: ServiceJson): number {
   if (status?.State !== 'updating' && status?.State !== 'rollback_started') return 0
@@ -191,16 +192,17 @@ function draw(view: ProgressView, progress: ServiceProgress): boolean {
 }
 
 /**
- * Reports whether a snapshot predates the change. The update status in such a snapshot describes an
- * earlier deployment.
+ * Reports whether `service` still shows the state from before the CLI's change. If so, its update
+ * status describes an earlier deployment.
  */
 function isOutdated(service: ServiceJson, { before }: ServiceChange): boolean {
   return before?.Version?.Index !== undefined && service.Version?.Index === before.Version.Index
 }
 
 /**
- * Reports whether the change is being rolled back or has been rolled back. A rollback that started
- * before the change belongs to an earlier deployment, and is recognized by its start time.
+ * Reports whether the CLI's change to the service is being rolled back or has been rolled back. A
+ * rollback whose start time is before the change does not count, because it belongs to an earlier
+ * deployment.
  */
 function isRolledBack({ UpdateStatus: status }: ServiceJson, change: ServiceChange): boolean {
   if (change.isRollback === true || !isRollbackState(status?.State)) return false

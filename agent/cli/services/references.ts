@@ -1,5 +1,5 @@
-// Resolves the names of the secrets, configs and networks that a service uses to the IDs that the
-// API requires.
+// Converts the names of a service's secrets, configs and networks to IDs, because the API requires
+// IDs.
 
 import { type ApiClient, formatFilters } from '../api.ts'
 import type {
@@ -31,7 +31,10 @@ export async function resolveNetworks(
   return resolved.toSorted((one, other) => compareText(one.Target ?? '', other.Target ?? ''))
 }
 
-/** Looks up the IDs of secrets. Throws if a target is used twice or a secret does not exist. */
+/**
+ * Looks up the IDs of secrets. Throws if two secrets have the same target path in the container, or
+ * if a secret does not exist.
+ */
 export async function resolveSecrets(
   api: ApiClient,
   references: readonly FileOption[],

@@ -30,8 +30,9 @@ const equivalents: readonly (readonly [runFlags: string, flag: string, value: st
 ]
 
 /**
- * Adds to a service flag the `docker run` flags that it replaces, for use in error hints. In
- * `service update`, `--x-add` gets the same hints as `--x`.
+ * Returns the service flag together with its equivalent `docker run` flags, which are used for
+ * hints in error messages. In `service update`, a flag `--x-add` has the same equivalents as `--x`
+ * has in `service create`.
  */
 export function withRunFlagHints(flag: Flag): Flag {
   const name = flag.name.replace(/-add$/, '')

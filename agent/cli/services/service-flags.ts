@@ -22,7 +22,10 @@ export const detachFlag = flag(
   { short: 'd', since: '1.29' },
 )
 
-/** Defaults that the manager applies. They appear only in the help text of `service create`. */
+/**
+ * The default values that the manager applies. The CLI does not send these values, and only shows
+ * them in the help text of `service create`.
+ */
 const defaults: Readonly<Record<string, string>> = {
   'stop-grace-period': '10s',
   'restart-condition': '"any"',

@@ -34,7 +34,8 @@ export async function inspectServices(context: CommandContext): Promise<undefine
       names: args,
       format,
       type: 'swarm.Service',
-      // Templates cannot access the ingress statistics, so avoid collecting them from every node.
+      // Request the traffic statistics of published ports only for JSON output. Templates cannot
+      // access these statistics, and collecting them requires a request to every node.
       find: (name) => findService(api, name, { isCounted: format === '' || format === 'json' }),
     })
     return undefined

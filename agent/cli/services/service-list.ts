@@ -97,7 +97,8 @@ function replicas(service: ServiceJson): string {
 }
 
 /**
- * A range of consecutive ports with the same protocol. Each pair holds the first and the last port.
+ * A range of consecutive ports with the same protocol. `published` and `target` each hold the first
+ * and the last port of the range.
  */
 interface PortRun {
   readonly protocol: string

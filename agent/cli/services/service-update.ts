@@ -1,6 +1,6 @@
 // Applies the flags of `service update` to a service's current spec. The `--x-add` and `--x-rm`
 // flags change single entries of lists and maps, and all other flags replace a field. Lists are
-// sorted, so that an update that changes nothing does not restart any tasks.
+// sorted, because a different order alone would count as a change and restart the tasks.
 
 import { defined } from '../../../core/base/defined.ts'
 import { parseMemoryBytes, parseNanoCpus } from '../../../core/base/quantity.ts'
@@ -217,8 +217,9 @@ function dnsChange(container: ContainerSpecJson, flags: FlagValues) {
 }
 
 /**
- * Applies --host-add and --host-rm to entries of the form `ip name alias...`. Removing `name:ip`
- * affects only that address, and removing `name` affects every entry.
+ * Applies --host-add and --host-rm to the container's /etc/hosts entries, which have the form `ip
+ * name alias...`. `--host-rm name:ip` removes the name only from entries with that IP address.
+ * `--host-rm name` removes it from all entries.
  */
 function hostsChange(container: ContainerSpecJson, flags: FlagValues) {
   if (!flags.isSet('host-add', 'host-rm')) return {}
@@ -235,9 +236,10 @@ function hostsChange(container: ContainerSpecJson, flags: FlagValues) {
 }
 
 /**
- * Applies --cap-add and --cap-drop. If a dropped capability is added, or an added capability is
- * dropped, the capability returns to its default and appears in neither list. The value RESET
- * empties a list first.
+ * Applies --cap-add and --cap-drop to the lists of added and dropped capabilities. The two flags
+ * cancel each other. For example, adding a capability that was dropped earlier removes it from the
+ * drop list, and does not put it on the add list. The value RESET empties a list before the other
+ * values are applied.
  */
 function capabilitiesChange(container: ContainerSpecJson, flags: FlagValues) {
   if (!flags.isSet('cap-add', 'cap-drop')) return {}

@@ -92,8 +92,8 @@ async function follow(
 ): Promise<void> {
   const options = { isQuiet: context.flags.isOn('quiet') }
   const hasWaited = !context.flags.isOn('detach') && (await waitOnService(context, change, options))
-  // Host names are stored in labels. The previous spec is checked too, because its labels apply
-  // after a rollback.
+  // A service's host names are stored in its labels. The labels of the previous spec are checked
+  // too, because a rollback would restore them.
   const labels = { ...service.Spec?.Labels, ...service.PreviousSpec?.Labels }
   if (Object.keys(labels).length === 0) return
   await (hasWaited ? showHosts(context, [service.ID], options) : warnOfHosts(context, [service.ID]))
@@ -180,7 +180,10 @@ interface Update {
   readonly query?: Readonly<Record<string, string>>
 }
 
-/** Submits a new spec against the service version that was fetched, and prints any warnings. */
+/**
+ * Submits a new spec together with the version number of the service that was fetched earlier.
+ * Prints any warnings from the daemon.
+ */
 async function sendUpdate({ api, io }: CommandContext, update: Update): Promise<void> {
   const { auth = '' } = update
   const answer = await api.post<ServiceResponse | undefined>(

@@ -40,7 +40,10 @@ export interface LoadedFiles {
    * "secrets.key". The contents are kept out of `file` so that they are never printed.
    */
   readonly values: ReadonlyMap<string, string>
-  /** Adds the file name and line number to an error that refers to a document path. */
+  /**
+   * Adds the file name and line number to an error that refers to a value in the YAML document,
+   * such as `services.web.image`.
+   */
   readonly explain: (error: unknown) => unknown
   /** Combines problems into one error that gives the file name and line number of each. */
   readonly refuse: (problems: readonly Finding[]) => CodedError
@@ -50,8 +53,9 @@ export interface LoadedFiles {
 export async function showConfig(context: CommandContext): Promise<undefined> {
   const isPlain = context.flags.isOn('skip-interpolation')
   const { file } = await loadFiles(context, { isInterpolating: !isPlain })
-  // `$` is escaped only on request. Scripts written for Docker expect unescaped output: they read
-  // values from the output, or double each `$` themselves.
+  // `$` is escaped only with --escape-dollars, because scripts written for Docker expect unescaped
+  // output. Such scripts either read values from the output or replace each `$` with `$$`
+  // themselves.
   const isEscaped = context.flags.isOn('escape-dollars') && !isPlain
   context.io.stdout.write(formatYaml(isEscaped ? escapeVariables(file) : file))
   return undefined
@@ -107,9 +111,9 @@ export async function loadFiles(
 }
 
 /**
- * Records the values of secrets and configs that come from environment variables. If a later file
- * redefines the secret or config, the earlier value is discarded, even if the new definition does
- * not use a variable.
+ * Records the contents of secrets and configs that come from environment variables. If a later
+ * Compose file redefines the secret or config, the recorded contents are discarded. That also
+ * happens if the new definition does not use a variable.
  */
 function takeValues(values: Map<string, string>, file: ComposeFile, env: Environment): void {
   for (const kind of ['secrets', 'configs'] as const) {

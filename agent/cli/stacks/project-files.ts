@@ -48,8 +48,8 @@ interface Inclusion {
   /** The chain of files whose `include` entries led to this file. */
   readonly chain: readonly string[]
   /**
-   * The index in `files` of the first file of the same `include` entry. A `!reset` tag does not
-   * affect files before that index.
+   * One `include` entry can list several files. This is the index, in `files`, of the first file
+   * that the entry lists. A `!reset` tag does not affect the files before that index.
    */
   readonly firstIndex: number
 }
@@ -57,9 +57,12 @@ interface Inclusion {
 export class ProjectFiles {
   /** The files, in the order in which they are merged. */
   readonly files: ProjectFile[] = []
-  /** Every source that was read. A file comes after the files that it depends on. */
+  /** Every Compose file that was read. A file comes after the files that it depends on. */
   readonly sources: ReadSource[] = []
-  /** The stack name from the last command-line file that has a `name`. */
+  /**
+   * The stack name from the Compose files on the command line. If several of these files have a
+   * `name`, the last one is used.
+   */
   name: string | undefined
   /** The variables that were taken from env files because the environment did not set them. */
   readonly found: FoundVariables = new Map()
@@ -129,12 +132,13 @@ export class ProjectFiles {
   }
 
   /**
-   * Warns about each false, 0 or empty value in the latest file that is ignored instead of
-   * overriding a value from an earlier file.
+   * Warns about overrides that have no effect. A false, 0 or empty value in a later Compose file
+   * does not override a value from an earlier file.
    */
   #warnOfIgnoredOverrides(source: Source, file: ComposeFile): void {
     for (const place of emptiedPlaces(source.data, file)) {
-      // These values are replaced as a whole by the later file, so the override works.
+      // A later Compose file replaces these settings as a whole instead of merging them. An empty
+      // value therefore does take effect here, and needs no warning.
       const isWhole =
         place[0] !== 'services' || /^(networks|ulimits|depends_on)$/.test(`${place[2]}`)
       if (isWhole || hasPlace(file, place)) continue
@@ -144,14 +148,15 @@ export class ProjectFiles {
     }
   }
 
-  /** Returns the paths that a file removes from earlier files. */
+  /** Returns the YAML paths of the settings that this Compose file removes from earlier files. */
   #resetsOf({ data, resets }: Source, file: ComposeFile): readonly DocumentPath[] {
-    // In general, `docker stack` ignores a `false` in a later file. `privileged: false` is an
-    // exception and counts as a reset, because neither `docker stack` nor Compose would leave the
-    // service privileged.
+    // When Compose files are merged, `docker stack` normally ignores a `false` in a later file.
+    // `privileged: false` is an exception here, and removes the earlier value. The reason is that
+    // the service would not be privileged with either `docker stack` or Compose.
     const privileges = emptiedPlaces(data, file).filter((place) => place[2] === 'privileged')
-    // By default, the name of an external object is its key in the Compose file. Resetting
-    // `external` also resets that default name, unless a file sets the name explicitly.
+    // By default, the name of an external object is its key in the Compose file. If `!reset`
+    // removes `external`, this default name is removed too. A name that a file sets explicitly is
+    // kept.
     const names = resets
       .filter((place) => place[2] === 'external')
       .map((place) => place.with(2, 'name'))
@@ -226,8 +231,9 @@ function isMissing(error: unknown): error is CodedError {
 }
 
 /**
- * Returns the file's `name`. The name is resolved first because other values may use it through
- * COMPOSE_PROJECT_NAME. An invalid name is reported later, with the file's other problems.
+ * Returns the top-level `name` of a Compose file. The name is resolved before the other values,
+ * because they can refer to it as COMPOSE_PROJECT_NAME. An invalid name is reported later, with the
+ * file's other problems.
  */
 function nameOf({ data }: Source, { env }: ProjectPart): string | undefined {
   const name = isMapping(data) ? data['name'] : undefined

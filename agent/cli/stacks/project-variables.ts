@@ -1,6 +1,7 @@
 // Provides the variables for Compose files. The environment takes precedence over env files. Skep
 // reads `.env` but `docker stack` does not, so a variable that was empty with Docker may have a
-// value here. A warning therefore lists the variables that came from each file.
+// value with Skep. To make that visible, a warning lists the variables that came from each env
+// file.
 
 import { CodedError } from '../../../core/base/error.ts'
 import type { ComposeFile } from '../../../core/compose/compose-file.ts'
@@ -22,9 +23,10 @@ const disablingVariable = 'COMPOSE_DISABLE_ENV_FILE'
 export type FoundVariables = Map<string, Set<string>>
 
 /**
- * Returns `env` with the variables of a file added as fallbacks. Each fallback is recorded in
- * `found` when it is used. A missing or invalid file is an error if the user named it (`isNamed`).
- * An invalid implicit `.env` only causes a warning.
+ * Returns `env` extended with the variables of an env file. A variable from the file is used only
+ * if `env` lacks it, and each such use is recorded in `found`. If the user named the file
+ * (`isNamed`), a missing or invalid file is an error. If the default `.env` file is invalid, only a
+ * warning is printed.
  */
 export async function withVariables(
   io: CliIo,
@@ -34,8 +36,8 @@ export async function withVariables(
     readonly isNamed: boolean
     readonly found: FoundVariables
     /**
-     * `env` combined with the earlier env files. The env file that is being read may use and
-     * replace these variables.
+     * The variables of `env` and of the env files that were read earlier. The current env file can
+     * refer to these variables and can override them.
      */
     readonly earlier?: Environment
   },
@@ -64,7 +66,10 @@ export async function withVariables(
   return withFallbacks(env, Object.fromEntries([...before, ...told]))
 }
 
-/** Returns `env` with lazily evaluated fallbacks for the variables that `env` does not define. */
+/**
+ * Returns `env` with fallback values for the variables that `env` does not define. Each fallback is
+ * computed only when its variable is read.
+ */
 export function withFallbacks(
   env: Environment,
   others: Readonly<Record<string, () => string | undefined>>,
@@ -91,7 +96,7 @@ export function warnOfFileVariables(io: CliIo, found: FoundVariables): void {
 
 /**
  * Reads the `env_file` and `label_file` files of all services. Returns the `NAME=value` lines of
- * each file by its key.
+ * each file, under the key that `envFilesOf` assigns to the file.
  */
 export async function readServiceVariables(
   io: CliIo,
@@ -116,8 +121,8 @@ export async function readServiceVariables(
 }
 
 /**
- * Warns about quoted values. Compose strips the quotes but `docker stack` keeps them, which would
- * change a value such as a password.
+ * Warns about quoted values in an env file. Compose strips the quotes, but `docker stack` keeps
+ * them as part of the value. A quoted password, for example, would differ between the two.
  */
 function warnOfQuotes(io: CliIo, path: string, lines: readonly string[]): void {
   const quoted = lines.filter((line) => /^[^=]+=(["']).*\1$/.test(line))

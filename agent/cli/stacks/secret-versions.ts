@@ -81,7 +81,7 @@ export async function readContents(
 interface DeployedFiles {
   /** The current version of each object, by its key in the Compose file. */
   readonly current: ReadonlyMap<string, NamedId>
-  /** The older versions, which the Compose file no longer refers to. */
+  /** The older versions of the secrets or configs, which the Compose file no longer refers to. */
   readonly superseded: readonly Version[]
 }
 
@@ -150,8 +150,8 @@ export async function deployFiles(
 }
 
 /**
- * Returns the objects with these names. The result also includes the other versions of each object,
- * because the API matches names by prefix.
+ * Returns the secrets or configs with these names. The result also includes their other versions,
+ * such as "shop_motd.3f2a9c1b07" for "shop_motd", because the API matches names by prefix.
  */
 export function findObjects(
   { api }: CommandContext,
@@ -181,8 +181,8 @@ export function isVersion(
 }
 
 /**
- * Ensures that an object with the desired contents exists, either under its plain name or as a
- * version.
+ * Ensures that a secret or config with the desired contents exists. Its name is either the plain
+ * name, or the plain name followed by a digest of the contents.
  */
 async function deployObject(
   context: CommandContext,
@@ -233,8 +233,9 @@ async function createObject(
 }
 
 /**
- * Updates an object's labels, and returns false if the object has different contents. The API never
- * reveals a secret, so a rejected update is the only sign of a difference.
+ * Updates the labels of a secret or config, and returns false if the stored object has different
+ * contents. The API never reveals a secret, so the contents cannot be compared here. Instead, the
+ * manager rejects the update if the contents differ.
  */
 async function updateObject(
   { api }: CommandContext,
@@ -255,8 +256,8 @@ async function updateObject(
 }
 
 /**
- * Removes the superseded versions that appear in neither the current nor the previous spec of any
- * service in the stack.
+ * Removes old versions of the stack's secrets or configs. A version is kept if the current or
+ * previous spec of any service in the stack uses it.
  */
 export async function removeVersions(
   context: CommandContext,
@@ -276,8 +277,8 @@ export async function removeVersions(
       await context.api.delete(`/${kind}s/${id}`)
       writeLine(context.io.stdout, `Removing ${kind} ${name}`)
     } catch (error) {
-      // Ignore a version that cannot be removed, because another service may use it or an update
-      // may still be running. The next deployment tries again.
+      // Ignore a version of a secret or config that cannot be removed. Another service may use it,
+      // or a service update may still be running. The next deployment tries again.
       if (!hasCode(error, 'bad-request', 'not-found')) throw error
     }
   }

@@ -24,8 +24,8 @@ export interface Source extends YamlText {
 }
 
 /**
- * A source file, with notes about the variables used at each document path. The notes are appended
- * to error messages.
+ * A Compose file, with notes that say which variables were substituted into each value. The notes
+ * are appended to error messages.
  */
 export interface ReadSource {
   readonly source: Source
@@ -58,14 +58,17 @@ function readText(bytes: Uint8Array, path: string): YamlText {
 }
 
 /**
- * Keeps only the first finding with each message. For example, many volumes may have the same
- * ignored option.
+ * Removes errors and warnings that repeat the message of an earlier one. For example, many volumes
+ * may have the same ignored option.
  */
 export function uniqueFindings(findings: readonly Finding[]): readonly Finding[] {
   return [...new Map(findings.toReversed().map((each) => [each.message, each])).values()].reverse()
 }
 
-/** Combines problems into one error. Problems beyond the limit are only counted. */
+/**
+ * Combines problems into one error. If there are too many, the message lists the first problems and
+ * gives only the number of the rest.
+ */
 export function combineProblems(problems: readonly string[]): CodedError {
   const rest = problems.length - limits.problemsMax
   const shown = problems.slice(0, limits.problemsMax)
@@ -78,8 +81,8 @@ export function formatFinding({ path, lineOf }: Source, { place, message }: Find
 }
 
 /**
- * Adds the file name and line number to an error that refers to a document path. Other errors are
- * returned unchanged.
+ * Adds the file name and line number to an error that refers to a value in the YAML document. Other
+ * errors are returned unchanged.
  */
 export function withSourceLine(error: unknown, files: readonly ReadSource[]): unknown {
   const place = error instanceof CodedError ? placeOf(error) : undefined
@@ -88,8 +91,8 @@ export function withSourceLine(error: unknown, files: readonly ReadSource[]): un
 }
 
 /**
- * Formats a finding with its file and line. The last file that defines the path is used, because
- * that file's value won the merge.
+ * Formats an error or warning about a value, with the file name and line number of that value. If
+ * several Compose files set the value, the last file is named, because it overrides the others.
  */
 export function locate({ place, message }: Finding, files: readonly ReadSource[]): string {
   const read = files.findLast(({ source }) => hasPlace(source.data, place)) ?? files.at(-1)

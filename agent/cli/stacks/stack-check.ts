@@ -1,6 +1,8 @@
-// Contains the checks that `stack deploy` runs before it changes anything. The managers must accept
-// every object, external objects must exist, ports and host names must be free, and no service may
-// change its mode.
+// Contains the checks that `stack deploy` runs before it changes anything:
+// - Every object must be valid for the managers.
+// - External objects must exist.
+// - Ports and host names must be free.
+// - A deployed service must keep its mode, such as replicated or global.
 
 import { hasCode } from '../../../core/base/error.ts'
 import { findStackProblems } from '../../../core/compose/check.ts'

@@ -199,9 +199,9 @@ async function deployService(
     readonly key: string
     readonly old: ServiceJson | undefined
     /**
-     * Takes the service's host names away from other services of the stack. Call this function just
-     * before the service is updated, because the host names are not served between this call and
-     * the update.
+     * Removes the host names that this service requests from the other services of the stack. Call
+     * this function just before this service is updated, because no service handles those host
+     * names between this call and the update.
      */
     readonly release: () => Promise<void>
   },
@@ -216,8 +216,8 @@ async function deployService(
     io.stdout,
     old === undefined ? `Creating service ${name}` : `Updating service ${name} (id: ${old.ID})`,
   )
-  // A pull policy that prefers the node's local image must not be overridden by a digest from the
-  // registry.
+  // If the pull policy prefers the node's local image, do not pin the image to a digest from the
+  // registry. The digest would override that preference.
   const isLocal = ['missing', 'if_not_present', 'never'].includes(
     file.services[key]?.pull_policy ?? '',
   )
@@ -262,9 +262,10 @@ async function deployService(
 }
 
 /**
- * Returns the service version on which to base the update. While other services are being deployed,
- * this service's version may increase only because an earlier update makes progress. To avoid a
- * needless conflict, the latest version is used if the spec is unchanged.
+ * Returns the state of the service on which to base the update. While other services are being
+ * deployed, this service's version number can increase although its spec is unchanged, because an
+ * earlier update is still making progress. In that case the latest state is returned, which avoids
+ * a needless version conflict.
  */
 async function latestVersion({ api }: CommandContext, old: ServiceJson): Promise<ServiceJson> {
   const now = await api.get<ServiceJson>(`/services/${old.ID}`)
@@ -272,8 +273,9 @@ async function latestVersion({ api }: CommandContext, old: ServiceJson): Promise
 }
 
 /**
- * The labels that a leader rejects if it runs Skep's first release. Each label maps to the
- * consequence of deploying without that label.
+ * The service labels that Skep's first release does not know. A leader that runs that release
+ * rejects them. Each label maps to a text that describes the consequence of deploying without the
+ * label.
  */
 const newLabels: Readonly<Record<string, string>> = {
   [dependsOnLabel]: 'starts without waiting for its dependencies',
@@ -281,8 +283,8 @@ const newLabels: Readonly<Record<string, string>> = {
 }
 
 /**
- * Returns the spec without the labels that an older leader rejected as unknown. Returns undefined
- * if the error had another cause.
+ * Handles the error of an older leader that rejects labels as unknown, by returning the spec
+ * without those labels. Returns undefined if the error had another cause.
  */
 function withoutNewLabels(
   body: Json,

@@ -135,7 +135,10 @@ async function diffFiles(
   return { current, changes }
 }
 
-/** Returns the name of the existing version that has the desired contents, if there is one. */
+/**
+ * Returns the name of the existing version of a secret or config that has the desired contents, if
+ * there is one.
+ */
 async function findSame(
   context: CommandContext,
   options: {
@@ -151,9 +154,10 @@ async function findSame(
 }
 
 /**
- * Reports whether an existing object has the desired contents. The API never reveals a secret, so
- * this function sends an update with version 0, which always fails. The error message shows whether
- * the update failed because the contents differ or only because the version is wrong.
+ * Reports whether an existing secret or config has the desired contents. The API never reveals a
+ * secret, so the contents cannot be compared here. Instead, this function sends an update with the
+ * version number 0, which always fails. The error message shows whether the contents differ or only
+ * the version number is wrong.
  */
 async function hasContent(
   { api }: CommandContext,
@@ -216,8 +220,8 @@ const defaults: Readonly<Record<string, unknown>> = {
 }
 
 /**
- * Flattens a spec to a map from field path to value. Values that only managers or registries add
- * are omitted.
+ * Flattens a service spec to a map from field path to value, so that two specs can be compared.
+ * Values that come from a manager or a registry, and not from the Compose file, are omitted.
  */
 function comparable(
   spec: object,

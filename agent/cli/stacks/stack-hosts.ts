@@ -22,8 +22,10 @@ import type { LoadedFiles } from './compose-files.ts'
 import { findObjects } from './secret-versions.ts'
 
 /**
- * Finds three kinds of problem: a route that another service still uses, a route that two services
- * in the file both request, and a missing certificate secret.
+ * Finds three kinds of problem with the stack's host names:
+ * - Another service still uses a route that the stack requests.
+ * - Two services in the Compose file request the same route.
+ * - The secret with a certificate is missing.
  */
 export async function findHostProblems(
   context: CommandContext,
@@ -84,9 +86,9 @@ async function findMissingSecret(
 }
 
 /**
- * Takes the routes that service `key` requests, and removes them from the other services of the
- * stack. Nothing else about those services changes. `existing` holds the other services by name,
- * and is updated in place.
+ * Removes the HTTP routes that service `key` requests from the other services of the stack. Nothing
+ * else about those services changes. `existing` holds the other services by name, and is updated in
+ * place.
  */
 export async function releaseRoutes(
   { api, io }: CommandContext,

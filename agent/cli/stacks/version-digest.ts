@@ -1,6 +1,6 @@
-// Computes the short digests in the names of secret and config versions. More people can see a
-// secret's name than its contents, and they could try to guess a weak secret from the digest. The
-// digest of a secret therefore uses scrypt, which makes a brute-force search slow.
+// Computes the short digests in the names of secret and config versions. People who cannot read a
+// secret can often still see its name, and could use the digest in the name to guess a weak secret.
+// The digest of a secret therefore uses scrypt, which makes a brute-force search slow.
 
 import { createHash, scryptSync } from 'node:crypto'
 

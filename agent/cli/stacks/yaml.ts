@@ -1,10 +1,10 @@
 // Parses YAML into plain data in the same way as Docker, and remembers the line of each value. This
 // is the only file that imports the YAML parser.
 //
-// The parser produces nodes, and this file interprets them. Numbers keep their digits (see
-// core/compose/numeral.ts), an anchor is read once and shared by all its aliases, and `<<` merges
-// other mappings. The paths of Compose's !reset and !override tags are recorded for
-// core/compose/reset.ts.
+// The parser produces a syntax tree, and this file interprets it. Numbers keep the digits with
+// which they were written (see core/compose/numeral.ts). An anchor is read once and shared by all
+// its aliases. The key `<<` merges other mappings. The paths of Compose's !reset and !override tags
+// are recorded for core/compose/reset.ts.
 
 import {
   type Document,
@@ -28,7 +28,10 @@ import { depthMax, explainSyntax, tooDeep } from './yaml-errors.ts'
 /** A parsed YAML document, with the line numbers of its values. */
 export interface YamlText {
   readonly data: unknown
-  /** Returns the line number of a path, or of its deepest ancestor that exists. */
+  /**
+   * Returns the line number of the value at a path in the document. If that value does not exist,
+   * returns the line of its nearest ancestor that does.
+   */
   readonly lineOf: (place: DocumentPath) => number | undefined
   /**
    * The paths tagged with !reset or !override. Values tagged with !reset are omitted from `data`.
@@ -139,8 +142,9 @@ class NodeReader {
   }
 
   /**
-   * Returns the paths tagged with !reset or !override. Lists are not searched, because a list item
-   * has no counterpart in an earlier file.
+   * Returns the paths tagged with !reset or !override. Lists are not searched. These tags replace
+   * the value at the same path in an earlier Compose file, and list items cannot be matched between
+   * files.
    */
   resetsIn(value: unknown): readonly DocumentPath[] {
     if (!isMapping(value)) return []

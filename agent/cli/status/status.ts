@@ -1,5 +1,5 @@
 // Implements `agent status`, which lists the problems of the cluster and suggests fixes. The agent
-// produces the sentences (core/status), and this file formats them.
+// writes the description of each problem (see core/status), and this file formats the descriptions.
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { sanitizeText } from '../../../core/base/text.ts'
@@ -44,7 +44,7 @@ const answerMsMax = 20_000
 
 /**
  * Prints the status, and returns exit code 1 if there is a problem. If no agent responds,
- * `examineMachine` provides the doctor's report for this machine.
+ * `examineMachine` runs the checks of `agent doctor` on this machine instead.
  */
 export async function showStatus(
   { api, flags, io }: CommandContext,
@@ -72,8 +72,8 @@ export async function showStatus(
 }
 
 /**
- * Fetches the overview without services. Throws `not-found` for an older agent, and `timeout` for a
- * hung agent.
+ * Fetches the cluster overview without the list of services. Throws `not-found` if the agent is too
+ * old to provide an overview, and `timeout` if the agent hangs.
  */
 async function readConditions(api: ApiClient): Promise<Overview> {
   const signal = AbortSignal.timeout(answerMsMax)
@@ -108,8 +108,8 @@ function conditionFields(row: ConditionRow): Readonly<Record<string, unknown>> {
 }
 
 /**
- * Formats the headline, each problem with its consequences and advice, and a summary of the
- * doctor's warnings.
+ * Formats the status report. It consists of a headline, the problems with their consequences and
+ * advice, and a summary of the warnings from `agent doctor`.
  */
 export function formatStatus(overview: Overview, io: Pick<CliIo, 'env' | 'stdout'>): string {
   const { Cluster, Conditions, MoreConditions, Nodes } = overview
@@ -133,20 +133,23 @@ export function formatStatus(overview: Overview, io: Pick<CliIo, 'env' | 'stdout
     .join('\n\n')}\n`
 }
 
-/** Returns the lines below a problem: its consequences, the advice and the suggested command. */
+/**
+ * Returns the lines that are printed below a problem: its consequences, the advice and the
+ * suggested command.
+ */
 function below({ Kind, Follows, Help, Command }: ConditionRow): readonly string[] {
   const consequences = Follows.map(({ Message }) => Message)
-  // For a node problem, the advice comes first, because it says that the node rejoins
-  // automatically. The user should read this advice before the consequences, which may name a
-  // command that abandons the node's volumes.
+  // For a node problem, the advice is printed before the consequences. The advice says that the
+  // node rejoins automatically. The user should know this first, because the consequences may
+  // mention a command that abandons the node's volumes.
   const lines =
     Kind === 'node' ? [Help, ...consequences, Command] : [...consequences, Help, Command]
   return lines.filter((line) => line !== undefined)
 }
 
 /**
- * Summarizes the doctor's warnings in one line, because they do not count as problems and rarely
- * change.
+ * Summarizes the warnings from `agent doctor` in one line. One line is enough, because these
+ * warnings do not count as problems and rarely change.
  */
 function warningLines(nodes: readonly NodeRow[]): readonly string[] {
   const names = nodes
@@ -169,16 +172,16 @@ function plain(text: string): string {
 }
 
 /**
- * Prints the problems of these services to stderr. `service ps` uses this because its ERROR column
- * is truncated.
+ * Prints the problems of the given services to stderr. `service ps` calls this function to show the
+ * full messages, because its ERROR column is truncated.
  */
 export async function warnOfTasks(
   { api, io }: Pick<CommandContext, 'api' | 'io'>,
   serviceIds: readonly string[],
 ): Promise<void> {
   const { Conditions = [] } = await readConditions(api).catch((error: unknown) => {
-    // An older agent, Docker or a restrictive proxy may not serve the overview. The task listing
-    // must still succeed in that case.
+    // The request for the cluster overview can fail with an older agent, with Docker or behind a
+    // restrictive proxy. The task listing must still succeed in that case.
     if (error instanceof CodedError) return { Conditions: [] }
     throw error
   })

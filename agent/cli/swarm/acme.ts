@@ -1,6 +1,6 @@
 // Handles the --acme and --acme-eab flags of `init` and `swarm update`. These settings have their
-// own route and are stored outside the cluster's spec. Docker's CLI sends a complete spec without
-// the fields that it does not know, so it would erase settings that were stored in the spec.
+// own API route and are stored outside the cluster's spec. If they were in the spec, Docker's CLI
+// would erase them, because it replaces the whole spec and omits unknown fields.
 
 import { hasCode } from '../../../core/base/error.ts'
 import { validateAcme } from '../../../core/spec/acme.ts'
@@ -16,8 +16,9 @@ export interface AcmeRequest {
 }
 
 /**
- * Builds the request from the flags, or returns undefined if neither flag is set. It validates the
- * values as the cluster would, so that the command fails before it changes anything.
+ * Builds the request from --acme and --acme-eab, or returns undefined if neither flag is set. The
+ * values are validated by the same rules as on a manager, so that an invalid value fails the
+ * command before anything is changed.
  */
 export function acmeRequest({ flags }: Pick<CommandContext, 'flags'>): AcmeRequest | undefined {
   if (!flags.isSet('acme', 'acme-eab')) return undefined
@@ -40,8 +41,8 @@ export async function sendAcme({ api, io }: CommandContext, body: AcmeRequest): 
 }
 
 /**
- * Throws `not-supported` if the agent is too old for the ACME flags. The agent does not need to be
- * part of a cluster.
+ * Throws `not-supported` if the agent is too old for the ACME flags. This check also works on a
+ * node that is not part of a cluster.
  */
 export async function checkAcmeKnown({ api }: CommandContext): Promise<void> {
   try {

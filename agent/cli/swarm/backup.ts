@@ -64,7 +64,7 @@ export async function restoreSwarm({ api, args, flags, io }: CommandContext): Pr
 
 /**
  * Throws if the node is already part of a cluster. This check runs before the user is asked for the
- * key.
+ * backup's encryption key.
  */
 async function checkEmpty(api: ApiClient): Promise<void> {
   const info = await api.get<InfoJson>('/info')

@@ -34,8 +34,8 @@ export async function updateCluster(
     readonly spec: ClusterSpecJson
     readonly rotate?: 'WorkerToken' | 'ManagerToken' | 'ManagerUnlockKey'
     /**
-     * If true, the cluster's key is compromised, so nodes must not trust a new key that is signed
-     * with it.
+     * If true, the current cluster key is compromised. Nodes must then not trust a new key that is
+     * signed with the current key.
      */
     readonly isCompromised?: boolean
   },

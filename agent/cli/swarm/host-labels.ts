@@ -23,8 +23,9 @@ interface HostLabelsJson {
 const path = '/skep/host-labels'
 
 /**
- * Lists the routes and, on a terminal, asks for confirmation, without changing anything. Returns a
- * function that applies the setting. Throws if the setting cannot be applied or the user declines.
+ * Lists the HTTP routes that --host-labels would make public. On a terminal, it also asks for
+ * confirmation. Nothing changes until the caller runs the returned function, which applies the
+ * setting. Throws if the setting cannot be applied or the user declines.
  */
 export async function prepareHostLabels(context: CommandContext): Promise<() => Promise<void>> {
   const { api, flags, io } = context

@@ -153,8 +153,8 @@ function drawRotation(
   const rightRoots = infos.filter((info) => info.TrustRoot === wanted.TrustRoot).length
   write({ id: certs, action: '', current: rightCerts, total, units: 'nodes' })
   const isTurning = rightCerts < total || cluster.RootRotationInProgress === true
-  // The count of nodes with the new root certificate stays at 0 until the new root has issued a
-  // certificate to every node.
+  // The progress bar for the new root certificate shows 0 nodes until every node has a certificate
+  // that the new root issued.
   write({ id: roots, action: ' ', current: isTurning ? 0 : rightRoots, total, units: 'nodes' })
   return !isTurning && rightRoots === total
 }

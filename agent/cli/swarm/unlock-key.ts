@@ -64,7 +64,10 @@ export async function unlockSwarm({ api, io }: CommandContext): Promise<undefine
   return undefined
 }
 
-/** Reads a key from the terminal without an echo, or from a pipe. */
+/**
+ * Reads an encryption key from the terminal or from a pipe. On a terminal, the typed characters are
+ * not shown.
+ */
 export async function askForKey(io: CliIo, question: string): Promise<string> {
   forbidCoreDumps()
   if (!io.stdin.isTty) return (await io.stdin.readLine()).trim()

@@ -9,7 +9,7 @@ import { type InspectedObject, inspectAll } from '../output/inspect.ts'
 
 interface Kind {
   readonly name: string
-  /** The name of the Go type that --format templates report. */
+  /** The Go type name that appears in the error messages of --format templates. */
   readonly type: string
   /** The text that follows the object's name in the API path. */
   readonly suffix?: string
@@ -55,8 +55,8 @@ async function search(api: ApiClient, name: string): Promise<InspectedObject> {
       if (hasCode(error, 'unavailable') && kind.isOfCluster === true && (await isNoManager(api))) {
         throw exitError(`No such object: ${name} (only managers can look up cluster objects)`, 1)
       }
-      // The search continues after an invalid image name, because the same text may be a valid
-      // service name.
+      // If the argument is not a valid image name, the search continues with the other kinds of
+      // object. The same argument may be a valid service name.
       const isNoImage = kind.name === 'image' && hasCode(error, 'bad-request')
       if (!hasCode(error, 'not-found') && !isNoImage) throw error
     }
@@ -65,9 +65,9 @@ async function search(api: ApiClient, name: string): Promise<InspectedObject> {
 }
 
 /**
- * Reports whether the node is not a manager. Status 503 from a lookup does not prove this, because
- * a manager that is locked or has no leader also responds with 503. The function therefore requests
- * /info.
+ * Reports whether the node is not a manager, by requesting /info. HTTP status 503 from an object
+ * lookup is not enough evidence, because a manager also responds with 503 while it is locked or has
+ * no leader.
  */
 async function isNoManager(api: ApiClient): Promise<boolean> {
   const { Swarm: swarm } = await api.get<InfoJson>('/info')

@@ -33,8 +33,8 @@ export function formatVersionLine(): string {
 
 /**
  * Prints the client's version, and the server's version if available. An unreachable daemon is not
- * an error, because the machine may not run a daemon yet. Any other failure is reported after the
- * client's version.
+ * an error, because it is possible that no daemon runs on this machine yet. Any other failure is
+ * reported after the client's version has been printed.
  */
 export async function showVersion({ api, flags, io }: CommandContext): Promise<number> {
   const format = flags.text('format')

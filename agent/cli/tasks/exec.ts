@@ -14,7 +14,10 @@ export async function execInTask(context: CommandContext): Promise<number | unde
   return runExec(context, { find: () => containerOf(context.api, name), command })
 }
 
-/** Returns the container ID of the named task, or of the running task in the named slot. */
+/**
+ * Returns the container ID of the named task. For a replica name such as "web.1", returns the
+ * container ID of that replica's running task.
+ */
 async function containerOf(api: ApiClient, name: string): Promise<string> {
   const task = await findTask(api, name)
   const id = task.Status?.ContainerStatus?.ContainerID
@@ -32,8 +35,8 @@ async function findTask(api: ApiClient, name: string): Promise<TaskJson> {
     if (!hasCode(error, 'not-found')) throw error
   }
   const tasks = await slotTasks(api, name, { isRunningOnly: true })
-  // A slot has two tasks during an update, and also while a new task waits for the node on which
-  // the previous task ran. Prefer the running task.
+  // A replica slot such as "web.1" has two tasks during an update. It also has two while a new task
+  // waits for the node on which the previous task ran. The running task is preferred.
   const isSlot = /\.[^.]+$/.test(name)
   const running = isSlot ? tasks.filter(({ Status }) => Status?.State === 'running') : []
   const found = running.length > 0 ? running : tasks

@@ -1,13 +1,14 @@
-// Finds tasks by the display name that appears in commands such as `service ps`. SERVICE.SLOT
-// selects one slot, and a service name alone selects all slots.
+// Finds tasks by the display name that appears in commands such as `service ps`. A name of the form
+// SERVICE.SLOT, such as "web.1", selects the tasks of one replica. A service name alone selects the
+// tasks of all replicas.
 
 import { hasCode } from '../../../core/base/error.ts'
 import { type ApiClient, formatFilters } from '../api.ts'
 import type { TaskJson } from '../api-json.ts'
 
 /**
- * Returns the matching tasks, or an empty list if the service does not exist. SLOT is a number, or
- * a node ID for a global service.
+ * Returns the tasks that match a name of the form SERVICE or SERVICE.SLOT, or an empty list if the
+ * service does not exist. SLOT is a replica number, or a node ID for a global service.
  */
 export async function slotTasks(
   api: ApiClient,

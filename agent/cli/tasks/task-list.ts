@@ -1,5 +1,6 @@
-// Prints the task list of `service ps`, `node ps` and `ps`. Tasks are grouped by slot, with the
-// newest task first and its predecessors indented below it.
+// Prints the task list of `service ps`, `node ps` and `ps`. Tasks are grouped by replica slot, such
+// as "web.1". In each group, the newest task comes first and its predecessors are indented below
+// it.
 
 import { hasCode } from '../../../core/base/error.ts'
 import type { ApiClient } from '../api.ts'

@@ -58,7 +58,10 @@ export async function showLogs(
 interface LogSource {
   readonly path: string
   readonly isTty: boolean
-  /** The number of digits in the highest slot number. Line prefixes are padded to this width. */
+  /**
+   * The number of digits in the highest replica number. The prefixes of log lines are padded to fit
+   * this many digits.
+   */
   readonly slotWidth: number
 }
 
@@ -94,8 +97,8 @@ async function findTask(api: ApiClient, encoded: string): Promise<TaskJson | und
 }
 
 /**
- * Returns the newest task of a slot that had a container. A newer task without a container has no
- * logs yet.
+ * Finds the tasks of a replica such as "web.1", and returns the newest task that has had a
+ * container. Tasks without a container are skipped, because they have no logs yet.
  */
 async function newestOfSlot(api: ApiClient, name: string): Promise<TaskJson | undefined> {
   const tasks = await slotTasks(api, name, { isRunningOnly: false })
@@ -142,8 +145,8 @@ async function writeLogLine(
   },
 ): Promise<void> {
   const { flags } = entry.context
-  // A log line need not be valid UTF-8. Decoding as latin1 maps each byte to one character, so the
-  // bytes are preserved.
+  // A log line can contain invalid UTF-8. Decoding as latin1 maps each byte to one character, so
+  // the bytes are preserved.
   const line = Buffer.from(entry.line).toString('latin1')
   const hasTime = flags.isOn('timestamps')
   const stamped = hasTime ? cut(line, ' ') : { before: '', after: line, isCut: true }

@@ -31,8 +31,8 @@ export interface Frame {
   /** If true, long lines wrap instead of being truncated. */
   readonly isWhole: boolean
   /**
-   * `selected` and the next field are indexes into `services`. They identify the selected row and
-   * the first row that was visible in the previous frame.
+   * `selected` and `first` are indexes into the list of services. `selected` is the selected row.
+   * `first` is the top row that was visible when the screen was last drawn.
    */
   readonly selected?: number
   readonly first?: number
@@ -42,13 +42,13 @@ interface Column<Name extends string> {
   readonly name: Name
   readonly heading: string
   /**
-   * The minimum width of the column, including the gap. A minimum width keeps the columns from
-   * shifting when values change.
+   * The minimum width of the column, including the gap between columns. A minimum width keeps the
+   * columns from shifting when values change.
    */
   readonly widthMin: number
   /**
-   * The column with the lowest priority is dropped first if space is short. A column without a
-   * priority is never dropped.
+   * The column's priority. If the terminal is too narrow, the column with the lowest priority is
+   * dropped first. A column without a priority is never dropped.
    */
   readonly need?: number
 }
@@ -79,16 +79,17 @@ const detailColumns: readonly ServiceColumn[] = ['node', 'network', 'block']
 const gap = 2
 const nameWidthMax = 40
 /**
- * Names and notes are not truncated below these widths while an optional column can still be
- * dropped.
+ * The minimum widths of a row's name and note. In a narrow terminal, all optional columns are
+ * dropped before a name or note is truncated further.
  */
 const [nameWidthMin, noteWidthMin] = [20, 14]
 /**
- * Long names are truncated to give notes up to `noteWidthWanted` characters. After all optional
- * columns have been dropped, names may be truncated further, down to `nameWidthLeast`.
+ * Long names are truncated to make room for the note at the end of a row, up to `noteWidthWanted`
+ * characters. If the row is still too wide without its optional columns, names are truncated
+ * further, down to `nameWidthLeast` characters.
  */
 const [noteWidthWanted, nameWidthLeast] = [40, 10]
-/** The maximum width of a note if the output is not a terminal. */
+/** The maximum width of the note at the end of a row if the output is not a terminal. */
 const noteWidthMax = 60
 const titleWidthMin = 84
 
@@ -102,11 +103,13 @@ export function layOut(scene: TopData, frame: Frame): { lines: readonly Line[]; 
   )
   const [heading = { text: '' }, ...table] = tableOf(columns, services, frame)
   const title = fitted(titleOf(scene, frame))
-  // The services may use up to two thirds of the height.
+  // The service table is allowed to use up to two thirds of the terminal's height. The node table
+  // gets the rest.
   const nodesRoom = rows - title.length - 4 - Math.min(table.length, Math.ceil((rows * 2) / 3) - 4)
   let room = rows === Infinity ? rows : nodesRoom
   let nodes = fitted(nodeTable(frame, room))
-  // With wrapping enabled, a node may occupy several lines.
+  // If long lines wrap, one node's row can occupy several lines. Rows are therefore removed until
+  // the node table fits.
   while (nodes.length > Math.max(0, nodesRoom + 1)) nodes = fitted(nodeTable(frame, --room))
   const gaps = (lines: readonly Line[]): readonly Line[] =>
     lines.length === 0 ? [] : [...lines, { text: '' }]
@@ -245,8 +248,8 @@ function tableOf<Name extends string>(
     )
     return { ...column, width: Math.max(column.widthMin, Math.min(widthMax, widest) + gap) }
   })
-  // A note that is shown in place of a row's cells uses the space of those cells, so the note needs
-  // no extra width.
+  // Some rows show a text note instead of their cells. Such a note uses the space of the missing
+  // cells, so it needs no extra width.
   const hasNote = rows.some(
     ({ cells, note }) => note !== '' && all.every(({ name }) => name in cells),
   )
@@ -290,7 +293,10 @@ function windowOf(
   view: Pick<Frame, 'first' | 'selected'> & { readonly room: number },
 ): { readonly first: number; readonly count: number } {
   const { room, selected = 0 } = view
-  /** Returns the first row of the largest window that ends with row `last`. */
+  /**
+   * Returns the index of the top visible row when row `last` is at the bottom and as many rows as
+   * possible are shown.
+   */
   const reaching = (last: number): number => {
     let [first, height] = [last, rows[last]?.length ?? 0]
     for (; first > 0 && height + (rows[first - 1]?.length ?? 0) <= room; first--) {

@@ -8,14 +8,14 @@ import type { NodeUsage, Usage, UsageSnapshot } from '../../../core/usage/usage.
 import type { Colour } from '../output/colour.ts'
 import { capitalize } from '../output/list.ts'
 
-/** The data for one frame. */
+/** The data that is needed to draw the screen once. */
 export interface TopData {
   readonly overview: Overview
   /** The resource usage, which is undefined until the first report arrives. */
   readonly usage: UsageSnapshot | undefined
   /**
-   * The IDs of the services named on the command line. If empty, all services are shown without
-   * their tasks.
+   * The IDs of the services named on the command line. If the list is empty, all services are
+   * shown, but their tasks are not.
    */
   readonly named: readonly string[]
   /** The current time on the cluster's clock. */
@@ -98,8 +98,8 @@ export function serviceLines(
     })
   const weight = ({ usage, rank }: (typeof all)[number]): readonly [number, number] => {
     const { Cpu = -1, Memory = -1, Connections = -1 } = usage
-    // Sorting uses the displayed precision, so that rows do not swap places because of invisible
-    // differences.
+    // Rows are sorted by the rounded value that is displayed, so that they do not swap places
+    // because of invisible differences.
     const cpu = Math.round(Cpu * 100)
     const amount = { trouble: cpu, cpu, memory: Memory, connections: Connections, name: 0 }[order]
     return [order === 'trouble' ? rank : 0, amount]
@@ -145,8 +145,8 @@ function problemsOf({ Conditions }: Overview): ReadonlyMap<string, Remark> {
       if (ServiceID === undefined || troubles.has(ServiceID)) continue
       const isOwn = Kind === 'task-fails' || Kind === 'task-waits' || Kind === 'update'
       const rest = Message.slice(Subject.length).replace(/^:? (has |is )?|\.$/g, '')
-      // An older agent writes "waits for it" instead of naming the node, so the node's name is
-      // inserted here.
+      // An older agent sends the message "waits for it", where "it" is a node. That word is
+      // replaced with the node's name here.
       const note = isOwn
         ? rest.replace(/^waits for it\b/, () => `waits for ${cause.Subject}`)
         : Message
@@ -158,8 +158,8 @@ function problemsOf({ Conditions }: Overview): ReadonlyMap<string, Remark> {
 }
 
 /**
- * Returns the note for a service without a problem, such as the progress of an update or a recent
- * error.
+ * Returns the note to show next to a service that has no current problem. The note describes, for
+ * example, the progress of an update or a recent error.
  */
 function remarkOf({ Update, Tasks, Completed }: ServiceWithTasks): Remark {
   if (Update?.State === 'updating' || Update?.State === 'rollback_started') {

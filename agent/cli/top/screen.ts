@@ -30,8 +30,8 @@ export interface ScreenOptions {
 }
 
 /**
- * Switches to the alternate screen, hides the cursor and disables wrapping, so that an unexpectedly
- * wide character cannot shift later lines.
+ * The escape sequences that switch to the terminal's alternate screen, hide the cursor and disable
+ * line wrapping. Without wrapping, an unexpectedly wide character cannot shift later lines.
  */
 const takeOver = '\x1b[?1049h\x1b[?25l\x1b[?7l'
 const giveBack = '\x1b[?7h\x1b[?25h\x1b[?1049l'
@@ -42,12 +42,15 @@ const keyPattern = new RegExp(`${escapeKey}(?:\\[[\\d;]*[@-~]|O.)|.`, 'gsu')
 /** The size that is assumed if the terminal does not report one. */
 const sizeDefault = { columns: 80, rows: 24 }
 const filterCharactersMax = 64
-/** Changes within this interval are drawn together. */
+/**
+ * The delay before the screen is redrawn. All changes that arrive during the delay are drawn
+ * together.
+ */
 const drawDelayMs = 20
 
 /**
- * Maps each key, without its escape character, to the number of rows by which it moves the
- * selection.
+ * Maps each keyboard key to the number of rows by which it moves the selection. Escape sequences
+ * are listed without their leading ESC character.
  */
 const moves: Readonly<Record<string, number>> = {
   k: -1,
@@ -101,7 +104,7 @@ class Screen {
   readonly #ended = Promise.withResolvers<void>()
   #isEnded = false
   #overview: Overview
-  /** The local time at which the overview was received. */
+  /** The time at which the cluster overview was received, according to this machine's clock. */
   #overviewAtMs: number
   #usage: UsageSnapshot | undefined
   #order: Order = 'trouble'
@@ -178,7 +181,7 @@ class Screen {
 
   #pressInTables(key: string): void {
     if (key === 'q') this.end()
-    // The output of a template has no selectable rows.
+    // With a --format template, the screen has no selectable rows.
     if (this.#options.format !== '') return
     const lines = this.#services()
     const at = this.#placeIn(lines)
@@ -194,7 +197,7 @@ class Screen {
     }
   }
 
-  /** Schedules a redraw. A slow terminal skips intermediate frames. */
+  /** Schedules a redraw. If the terminal is slow, intermediate redraws are skipped. */
   #changed(): void {
     if (this.#isDrawDue) return
     this.#isDrawDue = true

@@ -1,6 +1,6 @@
-// Implements `agent top`, which shows the resource usage of nodes and services. It combines the
-// agent's overview and usage responses, and either prints them once or follows them on an
-// interactive screen (screen.ts).
+// Implements `agent top`, which shows the resource usage of nodes and services. It combines two
+// responses of the agent: the cluster overview and the resource usage. The result is either printed
+// once or updated continuously on an interactive screen (see screen.ts).
 
 import { CodedError } from '../../../core/base/error.ts'
 import { applyChange, type Overview, type OverviewChange } from '../../../core/status/overview.ts'
@@ -72,7 +72,10 @@ function printOnce(
   }
 }
 
-/** Returns the overview ID of a service, given its name, its ID or an ID prefix. */
+/**
+ * Finds a service in the cluster overview by its name, ID or ID prefix. Returns the ID that the
+ * overview uses for the service.
+ */
 function findService({ Services, Cluster }: Overview, reference: string): string {
   const exact = Services.find(({ Name }) => Name === reference)
   const isMeant = (id: string): boolean => id.startsWith(reference) || reference.startsWith(id)
@@ -85,7 +88,10 @@ function findService({ Services, Cluster }: Overview, reference: string): string
   throw exitError(`no such service${where}: ${reference}`, 1)
 }
 
-/** Returns the lines of an endless response. Throws `unavailable` if the response ends. */
+/**
+ * Returns the lines of a streaming response that is expected to stay open. Throws `unavailable` if
+ * the response ends.
+ */
 async function follow<T>(
   api: ApiClient,
   { path, signal }: { readonly path: string; readonly signal: AbortSignal },
@@ -104,8 +110,8 @@ async function follow<T>(
 }
 
 /**
- * Explains the error from an older agent, which forwards unknown routes to its engine and returns
- * "page not found".
+ * Replaces the "page not found" error of an older agent with an explanation. That error comes from
+ * the container engine, to which the agent forwards unknown API routes.
  */
 async function explained<T>(answer: Promise<T>): Promise<T> {
   try {

@@ -9,13 +9,14 @@ import type { Clock } from '../../base/clock.ts'
 
 export interface Access {
   /**
-   * Returns the secret of a new link. If `userId` is given, only a browser run by that local user
-   * can use the link.
+   * Creates a one-time login link and returns its secret. If `userId` is given, only a browser run
+   * by that local user can use the link.
    */
   readonly makeLink: (userId?: number) => string
   /**
-   * Exchanges the secret of a link for a key. Throws `unauthenticated` for an invalid link. Throws
-   * `resource-exhausted` if too many browsers are connected, in which case the link remains valid.
+   * Exchanges the secret of a one-time login link for a session key. Throws `unauthenticated` for
+   * an invalid link. Throws `resource-exhausted` if too many browsers are connected, in which case
+   * the link remains valid.
    */
   readonly redeemLink: (
     secret: string,
@@ -23,7 +24,7 @@ export interface Access {
   ) => Promise<string>
   /**
    * Registers the start of a request, and returns a function to call when the request finishes.
-   * Throws `unauthenticated` for an unknown key.
+   * Throws `unauthenticated` for an unknown session key.
    */
   readonly enter: (key: string) => () => void
 }
@@ -43,12 +44,12 @@ const secretBytes = 12
 const keyBytes = 32
 
 /**
- * Creates the access control. `remedy` explains how to get a new link, and is appended to every
- * authentication error.
+ * Creates the access control of the web UI. `remedy` explains how to get a new login link, and is
+ * appended to every authentication error.
  */
 export function createAccess(clock: Pick<Clock, 'bootMs' | 'randomBytes'>, remedy: string): Access {
   let links: readonly Link[] = []
-  /** The browsers that have a key, ordered from the least to the most recently active. */
+  /** The browsers that have a session key, ordered from the least to the most recently active. */
   let browsers: readonly Browser[] = []
   const draw = (count: number): string =>
     Buffer.from(clock.randomBytes(count)).toString('base64url')
@@ -56,9 +57,9 @@ export function createAccess(clock: Pick<Clock, 'bootMs' | 'randomBytes'>, remed
     links.find((link) => isSame(link.secret, secret) && clock.bootMs() < link.endMs)
 
   /**
-   * If the limit is reached, evicts the browser that has been idle the longest. Eviction is needed
-   * because the server cannot tell when a browser was closed, so closed browsers still count
-   * towards the limit.
+   * Evicts the browser that has been idle the longest if the maximum number of browsers is reached.
+   * The server cannot tell when a browser was closed, so without eviction closed browsers would
+   * count towards the maximum forever.
    */
   const evictIdleBrowser = (): void => {
     if (browsers.length < limits.uiBrowsersMax) return
@@ -78,7 +79,7 @@ export function createAccess(clock: Pick<Clock, 'bootMs' | 'randomBytes'>, remed
     },
     redeemLink: async (secret, askUserId) => {
       const userId = findLink(secret)?.userId === undefined ? undefined : await askUserId()
-      // Look up the link again, because another request may have used it during the await.
+      // Look up the one-time link again, because another request may have used it during the await.
       const link = findLink(secret)
       if (link === undefined || link.userId !== userId) {
         const why = `this link has already been used or is more than ${limits.uiLinkMs / 60_000} minutes old`

@@ -1,5 +1,5 @@
-// Validates and runs the five commands that the web UI may request. They run in this process, as if
-// the user had typed them.
+// Validates and runs the five CLI commands that the web UI is allowed to request. They run in this
+// process, as if the user had typed them.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { type Action, type RunLine, wordsOf } from '../../ui/protocol.ts'

@@ -18,9 +18,9 @@ export interface AgentConnection {
   /** Creates a separate client, which the caller must close. */
   readonly connect: () => ApiClient
   /**
-   * Resolves when the agent responds to a ping. Await this before using a client. Concurrent
-   * callers share one attempt, because otherwise each of them would open its own ssh session after
-   * a disconnect.
+   * Resolves when the agent responds to a ping. Await this before using an API client. Concurrent
+   * callers share one ping, because otherwise each caller would open its own ssh session after a
+   * disconnect.
    */
   readonly reached: () => Promise<void>
   readonly close: () => Promise<void>

@@ -1,6 +1,6 @@
-// Reads the lists of schedules, stacks, volumes and domains for the web UI. Only explicitly named
-// fields are copied, so that no credentials reach the browser. The agent's responses also contain
-// environment variables, labels and volume driver options, which can hold credentials.
+// Reads the lists of schedules, stacks, volumes and domains for the web UI. The agent's responses
+// contain environment variables, labels and volume driver options, which can hold credentials. To
+// keep credentials from reaching the browser, only explicitly named fields are copied.
 
 import { defined } from '../../../core/base/defined.ts'
 import { namespaceLabel } from '../../../core/compose/stack-json.ts'

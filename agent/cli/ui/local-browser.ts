@@ -1,6 +1,6 @@
-// Opens the web UI in a browser on this machine. The link is passed on a command line, which every
-// local user can read. To keep other users out, the link works only on a connection that belongs to
-// the current user, according to the kernel.
+// Opens the web UI in a browser on this machine. The login link is passed on the browser's command
+// line, which every local user can read. To keep other users out, the server accepts the link only
+// on a TCP connection that the current user owns. The kernel reports the owner of each connection.
 
 import { readFile } from 'node:fs/promises'
 import type { Socket } from 'node:net'
@@ -40,8 +40,8 @@ export async function userIdOf({
   const end = (port: number): string =>
     `0100007F:${port.toString(16).toUpperCase().padStart(4, '0')}`
   const table = await readFile('/proc/net/tcp', 'latin1').catch(() => '')
-  // Only state 01 (established) is accepted, because the kernel lists a closed socket as owned by
-  // root.
+  // Only sockets in state 01 (established) are accepted. The owner of a closed socket is
+  // unreliable, because the kernel always lists it as root.
   const row = new RegExp(` ${end(remotePort)} ${end(localPort)} 01(?: +\\S+){3} +(\\d+) `)
   const userId = row.exec(table)?.[1]
   return userId === undefined ? undefined : Number(userId)

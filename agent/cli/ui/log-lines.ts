@@ -53,7 +53,7 @@ export async function openLog(
 }
 
 type Writer = Pick<LogLine, 'task' | 'node'>
-/** Returns the log entries that the given chunk completes. */
+/** Takes the next chunk of a log stream, and returns the log entries that are now complete. */
 type Cut = (chunk: Uint8Array) => Iterable<LogFrame>
 
 async function* linesOf(
@@ -88,8 +88,8 @@ function framedEntries(): Cut {
 }
 
 /**
- * Splits the log of a service with a TTY into entries at each newline, because such a log has no
- * frames.
+ * Splits the log of a service with a TTY into entries at each newline. Unlike other logs, such a
+ * log has no frame headers that separate the entries.
  */
 function terminalEntries(): Cut {
   let begun = Buffer.alloc(0)
@@ -111,7 +111,8 @@ function writerNames(api: ApiClient, service: string): (taskId: string) => Promi
       const { Slot = 0, NodeID = '' } = await api.get<TaskJson>(`/tasks/${taskId}`)
       return { task: Slot === 0 ? service : `${service}.${Slot}`, node: await nodes.node(NodeID) }
     } catch (error) {
-      // The last lines of a task can arrive after the task has been removed.
+      // The task may no longer exist, because its last log lines can arrive after it has been
+      // removed.
       if (hasCode(error, 'not-found')) return { task: service, node: '' }
       throw error
     }

@@ -32,7 +32,8 @@ export interface RouteOptions {
   readonly machine: string
   readonly canRun: boolean
   /**
-   * Called when a tab becomes visible. Returns a function to call when the tab is hidden or closed.
+   * Called when a browser tab with the web UI becomes visible. Returns a function to call when the
+   * tab is hidden or closed.
    */
   readonly onSeen: () => () => void
 }
@@ -94,8 +95,8 @@ async function history(call: PageCall, { line }: RouteOptions): Promise<void> {
 
 async function ports(call: PageCall, { line }: RouteOptions): Promise<void> {
   const service = requiredService(call)
-  // Only the port counters are forwarded, because the rest of the response includes the service's
-  // environment variables.
+  // Only the statistics of the published ports are sent to the browser, because the rest of the
+  // response includes the service's environment variables.
   const { Ingress = { Ports: [] } } = await ask<{ readonly Ingress?: PortStats }>(call, line, {
     path: `/services/${service}`,
     query: { ingress: 'true' },

@@ -20,7 +20,7 @@ export interface PageFile {
 }
 
 export interface PageRoute {
-  /** True if the route does not require a key. */
+  /** True if the route can be used without a session key. */
   readonly isOpen?: boolean
   readonly atOnceMax: number
   /** Handles the request. Throws a CodedError to reject it. */
@@ -37,7 +37,8 @@ export interface PageCall {
   readonly sendJson: (value: unknown) => void
   /**
    * Starts a response of JSON lines, and returns a function that sends one line. That function
-   * resolves when the browser can accept more. `last` is sent if the server closes.
+   * resolves when the browser can accept more data. If the server shuts down, `last` is sent as the
+   * final line.
    */
   readonly beginLines: <Line>(last?: Line) => (line: Line) => Promise<void>
 }
@@ -220,7 +221,8 @@ async function readJson(request: IncomingMessage): Promise<Readonly<Record<strin
 }
 
 function beginLines(response: ServerResponse): (line: unknown) => Promise<void> {
-  // The connection is not reused, so a closing server does not have to wait for it to become idle.
+  // `Connection: close` ends the connection together with this response. When the server shuts
+  // down, it then does not have to wait for the connection to become idle.
   response.writeHead(200, { 'Content-Type': 'application/x-ndjson', Connection: 'close' })
   let waiting: Promise<void> | undefined
   return async (line) => {

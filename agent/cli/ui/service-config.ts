@@ -28,8 +28,8 @@ import type {
 export type Get = <T>(path: string, query?: Query) => Promise<T>
 
 /**
- * A failed task counts as the cause of a rollback only if the task failed within this time of the
- * start of the rollback.
+ * The maximum time between a task's failure and the start of a rollback. A failure outside this
+ * window does not count as the cause of the rollback.
  */
 const causeWindowMs = 60_000
 
@@ -144,7 +144,10 @@ function describeResources(
   ]
 }
 
-/** Uses binary units, so that a limit of "512M" is shown with the number that the user wrote. */
+/**
+ * Formats a size in binary units (powers of 1024), so that a limit that the user wrote as "512M" is
+ * also shown as 512.
+ */
 function formatBinarySize(bytes: number): string {
   const [size, unit] = bytes >= 2 ** 30 ? [bytes / 2 ** 30, 'GiB'] : [bytes / 2 ** 20, 'MiB']
   return `${Number(size.toFixed(2))} ${unit}`
@@ -179,7 +182,7 @@ function describeRestart(policy: RestartPolicyJson | undefined, isJob: boolean):
   const { Condition = defaults.condition, Delay = defaults.delayNs } = policy ?? {}
   const { MaxAttempts, Window } = policy ?? {}
   if (Condition === 'none') return 'Never'
-  // A job's task that has completed is never restarted, whatever the condition is.
+  // A completed task of a job is never restarted, regardless of the restart condition.
   const when = Condition === 'any' && !isJob ? 'Always' : 'On failure'
   const attempts = MaxAttempts ? `, at most ${formatCount(MaxAttempts, 'time')}` : ''
   const window = MaxAttempts && Window ? ` in ${formatDuration(Window)}` : ''

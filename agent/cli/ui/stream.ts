@@ -25,15 +25,21 @@ export interface StreamOptions {
   readonly signal: AbortSignal
 }
 
-/** Opens a source, and resolves with its lines once the agent has responded. */
+/**
+ * Opens one of the agent's streams, and resolves with the stream's lines once the agent has
+ * responded.
+ */
 type Open = (api: ApiClient, signal: AbortSignal) => Promise<AsyncIterable<StreamLine>>
 
-/** The delays between attempts to reconnect a source. The last delay is repeated. */
+/**
+ * The delays between attempts to reopen a stream from the agent. The last delay is used for all
+ * further attempts.
+ */
 const pausesMs = [250, 500, 1_000, 2_000]
 
 /**
- * The timeout for the overview stream. Even when nothing changes, the agent sends more than two
- * lines in this time.
+ * The overview stream times out if no line arrives for this long. A working agent sends more than
+ * two lines in this time, even when nothing changes.
  */
 const silenceMsMax = 45_000
 
@@ -96,8 +102,8 @@ async function follow(
     const api = line.connect()
     let failure: string | undefined
     /**
-     * Starts a timeout for the overview stream. A hung agent does not close its connections, so the
-     * web UI would otherwise show old data as current.
+     * Starts a timeout for the overview stream. The timeout is needed because a hung agent does not
+     * close its connections. Without it, the web UI would show old data as if it were current.
      */
     const watchSilence = (): (() => void) => {
       if (source !== 'overview') return () => undefined
@@ -116,7 +122,7 @@ async function follow(
       await send({ type: 'begun', source })
       for await (const one of lines) {
         tries = 0
-        // Time spent waiting for the browser does not count towards the agent's timeout.
+        // The timeout for the agent's next line is suspended while this code waits for the browser.
         unwatch()
         await send(one)
         unwatch = watchSilence()

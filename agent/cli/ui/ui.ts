@@ -1,6 +1,6 @@
-// Implements `agent ui`, which serves the web UI to browsers that have a link. It runs until its
-// terminal closes or no tab has been visible for an hour. It is an API client like the other
-// commands, so the daemon needs no web port, sessions or static files.
+// Implements `agent ui`, which serves the web UI to browsers that have a login link. The command
+// runs until its terminal closes or no browser tab has been visible for an hour. It is an API
+// client like the other commands, so the daemon needs no web port, sessions or static files.
 
 import { hostname } from 'node:os'
 import { Writable } from 'node:stream'
@@ -75,8 +75,8 @@ export function readAddress(flags: Pick<FlagValues, 'text' | 'isSet'>): HostPort
 }
 
 /**
- * Checks that the agent is reachable and supports the web UI, so that these errors appear in the
- * terminal at startup.
+ * Checks that the agent is reachable and supports the web UI. The check runs at startup, so that a
+ * failure is reported in the terminal.
  */
 async function checkAgent(line: AgentConnection): Promise<void> {
   try {
@@ -217,8 +217,8 @@ function readTerminal(
       done()
     },
   })
-  // `ssh HOST agent ui` has no terminal that could send a signal, so end of input is the only sign
-  // that ssh has exited.
+  // When the command is run as `ssh HOST agent ui`, it has no terminal and gets no signal when ssh
+  // exits. The end of standard input is then the only sign that ssh has exited.
   const isSshCommand = env['SSH_CONNECTION'] !== undefined && env['SSH_TTY'] === undefined
   if (stdin.isTty || isSshCommand) typed.on('finish', onEnd)
   return stdin.pipe(typed)

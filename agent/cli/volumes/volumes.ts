@@ -53,15 +53,16 @@ async function nodeQuery({ api, flags }: CommandContext): Promise<Query> {
     const node = await api.get<NodeJson>(`/nodes/${encodeURIComponent(reference)}`)
     return { node: node.ID }
   } catch (error) {
-    // Managers may still track volumes of a removed node under its ID.
+    // The node may have been removed from the cluster. Its ID is still accepted, because the
+    // managers can still have records of its volumes.
     if (isId(name) && hasCode(error, 'not-found')) return { node: name }
     throw error
   }
 }
 
 function warnOfUnreachableNodes({ io }: CommandContext, { Missed = [] }: MissedJson): void {
-  // Duplicates are removed because a machine that has rejoined also appears under its former node
-  // IDs.
+  // Duplicate warnings are removed. They occur because a machine that has rejoined the cluster is
+  // also listed under its former node IDs.
   const texts = Missed.map(
     ({ Hostname, Reason }) => `Volumes on ${Hostname} are not included: ${Reason}`,
   )
@@ -88,7 +89,8 @@ export async function listVolumes(context: CommandContext): Promise<undefined> {
   const isQuiet = flags.isOn('quiet') && flags.text('format') === ''
   const format = listFormat(volumeForm, { format: flags.text('format'), isQuiet: false })
   const usual = format === volumeForm.table && hasSizes ? sizesTable : format
-  // Quiet output lists each name only once, because it is used as the input of other commands.
+  // With --quiet, a volume name that exists on several nodes is printed only once, because the
+  // output is used as the input of other commands.
   const isFirst = ({ Name }: VolumeJson, at: number): boolean => volumes[at - 1]?.Name !== Name
   writeList(io.stdout, {
     form: volumeForm,

@@ -30,8 +30,8 @@ export interface EngineRequest {
   readonly source?: AsyncIterable<Uint8Array>
   readonly headers?: Readonly<Record<string, string>>
   /**
-   * Set this if a field of the request needs an API version above `dockerVersionMax`. The version
-   * is used only if the engine supports it.
+   * The API version for this request. Set it if a field of the request needs a version above
+   * `dockerVersionMax`. The version is used only if the engine supports it.
    */
   readonly version?: string
 }
@@ -44,9 +44,12 @@ export interface EngineStream {
 
 const quickConnectionsMax = 4
 const slowConnectionsMax = 512
-/** If a quick call gets no response within this time, the engine is assumed to be stuck. */
+/**
+ * The timeout for requests that should be quick, such as inspect and list. If it expires, the
+ * Docker engine is assumed to be stuck.
+ */
 const quickTimeoutMs = 120_000
-/** The largest accepted response. A list of thousands of containers takes about 10 MB. */
+/** The maximum size of a response. A list of thousands of containers takes about 10 MB. */
 const answerBytesMax = 64 * 1024 * 1024
 /** Docker's error messages are short, so only this much of an error response is read. */
 const errorBytesMax = 64 * 1024
@@ -69,8 +72,8 @@ export class DockerClient {
   #opened: Promise<Opened> | undefined
   #engineVersion: string | undefined
   /**
-   * The oldest API version that the engine accepts. It is queried only if it could be above
-   * `dockerVersionMax`.
+   * The oldest API version that the engine accepts. It is queried only if the engine's newest
+   * version is above `dockerVersionMax`, which is the version that this client normally uses.
    */
   #engineVersionMin: string | undefined
   #setup: JsonRecord | undefined
@@ -80,7 +83,10 @@ export class DockerClient {
     this.socketPath = socketPath
   }
 
-  /** Makes a quick call. Returns the parsed JSON, or undefined if the response is empty. */
+  /**
+   * Sends a request that is expected to finish quickly, such as inspect or list. Returns the parsed
+   * JSON, or undefined if the response is empty.
+   */
   async call(request: EngineRequest, signal: AbortSignal): Promise<unknown> {
     return await this.#readJson(await this.#send('quick', request, signal), request, signal)
   }

@@ -61,9 +61,9 @@ export function createRequestOf(
 
 /**
  * Makes Docker's resolver forward DNS queries to the agent at the gateway address, unless the
- * config names other DNS servers. Queries take this route until the agent serves DNS inside the
- * container. Only one server is listed, so that the resolver does not try another server after a
- * "name not found" response.
+ * container's config names other DNS servers. This forwarding is used until the agent has started
+ * to serve DNS inside the container. Only one server is listed, so that the resolver does not try
+ * another server after a "name not found" response.
  */
 function networkSettings({ endpoints }: ContainerContext): JsonRecord {
   const gateway = endpoints.find((endpoint) => endpoint.gateway !== undefined)?.gateway
@@ -71,8 +71,8 @@ function networkSettings({ endpoints }: ContainerContext): JsonRecord {
 }
 
 /**
- * Formats the endpoints that the engine accepts at creation. Older engines expect the MAC address
- * at the top level of the request.
+ * Formats the network endpoints that the engine accepts in the request that creates a container.
+ * Older engines expect the MAC address at the top level of the request.
  */
 function networkingOf({ endpoints, engineVersion }: ContainerContext): JsonRecord {
   const [first] = endpoints

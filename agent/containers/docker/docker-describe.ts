@@ -60,9 +60,9 @@ function compare(left: string, right: string): number {
 }
 
 /**
- * Returns the host user and group that root in a container maps to, or undefined without
- * userns-remap. GET /info reveals the IDs only in the name of Docker's data directory, such as
- * /var/lib/docker/100000.100000.
+ * Returns the user ID and group ID that a container's root user has on the host, or undefined if
+ * Docker's userns-remap is disabled. GET /info reveals these IDs only in the name of Docker's data
+ * directory, such as /var/lib/docker/100000.100000.
  */
 export function containerRootOf(info: unknown): ContainerRoot | undefined {
   const { SecurityOptions, DockerRootDir } = record(info)

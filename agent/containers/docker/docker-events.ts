@@ -62,7 +62,8 @@ export class EngineEvents {
 
   /**
    * Registers a listener and returns a function that removes it. The first event is always
-   * `connected` or `lost`, and is delivered immediately if the state is known.
+   * `connected` or `lost`. That event is delivered immediately if the state of the connection to
+   * Docker is already known.
    */
   listen(listener: EngineListener): () => void {
     this.#listeners.add(listener)
@@ -98,8 +99,8 @@ export class EngineEvents {
   }
 
   async #open(signal: AbortSignal): Promise<AsyncIterable<Uint8Array>> {
-    // Docker sends its response shortly before it subscribes the client to events. The `since`
-    // parameter makes Docker also send the events from that short gap.
+    // Docker sends the response headers shortly before it subscribes the client to events, so
+    // events in between could be missed. The `since` parameter makes Docker send those events too.
     const since = seconds(this.#clock.nowMs())
     // The engine may have been upgraded or reconfigured while the stream was down.
     if (this.#state !== 'up') this.#client.forgetEngine()

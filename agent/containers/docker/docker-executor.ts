@@ -71,7 +71,10 @@ const startsMax = 3
 const removalsMax = 4
 /** The limit on concurrent inspect requests. */
 const inspectsMax = 4
-/** How many events a reader of `watch` may fall behind before it must list the containers again. */
+/**
+ * The maximum number of unread events for a reader of `watch`. A reader that falls further behind
+ * must list the containers again.
+ */
 const watchEventsMax = 4_096
 
 /**
@@ -138,8 +141,8 @@ class DockerExecutor {
 
   async #prepare(task: Task, signal: AbortSignal): Promise<{ containerId: string }> {
     const adopted = await this.#adopt(task, signal)
-    // An existing container with several networks is recreated, because an earlier attempt may have
-    // stopped before all networks were connected.
+    // An existing container that has several networks and has never been started is recreated. An
+    // earlier attempt to create it may have been interrupted before all networks were connected.
     const isWhole = adopted?.state !== 'created' || task.networks.length < 2
     if (adopted !== undefined && isWhole) {
       if (adopted.state === 'created') await this.#awaitSwarmContainers(task, signal)
@@ -153,8 +156,8 @@ class DockerExecutor {
     const request = createRequestOf(config, { engineVersion, endpoints })
     const { failure, name } = await this.#images.ensure(task, signal)
     const named = name === undefined ? request : withImage(request, name)
-    // Volumes are created after the pull, because an unused volume might be removed during a long
-    // pull.
+    // Volumes are created only after the image has been pulled. A volume that was created earlier
+    // would be unused during a long pull, and might be removed.
     const volumes = await this.#volumes.place(task, signal)
     const containerId = await this.#starts.run(() => this.#create(task, named, failure), signal)
     this.#containerIds.set(task.id, containerId)
@@ -166,8 +169,9 @@ class DockerExecutor {
       }
       signal.throwIfAborted()
     } catch (error) {
-      // The create request itself is never aborted, because Docker could still create the container
-      // and nothing would remove it. After an abort, the container is removed here instead.
+      // The request that creates the container is never aborted, because Docker could still create
+      // the container and nothing would remove it. If the caller aborts, the request is allowed to
+      // finish and the container is removed here.
       await this.#remove(task.id, neverAborted)
       await this.#volumes.undo(volumes, neverAborted)
       throw error
@@ -190,7 +194,10 @@ class DockerExecutor {
     }
   }
 
-  /** Returns the container's overlay endpoints. Their helper networks must already exist. */
+  /**
+   * Returns the container's endpoints on overlay networks. The Docker networks that represent those
+   * overlays must already exist.
+   */
   async #endpointsOf(
     { endpoints, ports }: ContainerConfig,
     signal: AbortSignal,
@@ -240,8 +247,8 @@ class DockerExecutor {
   }
 
   /**
-   * Returns the container that has the task's name, if any. Throws `conflict` if that container
-   * does not belong to the task.
+   * Returns the container that has the task's name, if any. Throws `conflict` if the labels of that
+   * container name another task or node.
    */
   async #adopt(task: Task, signal: AbortSignal): Promise<InspectedContainer | undefined> {
     const name = taskName(task)
@@ -291,8 +298,8 @@ class DockerExecutor {
     // Start the container only if it has never run. Docker would restart an exited container, but a
     // task must run only once.
     if (before.state !== 'created') return startedOf(before, this.#overlayOf)
-    // The machine may have rebooted since `prepare`. A reboot clears the files in memory and may
-    // leave disks unmounted.
+    // The task's secrets and configs are written again, because the machine may have rebooted since
+    // `prepare` ran. A reboot clears in-memory files and can leave disks unmounted.
     await this.#placeFiles(task, signal)
     await this.#volumes.place(task, signal)
     await this.#starts.run(async () => {
@@ -319,8 +326,8 @@ class DockerExecutor {
   }
 
   /**
-   * Stops only the containers of tasks. Docker shuts down after the agent, and then stops the
-   * standalone containers.
+   * Stops only the containers that belong to tasks. Docker stops the other containers itself when
+   * it shuts down, which happens after the agent has stopped.
    */
   async #stopAll(signal: AbortSignal): Promise<void> {
     const found = await this.#list(signal)
@@ -349,7 +356,8 @@ class DockerExecutor {
         signal,
       )
     } catch (error) {
-      // A conflict means that an earlier, aborted call is still removing the container.
+      // A `conflict` error means that Docker is still removing the container for an earlier call
+      // that was aborted.
       if (!hasCode(error, 'conflict')) throw error
       await this.#client.slowCall(
         { method: 'POST', path: `/containers/${id}/wait`, query: { condition: 'removed' } },
@@ -536,7 +544,10 @@ function missing(taskId: TaskId): CodedError {
   return new CodedError('not-found', `task ${taskId} has no container on this node`)
 }
 
-/** Returns the request with the image replaced by its local name. */
+/**
+ * Returns the request with its image reference replaced by the name that the image has on this
+ * node.
+ */
 function withImage(request: ContainerRequest, name: string): ContainerRequest {
   return { ...request, body: { ...request.body, Image: name } }
 }

@@ -67,13 +67,15 @@ export function dockerImages(client: DockerClient): PullSource {
       const id = await idOf(name, signal)
       if (id !== undefined) return { name, id }
       if (digest === undefined) return undefined
-      // An image that has never been in a registry is pinned by its ID. If the tag refers to the
-      // same image, the tag is used because it is more readable.
+      // An image that has never been in a registry is referenced by its image ID. If the image's
+      // tag refers to the same image on this node, the tag is used instead, because it is more
+      // readable.
       const byTag = imageOf({ image: tagged })
       const idByTag = await idOf(byTag, signal)
       if (idByTag === digest) return { name: byTag, id: digest }
       if ((await idOf(digest, signal)) === digest) return { name: digest, id: digest }
-      // The image may have come from another node. See docker-image-exchange.ts.
+      // An image that was copied from another node has a special name that contains its digest, so
+      // that name is tried too (see docker-image-exchange.ts).
       const brought = digestName(digest)
       const idBrought = await idOf(brought, signal)
       if (idBrought === undefined) return undefined

@@ -32,8 +32,8 @@ export interface EngineEndpoint {
 
 /**
  * Parses Docker's inspect response, treating missing fields as empty. `gatewaysOf` returns the
- * default gateways of a process. Replies to external clients leave through the network that has the
- * default gateway, so the container's address on that network is listed first.
+ * default gateways of a process. The container's address on the network with the default gateway is
+ * listed first, because replies to external clients leave through that network.
  */
 export function parseInspect(
   answer: unknown,

@@ -10,7 +10,7 @@ import { CodedError } from '../../../core/base/error.ts'
 import { FrameDecoder } from '../../base/log-frames.ts'
 import type { LogEntry, LogOptions } from '../executor.ts'
 
-/** A line longer than this limit means that the stream is not a valid log. */
+/** The maximum length of a log line. A stream with a longer line is treated as invalid. */
 const lineBytesMax = 16 * 1024 * 1024
 /** Log drivers split long lines into fragments of this size. */
 const pieceBytes = 16 * 1024
@@ -92,8 +92,9 @@ export async function* parseLines(
 }
 
 /**
- * Returns the offset of the second fragment of an unfinished line, or 0 if that fragment has not
- * arrived yet. Throws `damaged-data` if the line exceeds the limit without being split.
+ * Docker splits long log lines into fragments. Returns the offset of the second fragment in an
+ * unfinished line, or 0 if that fragment has not arrived yet. Throws `damaged-data` if the line
+ * exceeds the size limit without being split.
  */
 function nextPiece(line: Uint8Array): number {
   if (line.length < pieceBytes + timeBytesMax) return 0

@@ -23,7 +23,7 @@ import type { DockerClient } from './docker-client.ts'
 /** The first API version that accepts a MAC address for each endpoint. */
 export const endpointMacVersion = '1.44'
 
-/** An existing helper network. */
+/** An existing helper network, which is a Docker bridge network that represents an overlay. */
 export interface HelperNetwork {
   readonly id: NetworkId
   readonly engineId: string
@@ -39,7 +39,7 @@ export interface HelperNetwork {
 
 /** The requested endpoint of a container on an overlay network. */
 export interface EndpointPlan {
-  /** Docker's ID of the helper network. */
+  /** The ID of the Docker bridge network that represents the overlay. */
   readonly engineId: string
   /** The addresses without prefix length, IPv4 first. */
   readonly addresses: readonly string[]
@@ -51,9 +51,9 @@ export interface EndpointPlan {
 }
 
 /**
- * The network options that an overlay depends on. They are set explicitly, because Docker fills
- * omitted options from default-network-opts in daemon.json. Docker ignores options that it does not
- * know.
+ * The Docker network options that an overlay depends on. They are set explicitly, because Docker
+ * would otherwise take their values from default-network-opts in daemon.json. Docker ignores
+ * options that it does not know.
  */
 const requiredOptions: Readonly<Record<string, string>> = {
   'com.docker.network.enable_ipv4': 'true',
@@ -66,7 +66,7 @@ const requiredOptions: Readonly<Record<string, string>> = {
   'com.docker.network.bridge.gateway_mode_ipv6': 'nat',
 }
 
-/** Builds the body of POST /networks/create for a helper network. */
+/** Builds the body of POST /networks/create for the Docker network that represents an overlay. */
 export function helperRequest(plan: NetworkPlan, options: HelperName): JsonRecord {
   const { id, subnets, isInternal, bridge, mtu } = plan
   return {
@@ -101,7 +101,7 @@ interface HelperName {
   readonly nodeId: NodeId
 }
 
-/** Builds the EndpointSettings that connect a container to a helper network. */
+/** Builds the EndpointSettings that connect a container to the Docker network of an overlay. */
 export function endpointSettings(plan: EndpointPlan, engineVersion: string): JsonRecord {
   const ip4 = plan.addresses.find((address) => !address.includes(':'))
   const ip6 = plan.addresses.find((address) => address.includes(':'))
@@ -113,8 +113,8 @@ export function endpointSettings(plan: EndpointPlan, engineVersion: string): Jso
       ...record(settings['IPAMConfig']),
       ...defined({ IPv4Address: ip4, IPv6Address: ip6 }),
     },
-    // The agent resolves aliases across the cluster. Docker would resolve them only to containers
-    // on this node.
+    // Network aliases are not passed to Docker, which would resolve them only to containers on this
+    // node. The agent's DNS server resolves them across the cluster instead.
     ...('Aliases' in settings ? { Aliases: [] } : {}),
     ...(hasMac && text(settings['MacAddress']) === '' ? { MacAddress: plan.mac } : {}),
   }
@@ -129,10 +129,11 @@ export function takesAllEndpoints(engineVersion: string): boolean {
 }
 
 /**
- * Returns the endpoints to include in the create request. The caller connects the remaining
- * endpoints afterwards. All endpoints are included if possible, because connecting later can lose
- * the MAC address. API 1.44 to 1.53 ignore the MAC address in a connect request (moby,
- * api/docs/CHANGELOG.md, v1.54), and Docker 28 and later then choose a random address.
+ * Returns the network endpoints to include in the request that creates a container. The caller
+ * connects the remaining endpoints afterwards. All endpoints are included if possible, because an
+ * endpoint that is connected later can get the wrong MAC address. API versions 1.44 to 1.53 ignore
+ * the MAC address in a connect request (moby, api/docs/CHANGELOG.md, v1.54). Docker 28 and later
+ * then choose a random address.
  */
 export function endpointsAtCreation(
   endpoints: readonly EndpointPlan[],
@@ -141,7 +142,10 @@ export function endpointsAtCreation(
   return takesAllEndpoints(engineVersion) ? endpoints : endpoints.slice(0, 1)
 }
 
-/** Manages this node's helper networks in Docker. */
+/**
+ * Manages this node's helper networks, which are the Docker bridge networks that represent
+ * overlays.
+ */
 export class HelperNetworks {
   readonly #client: DockerClient
   readonly #nodeId: NodeId
@@ -173,7 +177,10 @@ export class HelperNetworks {
     return [...this.#known.values()]
   }
 
-  /** Returns the helper network of an overlay, or undefined if it does not exist. */
+  /**
+   * Returns the Docker network that represents an overlay, or undefined if that network does not
+   * exist.
+   */
   async find(id: NetworkId, signal: AbortSignal): Promise<HelperNetwork | undefined> {
     const known = this.#known.get(id)
     if (known !== undefined) return known
@@ -187,14 +194,15 @@ export class HelperNetworks {
   }
 
   /**
-   * Creates the helper network unless it exists. Throws `conflict` or `invalid-argument` with
-   * Docker's message, for example if subnets overlap. A failure leaves no network behind.
+   * Creates the Docker network that represents an overlay, unless it exists. Throws `conflict` or
+   * `invalid-argument` with Docker's message, for example if subnets overlap. A failure leaves no
+   * network behind.
    */
   async ensure(plan: NetworkPlan, signal: AbortSignal): Promise<HelperNetwork> {
     const found = (await this.list(signal)).find(({ id }) => id === plan.id)
     if (hasIp6(plan) && !plan.isInternal) {
-      // Enable forwarding here, so that Docker does not enable it. Docker would not preserve this
-      // host's routes, and up to version 26 it would not block outside traffic.
+      // Enable IPv6 forwarding before Docker does. If Docker enabled it, this host could lose
+      // routes. Docker 26 and earlier would also not block traffic that is forwarded from outside.
       this.#forwarding?.guard([...this.#bridges6(), plan.bridge])
       this.#forwarding?.open([6])
     }
@@ -210,8 +218,8 @@ export class HelperNetworks {
   }
 
   /**
-   * Removes the helper network of an overlay, if it exists. Throws `conflict` while containers use
-   * the network.
+   * Removes the Docker network that represents an overlay, if it exists. Throws `conflict` while
+   * containers use the network.
    */
   async remove(id: NetworkId, signal: AbortSignal): Promise<void> {
     const found = (await this.list(signal)).find((helper) => helper.id === id)
@@ -228,20 +236,21 @@ export class HelperNetworks {
    * repair.
    */
   repair(): readonly string[] {
-    // Docker assigns the bridge addresses only once and does not notice when they are removed.
+    // Missing bridge addresses are restored here, because Docker assigns them only once and does
+    // not notice when they are removed.
     const bridges = [...this.#known.values()]
       .filter(({ bridge, addresses }) => addAddresses(bridge, addresses))
       .map(({ bridge }) => `addresses of ${bridge}`)
     return [...bridges, ...(this.#forwarding?.repair() ?? [])]
   }
 
-  /** Returns the bridges that have external IPv6 access. */
+  /** Returns the bridges of the networks that have IPv6 and are not internal. */
   #bridges6(): readonly string[] {
     const open = [...this.#known.values()].filter((helper) => helper.hasIp6 && !helper.isInternal)
     return open.map(({ bridge }) => bridge)
   }
 
-  /** Connects a container that has not started yet to a helper network. */
+  /** Connects a container that has not started yet to the Docker network of an overlay. */
   async connect(
     container: string,
     plan: EndpointPlan,
@@ -258,8 +267,8 @@ export class HelperNetworks {
   }
 
   /**
-   * Creates the helper network under the overlay's name. If that name is taken, part of the
-   * overlay's ID is appended.
+   * Creates the Docker network for an overlay, with the same name as the overlay. If that name is
+   * taken, part of the overlay's ID is appended.
    */
   async #create(
     plan: NetworkPlan,

@@ -20,7 +20,10 @@ import type { HelperNetwork, HelperNetworks } from './docker-network.ts'
 
 const ended = { pid: 0, resolvers: [] }
 
-/** Creates the interface to the standalone containers on this node's helper networks. */
+/**
+ * Creates the interface that manages standalone containers, which users start themselves and attach
+ * to overlay networks.
+ */
 export function createDockerStandaloneRuntime(
   client: DockerClient,
   networks: HelperNetworks,

@@ -98,9 +98,9 @@ export function neededVersion(request: JsonRecord, usual: string): string | unde
 }
 
 /**
- * Throws `not-supported` if the request uses fields that the engine would ignore. `asked` is the
- * client's API version. Fields newer than that version are not checked, because they have no effect
- * for such a client anyway.
+ * Throws `not-supported` if the request uses fields that the engine is too old to know. `asked` is
+ * the API version that the client requested. Fields that were introduced after that version are not
+ * checked, because even a newer engine ignores them for such a client.
  */
 export function requireFields(
   request: JsonRecord,

@@ -25,9 +25,10 @@ export function dockerImageExchange(
   }
   return {
     has: async (...request) => (await images()).has(...request),
-    // Docker never removes images automatically.
+    // No image needs protection from removal, because Docker never removes images automatically.
     keep: async () => undefined,
-    // Docker needs complete archives, so no layers can be skipped.
+    // The list of existing layers is empty so that other nodes send all layers. Docker can load
+    // only complete archives.
     layers: () => [],
     open: async (image, options) => (await images()).open(image, options),
     take: async (archive, options) => (await images()).take(archive, options),

@@ -7,8 +7,9 @@ import { type JsonRecord, list, record, text } from '../../../core/base/loose-js
 import { isOlder } from '../../base/api-version.ts'
 
 /**
- * Returns the HostConfig with its mounts in a form that the engine accepts. A mount that has no
- * older form is left for requireFields to reject.
+ * Returns the HostConfig with its mounts in a form that the engine accepts. A mount that cannot be
+ * expressed in the older `Binds` or `Tmpfs` fields is left unchanged, and `requireFields` rejects
+ * it later.
  */
 export function withOlderMounts(hostConfig: JsonRecord, engine: string): JsonRecord {
   const binds: string[] = []

@@ -10,8 +10,8 @@ import { nodeLabel, taskLabel } from '../labels.ts'
 import type { DockerClient } from './docker-client.ts'
 
 /**
- * How long a task waits before it reports the conflict. The containers of a removed Swarm service
- * normally exit much sooner.
+ * How long a task waits for a Docker Swarm container to release a volume or port before the task
+ * reports a conflict. The containers of a removed Swarm service normally exit much sooner.
  */
 const waitMsMax = 60_000
 const lookMs = 250

@@ -36,7 +36,7 @@ export interface ArchivedImage {
   readonly references: readonly string[]
 }
 
-/** The limit on files in an archive. An image has about three files per layer. */
+/** The maximum number of files in an image archive. An image has about three files per layer. */
 const filesMax = 10_000
 const documentBytesMax = 4 * 1024 * 1024
 /**
@@ -44,13 +44,15 @@ const documentBytesMax = 4 * 1024 * 1024
  * another.
  */
 const indexDepthMax = 3
-/** A chain with more links than this is treated as a loop. */
+/**
+ * The maximum number of links to follow for one file in the archive. More are treated as a loop.
+ */
 const linksMax = 8
 
 /**
- * Returns the images in an archive. From a multi-platform image it selects `architecture` (such as
- * "arm64"), which defaults to this machine's. Throws `invalid-argument` if the archive contains no
- * image or an incomplete image.
+ * Returns the images in an archive. For a multi-platform image, it selects the variant for
+ * `architecture`, such as "arm64". The default is this machine's architecture. Throws
+ * `invalid-argument` if the archive contains no image or an incomplete image.
  */
 export async function readArchive(
   archive: FileRange,
@@ -77,9 +79,9 @@ export async function readArchive(
 }
 
 /**
- * Maps the digest of a manifest or index to the digest of the image configuration, using the
- * archive's blobs. Registries and newer Docker engines identify images by such digests. Returns
- * undefined if the archive does not contain the blob.
+ * Takes the digest of a manifest or image index, and returns the digest of the corresponding image
+ * configuration. Registries and newer Docker engines identify images by the former digest. Returns
+ * undefined if the archive contains no blob with that digest.
  */
 export async function configurationOf(
   archive: FileRange,
@@ -123,8 +125,9 @@ class ArchiveFiles {
   /** Returns the location of a file's content, or undefined if the file is missing. */
   range(name: string): FileRange | undefined {
     let place = this.#table.get(posix.normalize(name))
-    // Links must be followed, because older versions of Docker store a repeated layer once and link
-    // to it. Deduplication tools also create hard links in unpacked archives.
+    // Links between the archive's files must be followed, because older versions of Docker store a
+    // repeated layer once and link to it. Deduplication tools also create hard links in unpacked
+    // archives.
     for (let links = 0; place !== undefined && links <= linksMax; links++) {
       if ('offset' in place) return { path: this.#archive.path, ...place }
       place = this.#table.get(place.link)

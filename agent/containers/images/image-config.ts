@@ -53,7 +53,7 @@ export interface ImageDocument {
   readonly json: JsonRecord
 }
 
-/** The most layers that Docker and overlayfs support. */
+/** The maximum number of layers in an image that Docker and overlayfs support. */
 const layersMax = 127
 const digestPattern = /^sha256:[a-f0-9]{64}$/
 

@@ -21,7 +21,10 @@ export interface ImageEntry {
   readonly places: readonly string[]
 }
 
-/** As in the kernel, a chain with more links than this is treated as a loop. */
+/**
+ * The maximum number of symbolic links to follow in one path. As in the kernel, more are treated as
+ * a loop.
+ */
 const linksMax = 40
 
 /**
@@ -54,9 +57,9 @@ export function findInImage(layers: readonly string[], path: string): ImageEntry
 }
 
 /**
- * Resolves all links in a path of the image. Missing components are kept unchanged, so that the
- * caller can create them. This case is common, because files such as /etc/resolv.conf are often
- * dangling links.
+ * Resolves all symbolic links in a path of the image. Path components that do not exist are kept
+ * unchanged, so that the caller can create them. This case is common, because files such as
+ * /etc/resolv.conf are often dangling links.
  */
 export function resolveInImage(layers: readonly string[], path: string): string {
   const ahead = partsOf(path)

@@ -35,8 +35,8 @@ export interface LayerRow {
   readonly diffId: string
   /**
    * The name of the layer's directory under layers/. The name is short, because the mount options
-   * list all layers of an image and must fit in one memory page. The key `folder` is stored on
-   * disk, so it must keep its name.
+   * list all layers of an image and must fit in one memory page. Do not rename this property,
+   * because it is stored on disk as `folder`.
    */
   readonly folder: string
   readonly sizeBytes: number
@@ -57,7 +57,7 @@ export interface ImageRow {
    * automatically.
    */
   isNamed: boolean
-  /** Whether the image was pushed and no service has used it yet. */
+  /** Whether a user pushed the image to this node and no service has used it yet. */
   isPushed?: boolean
   usedAtMs: number
 }
@@ -67,8 +67,8 @@ interface DamagedRow {
   readonly row: JsonRecord
   references: readonly string[]
   /**
-   * The digests of the image's layers, or undefined if only the unreadable configuration lists
-   * them.
+   * The digests of the image's layers. They are undefined if the image configuration is unreadable
+   * and no other file lists them.
    */
   readonly diffIds: readonly string[] | undefined
 }
@@ -137,8 +137,8 @@ export class ImageIndex {
     for (const row of list(saved['images']).map(record)) await index.#openImage(row)
     for (const name of directories)
       index.#lastDirectory = Math.max(index.#lastDirectory, Number(name) || 0)
-    // A failure to list the holders can be ignored, because containers register their images again
-    // at each startup.
+    // The `holders` directory records which containers use which images. A failure to list it can
+    // be ignored, because containers register their images again whenever the agent starts.
     for (const name of await disk.list(`${directory}/holders`).catch(() => [])) {
       const dot = name.indexOf('.')
       index.#holdersOf(`sha256:${name.slice(0, dot)}`).add(name.slice(dot + 1))
@@ -160,16 +160,16 @@ export class ImageIndex {
     try {
       index = await loadState(this.#disk, path)
     } catch (error) {
-      // The damaged index is renamed so that it is not overwritten. A failed rename can be ignored,
-      // because overwriting the file would then fail too.
+      // The damaged index file is renamed so that it is not overwritten. A failed rename can be
+      // ignored, because a later attempt to overwrite the file would fail too.
       await this.#damages
         .setAside({ path, reason: reasonWithoutRemedy(error), remedy })
         .catch(() => undefined)
     }
     if (index?.type === 'value') return { saved: record(index.value), isWhole: true }
     const copy = await loadState(this.#disk, `${path}.copy`).catch(() => undefined)
-    // An absent index alone does not prove that the store is new. The store is new if the copy,
-    // which is written after the index, is absent too.
+    // A missing index file does not prove that the image store is new. The store is new only if the
+    // backup copy of the index is missing too. That copy is written after the index.
     const isNew = index !== undefined && copy?.type === 'absent'
     if (index !== undefined && !isNew) {
       this.#damages.report({ path, reason: 'the file is missing', remedy })
@@ -178,8 +178,8 @@ export class ImageIndex {
   }
 
   /**
-   * Lists the layer directories. Returns undefined if they cannot be listed, in which case the
-   * index is trusted.
+   * Lists the layer directories. Returns undefined if they cannot be listed. In that case, the
+   * layers in the index are assumed to exist.
    */
   async #directoriesThere(): Promise<readonly string[] | undefined> {
     const path = `${this.#directory}/layers`
@@ -276,8 +276,8 @@ export class ImageIndex {
   }
 
   /**
-   * Writes the index after a removal. If the disk is full, the reserve file is deleted to free
-   * space.
+   * Writes the index after a removal. If the disk is full, a file that reserves space for this
+   * purpose is deleted to make room.
    */
   async saveAfterRemoval(): Promise<void> {
     await this.#serialized(async () => {
@@ -291,7 +291,10 @@ export class ImageIndex {
     })
   }
 
-  /** Creates the reserve file if it is missing and the disk has enough space. */
+  /**
+   * Creates the file that reserves disk space for rewriting the index. Does nothing if the file
+   * exists or the disk has too little space.
+   */
   async #keepReserve(): Promise<void> {
     const path = `${this.#directory}/reserve`
     try {
@@ -320,8 +323,8 @@ export class ImageIndex {
     const path = `${this.#directory}/index`
     const bytes = encodeState({ value })
     await replaceFile(this.#disk, path, bytes)
-    // A failure to write the copy is harmless. If an outdated copy is ever used, the layers that it
-    // omits are set aside and not deleted.
+    // A failure to write the backup copy of the index is harmless. If an outdated copy is ever
+    // used, layers that it does not list are moved to layers.damaged/ instead of being deleted.
     void this.#copy.put(bytes)
   }
 
@@ -377,8 +380,8 @@ export class ImageIndex {
   }
 
   /**
-   * Replaces the recorded holders, which are the containers that use images. `all` maps each holder
-   * to the ID of its image, or to undefined if the image is unknown.
+   * Replaces the records of which containers use which images. `all` maps each container to the ID
+   * of its image, or to undefined if the image is unknown.
    */
   settleHolders(all: ReadonlyMap<string, string | undefined>): void {
     for (const id of this.#holders.keys()) {
@@ -392,8 +395,8 @@ export class ImageIndex {
       try {
         this.hold(id, holder)
       } catch {
-        // A full disk must not prevent the agent from starting. The next startup corrects the
-        // holders again.
+        // The container's use of the image is recorded only in memory, because a full disk must not
+        // prevent the agent from starting. The records on disk are corrected at the next startup.
         this.#holdersOf(id).add(holder)
       }
     }

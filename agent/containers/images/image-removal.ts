@@ -20,13 +20,17 @@ const unusedMsMax = 7 * 24 * 3_600_000
 const pushedMsMax = 24 * 3_600_000
 /** How long the layers of an interrupted pull are kept for another attempt. */
 const orphanMsMax = 24 * 3_600_000
-/** When disk usage reaches `from`, images are removed until it falls below `to`. */
+/**
+ * The thresholds for the used fraction of the disk. When usage reaches `from`, images are removed
+ * until usage falls below `to`.
+ */
 const fullShare = { from: 0.85, to: 0.8 }
 
 /**
- * Removes a name, and removes the image if that was its last name. A reference by ID removes all
- * names. Throws `conflict` with Docker's message if the image is in use or has several tags. With
- * `isForced`, the names are removed anyway. An image that is in use then remains, but has no name.
+ * Removes one of an image's names, and removes the image if that was its last name. If the image is
+ * given by ID, all its names are removed. Throws `conflict` with Docker's message if the image is
+ * in use or has several tags. If `isForced` is true, the names are removed anyway. An image that is
+ * in use then remains, but has no name.
  */
 export async function removeImage(
   index: ImageIndex,
@@ -113,8 +117,8 @@ export function imagesToCollect(
   index: ImageIndex,
   { space, nowMs }: { readonly space: DiskSpace; readonly nowMs: number },
 ): readonly ImageRow[] {
-  // A pushed image without a name is not protected. Such an image is only one part of a push, or a
-  // later push has replaced it.
+  // A pushed image without a name is not protected from removal. Such an image is either an
+  // intermediate part of a push, or has been replaced by a later push.
   const isAwaited = ({ isPushed, references, usedAtMs }: ImageRow): boolean =>
     isPushed === true && references.length > 0 && nowMs - usedAtMs < pushedMsMax
   const free = [...index.images.values()]
@@ -132,8 +136,9 @@ export function imagesToCollect(
 }
 
 /**
- * Returns the unused layers to remove. These are the layers of the images that were just removed,
- * and layers that are too old to keep for a retried pull.
+ * Returns the unused layers to remove. They include the layers of the images that were just
+ * removed. They also include layers from interrupted pulls that are too old to keep for another
+ * attempt.
  */
 export function layersToCollect(
   index: ImageIndex,

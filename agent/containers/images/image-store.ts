@@ -163,8 +163,8 @@ export class ImageStore {
         image.digest === undefined
           ? await this.#findIfTagUnchanged(image, options)
           : this.#findRow(reference)
-      // The variants of a multi-platform image share one digest. The local image may therefore be
-      // for another platform, so its platform must be checked too.
+      // The platform of the local image must be checked too. The variants of a multi-platform image
+      // share one digest, so an image with the right digest can be for another platform.
       const isOwn =
         known !== undefined && isOwnPlatform(platformOf({ platform: known.document.json }))
       if (isOwn) return this.#describe(known)
@@ -190,9 +190,9 @@ export class ImageStore {
   }
 
   /**
-   * Logs in to a registry with `auth`, which has the same format as in `pull`. Returns an identity
-   * token that can be stored instead of the password, or ''. Throws `unauthenticated` with Docker's
-   * message, or `unavailable`.
+   * Logs in to a registry. `auth` is the X-Registry-Auth header of the API client. Returns an
+   * identity token that can be stored instead of the password, or '' if the registry issues none.
+   * Throws `unauthenticated` with Docker's message, or `unavailable`.
    */
   async logIn(
     server: string,
@@ -214,8 +214,8 @@ export class ImageStore {
        */
       readonly namesOf?: (id: string) => readonly string[]
       /**
-       * If false, the image is removed automatically once it is unused. The same applies when
-       * `namesOf` is given.
+       * If false, the image is removed automatically once it is unused. If `namesOf` is given, the
+       * image can be removed automatically regardless of this option.
        */
       readonly isKept?: boolean
     },
@@ -316,8 +316,8 @@ export class ImageStore {
   }
 
   /**
-   * Marks an image as used by a container, which protects it from removal. The mark survives a
-   * restart and may be set repeatedly. Throws `not-found`.
+   * Marks an image as used by a container, which protects the image from removal. The mark survives
+   * a restart, and setting it again is harmless. Throws `not-found`.
    */
   hold(imageId: string, holder: string): void {
     this.#index.hold(imageId, holder)
@@ -348,8 +348,8 @@ export class ImageStore {
   }
 
   /**
-   * Replaces the recorded holders, which are the containers that use images. Each holder maps to
-   * the ID of its image, or to undefined if the image is unknown.
+   * Replaces the records of which containers use which images. `holders` maps each container to the
+   * ID of its image, or to undefined if the image is unknown.
    */
   settleHolders(holders: ReadonlyMap<string, string | undefined>): void {
     this.#index.settleHolders(holders)
@@ -398,7 +398,7 @@ export class ImageStore {
     const tagged = formatImage(image)
     if (this.#findRow(tagged) === undefined) return undefined
     const name = await findDigest(this.#registry, { ...options, image })
-    // The image may have been removed during the request.
+    // Look up the image again, because it may have been removed during the request to the registry.
     const row = this.#findRow(tagged)
     if (row === undefined || name === undefined || !row.references.includes(name)) return undefined
     row.usedAtMs = this.#options.clock.nowMs()
@@ -549,8 +549,8 @@ function missingLayer(at: number): never {
 }
 
 /**
- * Returns the reference in the index's form, such as "web:latest" for "web". Returns an empty list
- * for an ID.
+ * Returns an image reference in the normalized form that the index stores, such as "web:latest" for
+ * "web". Returns an empty list if the reference is an image ID.
  */
 function tagOf(reference: string): readonly string[] {
   const parsed = parseImage(reference)

@@ -30,8 +30,9 @@ export function hasImplied(layer: string): boolean {
 }
 
 /**
- * Corrects the implied directories of an image. `layers` lists the layer directories, lowest first.
- * The call is safe to repeat after a crash.
+ * Corrects the owner and mode of implied directories, which contain files but have no entry of
+ * their own in a layer's archive. `layers` lists the image's layer directories, lowest first. The
+ * call is safe to repeat after a crash.
  */
 export function settleImplied(layers: readonly string[]): void {
   layers.forEach((layer, at) => {
@@ -60,7 +61,8 @@ function directoryBelow(layers: readonly string[], path: string): Stats | undefi
     const found = walk(layer, path, (directory, name) =>
       lstatSync(directory.place(name), { throwIfNoEntry: false }),
     )
-    // A file, link or whiteout hides the layers below it.
+    // If this layer has a file, link or whiteout at the path, that entry hides any directory in the
+    // lower layers.
     if (found !== undefined) return found.isDirectory() ? found : undefined
   }
   return undefined

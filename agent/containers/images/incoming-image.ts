@@ -10,7 +10,7 @@ export interface IncomingImage {
   readonly references: readonly string[]
   /** Whether a user pulled or loaded the image. Such an image is never removed automatically. */
   readonly isKept: boolean
-  /** Whether the image was pushed in advance for a service that does not use it yet. */
+  /** Whether a user pushed the image to this node before any service uses it. */
   readonly isPushed?: boolean
 }
 

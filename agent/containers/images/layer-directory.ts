@@ -28,11 +28,14 @@ import { O_PATH } from '../../../net/linux/constants.ts'
 const directoryFlags = constants.O_RDONLY | constants.O_DIRECTORY | constants.O_NOFOLLOW
 /** The size limit for files that are read into memory, such as /etc/passwd. */
 const textBytesMax = 4 * 1024 * 1024
-/** As in the kernel, a chain with more links than this is treated as a loop. */
+/**
+ * The maximum number of symbolic links to follow in one path. As in the kernel, more are treated as
+ * a loop.
+ */
 const linksMax = 40
 /**
- * The limit on directory depth, because each level holds a descriptor. Real trees are about twenty
- * levels deep.
+ * The maximum directory depth. A limit is needed because each level keeps a file descriptor open.
+ * Real trees are about twenty levels deep.
  */
 const depthMax = 200
 
@@ -76,9 +79,9 @@ export class LayerDirectory {
   }
 
   /**
-   * Changes to the given path. Calls `make` for each missing component, and `make` must create the
-   * directory or throw. Throws `invalid-argument` if a component is not a directory or links form a
-   * loop.
+   * Makes the given path the current directory. Calls `make` for each missing component, and `make`
+   * must create the directory or throw. Throws `invalid-argument` if a component is not a directory
+   * or symbolic links form a loop.
    */
   go(parts: readonly string[], make: (name: string) => void): void {
     let same = 0
@@ -276,9 +279,9 @@ function missing(name: string): never {
 }
 
 /**
- * Removes a path recursively, if it exists. Unlike `rm` in node:fs, it never follows a link that
- * replaces a directory during the removal. Throws `invalid-argument` if directories are nested too
- * deeply.
+ * Removes a path recursively, if it exists. Unlike `rm` in node:fs, it never follows a symbolic
+ * link, even if another process replaces a directory with a link during the removal. Throws
+ * `invalid-argument` if directories are nested too deeply.
  */
 export function removeTree(place: string | Buffer, depth = 0): void {
   try {

@@ -18,7 +18,10 @@ export const layerParts = {
   /** The unpacked files, which overlayfs mounts. */
   files: 'fs',
   record: 'record',
-  /** The original archive, which is kept only if the record cannot reproduce it. */
+  /**
+   * The layer's original archive. It is kept only if it cannot be rebuilt from the saved tar
+   * headers and the unpacked files.
+   */
   archive: 'archive',
   /**
    * The list of directories that still need an owner and mode from lower layers (see
@@ -92,7 +95,10 @@ export class LayerRecorder {
   }
 }
 
-/** Yields the rows of a record in archive order. Throws `damaged-data`. */
+/**
+ * Reads a layer record, which describes how to rebuild a layer's tar archive. Yields the segments
+ * of the archive in order. Throws `damaged-data`.
+ */
 export function* readLayerRecord(path: string): Generator<RecordRow> {
   const file = readFileSync(path)
   for (let at = 0; at < file.length; ) {

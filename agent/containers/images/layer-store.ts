@@ -45,8 +45,8 @@ export class LayerStore {
    */
   readonly #inProgress = new Map<string, Promise<unknown>>()
   /**
-   * For each layer, the number of pulls, loads and saves that are using it. A pinned layer is not
-   * removed.
+   * For each layer, the number of pulls, loads and saves that are using it. A layer is not removed
+   * while it is in use.
    */
   readonly #pins = new Map<string, number>()
   readonly #closing = new AbortController()
@@ -109,7 +109,10 @@ export class LayerStore {
     await this.#settle(diffIds, options.signal)
   }
 
-  /** Copies the owner and mode of implied directories from the lower layers. */
+  /**
+   * Copies the owner and mode from the lower layers to directories that had no entry of their own
+   * in a layer's archive.
+   */
   async #settle(diffIds: readonly string[], signal: AbortSignal): Promise<void> {
     const rows = diffIds.flatMap((diffId) => this.#index.layers.get(diffId) ?? [])
     const layers = rows.map((row) => this.pathOf(row))
@@ -164,8 +167,8 @@ export class LayerStore {
     )
     if (unused.length === 0) return 0
     for (const { diffId } of unused) this.#index.layers.delete(diffId)
-    // The index is saved first, so that a crash leaves an unlisted directory instead of an
-    // incomplete layer.
+    // The index is saved before the layer's files are deleted. A crash then leaves only an unused
+    // directory, and never an incomplete layer that the index still lists.
     await this.#index.saveAfterRemoval()
     for (const layer of unused) this.#removeInBackground(this.pathOf(layer))
     return unused.reduce((sum, layer) => sum + layer.sizeBytes, 0)

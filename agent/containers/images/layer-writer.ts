@@ -61,7 +61,7 @@ const whiteoutPrefix = '.wh.'
 const opaqueMark = '.wh..wh..opq'
 const opaqueAttribute = overlayAttribute('opaque')
 const fileFlags = constants.O_WRONLY | constants.O_CREAT | constants.O_EXCL | constants.O_NOFOLLOW
-/** The most bytes that are written between two checks of the free disk space. */
+/** The maximum number of bytes that are written between two checks of the free disk space. */
 const lookBytes = 32 * 1024 * 1024
 /** The approximate disk overhead of a file, in addition to its content. */
 const entryBytes = 512
@@ -69,8 +69,8 @@ const entryBytes = 512
 export class LayerWriter implements TarHandler {
   readonly #directory: LayerDirectory
   /**
-   * A second cursor that looks up the targets of hard links, so that `#directory` keeps its
-   * position.
+   * A second handle on the layer's directory tree, used to look up the targets of hard links. Using
+   * `#directory` for these lookups would change its current directory.
    */
   readonly #targets: LayerDirectory
   readonly #recorder: Recorder
@@ -80,7 +80,10 @@ export class LayerWriter implements TarHandler {
   #file:
     | { readonly fd: number; readonly entry: TarEntry; readonly holes?: SparseCursor }
     | undefined
-  /** The paths of skipped devices. Hard links to them are skipped and recorded here too. */
+  /**
+   * The paths of the device nodes that were not extracted. Hard links to them are skipped and
+   * recorded here too.
+   */
   readonly #devices = new Set<string>()
   /** Directories that have no entry of their own in the archive. */
   readonly #implied = new Set<string>()
@@ -190,8 +193,8 @@ export class LayerWriter implements TarHandler {
         const { sparse, size } = entry
         this.#file = { fd, entry, ...(sparse && { holes: new SparseCursor(sparse) }) }
         this.#recorder.content(this.#pathOf(name), size)
-        // The archive of a sparse file cannot be rebuilt, because the unpacked file does not show
-        // which zeros were holes and which were stored.
+        // An archive that contains a sparse file cannot be rebuilt exactly. The unpacked file does
+        // not show which zeros were holes and which were stored in the archive.
         if (sparse !== undefined) this.#recorder.markIncomplete()
         return
       }
@@ -248,7 +251,8 @@ export class LayerWriter implements TarHandler {
       mkdirSync(place, 0o755)
     }
     this.#directory.go([...partsOf(this.#directory.path), name], () => undefined)
-    // A directory that replaces a whiteout must be opaque, so that the lower layers stay hidden.
+    // A directory that replaces a whiteout (a deletion marker) must be marked opaque, so that
+    // overlayfs still hides its contents in the lower layers.
     if (there !== undefined && isWhiteout(there)) {
       setAttribute(this.#directory.here.fd, opaqueAttribute, opaqueYes)
     }
@@ -277,8 +281,8 @@ export class LayerWriter implements TarHandler {
     const place = this.#directory.place(name)
     const own = lstatSync(place, { throwIfNoEntry: false })
     const found = find()
-    // The name may already refer to the target file. It is then left alone, because removing it
-    // first could delete the target itself.
+    // The hard link's path may already refer to the target file. In that case nothing is done,
+    // because removing the existing entry could delete the target itself.
     if (found !== undefined && own?.ino === found.there.ino) return
     if (own !== undefined) this.#remove(name, entry, own)
     const from = find()?.from
@@ -287,8 +291,8 @@ export class LayerWriter implements TarHandler {
   }
 
   /**
-   * Applies a whiteout. It hides the name in the lower layers but does not affect a file of this
-   * layer.
+   * Applies a whiteout (a deletion marker). It hides the named file in the lower layers, but does
+   * not affect a file of this layer.
    */
   #applyWhiteout(name: string): void {
     if (['', '.', '..'].includes(name) || name.startsWith(whiteoutPrefix)) return

@@ -52,8 +52,9 @@ export function isOwnPlatform(image: ImagePlatform): boolean {
 }
 
 /**
- * Returns the manifest for the requested platform, or the best manifest for an architecture (by
- * default, this machine's). Throws `not-found` with a list of the available platforms.
+ * Returns the manifest for the requested platform. If no platform is requested, returns the best
+ * manifest for an architecture, which defaults to this machine's architecture. Throws `not-found`
+ * with a list of the available platforms.
  */
 export function choosePlatform(
   index: JsonRecord,
@@ -73,8 +74,8 @@ export function choosePlatform(
     const all = rows
       .map((row) => formatPlatform(platformOf(row)))
       .filter((name) => !name.startsWith('unknown'))
-    // Keep the wording of this message, because core/spec/pull-faults.ts parses it, also in older
-    // releases.
+    // Do not change the wording of this message. core/spec/pull-faults.ts parses it, and so do
+    // older releases of Skep.
     throw new CodedError(
       'not-found',
       `no matching manifest for ${typeof asked === 'string' ? `linux/${asked}` : formatPlatform(asked)} in the manifest list entries: there is ${all.join(', ') || 'none'}`,

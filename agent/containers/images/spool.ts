@@ -13,12 +13,12 @@ import { headBytes, unpackerFor, unpackFailure } from './unpacked.ts'
 
 const lookBytes = 32 * 1024 * 1024
 /**
- * The upper limit on the disk space that must stay free when an archive is written. Space is kept
- * free because the Raft log may be on the same disk.
+ * Writing an archive must leave some disk space free, because the Raft log may be on the same disk.
+ * This is the maximum amount of space that is kept free.
  */
 const freeBytesMost = 512 * 1024 * 1024
 const freeShareMin = 0.05
-/** The remedy in messages about a full disk. */
+/** The advice that is included in error messages about a full disk. */
 export const diskFullRemedy =
   'free some disk space, or delete all images that no container uses with "agent image prune --all"'
 

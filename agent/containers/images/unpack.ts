@@ -1,6 +1,6 @@
-// Sends unpacking jobs to a worker thread, so that a million small files never delay a heartbeat.
-// The thread exists only while there is work. Jobs run one at a time, because the disk is the
-// bottleneck and decompression already uses its own threads.
+// Sends the jobs that unpack image layers to a worker thread, so that even a million small files
+// never delay the node's heartbeats. The thread exists only while there is work. Jobs run one at a
+// time, because the disk is the bottleneck and decompression already uses its own threads.
 
 import type { Worker } from 'node:worker_threads'
 import { CodedError, type ErrorCode } from '../../../core/base/error.ts'
@@ -15,8 +15,8 @@ export interface FileRange {
   readonly offset: number
   readonly size: number
   /**
-   * The map of a sparse archive member. If it is present, `size` includes the holes, and the stored
-   * data segments start at `offset`.
+   * The positions of the data segments if the archive member is a sparse file. In that case, `size`
+   * includes the holes, and the stored data segments start at `offset`.
    */
   readonly holes?: SparseMap
 }
@@ -31,7 +31,10 @@ export type UnpackJob =
       readonly diffId?: string
       readonly limits: { readonly bytesMax: number; readonly entriesMax: number }
     }
-  /** Corrects the implied directories in an image's layers, which are listed lowest first. */
+  /**
+   * Corrects the owner and mode of directories that had no entry of their own in a layer's archive.
+   * The layers are listed lowest first.
+   */
   | { readonly type: 'settle'; readonly layers: readonly string[] }
   | { readonly type: 'remove'; readonly path: string }
 
@@ -60,7 +63,7 @@ export interface Unpacker {
 const program = 'agent/containers/images/unpack.worker.ts'
 /** How long an idle thread is kept. The thread uses about 10 MB of memory. */
 const idleMs = 3_000
-/** The worker's heap can be small, because file contents are streamed. */
+/** The worker thread's heap can be small, because file contents are streamed. */
 const heapMegabytes = { maxYoungGenerationSizeMb: 8, maxOldGenerationSizeMb: 128 }
 
 export function createUnpacker(clock: Pick<Clock, 'after'>): Unpacker {

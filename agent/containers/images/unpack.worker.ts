@@ -26,7 +26,8 @@ import type { UnpackAnswer, UnpackJob, UnpackResult } from './unpack.ts'
 import { readRange, unpacked } from './unpacked.ts'
 
 /**
- * Unpacking leaves this fraction of the disk free, but never reserves more than `freeBytesMost`.
+ * The fraction of the disk that must stay free when a layer is unpacked. The resulting amount is
+ * capped at `freeBytesMost`.
  */
 const freeShareMin = 0.05
 const freeBytesMost = 512 * 1024 * 1024

@@ -79,7 +79,8 @@ function* zeros(count: number): Generator<Uint8Array> {
 export function compressionOf(head: Uint8Array): 'gzip' | 'zstd' | 'xz' | 'bzip2' | undefined {
   const hex = Buffer.from(head.subarray(0, headBytes)).toString('hex')
   if (hex.startsWith('1f8b')) return 'gzip'
-  // The magic number 184D2A5? starts a skippable zstd frame, which pzstd writes first.
+  // The second pattern matches a skippable zstd frame, whose magic number is 184D2A50 to 184D2A5F.
+  // pzstd writes such a frame first.
   if (/^(28b52ffd|5.2a4d18)/.test(hex)) return 'zstd'
   if (hex === 'fd377a585a00') return 'xz'
   return hex.startsWith('425a68') ? 'bzip2' : undefined
@@ -137,8 +138,8 @@ export function unpackFailure(error: unknown): unknown {
 
 export function headOf(range: FileRange): Uint8Array {
   const head = Buffer.alloc(headBytes)
-  // A compressed file never begins with a hole, so a file that does is uncompressed and need not be
-  // read.
+  // If a sparse file begins with a hole, its first bytes do not need to be read. It must be
+  // uncompressed, because a compressed file never begins with zeros.
   if (range.holes !== undefined && range.holes.parts[0]?.offset !== 0) return head
   const fd = openSync(range.path, 'r')
   try {

@@ -105,7 +105,7 @@ export interface Cgroups {
 
 export type Controller = 'cpu' | 'memory' | 'pids'
 
-/** The parent cgroup of all containers in each tree. */
+/** The name of the parent cgroup of all containers. It exists in each cgroup hierarchy. */
 const parent = 'skep'
 /** The period over which the CPU quota is measured. */
 const periodUs = 100_000
@@ -139,8 +139,9 @@ export function openCgroups(): Cgroups {
 export function cgroupsIn(mounts: string): Cgroups | undefined {
   const { trees: all, unified } = cgroupMountsIn(mounts)
   const trees = [...all].filter(([name]) => controllers.has(name))
-  // blkio is used only for statistics. It must not come first, because processes are listed from
-  // the first tree, and containers that older agents started have no blkio cgroup.
+  // The blkio controller is used only for statistics. It must not be first in the list, because a
+  // container's processes are read from the cgroup of the first controller. Containers that older
+  // agents started have no blkio cgroup.
   const counting = [...all].filter(([name]) => name === 'blkio')
   if (trees.length > 0) return firstVersion(new Map([...trees, ...counting]))
   return unified === undefined ? undefined : secondVersion(unified)
@@ -236,8 +237,8 @@ function firstSettings(limits: ContainerLimits): readonly Setting[] {
     add('cpu', 'cfs_quota_us', quotaUs(nanoCpus))
   }
   if (memoryBytes !== undefined) {
-    // The memsw file exists only with swap accounting. The memsw limit must never be below the
-    // memory limit, so it is removed while the memory limit changes.
+    // The memsw file limits memory plus swap, and exists only if swap accounting is enabled. That
+    // limit must never be below the memory limit, so it is removed while the memory limit changes.
     add('memory', 'memsw.limit_in_bytes', -1, true)
     add('memory', 'limit_in_bytes', memoryBytes)
     add('memory', 'memsw.limit_in_bytes', swapAndMemory(limits, memoryBytes), true)
@@ -279,7 +280,8 @@ function secondVersion(root: string): Cgroups {
     offers,
     discarded: (limits) => discardedOf(secondSettings(limits), offers),
     make: ({ id, limits, devices }) => {
-      // Another program, such as systemd, may have changed the enabled controllers.
+      // The cgroup controllers are enabled again, because another program, such as systemd, may
+      // have changed them.
       offered = enableControllers(root)
       return made([directory(id)], () => {
         limit(id, limits)
@@ -312,9 +314,10 @@ function secondVersion(root: string): Cgroups {
 }
 
 /**
- * Enables as many controllers as possible for the containers, and returns the enabled controllers.
- * systemd cannot disable a controller while the parent cgroup delegates it. The parent cgroup
- * itself has no processes, because the kernel allows none in a cgroup that delegates controllers.
+ * Enables as many cgroup controllers as possible for the containers, and returns the enabled
+ * controllers. They are also enabled in the containers' parent cgroup, which prevents systemd from
+ * disabling them. That cgroup has no processes of its own, because the kernel allows none in a
+ * cgroup that delegates controllers.
  */
 function enableControllers(root: string): ReadonlySet<string> {
   const directories = [root, join(root, parent)]
@@ -328,7 +331,8 @@ function enableControllers(root: string): ReadonlySet<string> {
       try {
         writeFileSync(path, `+${controller}`)
       } catch {
-        // The cgroup contains processes or is not writable. `lacks` reports the missing controller.
+        // Enabling a controller fails if the cgroup contains processes or is not writable. The
+        // error is ignored here, because `lacks` reports the missing controller to the user.
       }
     }
   }

@@ -103,8 +103,8 @@ export class ContainerAccess {
   }
 
   /**
-   * Runs an additional program in the container. Throws `conflict` if the container is not running,
-   * and fails if the user cannot be resolved.
+   * Runs an additional program in the container. Throws `conflict` if the container is not running.
+   * Also throws if the user to run the program as cannot be found.
    */
   async exec(held: HeldContainer, request: ExecRequest): Promise<Execution> {
     checkRunning(held)

@@ -47,7 +47,10 @@ export interface StoredContainers {
    * startup of the agent.
    */
   readonly damaged: readonly string[]
-  /** False if the directory could not be listed, so other containers may exist. */
+  /**
+   * False if the directory of containers could not be listed. In that case, containers may exist
+   * that are missing from this result.
+   */
   readonly isWhole: boolean
 }
 
@@ -59,7 +62,7 @@ const fileNames = {
   wanted: 'wanted',
 } as const
 /**
- * The directories of the container's overlayfs mount. The agent's umask is not applied to them,
+ * The directories of the container's overlayfs mount. The agent's umask must not affect them,
  * because the mode of `upper` becomes the mode of "/" in the container.
  */
 const parts = ['upper', 'work', 'root'] as const
@@ -128,9 +131,9 @@ export class ContainerFiles {
   }
 
   /**
-   * Reports a damaged container. After a read error, the directory is not moved, because it may be
-   * intact and can be read again at the next startup. Leaving it is safe, because nothing writes to
-   * it.
+   * Reports a damaged container. After a read error, the container's directory is not moved aside,
+   * because the files may be intact and readable at the next startup. Leaving the directory in
+   * place is safe, because nothing writes to it.
    */
   #reportDamaged(
     id: string,
@@ -222,9 +225,9 @@ export class ContainerFiles {
   }
 
   /**
-   * Adds or removes the sensitive parts on disk after autolock was switched off or on. The
-   * configuration is written last, so that the next agent can tell whether the change was
-   * completed.
+   * Updates a container's files after the autolock setting has changed. Sensitive settings are
+   * removed from the disk if autolock is on, and written back if it is off. The configuration file
+   * is written last, so that a restarted agent can tell whether the update was completed.
    */
   async applyAutolock(whole: Pick<StoredContainer, 'config' | 'request'>): Promise<void> {
     const { config } = whole

@@ -77,13 +77,19 @@ export interface StopOptions {
 
 /** How long to wait for all processes to exit after SIGKILL. */
 const killMsMax = 10_000
-/** The longest grace period during a machine shutdown. systemd allows the agent 90 s in total. */
+/**
+ * The maximum grace period for stopping a container during a machine shutdown. systemd gives the
+ * agent 90 s in total to exit.
+ */
 const lastGraceMsMax = 70_000
 /** The exit code of a container whose real exit code was lost in a reboot. */
 const lostExitCode = 255
 const cgroupTriesMax = 50
 const cgroupWaitMs = 20
-/** The delay before retrying to open the notify FIFO of a running container. */
+/**
+ * The delay before another attempt to open the FIFO through which a running container's launcher
+ * notifies the agent.
+ */
 const listenAgainMs = 1_000
 
 export class ContainerSupervisor {
@@ -96,7 +102,7 @@ export class ContainerSupervisor {
 
   /**
    * Starts the container and resolves when its program is running. On failure, marks the container
-   * as exited and throws an error with the code `engine` with the reason.
+   * as exited and throws an error that has the code `engine` and states the reason.
    */
   async start(held: HeldContainer, input: number | undefined): Promise<void> {
     const { clock, files } = this.#options
@@ -161,14 +167,14 @@ export class ContainerSupervisor {
       const program = launchProgram(isGiven ? { ...plan, input: 'given' } : plan, given.length)
       writeVolatile(join(directory, 'boot'), this.#bootId)
       held.notifyFifo = openNotifyFifo(directory, this.#onNotify(held, on.onNotified))
-      // The launcher contains the command and environment, so with autolock it must not be written
-      // to disk.
+      // The launcher executable contains the container's command and environment, which can hold
+      // passwords. If autolock is enabled, the executable must therefore not be written to disk.
       const spawn = hidden.isHidden(config) ? spawnFromMemory : spawnLauncher.bind(null, directory)
       waitForEnd(spawn(program.bytes, given))
       return program
     } catch (error) {
-      // Remove the port rules while the ports are still reserved. Otherwise another container could
-      // take a port first, and its rules would be removed by mistake.
+      // Remove the firewall rules for published ports while the ports are still reserved. Otherwise
+      // another container could take a port first, and its rules would be removed by mistake.
       networks.close(config)
       throw error
     } finally {
@@ -195,7 +201,10 @@ export class ContainerSupervisor {
     if (end !== undefined && !held.isEnding) await this.#ended(held, end)
   }
 
-  /** Applies the launcher's status file. Returns the exit state if the container has exited. */
+  /**
+   * Updates the container's state from the status file that its launcher process writes. Returns
+   * the exit state if the container has exited.
+   */
   #readStatus(held: HeldContainer, { isGone = false } = {}): ContainerState | undefined {
     const status = readStatus(this.#options.files.at(held.config.id))
     const phase = Number(status?.phase ?? 0)
@@ -246,8 +255,9 @@ export class ContainerSupervisor {
     try {
       await files.end(held.config, state)
     } catch (error) {
-      // The disk may be full. Little is lost, because the launcher's status file has the same
-      // information, except for whether an OOM kill occurred.
+      // The exit state could not be saved, possibly because the disk is full. Little is lost,
+      // because the launcher's status file has the same information, except for whether an OOM kill
+      // occurred.
       log('warn', 'container.end-not-kept', { container: id, error: reasonOf(error) })
     }
   }
@@ -267,7 +277,8 @@ export class ContainerSupervisor {
     try {
       rmSync(join(files.at(id), launchFiles.program), { force: true })
     } catch (error) {
-      // The file will be removed later with the container's directory.
+      // A failure to delete the launcher executable is only logged, because the file is removed
+      // later with the container's directory.
       log('warn', 'container.launcher-kept', { container: id, error: reasonOf(error) })
     }
   }
@@ -321,8 +332,8 @@ export class ContainerSupervisor {
   }
 
   /**
-   * Stops the container for a machine shutdown, with its own grace period. The exit is attributed
-   * to the shutdown regardless of the exit code.
+   * Stops the container for a machine shutdown, using the container's configured grace period. The
+   * shutdown is recorded as the reason for the exit, regardless of the exit code.
    */
   async stopForShutdown(held: HeldContainer, signal: AbortSignal): Promise<void> {
     held.endReason = 'this machine was shut down'
@@ -330,7 +341,10 @@ export class ContainerSupervisor {
     await this.stop(held, { graceMs, signal })
   }
 
-  /** Adopts a container from an earlier agent process in its current state. */
+  /**
+   * Takes over a container that an earlier agent process managed, whether the container is running
+   * or has exited.
+   */
   adopt(held: HeldContainer, { end, missing }: StoredContainer): void {
     const { config } = held
     if (end !== undefined) return
@@ -349,7 +363,8 @@ export class ContainerSupervisor {
     }
     if (Number(status.phase) === phases.failed) return
     held.state = runningState(status)
-    // A live launcher proves that the machine has not rebooted, even if the boot file is missing.
+    // If the container's launcher process is still running, the machine has not rebooted. This
+    // check works even if the file with the saved boot ID is missing.
     const isAlive = this.#listen(held)
     if (!isAlive && readTextIfAny(join(directory, 'boot')) !== this.#bootId) {
       const error = 'this machine was rebooted'
@@ -362,8 +377,8 @@ export class ContainerSupervisor {
   }
 
   /**
-   * Opens the launcher's notify FIFO. Returns false if the launcher has exited. After a system
-   * error, it retries later.
+   * Opens the FIFO through which the container's launcher notifies the agent. Returns false if the
+   * launcher has exited. After a system error, another attempt is scheduled.
    */
   #listen(held: HeldContainer, onNotified: () => void = () => undefined): boolean {
     const { clock, files, log } = this.#options

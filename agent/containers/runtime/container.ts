@@ -25,7 +25,9 @@ export interface ResolvedConfig
 
   readonly entrypoint: readonly string[]
   readonly command: readonly string[]
-  /** The working directory. The key `folder` is stored on disk, so it must keep its name. */
+  /**
+   * The working directory. Do not rename this property, because it is stored on disk as `folder`.
+   */
   readonly folder: string
   readonly isTty: boolean
   readonly hasInput: boolean
@@ -81,7 +83,9 @@ export interface ContainerState {
   readonly endedAtMs?: number
   readonly exitCode: number
   readonly isOomKilled: boolean
-  /** The reason why the container failed to start, or stopped without its own exit code. */
+  /**
+   * The reason why the container failed to start, or why it stopped without reporting an exit code.
+   */
   readonly error?: string
 }
 

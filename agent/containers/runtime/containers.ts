@@ -59,8 +59,8 @@ export interface ImageSource {
   readonly hold: (imageId: string, holder: string) => void
   readonly release: (imageId: string, holder: string) => void
   /**
-   * Replaces the recorded holders, which are the containers that use images. It is called at
-   * startup, and so repairs any records lost in a power failure. Each holder maps to the ID of its
+   * Replaces the records of which containers use which images. It is called at startup to repair
+   * any records that were lost in a power failure. `holders` maps each container to the ID of its
    * image, or to undefined if the image is unknown.
    */
   readonly settleHolders: (holders: ReadonlyMap<string, string | undefined>) => void
@@ -98,7 +98,10 @@ export type ContainerEvent = {
 
 /** An empty cgroup that belongs to no known container is removed once it is this old. */
 const unknownCgroupMsMin = 60_000
-/** The delay before retrying a failed update of the container files after an autolock change. */
+/**
+ * The container files are rewritten when the autolock setting changes. If that fails, it is retried
+ * after this delay.
+ */
 const hideAgainMs = 60_000
 /** The name of an anonymous volume starts with this many characters of its container's ID. */
 const ownerLength = 32
@@ -112,7 +115,8 @@ export class Containers {
   /** The containers that are being created, by name. */
   readonly #making = new Map<string, ResolvedConfig>()
   /**
-   * The IDs of containers whose directories are unreadable. An empty string matches any container.
+   * The IDs of containers whose directories are unreadable. The list also contains an empty string
+   * if the containers could not be listed at all. That entry matches every container ID.
    */
   readonly #damaged: readonly string[]
   readonly #listeners = new Set<(event: ContainerEvent) => void>()
@@ -145,8 +149,8 @@ export class Containers {
     const { containers, gone, damaged, isWhole } = this.#files.open()
     this.#damaged = isWhole ? damaged : [...damaged, '']
     for (const id of damaged) {
-      // A damaged container is killed. The agent cannot track such a container, so it could not
-      // prevent a second copy from starting while the first still runs.
+      // A container whose files are unreadable is killed. The agent cannot track such a container,
+      // so it could not prevent a second copy from starting while the first still runs.
       if (killLauncher(this.directoryOf(id))) void this.#supervisor.removeCgroups(id)
     }
     for (const stored of containers) {
@@ -165,8 +169,8 @@ export class Containers {
   }
 
   /**
-   * Removes leftover cgroups. Unknown cgroups are removed only if they are old, because a recent
-   * one may belong to a container that another agent on this machine is starting.
+   * Removes leftover cgroups. A cgroup of an unknown container is removed only if it is old. A
+   * recent cgroup may belong to a container that another agent on this machine is starting.
    */
   #removeOldCgroups(gone: readonly string[]): void {
     const { cgroups, clock } = this.#options
@@ -238,8 +242,9 @@ export class Containers {
   }
 
   /**
-   * Reports whether an unreadable container might use the volume. An anonymous volume is matched by
-   * the container ID in its name. A named volume could belong to any container.
+   * Reports whether a container with unreadable files might use the volume. For an anonymous
+   * volume, the container ID in the volume's name is compared. A named volume could belong to any
+   * container.
    */
   mayBelongToDamaged({ name, isAnonymous }: Pick<Volume, 'name' | 'isAnonymous'>): boolean {
     return this.#damaged.some((id) => !isAnonymous || name.startsWith(id.slice(0, ownerLength)))
@@ -332,10 +337,10 @@ export class Containers {
   }
 
   /**
-   * Starts the container unless it is running, and resolves when its program runs. Throws an error with the code `engine` on
-   * failure, with Docker's message where one exists. If the program cannot be executed, the exit
-   * code is 126 or 127. `input` is a descriptor for the standard input of a container without a
-   * terminal.
+   * Starts the container unless it is running, and resolves when its program runs. On failure,
+   * throws an error that has the code `engine` and uses Docker's wording if possible. If the
+   * program cannot be executed, the exit code is 126 or 127. `input` is a file descriptor for the
+   * standard input of a container without a terminal.
    */
   async start(id: string, { input }: { readonly input?: number } = {}): Promise<Container> {
     const policy = this.#options.selinux.pending()
@@ -591,8 +596,8 @@ export class Containers {
   }
 
   /**
-   * Runs an additional program in the container. Throws `conflict` if the container is not running,
-   * and fails if the user cannot be resolved.
+   * Runs an additional program in the container. Throws `conflict` if the container is not running.
+   * Also throws if the user to run the program as cannot be found.
    */
   async exec(id: string, request: ExecRequest): Promise<Execution> {
     return await this.#access.exec(this.#require(id), request)
@@ -639,8 +644,9 @@ export interface RemoveOptions {
   readonly isForced?: boolean
 }
 /**
- * Describes a container's use of networks. The result includes the network name from the create
- * request, which is the last resort for rebuilding a lost network list.
+ * Returns the network settings of a stored container. The result includes the network name from the
+ * request that created the container. If the runtime's list of networks is lost, that name is used
+ * as a last resort to rebuild the list.
  */
 function userOf({ config, request }: StoredContainer): NetworkUser {
   const mode = text(record(request['HostConfig'])['NetworkMode'])

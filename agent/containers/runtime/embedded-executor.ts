@@ -51,12 +51,15 @@ export interface EmbeddedExecutorOptions {
 }
 
 const nanoPerCpu = 1_000_000_000
-/** How many events a reader of `watch` may fall behind before it must list the containers again. */
+/**
+ * The maximum number of unread events for a reader of `watch`. A reader that falls further behind
+ * must list the containers again.
+ */
 const watchEventsMax = 4_096
 /**
- * The limit on containers that are being created at once, and on containers that are being started
- * at once. Both operations are mostly kernel work that can use all processors. On a small machine,
- * a higher limit would starve the event loop and delay heartbeats.
+ * The maximum number of containers to create at once. The same limit applies separately to starting
+ * containers. Both operations are mostly kernel work that can use all processors. On a small
+ * machine, a higher limit would starve the event loop and delay heartbeats.
  */
 const startsMax = Math.min(8, 2 * availableParallelism())
 
@@ -110,7 +113,8 @@ class EmbeddedExecutor {
       standalone: createStandaloneRuntime(runtime, this.#options.log),
       volumes: this.#volumes,
       hide: (isHiding) => containers.hide(isHiding),
-      // The daemon owns the runtime and keeps it open after the node leaves the cluster.
+      // Closing the executor does not close the runtime. The daemon owns the runtime and keeps it
+      // open after the node leaves the cluster.
       close: async () => undefined,
     }
   }
@@ -140,7 +144,8 @@ class EmbeddedExecutor {
     const volumes = await this.#volumes.place(task, signal)
     await runtime.makeVolumes(config, asked.mounts ?? [])
     const request = formatCreateRequest(asked)
-    // NetworkMode is omitted because the resolved config determines the network.
+    // NetworkMode is omitted from the stored request, because the container's network is determined
+    // by its resolved configuration.
     const HostConfig = { ...record(request['HostConfig']), NetworkMode: undefined }
     await containers.create(config, { ...request, HostConfig })
     try {
@@ -167,8 +172,8 @@ class EmbeddedExecutor {
     const found = containers.find(id)
     // A task runs only once, so an exited container is not started again.
     if (found !== undefined && found.state.status !== 'created') return this.#startedOf(found)
-    // The files and volumes are set up again, because the machine may have rebooted since
-    // `prepare`. A reboot clears files in memory and may leave disks unmounted.
+    // The task's secrets, configs and volumes are set up again, because the machine may have
+    // rebooted since `prepare` ran. A reboot clears in-memory files and can leave disks unmounted.
     await this.#placeFiles(task)
     await this.#volumes.place(task, signal)
     try {

@@ -91,8 +91,8 @@ export type SpawnInMemory = (program: Buffer, descriptors: readonly number[]) =>
 const kinds = { pid: 1, terminal: 2, fault: 3, end: 4 } as const
 const messageBytes = 32
 /**
- * The descriptor number at which the helper receives `processFd`. It comes after the three standard
- * streams and the control socket.
+ * The file descriptor number under which the helper process receives `processFd`. Numbers 0 to 3
+ * are the three standard streams and the control socket.
  */
 const processDescriptor = 4
 const O_RDONLY = 0
@@ -101,7 +101,10 @@ const namespaces = ['cgroup', 'ipc', 'uts', 'net', 'pid', 'mnt'] as const
 /** How long to wait for the helper to open a terminal. */
 const terminalMsMax = 10_000
 
-/** Starts the program. Later failures are reported through `ended`. */
+/**
+ * Starts an additional program in a running container. Failures that occur after this function
+ * returns are reported through `ended` in the result.
+ */
 export async function startExec(plan: ExecPlan, spawn: SpawnInMemory): Promise<Execution> {
   const program = execProgram(plan)
   const { control, nothing, input, output, errors } = openStreams(plan)
@@ -265,7 +268,8 @@ class HelperControl {
   #result(): ExecExit {
     const error = this.#error
     if (error !== undefined) return { exitCode: /not found|no such/.test(error) ? 127 : 126, error }
-    // If the helper reported no exit status, it was killed with the container.
+    // If the helper process reported no exit status, it was killed together with the container.
+    // Exit code 137 stands for SIGKILL.
     return { exitCode: this.#wait === undefined ? 137 : exitCodeOf(this.#wait) }
   }
 }

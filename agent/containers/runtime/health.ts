@@ -66,8 +66,8 @@ export class HealthChecks {
   }
 
   /**
-   * Runs the container's health check periodically until the container exits. An adopted container
-   * keeps its stored status.
+   * Runs the container's health check periodically until the container exits. A container that was
+   * already running when the agent started keeps its saved health status.
    */
   watch(container: Container, { isAdopted }: { readonly isAdopted: boolean }): void {
     const { id, health } = container.config
@@ -123,7 +123,8 @@ export class HealthChecks {
       const path = join(this.#options.containers.directoryOf(id), fileName)
       writeVolatile(path, JSON.stringify(this.#states.get(id)))
     } catch {
-      // If the disk is full, the status is not saved, and the next agent determines it again.
+      // If the disk is full, the health status is not saved. After a restart, the agent then
+      // determines the status again.
     }
     this.#options.onChange(container, status)
   }

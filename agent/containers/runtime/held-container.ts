@@ -17,7 +17,10 @@ export interface HeldContainer {
    * started and never been stopped.
    */
   isWanted: boolean | undefined
-  /** The notify FIFO, which is open while the launcher is running. */
+  /**
+   * The FIFO through which the container's launcher process notifies the agent. It is open while
+   * the launcher is running.
+   */
   notifyFifo: NotifyFifo | undefined
   /** Callbacks to run when the container starts or exits. */
   readonly waiting: Set<() => void>

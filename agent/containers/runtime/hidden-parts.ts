@@ -118,7 +118,10 @@ export class HiddenParts {
     else this.#redacted.delete(id)
   }
 
-  /** Reports whether the container's files on disk match the current autolock setting. */
+  /**
+   * Reports whether the container's files on disk match the current autolock setting. They must
+   * omit the sensitive settings if autolock is enabled, and include them otherwise.
+   */
   isSettled(config: ResolvedConfig): boolean {
     return this.#lostParts.has(config.id) || this.#redacted.has(config.id) === this.isHidden(config)
   }
@@ -131,8 +134,8 @@ export class HiddenParts {
   }
 
   /**
-   * Returns the state that may be written to disk. With autolock, the error message is omitted,
-   * because the message may quote the command.
+   * Returns the container state in a form that is safe to write to disk. If autolock is enabled,
+   * the error message is omitted, because it can quote the container's command.
    */
   redactState(config: ResolvedConfig, state: ContainerState): ContainerState {
     const { error: _error, ...open } = state
@@ -148,8 +151,9 @@ export class HiddenParts {
       mkdirSync(directory, { recursive: true, mode: 0o700 })
       writeVolatile(join(directory, wholeName), JSON.stringify({ config, request }))
     } catch (error) {
-      // The failure is only logged, because this agent process still has the config. After a
-      // restart of the agent, parts such as the health check will be missing.
+      // A failure to save the config in the tmpfs is only logged, because this agent process still
+      // has the config in memory. After a restart of the agent, parts such as the health check will
+      // be missing.
       const fields = { container: config.id, error: reasonOf(error) }
       this.#log('warn', 'container.not-in-memory', fields)
     }
@@ -175,7 +179,8 @@ export class HiddenParts {
         missing: [],
       }
     } catch {
-      // The tmpfs was cleared by a reboot.
+      // The sensitive parts of the config are lost, because a reboot cleared the tmpfs that held
+      // them.
       if (missing.length > 0) this.#lostParts.set(config.id, missing)
       return { config, request, missing }
     }

@@ -43,9 +43,9 @@ export interface ReadOptions extends LogOptions {
    */
   readonly isRaw?: boolean
   /**
-   * Prevents lost output by making the container wait for this reader before the oldest log file is
-   * overwritten. Pass the function that `holdLog` returned. The reader calls that function once it
-   * holds its own lock.
+   * If this is set, the container waits for this reader before the oldest log file is overwritten,
+   * so that no output is lost. Pass the unlock function that `holdLog` returned. The reader calls
+   * that function after it has taken its own lock.
    */
   readonly heldUntil?: () => void
 }
@@ -64,7 +64,7 @@ export function holdLog(directory: string): () => void {
   }
 }
 
-/** Yields a container's log entries until the log is exhausted or the signal aborts. */
+/** Yields a container's log entries until the log ends or the signal aborts. */
 export async function* readLog(
   source: LogSource,
   options: ReadOptions,
@@ -85,7 +85,8 @@ export async function* readLog(
     if (hasCaughtUp) yield entry
     else if (tail !== undefined && tail > 0) {
       last.push(entry)
-      // Trimming in batches avoids quadratic cost.
+      // Old lines are dropped in batches, because dropping them one at a time would take quadratic
+      // time.
       if (last.length >= tail * 2) last.splice(0, last.length - tail)
     }
   }
@@ -127,13 +128,15 @@ async function* entries(
     if (heldUntil !== undefined) file?.hold()
     heldUntil?.()
     while (file !== undefined && !signal.aborted) {
-      // The state is checked before reading, so that the container's final output is not missed.
+      // Check whether the container is running before reading the log. In the opposite order,
+      // output that is written just before the container exits could be missed.
       const isRunning = source.isRunning()
       for await (const record of file.records()) yield* lines.take(record)
       next = await following(source.directory, file)
       if (next !== undefined) {
         if (heldUntil !== undefined) next.hold()
-        // More records may have been appended between the last read and the rotation.
+        // Read the old file once more, because records may have been appended between the last read
+        // and the log rotation.
         for await (const record of file.records()) yield* lines.take(record)
         await file.close()
         file = next
@@ -153,8 +156,8 @@ async function* entries(
 }
 
 /**
- * Returns the file in which reading should start, positioned at that offset. The other files are
- * closed.
+ * Finds where reading should start for `--tail` and `--since`. Returns the log file that contains
+ * that position, with its read offset set. The other log files are closed.
  */
 async function skipOlder(directory: string, first: LogFile, options: LogOptions): Promise<LogFile> {
   const files = [first]
@@ -233,9 +236,10 @@ class LogFile {
 }
 
 /**
- * Opens the log file of the given age. Returns 'another' if `isRight` detects a rotation, or
- * undefined if the file does not exist. The handle is closed on every failure, because Node
- * terminates the process if an open handle is garbage-collected.
+ * Opens the log file that has been rotated `age` times. Returns 'another' if `isRight` reports that
+ * the log was rotated in the meantime, or undefined if the file does not exist. The file handle is
+ * closed on every failure, because Node terminates the process if an open handle is
+ * garbage-collected.
  */
 async function opened(
   directory: string,
@@ -283,16 +287,18 @@ async function oldest(directory: string): Promise<LogFile | undefined> {
 async function following(directory: string, file: LogFile): Promise<LogFile | undefined> {
   for (;;) {
     const [eldest = 0] = ages(directory)
-    // The search goes from the newest file to the oldest. A concurrent rotation moves files in the
-    // same direction, so the search cannot miss the file.
+    // The log files are searched from the newest to the oldest. A concurrent rotation moves each
+    // file to an older position, which the search has not reached yet, so the search cannot miss
+    // the file.
     const all = Array.from({ length: eldest + 2 }, (_, age) => age)
     const own = all.find((age) => inodeOf(directory, age) === file.inode)
     if (own === 0) return undefined
-    // If the file has been overwritten, the reader fell behind and continues with the oldest
-    // remaining file.
+    // If log rotation has overwritten the reader's current file, the reader has fallen behind. It
+    // continues with the oldest remaining file.
     if (own === undefined) return oldest(directory)
-    // Rotation renames older files first. If `file` has not been renamed yet, the next newer file
-    // has not been renamed either.
+    // Log rotation renames older files first. If `file` still has its name after the next newer
+    // file was opened, that newer file had not been renamed either. The correct file was therefore
+    // opened.
     const next = await opened(directory, own - 1, () => inodeOf(directory, own) === file.inode)
     if (next !== 'another') return next
   }

@@ -12,10 +12,16 @@ export interface LogRecord {
 }
 
 export const headerBytes = 24
-/** The most bytes that a launcher reads at once, which equals the size of a Docker log entry. */
+/**
+ * The maximum number of bytes that a launcher reads from the container's output at once. It equals
+ * the maximum size of a Docker log entry.
+ */
 export const readBytes = 16 * 1024
 export const newline = 10
-/** A header with a greater length is invalid, because no launcher writes records that large. */
+/**
+ * The maximum length that a log record's header can declare. A header with a greater length is
+ * invalid, because no launcher writes records that large.
+ */
 const recordBytesMax = 1024 * 1024
 
 /** Parses the complete record at the given offset. */

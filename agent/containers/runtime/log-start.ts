@@ -1,9 +1,10 @@
 // Finds where to start reading a log for `--tail` and `--since`, so that the cost of these options
-// does not depend on the log's length. The files are scanned backward in steps, each of which
-// covers a block of records. The scan ends at a block that contains no requested line.
+// does not depend on the log's length. The log files are scanned backward, one block of records at
+// a time. The scan ends at a block that contains no requested line.
 //
-// That block is read too, because a requested line may begin in it. A line can begin even earlier
-// if only the other stream wrote output in between. Such a line is returned without its beginning.
+// Reading starts at the beginning of that block, because the first requested line may begin in it.
+// A stdout line can begin even earlier if only stderr was written in between, and vice versa. Such
+// a line is returned without its beginning.
 
 import type { LogOptions } from '../executor.ts'
 import {
@@ -43,8 +44,9 @@ export async function findStart<File extends ReadableFile>(
   const { tail = Infinity, sinceMs = 0, untilMs = Infinity } = options
   const beganMs = await firstTime(files[0])
   if (tail === Infinity && sinceMs <= beganMs) return undefined
-  // A record that seems older than the log's first record was written while the clock was not set
-  // yet. Such a record does not end the scan, because records before it may have later times.
+  // If a log record has an earlier time than the log's first record, the system clock was not set
+  // when it was written. Such a record does not end the backward scan, because records before it
+  // may have later times.
   const isTooOld = (record: LogRecord): boolean =>
     atMsOf(record) < sinceMs && atMsOf(record) >= beganMs
   const isAsked = (record: LogRecord): boolean =>
@@ -87,10 +89,10 @@ async function* stepsBack(file: ReadableFile): AsyncIterable<Step> {
 }
 
 /**
- * Returns the offsets of the complete records in part of a file. A container may print data that
- * looks like records. Such data cannot form an unbroken chain of records beyond the end of the real
- * record that contains it. Unless the bytes start at the beginning of the file, only offsets from
- * `longestBytes` onward are therefore trusted.
+ * Returns the offsets of the complete log records in part of a file. A container can print data
+ * that looks like records. Such fake records always end within the real record that contains them,
+ * which is at most `longestBytes` long. Offsets below `longestBytes` are therefore not trusted,
+ * unless `bytes` starts at the beginning of the file.
  */
 function recordStarts(bytes: Buffer, isFromBeginning: boolean): readonly number[] {
   if (isFromBeginning) return chainFrom(bytes, 0)
@@ -102,8 +104,8 @@ function recordStarts(bytes: Buffer, isFromBeginning: boolean): readonly number[
 }
 
 /**
- * Returns the offsets of the consecutive records that start at `from`, or an empty list if the
- * chain is broken.
+ * Returns the offsets of the consecutive log records that start at `from`. Returns an empty list if
+ * one of the records has an invalid header.
  */
 function chainFrom(bytes: Buffer, from: number): readonly number[] {
   const starts: number[] = []

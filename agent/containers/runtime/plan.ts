@@ -75,8 +75,8 @@ export function processOf(
     'directory' | 'layersDirectory' | 'layers' | 'cgroups' | 'appArmor' | 'selinux'
   > & {
     /**
-     * For a running container, the /proc directory of its main process. Users are then looked up in
-     * the container's current files.
+     * For a running container, a file descriptor for the /proc directory of its main process. If it
+     * is given, user names are looked up in the container's current files.
      */
     readonly processFd?: number
   },
@@ -138,7 +138,8 @@ function capabilitiesFor(
     const text = `capability ${missing} cannot be given to a container because the agent does not have it on this machine`
     throw new CodedError('failed-precondition', text)
   }
-  // MKNOD is dropped if access to devices cannot be restricted.
+  // The MKNOD capability is dropped if this machine cannot restrict a container's access to
+  // devices.
   const canHave = (each: Capability): boolean =>
     own.has(each) && (cgroups.canFilterDevices || each !== 'MKNOD')
   return new Set([...capabilitiesOf({ add, drop })].filter(canHave))
@@ -222,8 +223,8 @@ export function planOf(config: ResolvedConfig, context: PlanContext): LaunchPlan
       mounts: inOrder([
         ...ownFiles(config, context),
         ...config.mounts.map((mount) => mountOf(mount, context)),
-        // A user namespace cannot create device nodes, so the host's nodes are bind-mounted, as in
-        // runc.
+        // A process in a user namespace cannot create device nodes. In that case the host's device
+        // nodes are bind-mounted, as in runc.
         ...(isMapped ? devices : []).map(({ source, path }) =>
           bindOf(source, path, { isFile: true }),
         ),
@@ -269,7 +270,7 @@ function ownFiles(config: ResolvedConfig, context: PlanContext): readonly MountP
     ...hosts.map((line) => line.trim().replace(/\s+/, '\t')),
     ...addresses.map((address) => `${address}\t${names}`),
   ]
-  // A container on the host's network also gets the host's entries.
+  // A container on the host's network also gets the entries of the host's /etc/hosts.
   const isHosts = config.network === 'host' && existsSync(hostsPath)
   const head = isHosts ? `${readFileSync(hostsPath, 'utf8').trimEnd()}\n` : hostsHead
   const files = {
@@ -283,7 +284,8 @@ function ownFiles(config: ResolvedConfig, context: PlanContext): readonly MountP
     chmodSync(source, 0o644)
     const target = resolveInImage(layerPathsOf(context), `/etc/${name}`)
     const plan = bindOf(source, target, { isFile: true, isReadOnly: config.isReadOnly })
-    // The mount is skipped if a read-only volume on /etc lacks the file.
+    // The mount is optional, because a read-only volume on /etc may lack the file, and the mount
+    // point then cannot be created.
     return { ...plan, isOptional: true }
   })
 }
@@ -445,9 +447,10 @@ function resourceLimits(asked: readonly Ulimit[]): readonly ResourceLimit[] {
 }
 
 /**
- * Returns the default nofile limit of Docker and systemd. The soft limit is low, because old
- * programs close every possible descriptor in a loop, which is slow with a high limit. The hard
- * limit is capped at the agent's own hard limit, because the agent may not be allowed to raise it.
+ * Returns the default limit on open files (nofile), which is the same as in Docker and systemd. The
+ * soft limit is low, because old programs close every possible descriptor in a loop, which is slow
+ * with a high limit. The hard limit is capped at the agent's own hard limit, because the agent
+ * might lack the privilege to raise it.
  */
 function openFiles(): Ulimit {
   const [, own = ''] =

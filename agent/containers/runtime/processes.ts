@@ -36,8 +36,9 @@ export function openProcess(pid: number, containerId: string): number {
     if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw error
     throw gone()
   }
-  // If the process is in the container's cgroup, its ID has not been reused by another process. The
-  // check is reliable, because joining the cgroups is the main process's first step.
+  // If the process is in the container's cgroup, its ID has not been reused by an unrelated
+  // process. The check works even for a container that has just started, because the main process
+  // joins the cgroups before it does anything else.
   if (readTextIfAny(`/proc/self/fd/${fd}/cgroup`).includes(containerId)) return fd
   closeSync(fd)
   throw gone()

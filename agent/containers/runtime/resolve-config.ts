@@ -125,8 +125,8 @@ function invocation(
 }
 
 /**
- * Merges the spec's health check over the image's. Returns undefined if the test is NONE or
- * missing.
+ * Merges the health check settings of the container and its image. The container's settings take
+ * precedence. Returns undefined if the test is NONE or missing.
  */
 function healthOf(
   spec: HealthConfig | undefined,

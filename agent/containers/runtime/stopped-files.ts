@@ -16,8 +16,8 @@ import { failureAddress, type Program, ProgramBuilder } from './launcher/syscall
 import { openProcess } from './processes.ts'
 
 /**
- * Access to a container's files. It exposes functions instead of a path, because the container can
- * change the files at any time.
+ * Access to a container's files. This interface has functions instead of a directory path. Using a
+ * path would be unsafe, because the container can change its files at any time.
  */
 export interface ContainerFileView {
   readonly enter: () => LayerDirectory
@@ -52,7 +52,10 @@ export function readRunning(processFd: number, path: string): string {
   return readTextBelow(`/proc/self/fd/${processFd}/root/.`, path)
 }
 
-/** Keeps the root directory open, so that it stays valid even if the process exits. */
+/**
+ * Opens the container's root directory and keeps it open, so that the files stay accessible even if
+ * the process exits.
+ */
 function viewOf(path: string, end: () => void): ContainerFileView {
   const fd = openSync(path, constants.O_RDONLY | constants.O_DIRECTORY)
   const root = `/proc/self/fd/${fd}/.`

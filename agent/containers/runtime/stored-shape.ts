@@ -95,8 +95,8 @@ export function parseContainer(text: string): ResolvedConfig {
 }
 
 /**
- * Parses a create request in the JSON of Docker's API. Each reader validates the fields that it
- * uses.
+ * Parses a request to create a container, in the JSON format of Docker's API. Code that uses a
+ * field of the result must validate that field.
  */
 export function parseRequest(text: string): Readonly<Record<string, unknown>> {
   const found: unknown = JSON.parse(text)

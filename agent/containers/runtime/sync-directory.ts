@@ -1,5 +1,6 @@
 // Flushes a directory's file system to disk. syncfs(2) can block for a long time, so the agent does
-// not call it directly, but runs a tiny generated program that calls it.
+// not call it in its own process. Instead, the agent generates and runs a tiny program that makes
+// the call.
 
 import { closeSync, constants, openSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
@@ -13,8 +14,8 @@ import { spawnLauncher } from './launcher/launcher.ts'
 import { ProgramBuilder } from './launcher/syscall-program.ts'
 
 /**
- * Syncs the file system that contains `path`. The program is briefly written to that directory.
- * Throws with the errno of syncfs(2).
+ * Syncs the file system that contains `path`. A temporary helper program is written to that
+ * directory to call syncfs(2). Throws with the errno of that call.
  */
 export async function syncFileSystem(path: string): Promise<void> {
   const directory = openSync(path, constants.O_RDONLY | constants.O_DIRECTORY)

@@ -77,8 +77,8 @@ async function fill(directory: string, { layers, path }: PlaceInImage): Promise<
   try {
     for (const name of names) move(join(filled, name), join(data, name))
   } catch (error) {
-    // The copy is discarded. Otherwise it would be moved into the volume later, when the volume
-    // already contains user data.
+    // The volume cannot be filled, so discard the copy of the image's files. Otherwise the copy
+    // would be moved into the volume later, when the volume already contains user data.
     if (hasCode(error, 'failed-precondition')) await rm(filled, { recursive: true, force: true })
     throw error
   }
@@ -89,7 +89,10 @@ async function fill(directory: string, { layers, path }: PlaceInImage): Promise<
   await rm(filled, { recursive: true, force: true })
 }
 
-/** Moves an entry into the volume, unless an entry with that name was created in the meantime. */
+/**
+ * Moves a file or directory into the volume, unless that name has been created in the volume in the
+ * meantime.
+ */
 function move(from: string, to: string): void {
   try {
     renameNew(from, to)

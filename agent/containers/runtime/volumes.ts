@@ -83,7 +83,8 @@ export function openVolumes({ directory, files, clock }: VolumesOptions): Volume
     const isLeftover =
       found.type === 'absent' && files.list(join(pathOf(name), '_data'))?.length === 0
     if (isLeftover) return undefined
-    // Such a directory is treated as a named volume, so that it is never removed automatically.
+    // A directory without volume.json is treated as a named volume, because only anonymous volumes
+    // are removed automatically.
     const described = { labels: {}, options: {}, isAnonymous: false }
     const volume = { name, createdAtMs: clock.nowMs(), ...described }
     files.writeSoon(path, JSON.stringify(volume))
@@ -104,7 +105,8 @@ export function openVolumes({ directory, files, clock }: VolumesOptions): Volume
 
   for (const name of files.list(directory) ?? []) {
     if (name.startsWith(goneMark)) {
-      // Finish a removal that an earlier agent started. If it fails, the next startup tries again.
+      // Finish removing a volume that the agent began to remove before it restarted. If this fails,
+      // the next startup tries again.
       const removed = name.slice(goneMark.length)
       queue.run(removed, () => disk.remove(join(directory, name))).catch(() => undefined)
     }

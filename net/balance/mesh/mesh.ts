@@ -52,8 +52,8 @@ export interface MeshDialer {
 
 /** Aborts both directions, so that the other side sees a failure instead of an orderly close. */
 export function reset(duplex: Duplex): void {
-  // Only a socket with a local port is reset. A socket from a socket pair has no port and does not
-  // support resets.
+  // Only TCP sockets can be reset. A socket without a local port belongs to a Unix socket pair,
+  // which does not support resets.
   if (isTcp(duplex) && duplex.localPort !== undefined) duplex.resetAndDestroy()
   else duplex.destroy(new Error('reset'))
 }

@@ -26,7 +26,10 @@ export class TunnelDatagrams implements DatagramPipe, TunnelStreamUser {
     this.#events = events
   }
 
-  /** Opens the flow on the client's node. The tunnel's `takesFlows` must be true. */
+  /**
+   * Opens the UDP flow. Call this on the node that received the client's datagram, and only if the
+   * tunnel's `takesFlows` is true.
+   */
   open(to: MeshTarget): void {
     this.#id = this.#tunnel.openFlow(to, this)
   }

@@ -31,15 +31,15 @@ export const frame = {
   /** Allows the peer to send more data. The payload is the number of additional bytes, as a u32. */
   credit: 10,
   /**
-   * The task is about to stop, so the client's node should close the stream gracefully if the
-   * client is idle.
+   * Announces that the task is about to stop. The node that accepted the client should close the
+   * stream gracefully if the client is idle.
    */
   drain: 11,
   /** Closes the stream gracefully in both directions. */
   close: 12,
   /**
-   * Like `open`, for a client's datagrams, but without an `opened` reply. The peer must have set
-   * `helloFlags.flows`.
+   * Opens a flow for the datagrams of a UDP client. It is like `open`, but gets no `opened` reply.
+   * It is allowed only if the peer has set `helloFlags.flows`.
    */
   openFlow: 13,
   /** Carries one complete datagram. */
@@ -47,8 +47,8 @@ export const frame = {
 } as const
 
 /**
- * The flags of a `hello` frame. `aes` means that the sender's CPU accelerates AES, and `flows` that
- * it supports datagram flows.
+ * The flags of a `hello` frame. `aes` means that the sender's CPU accelerates AES. `flows` means
+ * that the sender can carry UDP datagrams through the tunnel.
  */
 export const helloFlags = { aes: 1, flows: 2 } as const
 

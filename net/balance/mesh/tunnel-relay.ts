@@ -44,9 +44,10 @@ export interface TunnelRelayPlan {
   readonly nowMs: () => number
   readonly onClosed: (relay: TunnelRelay) => void
   /**
-   * Present if the socket belongs to a socket pair whose other end is in the web thread. That
-   * thread decides by itself when to stop using a draining task. A socket pair cannot be reset, so
-   * this function is called instead and takes ownership of the descriptor.
+   * Present if the socket belongs to a socket pair whose other end is in the web thread. In that
+   * case the web thread, not this relay, decides when to stop using a draining task. A socket pair
+   * cannot be reset, so the relay calls this function instead of resetting the socket. The function
+   * takes ownership of the descriptor.
    */
   readonly resetPair?: () => void
 }
@@ -59,25 +60,37 @@ export class TunnelRelay
   readonly #plan: TunnelRelayPlan
   readonly #backlog = new Backlog()
   #isOpen = true
-  /** `#credit` limits the bytes that this node sends, and `#windowBytes` the bytes that the other node sends. */
+  /**
+   * Flow control: `#credit` limits the bytes that this node can send, and `#windowBytes` limits the
+   * bytes that the other node can send.
+   */
   #credit = windowBytesMin
   #windowBytes = windowBytesMin
-  /** Bytes that the socket has accepted but that have not been granted as credit yet. */
+  /**
+   * The number of bytes that were written to the socket, but for which the other node has not yet
+   * received new flow control credit.
+   */
   #ungrantedBytes = 0
-  /** The socket may be readable, but there is no credit or the tunnel has no room. */
+  /**
+   * True while reading from the socket is paused, because the stream has no flow control credit or
+   * the tunnel's buffer is full.
+   */
   #isPaused = false
   #isWaiting = false
   /** The last read emptied the socket. */
   #isLight = true
-  /** The socket is full. */
+  /** True while the socket's send buffer is full. */
   #isBlocked = false
   #isEnding = false
-  /** `#hasEnded` records a half-close from the socket, and `#hasTunnelEnded` one from the tunnel. */
+  /**
+   * `#hasEnded` is true after the socket's peer has half-closed. `#hasTunnelEnded` is true after a
+   * half-close has arrived through the tunnel.
+   */
   #hasEnded = false
   #hasTunnelEnded = false
   /** The tunnel's half-close has been forwarded to the socket. */
   #isShut = false
-  /** The relay closes as soon as the backlog is empty. */
+  /** If true, the relay closes as soon as all buffered data has been written to the socket. */
   #isClosing = false
 
   constructor(plan: TunnelRelayPlan) {
@@ -86,7 +99,10 @@ export class TunnelRelay
     this.clientAddress = plan.clientAddress
   }
 
-  /** Starts relaying. `head` is sent before the socket's data, and must be shorter than the initial window. */
+  /**
+   * Starts relaying. `head` is sent before the socket's data, and must be smaller than the initial
+   * flow control window.
+   */
   start(head?: Uint8Array): void {
     const { tunnel, id, fd, tools } = this.#plan
     tunnel.use(id, this)
@@ -94,7 +110,7 @@ export class TunnelRelay
       tunnel.write(frame.data, id, head)
       this.#credit -= head.length
     }
-    // The tunnel may just have been lost.
+    // The relay may already be closed at this point, because the tunnel may just have failed.
     if (this.#isOpen && !tools.poller.add(fd, allEvents, this)) this.destroy()
   }
 
@@ -111,8 +127,8 @@ export class TunnelRelay
   }
 
   onReady(_fd: number, events: number): void {
-    // The relay no longer reads from a socket that has half-closed. If that socket is then reset,
-    // only this event shows it.
+    // The relay no longer reads from a socket whose peer has half-closed. If that peer then resets
+    // the connection, EPOLLERR is the only sign of the reset.
     if ((events & EPOLLERR) !== 0 && this.#hasEnded) return this.#break()
     if ((events & endEvents) !== 0) this.#isEnding = true
     if ((events & EPOLLOUT) !== 0 && this.#isBlocked) {
@@ -185,7 +201,8 @@ export class TunnelRelay
       this.#credit -= read
       this.#isLight = read < room
       this.noteBytes(read, this.#plan.isClient)
-      // A short read has emptied the socket, but the end of the stream may still have to be read.
+      // A read that returns fewer bytes than requested has emptied the socket. Another read is
+      // needed only if epoll has reported the end of the stream.
       if (read < room && !this.#isEnding) return
     }
     tools.poller.again(() => this.#pump())
@@ -248,9 +265,9 @@ export class TunnelRelay
   }
 
   /**
-   * Grants credit for the bytes that the socket has accepted. If the socket has no backlog, the
-   * flow control window may be what limits the speed. The window is then doubled, as long as the
-   * tunnel's budget allows it.
+   * Gives the other node flow control credit for the bytes that were written to the socket. If no
+   * data is waiting for the socket, the flow control window might be the bottleneck. The window is
+   * then doubled, unless the tunnel's limit on the total size of all windows is reached.
    */
   #grantCredit(bytes: number): void {
     const { tunnel, id } = this.#plan
@@ -285,7 +302,8 @@ export class TunnelRelay
     const { tunnel, id } = this.#plan
     this.#pump()
     if (!this.#isOpen || (this.isAwaited() && !mayBeAwaited)) return
-    // The relay stays open while data is undelivered. The caller will try again.
+    // The relay is closed only if all data has been delivered. Otherwise the caller asks it to
+    // close again later.
     if (this.#isBlocked || this.#isPaused) return
     tunnel.send(frame.close, id)
     this.#close(false)
@@ -312,7 +330,10 @@ export class TunnelRelay
   }
 }
 
-/** The bytes that are waiting for a socket. They share one buffer, so that tiny frames do not cost an object each. */
+/**
+ * The bytes that are waiting to be written to a socket. They are kept in a single buffer, which
+ * avoids allocating an object for each tiny frame.
+ */
 class Backlog {
   #bytes = new Uint8Array(0)
   #from = 0

@@ -38,7 +38,7 @@ import type { RelayTools } from '../relay-tools.ts'
 import type { MeshTarget } from './mesh-target.ts'
 import { frame, frameHeaderBytes, helloFlags, readTarget, writeTarget } from './tunnel-frame.ts'
 
-/** The maximum payload of a record. */
+/** The maximum payload size of one encrypted record. */
 export const recordBytesMax = 65_536
 /** A record that has reached this size is encrypted before more stream data is read. */
 const recordBytesFull = 32_768
@@ -57,13 +57,13 @@ const slowMsMin = 3
 /** A tunnel is no longer considered slow when its socket has not been full for this long. */
 const smoothMsMin = 200
 /**
- * A stream with little traffic may send this many bytes without queueing behind the streams that
- * have large amounts of data waiting.
+ * A stream with little traffic is allowed to send this many bytes immediately, ahead of the busy
+ * streams that are waiting in the queue.
  */
 const lightBytesMax = 4 * 1024
 /**
- * The buffer is flushed early when it holds `piecesToSend` pieces. Streams must wait when it holds
- * `piecesMax` pieces.
+ * The send buffer is flushed early when it holds `piecesToSend` chunks of stream data. Streams must
+ * wait when it holds `piecesMax` chunks.
  */
 const piecesToSend = 2
 const piecesMax = 3
@@ -75,22 +75,28 @@ const unsentBytesMax = piecesMax * pieceBytesMax
 const controlBytesMax = 128 * 1024
 const outBytes = unsentBytesMax + controlBytesMax + 2 * (recordBytesMax + inPlaceOverheadBytes)
 const inBytes = 4 * recordBytesMax + inPlaceOverheadBytes
-/** The number of waiting streams that are served before other work on this thread may run. */
+/**
+ * The maximum number of waiting streams that are served in a row. The thread then handles other
+ * work before it continues.
+ */
 const turnsMax = 16
 /** The number of reads from the tunnel before other descriptors are served. */
 const readsPerTurn = 4
-/** The maximum number of streams that each side may open. */
+/** The maximum number of streams that each end of the tunnel is allowed to open. */
 const streamsMax = 4_096
-/** The maximum number of flows that each side may open. It equals the limit of one UDP port. */
+/**
+ * The maximum number of UDP flows that each end of the tunnel is allowed to open. It equals the
+ * limit on the flows of one published UDP port.
+ */
 export const flowsMax = 4_096
 /**
  * A congested tunnel accepts this many bytes of datagrams each time that it serves a waiting
- * stream. Neither datagrams nor streams can therefore starve.
+ * stream. Datagrams and streams thus take turns, and neither can block the other.
  */
 const crowdingBytesMax = 32 * 1024
 /**
- * `windowBytesMin` is a stream's initial window. `widerBytesMax` limits the total growth of all
- * windows.
+ * `windowBytesMin` is the initial size of a stream's flow control window. `widerBytesMax` limits
+ * the total growth of the windows of all streams.
  */
 export const windowBytesMin = 64 * 1024
 const widerBytesMax = 8 * 1024 * 1024
@@ -197,8 +203,8 @@ export class IngressTunnel implements PolledDescriptor {
   }
 
   /**
-   * True while the tunnel accepts new flows. It is false before the peer's hello, and if the peer
-   * is an older agent.
+   * True while new UDP flows can be opened on the tunnel. It is false until the peer's hello frame
+   * arrives, and stays false if the peer is an older agent.
    */
   get takesFlows(): boolean {
     return this.#peerKnowsFlows && this.#ownFlows < flowsMax && this.#takesDatagrams
@@ -256,8 +262,8 @@ export class IngressTunnel implements PolledDescriptor {
   }
 
   /**
-   * Opens a flow and returns its ID. The peer responds with datagrams, `refused` or `reset`. `user`
-   * is not called before this returns.
+   * Opens a UDP flow and returns its ID. The peer responds with datagrams, `refused` or `reset`.
+   * The callbacks of `user` never run before this method returns.
    */
   openFlow(to: MeshTarget, user: TunnelStreamUser): number {
     const id = this.#takeId()
@@ -302,8 +308,8 @@ export class IngressTunnel implements PolledDescriptor {
   }
 
   /**
-   * Returns how many bytes `readFrom` may read for a stream with this credit. If the result is 0,
-   * call `waitForRoom`.
+   * Returns how many bytes `readFrom` is allowed to read for a stream that has this much flow
+   * control credit. If the result is 0, call `waitForRoom`.
    */
   roomFor(credit: number, isLight: boolean): number {
     const isHurried = isLight && this.#at - this.#sentAt < unsentBytesMax
@@ -338,8 +344,8 @@ export class IngressTunnel implements PolledDescriptor {
   }
 
   /**
-   * Reserves bytes of the shared budget for window growth, and returns false if too few are left. A
-   * negative count releases bytes.
+   * Reserves bytes for enlarging a stream's flow control window, from a budget that all streams
+   * share. Returns false if too few bytes are left. A negative count releases bytes.
    */
   widen(bytes: number): boolean {
     if (this.#widerBytes + bytes > widerBytesMax) return false
@@ -370,9 +376,9 @@ export class IngressTunnel implements PolledDescriptor {
   }
 
   /**
-   * Sends the data of this event loop iteration before reading more, so that the outgoing TCP
-   * segment also acknowledges the received data. If two small records were read first, the kernel
-   * would send a separate ACK, which costs as much as a record.
+   * Sends the pending data before it reads more, so that the outgoing TCP segment also acknowledges
+   * the received data. If two small records were read without sending in between, the kernel would
+   * send a separate ACK packet. That packet costs as much as sending a record.
    */
   readonly #sendThenReceive = (): void => {
     this.#flush()
@@ -540,7 +546,7 @@ export class IngressTunnel implements PolledDescriptor {
     if (type !== frame.hello) return
     const flags = this.input.bytes[at] ?? 0
     this.#peerKnowsFlows = (flags & helloFlags.flows) !== 0
-    // The cipher can change at any time, because each record states which cipher it uses.
+    // It is safe to switch the cipher at any time, because each record states which cipher it uses.
     this.#sealer.isAes = (flags & helloFlags.aes) !== 0 && this.#options.hasAes
   }
 

@@ -28,7 +28,8 @@ export interface HostsOptions extends Omit<PortOptions, 'port'> {
 }
 
 /**
- * A port that serves host names, and the service that also publishes this port, if there is one.
+ * A port on which requests are routed by host name. It includes the service that also publishes
+ * this port, if there is one.
  */
 export interface HostPort {
   readonly port: TcpPort
@@ -50,7 +51,9 @@ export class Hosts {
   readonly #options: HostsOptions
   #table = emptyHostTable
   readonly #upstreams = new Map<string, TaskConnector>()
-  /** Connectors that were removed from the table but still have open connections. */
+  /**
+   * Task connectors that were removed from the table of host names but still have open connections.
+   */
   readonly #leaving = new Set<TaskConnector>()
   #thread: WebThread | undefined
   /** The current web thread, and earlier threads that are finishing their last requests. */
@@ -84,7 +87,7 @@ export class Hosts {
     return new Map(schemes.flatMap((one) => (isWanted[one] ? [[one, hostPorts[one]]] : [])))
   }
 
-  /** Replaces the table, leaving out drained tasks. Call `setPorts` afterwards. */
+  /** Replaces the table of host names, leaving out drained tasks. Call `setPorts` afterwards. */
   setTable(table: HostTable, drained: ReadonlySet<TaskId>): void {
     const known = new Set(this.#table.upstreams)
     this.#table = table

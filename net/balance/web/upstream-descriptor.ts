@@ -23,7 +23,10 @@ export interface PairOptions {
   readonly descriptors: Descriptors
   readonly nowMs: () => number
   readonly clientAddress: string
-  /** Reports that the connection behind the socket pair has failed. A socket pair cannot signal a reset by itself. */
+  /**
+   * Reports that the connection to the remote task has failed. This callback is needed because the
+   * socket pair that leads to the web thread cannot signal a reset.
+   */
   readonly onBroken: () => void
 }
 
@@ -35,13 +38,20 @@ export interface UpstreamDescriptor {
    * function may call `onBroken` immediately.
    */
   readonly start?: () => void
-  /** Present for a socket pair, whose relay counts the bytes. Call this when the web thread has closed its end. */
+  /**
+   * Present only if the descriptor belongs to a socket pair. In that case, the relay in the main
+   * thread counts the transferred bytes. Call this function when the web thread has closed its end
+   * of the pair.
+   */
   readonly release?: (isAborted: boolean) => void
 }
 
 type SocketPair = ReturnType<typeof openSocketPair>
 
-/** Takes ownership of the upstream. If no descriptor is free, closes the upstream and returns undefined. */
+/**
+ * Returns a descriptor for a connection to a task, and takes ownership of that connection. If no
+ * descriptor is free, closes the connection and returns undefined.
+ */
 export function descriptorFor(
   upstream: Upstream,
   options: PairOptions,
@@ -103,7 +113,10 @@ function joinTunnel(
   return { fd: pair.other, start: () => relay.start(), release }
 }
 
-/** If no further descriptor is free, closes the socket pair and throws `unavailable`. */
+/**
+ * Relays between a socket pair and a stream of the multiplexer. This needs one more descriptor. If
+ * none is free, closes the socket pair and throws `unavailable`.
+ */
 function joinStream(
   { backend, stream }: Extract<Upstream, { type: 'stream' }>,
   pair: SocketPair,
@@ -118,9 +131,9 @@ function joinStream(
     descriptors.release()
   }
   try {
-    // Node gets a duplicate of the descriptor, because Node closes it when the stream fails. The
-    // original descriptor keeps the socket pair open until the web thread has been told of the
-    // failure.
+    // The Node.js socket gets a duplicate of the descriptor, because Node.js closes its descriptor
+    // when the stream fails. The original descriptor keeps the socket pair open until the web
+    // thread has been told of the failure.
     const client = adoptSocket(copyDescriptor(pair.own))
     relay = new StreamRelay({ client, backend, upstream: stream, nowMs })
     client.once('close', () => {

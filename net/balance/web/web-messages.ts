@@ -19,7 +19,7 @@ export interface WebSettings {
   /** An eventfd that the main thread signals after each command. */
   readonly wakeFd: number
   readonly limits: IngressLimits
-  /** `Descriptors.shared` of the main thread. */
+  /** The shared counter of used file descriptors (`Descriptors.shared` of the main thread). */
   readonly descriptors: SharedArrayBuffer
   readonly hasAes: boolean
 }
@@ -31,7 +31,7 @@ export interface WebSettings {
 export interface WebTableChange {
   readonly sites: readonly HostSite[]
   readonly upstreams: readonly WebUpstream[]
-  /** Removed sites are listed by name, and removed upstreams by key. */
+  /** The host names that were removed. Removed upstreams are listed separately, by their keys. */
   readonly removedSites?: readonly string[]
   readonly removedUpstreams?: readonly string[]
   /** The current thumbprint of the ACME account. It is sent even if it has not changed. */
@@ -73,11 +73,17 @@ export type WebCommand =
   | ({ readonly type: 'dialed'; readonly id: number } & DialedLink)
   | { readonly type: 'unanswered'; readonly id: number }
   | { readonly type: 'retire'; readonly id: number }
-  /** The connection behind a socket pair has failed. A socket pair cannot signal a reset. */
+  /**
+   * Reports that the connection to a remote task has failed. The socket pair that carries its data
+   * to the web thread cannot signal a reset.
+   */
   | { readonly type: 'broken'; readonly id: number }
-  /** No host names are left. The thread finishes its current requests and then exits. */
+  /**
+   * Tells the web thread to finish its current requests and then exit, because no host names are
+   * configured any more.
+   */
   | { readonly type: 'finish' }
-  /** The thread resets all connections and exits. */
+  /** Tells the web thread to reset all connections and exit. */
   | { readonly type: 'close' }
 
 export interface DialReport {
@@ -97,8 +103,8 @@ export interface UseReport {
   readonly bytesIn: number
   readonly bytesOut: number
   /**
-   * `unanswered` means that the task closed the connection before its first response, and `aborted`
-   * that the client gave up.
+   * How the connection ended. `unanswered` means that the task closed the connection before its
+   * first response. `aborted` means that the client gave up.
    */
   readonly end: 'closed' | 'aborted' | 'unanswered' | undefined
 }

@@ -1,5 +1,6 @@
-// Computes the changes to the host table for the web thread. Only differences are sent, because
-// messages between threads are copied and each site includes a certificate and a key.
+// Computes the changes to the table of host names that must be sent to the web thread. Sending the
+// whole table would be expensive, because messages between threads are copied and each host name
+// includes a certificate and a key.
 
 import { defined } from '../../../core/base/defined.ts'
 import { equal } from '../../../core/base/equal.ts'

@@ -1,6 +1,7 @@
-// The main thread's handle for one web thread (net/web). It sends the host table and the listeners
-// to that thread. It also opens connections to tasks when that thread requests them. Each
-// connection counts as a flow of its backend, for load balancing and draining.
+// The main thread's handle for one web thread (net/web). It sends the table of host names and the
+// listening sockets to that thread. It also opens connections to tasks when that thread requests
+// them. Each connection is registered with its backend, so that load balancing and draining take it
+// into account.
 
 import type { Worker } from 'node:worker_threads'
 import { unreachable } from '../../../core/base/assert.ts'
@@ -30,7 +31,10 @@ import type {
 } from './web-messages.ts'
 
 export interface WebThreadOptions extends ConnectorOptions {
-  /** Called if the thread has exited unexpectedly. Its descriptors are lost. */
+  /**
+   * Called if the thread has exited unexpectedly. The file descriptors that the thread owned can
+   * then no longer be closed.
+   */
   readonly onFatal: (error: unknown) => void
   readonly tools: RelayTools
   readonly descriptors: Descriptors
@@ -51,7 +55,10 @@ interface Lent {
     readonly backend: TaskBackend
     readonly flow: ClientFlow
     readonly release: UpstreamDescriptor['release']
-    /** True for a stream of the multiplexer, which costs several times as much as a tunnel. */
+    /**
+     * True if the connection goes through the multiplexer, which is several times as expensive as a
+     * tunnel.
+     */
     readonly isStream: boolean
   }
   isRetired: boolean
@@ -94,8 +101,8 @@ export class WebThread {
     })
     this.#worker.on('error', onFatal)
     this.ended = new Promise((resolve) => this.#worker.once('exit', () => resolve(this.#onExit())))
-    // The thread is closed on exit. Otherwise the process would wait for the thread, which may be
-    // blocked in a system call.
+    // The web thread is told to stop when the process exits. Otherwise the process would wait for
+    // the thread, which may be blocked in a system call.
     process.on('exit', this.close)
   }
 
@@ -204,8 +211,8 @@ export class WebThread {
       if (end === 'unanswered') noteBreak(backend, this.#options.clock.nowMs())
     }
     if (end === undefined) {
-      // A connection on the multiplexer is retired once a tunnel exists. Otherwise it could keep
-      // using the slower multiplexer for days.
+      // Once a tunnel to the task's node exists, a connection through the multiplexer gets no
+      // further requests. Otherwise requests could keep using the slower multiplexer for days.
       const nodeId = isStream && 'nodeId' in backend.place ? backend.place.nodeId : undefined
       if (nodeId !== undefined && this.#options.mesh.tunnelTo?.(nodeId)?.isUsable === true)
         this.#retire(id, lent)

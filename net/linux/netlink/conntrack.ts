@@ -69,7 +69,8 @@ const IPCTNL_MSG_CT_GET_STATS = 5
 const CTA_STATS_GLOBAL_ENTRIES = 1
 const nfgenBytes = 4
 /**
- * Decoding this many flows takes as long as one scan of the kernel's table, which is about 5 ms.
+ * The number of flows that can be decoded in the time that the kernel needs to scan its conntrack
+ * table once, which is about 5 ms.
  */
 const flowsPerWalk = 150
 
@@ -125,8 +126,9 @@ interface Found {
 }
 
 function findFlows(socket: NetlinkSocket, filters: readonly FlowFilter[]): readonly Found[] {
-  // The flows are counted first, because the count may show that no scan is needed. The kernel has
-  // one table for all namespaces, so a scan takes milliseconds even if it finds nothing.
+  // The flows are counted first, so that the scan can be skipped if this namespace has none. The
+  // kernel has one conntrack table for all namespaces, so a scan takes milliseconds even if it
+  // finds nothing.
   const count = countFlows(socket)
   if (count === 0) return []
   const wanted = filters.length === 0 ? [{}] : filters
@@ -139,7 +141,8 @@ function findFlows(socket: NetlinkSocket, filters: readonly FlowFilter[]): reado
       const { header, attributes } = splitBody(body, nfgenBytes)
       const flow = decodeFlow(header.readUInt8(0), attributes)
       if (flow === undefined || !wanted.some((one) => fitsFilter(flow, one))) continue
-      // The key removes duplicates, because one flow may match several filters.
+      // The flow's original addresses and ports serve as a key to remove duplicates, because one
+      // flow can match several filters.
       const tuple = attributes.get(CTA_TUPLE_ORIG)?.toString('latin1') ?? ''
       found.set(`${readBe32(attributes.get(CTA_ID))} ${tuple}`, { flow, attributes })
     }
@@ -155,9 +158,9 @@ function countFlows(socket: NetlinkSocket): number | undefined {
 }
 
 /**
- * Encodes the dump request for a filter. Since Linux 5.8 the kernel filters by address and
- * protocol, which matters because a busy host has 100,000 flows. Older kernels return all flows.
- * The caller must check the other fields.
+ * Encodes a request that lists the conntrack flows that match a filter. Since Linux 5.8 the kernel
+ * filters by address and protocol, which matters because a busy host has 100,000 flows. Older
+ * kernels return all flows. The caller must check the other fields of the filter itself.
  */
 export function encodeFlowDump(filter: FlowFilter): NetlinkRequest {
   const { originalSource, originalDestination, replySource, replyDestination } = filter
@@ -259,7 +262,8 @@ function protocolNumber(protocol: ProtocolName | number | undefined): number | u
 
 /** Deletes one flow. Returns false if the flow has already expired. */
 function deleteFlow(socket: NetlinkSocket, flow: ConntrackFlow, attributes: Attributes): boolean {
-  // The tuple must be present, because a request without a tuple would delete all flows.
+  // The request must include the tuple (addresses and ports) of the flow. Without a tuple, the
+  // kernel would delete all flows.
   const tuple = attributes.get(CTA_TUPLE_ORIG)
   const id = readBe32(attributes.get(CTA_ID))
   if (tuple === undefined || id === undefined) {

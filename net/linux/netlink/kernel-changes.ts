@@ -21,7 +21,7 @@ const routeGroups = {
   rule4: 8,
   address6: 9,
   rule6: 19,
-  // These groups report changes to IP forwarding.
+  // These netlink multicast groups report changes to the IP forwarding settings.
   settings4: 24,
   settings6: 25,
 }

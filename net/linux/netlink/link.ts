@@ -68,7 +68,7 @@ export interface BridgePort {
    * them to this port.
    */
   readonly hasNeighborSuppress: boolean
-  /** The port can communicate only with ports that are not isolated. */
+  /** If true, this bridge port can communicate only with bridge ports that are not isolated. */
   readonly isIsolated: boolean
   readonly hasHairpin: boolean
 }
@@ -85,7 +85,7 @@ export interface LinkChange {
   readonly namespaceFd?: number
   readonly alias?: string
   readonly txQueueLength?: number
-  /** The maximum size of a frame that the kernel builds for segmentation offload. */
+  /** The maximum size of a frame that the kernel builds for generic segmentation offload (GSO). */
   readonly gsoBytesMax?: number
 }
 
@@ -122,7 +122,10 @@ export interface VxlanOptions {
 export const RTM_NEWLINK = 16
 export const RTM_DELLINK = 17
 export const RTM_GETLINK = 18
-/** Similar to RTM_NEWLINK. Bridges accept only this message type for changes to their ports. */
+/**
+ * A message type that is similar to RTM_NEWLINK. The settings of a bridge port can be changed only
+ * with this type.
+ */
 export const RTM_SETLINK = 19
 /** The size of struct ifinfomsg. */
 const linkHeaderBytes = 16

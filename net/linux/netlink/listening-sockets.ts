@@ -34,13 +34,14 @@ const requestBytes = 56
 const chunkBytes = 4_096
 
 /**
- * Records whether the sock_diag module exists. If it is missing, each further request would make
- * the kernel search for the module again.
+ * Becomes false once the kernel's sock_diag module is found to be missing. No further requests are
+ * sent then, because each would make the kernel search for the module again.
  */
 let hasDiag = true
 
 /**
- * Returns the listening sockets, or undefined if the process has exited or may not be inspected.
+ * Returns the listening sockets. Returns undefined if the process has exited or the agent lacks
+ * permission to inspect it.
  */
 export function listeningSockets(pid: number | 'self'): readonly ListeningSocket[] | undefined {
   return askListeningSockets(pid) ?? readListeningSockets(pid)
@@ -71,7 +72,8 @@ function askFamily(socket: NetlinkSocket, family: number): readonly ListeningSoc
   header.writeUInt8(protocolNumbers.tcp, 1)
   header.writeUInt32LE(1 << TCP_LISTEN, 4)
   const request = { type: SOCK_DIAG_BY_FAMILY, flags: 0, header, attributes: [] }
-  // struct inet_diag_msg: the port at 4, the address at 8, the inode at 68.
+  // In struct inet_diag_msg, the port is at byte offset 4, the address at offset 8 and the inode at
+  // offset 68.
   return socket.dump('list listening sockets', request).flatMap((body) => {
     const ip = parseIp(decodeIp(body.subarray(8, family === AF_INET ? 12 : 24)) ?? '')
     return ip === undefined

@@ -15,7 +15,7 @@ import { decodeIp, encodeIp, versionOf } from '../sockets/ip-bytes.ts'
 import { macBytes } from './link.ts'
 import { type Attribute, bytesAttribute, readU32, splitBody, u32 } from './netlink-message.ts'
 
-/** A neighbour of a link. */
+/** An entry in the neighbor table (ARP or NDP) of a network interface. */
 export interface Neighbor {
   readonly index: number
   readonly ip: string
@@ -81,8 +81,8 @@ export function encodeNeighbor(neighbor: {
 }
 
 /**
- * Encodes a permanent forwarding entry. With `destination`, the entry is for the table of a VXLAN
- * device.
+ * Encodes a permanent forwarding entry. If `destination` is given, the entry is for the forwarding
+ * table of a VXLAN device.
  */
 export function encodeFdb(entry: {
   readonly index: number

@@ -137,7 +137,8 @@ export function encodeRequest(request: NetlinkRequest, sequence: number): Buffer
 
 /** Encodes a list of attributes, and pads each attribute to a multiple of four bytes. */
 export function encodeAttributes(attributes: readonly Attribute[]): Buffer {
-  // A single buffer is allocated, because a map with 1,000 elements has 10,000 attributes.
+  // All attributes are written into one buffer instead of one buffer each. Speed matters because an
+  // nftables map with 1,000 elements has 10,000 attributes.
   const bytes = Buffer.alloc(sizeOf(attributes))
   writeAttributes(bytes, 0, attributes)
   return bytes
@@ -305,8 +306,8 @@ export function parseAcknowledgement(reply: NetlinkReply): NetlinkAcknowledgemen
 }
 
 function explanationOf(body: Buffer, type: number, flags: number): string | undefined {
-  // The errno is followed by the request's header, the request's payload (unless capped), and the
-  // attributes.
+  // The errno is followed by the request's header, the request's payload and the attributes. The
+  // payload is omitted if NLM_F_CAPPED is set.
   let at = 4
   if (type === NLMSG_ERROR) {
     if (body.length < 4 + headerBytes) return undefined

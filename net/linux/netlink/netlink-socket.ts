@@ -54,14 +54,23 @@ const replyBytesMax = 256 * 1024
  * as a whole.
  */
 const batchBytesMax = 8 * 1024 * 1024
-/** The maximum total size of a dump. It is far above any real table, and only protects memory. */
+/**
+ * The maximum total size of a dump. No real kernel table is nearly this large, so the limit only
+ * guards against running out of memory.
+ */
 const dumpBytesMax = 256 * 1024 * 1024
-/** Limits the retries of an interrupted dump, because a table may be changing constantly. */
+/**
+ * The maximum number of attempts to dump a kernel table. A dump is repeated if the table changes
+ * meanwhile, and some tables change constantly.
+ */
 const dumpAttemptsMax = 20
 /** The kernel responds immediately, so reaching this timeout indicates a failure. */
 const answerSeconds = 10
 
-/** All sockets share this buffer, because each reply is copied before the next call. */
+/**
+ * The receive buffer. All sockets can share it, because each reply is copied out before the next
+ * reply is received.
+ */
 let replyBuffer: Buffer | undefined
 
 export class NetlinkSocket {
@@ -71,7 +80,7 @@ export class NetlinkSocket {
 
   /**
    * Opens a socket in the thread's current network namespace. Throws `unavailable` if the kernel
-   * lacks the family.
+   * does not support the netlink family.
    */
   constructor(family: number) {
     const what = `open of a netlink socket of family ${family}`

@@ -96,8 +96,8 @@ export class Netlink {
   // Links
 
   /**
-   * Returns the links that match the filter. The result is filtered again here, because the kernel
-   * ignores the filter if it does not know the requested kind.
+   * Returns the network devices that match the filter. The kernel's result is filtered again here,
+   * because the kernel ignores the filter if it does not know the requested device type.
    */
   links(filter: LinkFilter = {}): readonly Link[] {
     const encoded = { header: linkHeader({}), attributes: encodeLinkFilter(filter) }
@@ -306,7 +306,8 @@ export class Netlink {
   fdb(bridge: number): readonly FdbEntry[] {
     const request = requestOf(RTM_GETNEIGH, 0, encodeNeighborDump({ bridge }))
     const what = `list forwarding table of bridge ${bridge}`
-    // The dump also contains the ports' own address lists, which are filtered out.
+    // The kernel's reply also contains the address lists of the bridge's ports. They are not
+    // forwarding entries of the bridge, so they are filtered out.
     return this.#socket
       .dump(what, request)
       .flatMap((body) => decodeFdb(body) ?? [])
@@ -372,7 +373,10 @@ export interface ForwardingEntry {
 
 type Encoded = Pick<NetlinkRequest, 'header' | 'attributes'>
 
-/** Placeholder values for a link that was created in another namespace. */
+/**
+ * Placeholder values for a network device that was created in another namespace, where this socket
+ * cannot query it.
+ */
 const unseen: Link = {
   index: 0,
   name: '',

@@ -64,8 +64,8 @@ export type NftExpression =
       readonly from?: NftRegister
     }
   /**
-   * Tests membership in a set. For a map, `to` receives the mapped value, and 'verdict' applies
-   * that value as the verdict.
+   * Tests whether a value is in a set. For a map, the mapped value is stored in the register `to`.
+   * If `to` is 'verdict', the mapped value is applied as the verdict instead.
    */
   | {
       readonly type: 'lookup'
@@ -83,7 +83,8 @@ export type NftExpression =
       readonly to?: NftRegister
     }
   /**
-   * Hashes `length` bytes, starting at a slot. The same bytes and seed always give the same number.
+   * Hashes `length` bytes, starting at the given register. The same bytes and seed always give the
+   * same number.
    */
   | {
       readonly type: 'hash'
@@ -94,7 +95,9 @@ export type NftExpression =
       readonly offset?: number
       readonly to?: NftRegister
     }
-  /** Rewrites the destination or source with the address and port in the given slots. */
+  /**
+   * Rewrites the packet's destination or source with the address and port in the given registers.
+   */
   | {
       readonly type: 'nat'
       readonly what: 'destination' | 'source'
@@ -103,7 +106,10 @@ export type NftExpression =
       readonly port?: NftRegister
     }
   | { readonly type: 'masquerade' }
-  /** Redirects the packet to this host. The port is taken from the slot, or stays unchanged. */
+  /**
+   * Redirects the packet to this host. The new port is read from the register `port`. If `port` is
+   * absent, the port stays unchanged.
+   */
   | { readonly type: 'redirect'; readonly port?: NftRegister }
   /** Rejects the packet with an ICMP error or a TCP reset. */
   | { readonly type: 'reject'; readonly by: RejectKind }
@@ -116,7 +122,10 @@ export type NftExpression =
       readonly isOver?: boolean
     }
   | { readonly type: 'counter' }
-  /** Exempts the packet from connection tracking. The chain must have raw priority. */
+  /**
+   * Exempts the packet from connection tracking. This works only in a chain with the priority "raw"
+   * (-300).
+   */
   | { readonly type: 'untrack' }
   | { readonly type: 'verdict'; readonly verdict: NftVerdict }
 
@@ -133,7 +142,10 @@ const metaKeys = {
   familyNumber: 15,
   l4Protocol: 16,
   packetType: 19,
-  /** Requires Linux 5.1. Physical devices have no kind, so the rule does not match them. */
+  /**
+   * The device type of the input interface, such as "bridge". Requires Linux 5.1. Physical devices
+   * have no such type, so a rule with this key never matches them.
+   */
   inputKind: 26,
 } as const
 

@@ -51,8 +51,8 @@ export function readForeignRule(expressions: readonly ListedExpression[]): Forei
   const bounds = tests.flatMap(boundsOf)
   const [firsts, lasts] = [bounds.map(([first]) => first), bounds.map(([, last]) => last)]
   const compared: PortRange = [Math.max(...firsts), Math.min(...lasts)]
-  // Only lookups without flags are used. The only possible flag inverts the lookup, and inverted
-  // lookups are ignored.
+  // Set lookups that have a flag are ignored. The only possible flag inverts the lookup, so that it
+  // matches the ports outside the set.
   const lookups = tests.filter(({ name, data }) => name === 'lookup' && numberOf(data, 5) === 0)
   return {
     ports: [...(bounds.length === 0 ? [] : [compared]), ...expressions.flatMap(matchedPorts)],
@@ -80,7 +80,10 @@ export function readPortSet(elements: readonly Attributes[]): readonly PortRange
   })
 }
 
-/** Returns the expressions that test the destination port after it has been loaded. */
+/**
+ * Returns the expressions that test the destination port. They follow the expression that loads the
+ * port into a register.
+ */
 function portTests(expressions: readonly ListedExpression[]): readonly ListedExpression[] {
   let isLoaded = false
   return expressions.filter(({ name, data }) => {

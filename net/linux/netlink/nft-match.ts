@@ -15,7 +15,10 @@ import { encodeNftValue, type ProtocolName } from './nft-value.ts'
 const addressOffsets = { 4: { source: 12, destination: 16 }, 6: { source: 8, destination: 24 } }
 const sourcePortOffset = 0
 const destinationPortOffset = 2
-/** The nfproto values, which tables of the inet family need. */
+/**
+ * The netfilter protocol numbers (nfproto) of IPv4 and IPv6. Rules in a table of the inet family
+ * use them to match one IP version.
+ */
 const familyNumbers = { 4: 2, 6: 10 } as const
 /** RTN_LOCAL. */
 const localAddressType = 2
@@ -144,8 +147,8 @@ export function notOutputInterface(name: string): Expressions {
 }
 
 function nameEquals(name: string, operator: '==' | '!='): NftExpression {
-  // A complete name is padded with zeros. A prefix is not padded, so that only the bytes of the
-  // prefix are compared.
+  // A complete interface name is padded with zeros. A prefix such as "sk-*" is not padded, so that
+  // only the bytes of the prefix are compared.
   const data = name.endsWith('*')
     ? Buffer.from(name.slice(0, -1))
     : encodeNftValue('interface', name)

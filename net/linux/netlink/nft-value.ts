@@ -100,8 +100,8 @@ export function nftBytes(kinds: readonly NftType[]): number {
 }
 
 /**
- * Returns the type number of a concatenation. Each type takes six bits, and the first type takes
- * the highest bits.
+ * Returns the number with which the nft program identifies a concatenation of these types. Each
+ * type takes six bits, and the first type takes the highest bits.
  */
 export function nftTypeNumber(kinds: readonly NftType[]): number {
   return kinds.reduce((sum, kind) => (sum << 6) | types[kind].number, 0)

@@ -69,7 +69,8 @@ export interface NftTable {
 }
 
 /**
- * A chain. With `base`, it is attached to a netfilter hook. Otherwise it is reached only by jumps.
+ * An nftables chain. If `base` is set, the chain is attached to a netfilter hook. Otherwise it is
+ * reached only by jumps from other chains.
  */
 export interface NftChain extends NftTable {
   readonly chain: string
@@ -206,8 +207,9 @@ const NF_ACCEPT = 1
  */
 const elementsMax = 500
 /**
- * A set's user data can declare the byte order of its keys and of its data. These constants are the
- * types of those two entries, and the value that means host byte order.
+ * The user data of an nftables set can declare the byte order of the set's keys and of its data.
+ * The first two constants identify these two declarations. The third constant is the value that
+ * means host byte order.
  */
 const setKeyByteOrder = 0
 const setDataByteOrder = 1
@@ -386,8 +388,9 @@ export function filledSet(
 }
 
 /**
- * Encodes a batch, including its begin and end messages. `owners` maps each inner message to its operation, for error
- * messages. The result is cached because one batch may go to many namespaces. Throws `invalid-argument` for a bad value.
+ * Encodes a batch, including its begin and end messages. `owners` maps each message between these
+ * two to its operation, for error messages. The result is cached, because the same batch is often
+ * sent to many network namespaces. Throws `invalid-argument` for a bad value.
  */
 export const encodeNftBatch = memoized((operations: readonly NftOperation[]) => {
   const messages = operations.map((operation, index) => encodeOperation(operation, index + 1))
@@ -529,8 +532,8 @@ function encodeSet(set: NftSet, id: number): readonly Attribute[] {
 }
 
 /**
- * Encodes the set's byte order as user data. Without it, the nft program would show host-order
- * numbers byte-swapped.
+ * Encodes the set's byte order as user data. Without this information, the nft program would
+ * display numbers in host byte order with their bytes swapped.
  */
 function byteOrderData({ key, data }: NftSet): Buffer {
   const isHostOrdered = (kinds: NftSet['data']): boolean =>

@@ -65,8 +65,8 @@ export interface Route {
 }
 
 /**
- * A route to add or remove. Without a gateway, the destination is directly on the link. Without an
- * index, any link may be used.
+ * A route to add or remove. If there is no gateway, the destination is on the interface's own
+ * network. If there is no interface index, the route is not tied to a specific interface.
  */
 export interface RouteChange {
   readonly destination: string
@@ -298,9 +298,9 @@ function nextHops(bytes: Buffer | undefined): readonly Pick<Route, 'index' | 'ga
 }
 
 /**
- * Encodes a rule for RTM_NEWRULE. The rule is marked as created by the kernel, because
- * systemd-networkd removes all other unknown rules whenever a link changes (networkd.conf,
- * ManageForeignRoutingPolicyRules).
+ * Encodes a policy routing rule for RTM_NEWRULE. The rule is marked as created by the kernel, so
+ * that systemd-networkd keeps it. Whenever an interface changes, systemd-networkd removes all rules
+ * that neither it nor the kernel created (networkd.conf, ManageForeignRoutingPolicyRules).
  */
 export function encodeNewRule(rule: Rule): Encoded {
   const { header, attributes } = encodeRule(rule)

@@ -84,7 +84,8 @@ function adopt(fd: number): Socket {
     const version = localAddress(fd).host.includes(':') ? 6 : 4
     socket = createSocket({
       type: `udp${version}`,
-      // Hosts are always IP addresses, so the lookup can finish synchronously.
+      // The host is always an IP address and never a name, so this replacement for the DNS lookup
+      // can return it synchronously.
       lookup: (host, _options, tell) => tell(null, host, version),
     })
     return socket.bind({ fd })

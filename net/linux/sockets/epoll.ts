@@ -115,7 +115,8 @@ export class Epoll {
       fd,
       this.#one,
     )
-    // The message is built only on failure, because this code runs for every connection.
+    // The error message is built only on failure. Speed matters because this code runs for every
+    // connection.
     if (result === -1) throw systemError(`epoll_ctl ${what} of descriptor ${fd}`, errno())
   }
 }

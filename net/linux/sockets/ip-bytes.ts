@@ -39,7 +39,7 @@ export function encodeCidr(text: string): IpBytes & { readonly prefix: number } 
 
 /** Formats 4 or 16 bytes as an IP address. Returns undefined for any other length. */
 export function decodeIp(bytes: Buffer | undefined): string | undefined {
-  // IPv4 addresses are formatted directly, because kernel tables can have 100,000 entries.
+  // IPv4 has a fast path. Speed matters because kernel tables can have 100,000 entries.
   if (bytes?.length === 4) return `${bytes[0]}.${bytes[1]}.${bytes[2]}.${bytes[3]}`
   if (bytes?.length !== 16) return undefined
   return formatIp({ version: 6, value: BigInt(`0x${bytes.toString('hex')}`) })

@@ -1,58 +1,69 @@
 // Reduces wake-ups under load, like the interrupt moderation of a network card. Waking a thread for
 // one request costs as much CPU time as relaying the request, and the wake-up also slows the
 // sender. When many clients are busy and CPU time is scarce, the poller therefore pauses after each
-// iteration and then serves the accumulated events. With spare CPU time, a pause would only add
-// latency.
+// iteration and then serves the accumulated events. If CPU time is not scarce, a pause would only
+// add latency.
 //
 //   watching --many sources, many events--> pausing --after a while, to measure again--> watching
 //       ^                                      |
 //       +--- after a growing back-off ---------+ the event rate has dropped
 //
 // The poller does not pause if the clients are few or slow, or if the thread is always busy.
-// Clients that wait for each other's responses look like many independent clients, so pauses begin.
-// The pauses slow such clients down, and the lower event rate then ends the pauses.
+// Clients that wait for each other's responses cannot be told apart from independent clients, so
+// the poller starts to pause for them too. The pauses slow such clients down. The poller detects
+// the lower event rate and stops pausing.
 
-/** A measurement window ends after this many events or this much time. */
+/**
+ * The poller's load is measured over short periods, called windows. A window ends after this many
+ * events or after `windowMsMax`.
+ */
 const windowEvents = 256
 const windowMsMax = 25
 /**
- * Pausing begins only after a measurement window in which at least `sourcesMin` descriptors had
- * events, and the mean gap between events was at most `gapUsMax`.
+ * The poller starts to pause between polls only if the last measurement period met two conditions.
+ * At least `sourcesMin` descriptors had events, and the mean time between events was at most
+ * `gapUsMax`.
  */
 const sourcesMin = 12
 const gapUsMax = 100
 /**
- * A pause aims to collect `gatherMax` events, or a third of the number of active descriptors if
- * that is less. A pause is never longer than `pauseUsMax`.
+ * The poller pauses just long enough for about `gatherMax` events to accumulate. If a third of the
+ * number of active descriptors is smaller, that number of events is the target instead. A pause is
+ * never longer than `pauseUsMax`.
  */
 const gatherMax = 12
 export const pauseUsMax = 300
-/** Pausing stops when the event rate drops by this factor, or after `pausingWindowsMax` windows. */
+/**
+ * The poller stops pausing between polls when the event rate drops by this factor, or after
+ * `pausingWindowsMax` measurement periods.
+ */
 const slowerMax = 1.3
 const pausingWindowsMax = 48
 const restWindowsMax = 128
-/** The number of buckets that are used to count the distinct descriptors that had events. */
+/** The size of the hash table that is used to count how many different descriptors had events. */
 const slots = 1_024
 
 export class Moderation {
   readonly #isShortOfProcessors: (nowMs: number) => boolean
-  /** Contains 1 for each descriptor that had an event in this measurement window. */
+  /**
+   * An entry is 1 if a descriptor that maps to it had an event in the current measurement period.
+   */
   readonly #seenSources = new Uint8Array(slots)
   #sources = 0
   #events = 0
   #turns = 0
   #beganMs = 0
-  /** The current length of a pause, or 0 while there are no pauses. */
+  /** The current length of the pause between polls, or 0 while the poller does not pause. */
   #pauseUs = 0
   /**
-   * `#freeGapUs` is the mean gap between events before pausing began. `#paused` holds the totals
-   * since then.
+   * `#freeGapUs` is the mean time between events before the poller began to pause between polls.
+   * `#paused` holds the measured totals since then.
    */
   #freeGapUs = 0
   readonly #paused = { events: 0, us: 0, windows: 0 }
   /**
-   * `#restLeft` counts the windows until pauses are tried again. `#restNext` is the back-off after
-   * the next failed try.
+   * `#restLeft` is the number of measurement periods until the poller tries pausing again.
+   * `#restNext` is the number of periods to wait if that attempt fails too.
    */
   #restLeft = 0
   #restNext = 0
@@ -88,8 +99,8 @@ export class Moderation {
   }
 
   /**
-   * Reports whether pausing may help. The CPU load is queried only if the poller is busy or already
-   * pausing.
+   * Reports whether pausing between polls might save CPU time. The machine's CPU load is read only
+   * if the poller is busy or already pausing.
    */
   #isWorthIt(nowMs: number, ms: number): boolean {
     const isBusy = this.#sources >= sourcesMin && (1_000 * ms) / this.#events <= gapUsMax
@@ -110,8 +121,8 @@ export class Moderation {
     paused.events += this.#events
     paused.us += us
     paused.windows++
-    // The tolerance is wider while only a few windows have been measured, because the measurement
-    // is still noisy.
+    // A larger drop in the event rate is tolerated during the first few measurement periods,
+    // because the average is still noisy.
     if (paused.us / paused.events > (slowerMax + 1 / paused.windows) * this.#freeGapUs) {
       this.#pauseUs = 0
       this.#restLeft = this.#restNext

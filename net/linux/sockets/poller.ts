@@ -16,8 +16,8 @@ import { ProcessorLoad } from './processor-load.ts'
 import { TimerFd } from './timerfd.ts'
 
 /**
- * The handler of a descriptor. Events are only hints, because the descriptor may already have been
- * served.
+ * The handler of a descriptor. An event does not guarantee that the descriptor is still ready,
+ * because other code may have read or written it in the meantime.
  */
 export interface PolledDescriptor {
   readonly onReady: (fd: number, events: number) => void
@@ -37,8 +37,8 @@ const turnMsMax = 3
  */
 const busyCount = 8
 /**
- * The value of `busyCount` after a pause. It is higher because a pause is meant to accumulate
- * events.
+ * This threshold replaces `busyCount` for the poll that follows a pause. It is higher because
+ * events are expected to accumulate during a pause.
  */
 const busyCountPaused = 32
 
@@ -54,13 +54,13 @@ export class Poller {
   #hasNewcomer = false
   readonly #moderation: Moderator
   readonly #watch: Watch
-  /** The timer is created for the first pause. */
+  /** The timer that ends a pause between polls. It is created when the poller first pauses. */
   #timer: TimerFd | undefined
   #isPaused = false
 
   /**
-   * A poller lives as long as its thread. Throws `unavailable`. Only tests pass their own
-   * `moderation`.
+   * Creates a poller, which lives as long as its thread. Throws `unavailable`. Only tests pass
+   * their own `moderation`.
    */
   constructor(moderation: Moderator = machinesModeration()) {
     this.#moderation = moderation
@@ -139,8 +139,8 @@ export class Poller {
   }
 
   /**
-   * Serves the ready descriptors and returns the length of the following pause. The length is 0 if
-   * there were no events, or if more events are waiting.
+   * Serves the ready descriptors, and returns how long the poller should pause before it polls
+   * again. Returns 0 if there were no events, or if more events are waiting.
    */
   #turn(): number {
     const beganMs = steadyMs()
@@ -163,8 +163,8 @@ export class Poller {
   }
 
   /**
-   * Pauses for `us` microseconds, during which only the timer can wake the poller. If `us` is 0,
-   * the descriptors wake the poller again.
+   * Stops polling for `us` microseconds, during which only the timer can wake the poller. If `us`
+   * is 0, the poller returns to waking up whenever a descriptor is ready.
    */
   #pause(us: number): void {
     if (us === 0 && !this.#isPaused) return

@@ -4,13 +4,20 @@
 import { parseProcessorTimes } from '../processor-times.ts'
 import { readTextIfAny } from '../text-file.ts'
 
-/** The kernel counts in hundredths of a second, so a shorter sample would be too imprecise. */
+/**
+ * The minimum period over which the CPU load is measured. The kernel counts CPU time in hundredths
+ * of a second, so a shorter period would be too imprecise.
+ */
 const sampleMsMin = 80
-/** A longer sample is discarded, because it mostly covers a period without load. */
+/**
+ * A CPU load measurement over a longer period than this is discarded. The load is read regularly
+ * only while the poller is busy, so such a period was mostly idle.
+ */
 const sampleMsMax = 500
 /**
- * The fractions of idle time at which a CPU shortage begins and ends. The poller's response to a
- * shortage frees CPU time, so a single threshold would end the shortage again immediately.
+ * A CPU shortage begins when the idle fraction of CPU time falls below `begins`, and ends when it
+ * reaches `ends`. During a shortage, the poller saves CPU time by pausing between polls. With a
+ * single threshold, that saving would immediately end the shortage.
  */
 const idleShares = { begins: 0.3, ends: 0.55 } as const
 

@@ -17,7 +17,10 @@ export const messageHeaderBytes = 64
 const addressBytes = 32
 const controlBytes = 64
 const iovecBytes = 16
-/** A buffer holds the largest datagram, or several datagrams that GRO has merged. */
+/**
+ * The size of one receive buffer. It holds the largest possible datagram, or several datagrams that
+ * generic receive offload (GRO) has merged.
+ */
 const bufferBytes = 65_536
 const messagesMax = 8
 
@@ -105,8 +108,8 @@ export class ReceiveBatch {
   }
 
   /**
-   * Returns the size of each datagram in a message that GRO has merged. The last datagram may be
-   * shorter.
+   * Returns the size of each datagram in a message that the kernel has merged from several
+   * datagrams (GRO). The last datagram may be shorter.
    */
   pieceBytesOf(index: number): number {
     const { view } = this.memory

@@ -48,8 +48,8 @@ export function decodeSocketAddress(address: Buffer): SocketAddress {
 
 /**
  * Encodes an address in 28 bytes for a socket of the given family. An IPv6 socket is dual-stack,
- * and uses mapped IPv4 addresses (::ffff:1.2.3.4). Returns undefined if the host is invalid, or is
- * an IPv6 address for an IPv4 socket.
+ * and uses mapped IPv4 addresses (::ffff:1.2.3.4). Returns undefined if the host is invalid, or if
+ * an IPv6 address is given for an IPv4 socket.
  */
 export function encodeDualStackAddress(
   family: 4 | 6,

@@ -48,7 +48,9 @@ const SPLICE_F_MOVE_NONBLOCK = 3
 export const exhaustedResults: ReadonlySet<number> = new Set([-12, -23, -24, -105])
 
 export const bufferBytes = 65_536
-/** The requested capacity of a pipe. The kernel allocates its pages on demand. */
+/**
+ * The requested capacity of a pipe. The kernel allocates the pipe's memory only when it is needed.
+ */
 export const pipeBytes = 1_048_576
 const ip4Bytes = 16
 const ip6Bytes = 28
@@ -88,7 +90,10 @@ export class SocketCalls {
     this.#idle = take(keepAliveSeconds)
   }
 
-  /** Returns the first `length` bytes of the last read. They are valid until the next read. */
+  /**
+   * Returns the first `length` bytes that the last read has put into the shared buffer. They are
+   * valid until the next read.
+   */
   bytes(length: number): Uint8Array {
     return this.#memory.bytes.subarray(this.#bufferAt, this.#bufferAt + length)
   }
@@ -148,8 +153,8 @@ export class SocketCalls {
   #bindTo(fd: number, family: number, from: string): Result {
     const { setsockopt, bind } = this.#callees
     const [level, name] = family === AF_INET ? [0, IP_TRANSPARENT] : [41, IPV6_TRANSPARENT]
-    // This option defers the choice of the source port until connect, so the port has to be unique
-    // only per destination.
+    // This option makes the kernel choose the source port in connect instead of in bind. The kernel
+    // then knows the destination, and can reuse the same source port for different destinations.
     this.#syscalls.add(setsockopt, fd, 0, IP_BIND_ADDRESS_NO_PORT, this.#one, 4)
     const result = this.#call(setsockopt, fd, level, name, this.#one, 4)
     if (result < 0) return result
@@ -193,7 +198,7 @@ export class SocketCalls {
     return this.#call(this.#callees.recv, fd, at, length)
   }
 
-  /** Sends directly from the caller's memory, without copying the bytes to the shared buffer. */
+  /** Sends bytes from the caller's memory, without copying them to the shared buffer. */
   sendFrom(fd: number, at: number, length: number): Result {
     return this.#call(this.#callees.send, fd, at, length, sendFlags)
   }
@@ -263,7 +268,9 @@ export class SocketCalls {
     this.close(fd)
   }
 
-  /** Runs the calls that are queued in the batch, and then this call. */
+  /**
+   * Runs the system calls that are already queued in the syscall batch, and then the given call.
+   */
   #call(callee: number, a: number, b = 0, c = 0, d = 0, e = 0): Result {
     return resultOf(this.#syscalls.call(callee, a, b, c, d, e))
   }
@@ -292,8 +299,8 @@ function resultOf(result: number): Result {
 }
 
 /**
- * Writes an IPv4 address without validating it, because it comes from the kernel or the container
- * engine.
+ * Writes an IPv4 address in binary form. The text needs no validation, because it comes from the
+ * kernel or the container engine.
  */
 function writeDotted(bytes: Uint8Array, start: number, host: string): void {
   let at = start

@@ -32,7 +32,10 @@ const F_DUPFD_CLOEXEC = 1030
 const TCP_INFO = 11
 const TCP_THIN_LINEAR_TIMEOUTS = 16
 
-/** The level and name of each integer socket option. */
+/**
+ * The `level` and `optname` arguments of setsockopt(2) for each socket option that has an integer
+ * value.
+ */
 const options = {
   reuseAddress: { level: 1, name: 2 },
   reusePort: { level: 1, name: 15 },
@@ -49,11 +52,14 @@ export interface SocketOptions {
   readonly isTransparent?: boolean
   /** Allows binding to an address that has not been configured yet. */
   readonly isFreeBind?: boolean
-  /** Allows several sockets to bind the same port. The kernel distributes the flows among them. */
+  /**
+   * Allows several sockets to bind the same port. The kernel distributes incoming connections and
+   * datagrams among these sockets.
+   */
   readonly hasReusePort?: boolean
   /** Makes an IPv6 socket accept IPv4 as well. */
   readonly hasBothVersions?: boolean
-  /** The mark for all packets that the socket sends. Requires CAP_NET_ADMIN. */
+  /** The firewall mark (SO_MARK) for all packets that the socket sends. Requires CAP_NET_ADMIN. */
   readonly mark?: number
 }
 
@@ -86,8 +92,8 @@ export interface TcpOptions {
 }
 
 /**
- * Applies the options to a socket, and enables fast retransmission of heartbeats. Throws an error with the code `internal`
- * with the errno.
+ * Applies the options to a socket, and enables fast retransmission of heartbeats. On failure,
+ * throws an `internal` error that contains the errno.
  */
 export function setTcpOptions(fd: number, options: TcpOptions): void {
   // With few packets in flight, this option stops the retransmission timeout from doubling after
@@ -98,13 +104,17 @@ export function setTcpOptions(fd: number, options: TcpOptions): void {
 }
 
 /**
- * Returns the kernel's smoothed round-trip time in milliseconds. Throws an error with the code `internal` with the errno.
+ * Returns the kernel's smoothed round-trip time in milliseconds. On failure, throws an `internal`
+ * error that contains the errno.
  */
 export function roundTripMsOf(fd: number): number {
   return readInfo(fd).readUInt32LE(infoAt.rtt) / 1_000
 }
 
-/** Throws an error with the code `internal` with the errno. */
+/**
+ * Returns the kernel's statistics for a TCP connection. On failure, throws an `internal` error that
+ * contains the errno.
+ */
 export function tcpInfoOf(fd: number): TcpInfo {
   const info = readInfo(fd)
   return {
@@ -125,8 +135,8 @@ function readInfo(fd: number): Buffer {
 
 /**
  * Opens and binds a UDP socket in the thread's current network namespace. The caller owns the
- * descriptor. Throws with the errno (EADDRINUSE, EADDRNOTAVAIL, EACCES), and leaves nothing open in
- * that case.
+ * descriptor. On failure, closes the socket and throws an error that contains the errno
+ * (EADDRINUSE, EADDRNOTAVAIL, EACCES).
  */
 export function openUdpSocket(address: SocketAddress & SocketOptions): number {
   return openBound(SOCK_DGRAM, address)

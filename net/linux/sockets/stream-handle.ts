@@ -7,8 +7,9 @@ import { fastLibc } from '../../native/ffi.ts'
 import { descriptorOf } from './socket.ts'
 
 /**
- * Writes bytes to the kernel unless earlier bytes are still queued in the stream, and returns the number written.
- * The caller passes the remainder to the stream, which waits for buffer space or reports the connection's error.
+ * Writes bytes to the socket's descriptor and returns the number written. Nothing is written if
+ * earlier bytes are still queued in Node's stream. The caller must pass the remaining bytes to that
+ * stream, which waits for buffer space or reports the connection's error.
  */
 export function writeAtOnce(socket: Socket, bytes: Uint8Array): number {
   if (socket.writableLength > 0 || socket.writableCorked > 0 || socket.writableEnded) return 0

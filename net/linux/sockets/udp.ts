@@ -33,8 +33,8 @@ const IPPROTO_IPV6 = 41
 const IPV6_MTU_DISCOVER = 23
 const IPV6_V6ONLY = 26
 /**
- * Sets DF on every packet and ignores ICMP reports of the path MTU, because the caller probes the
- * path itself.
+ * Sets the "Don't Fragment" flag on every packet and ignores ICMP reports of the path MTU, because
+ * the caller measures the path MTU with its own probes.
  */
 const PMTUDISC_PROBE = 3
 const UDP_SEGMENT = 103
@@ -57,7 +57,10 @@ export class UdpSocket {
   readonly fd: number
   readonly family: 4 | 6
   readonly port: number
-  /** True if the kernel supports GSO. Otherwise the caller must send the datagrams one by one. */
+  /**
+   * True if the kernel can split one buffer into several datagrams (GSO). Otherwise the caller must
+   * send the datagrams one by one.
+   */
   readonly hasSegments: boolean
   /** The datagrams from the last call of `receive`. */
   readonly received: ReceiveBatch
@@ -82,16 +85,16 @@ export class UdpSocket {
     this.#sendAt = memory.take(messageHeaderBytes)
     this.#sendHeader = memory.locate(this.#sendAt)
     this.#sendControlAt = memory.take(24)
-    // The control message of a GSO batch consists of its own length, SOL_UDP, UDP_SEGMENT and the
-    // size of each datagram.
+    // The control message (cmsghdr) asks the kernel to split the buffer into datagrams. It contains
+    // its own length, SOL_UDP, UDP_SEGMENT and the size of each datagram.
     memory.setSize(this.#sendControlAt, 18)
     memory.view.setInt32(this.#sendControlAt + 8, SOL_UDP, true)
     memory.view.setInt32(this.#sendControlAt + 12, UDP_SEGMENT, true)
   }
 
   /**
-   * Receives the pending datagrams and returns the number of buffers. They are valid until the next
-   * call.
+   * Receives the pending datagrams and returns the number of buffers that were filled. The data in
+   * these buffers is valid until the next call.
    */
   receive(): number {
     // An error here is an ICMP report about an earlier outgoing datagram, so it can be ignored.
@@ -99,10 +102,10 @@ export class UdpSocket {
   }
 
   /**
-   * Sends the iovecs to the socket address at `addressAt`, as one datagram or as a GSO batch of
-   * datagrams of `pieceBytes` each. Returns 0 or the errno. EAGAIN means that the caller must wait
-   * until the socket is writable. EMSGSIZE and EINVAL mean that a datagram is too long for the
-   * device.
+   * Sends the data in the iovecs to the socket address at `addressAt`. The data is sent as one
+   * datagram, or the kernel splits it into datagrams of `pieceBytes` each (GSO). Returns 0 or the
+   * errno. EAGAIN means that the caller must wait until the socket is writable. EMSGSIZE and EINVAL
+   * mean that a datagram is too long for the network device.
    */
   send(options: {
     readonly addressAt: number
@@ -188,8 +191,9 @@ function openFamily(family: 4 | 6, options: UdpSocketOptions): Bound {
       setOption({ fd, level: IPPROTO_IPV6, name: IPV6_MTU_DISCOVER, value: PMTUDISC_PROBE })
     }
     setOption({ fd, level: IPPROTO_IP, name: IP_MTU_DISCOVER, value: PMTUDISC_PROBE })
-    // These options raise the buffer sizes above the system's limits. Without the necessary
-    // privilege they fail, and packets are then dropped a little earlier in a burst.
+    // These options raise the buffer sizes above the system's limits. They fail if the process
+    // lacks the necessary privilege. The buffers then stay smaller, so a burst of packets overflows
+    // them a little sooner.
     setOption({ fd, level: SOL_SOCKET, name: SO_RCVBUFFORCE, value: receiveBytesMax })
     setOption({ fd, level: SOL_SOCKET, name: SO_SNDBUFFORCE, value: options.sendBytesMax })
     setOption({ fd, level: SOL_UDP, name: UDP_GRO, value: 1 })

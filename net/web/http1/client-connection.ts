@@ -26,7 +26,8 @@ import { HeadCollector } from './head-collector.ts'
 
 /**
  * How long the proxy waits for output from the task after the client has half-closed the
- * connection. The wait is limited because such a client has usually disconnected.
+ * connection. The wait is limited because a half-close usually means that the client has
+ * disconnected completely.
  */
 const abandonedMsMax = 10_000
 
@@ -43,8 +44,8 @@ export function answerAndClose(stream: ByteStream, answer: LocalResponse): void 
 }
 
 /**
- * One request and its response. The exchange may keep this object after the request has finished,
- * and its methods then do nothing.
+ * One request and its response. The `Exchange` can still hold this object after the request has
+ * finished. Calls to this object's methods then do nothing.
  */
 class ClientRequest implements ResponseSink {
   request: RequestSink | undefined
@@ -284,8 +285,8 @@ class Http1Client implements ClientConnection, ByteStreamUser {
   }
 
   /**
-   * Keeps the buffer without copying it. A buffer may hold thousands of pipelined requests, and
-   * would otherwise be copied again after each of them.
+   * Stores unprocessed input without copying it. The buffer can hold thousands of pipelined
+   * requests, so copying the remainder after each request would be slow.
    */
   #hold(bytes: Buffer): void {
     this.#held = bytes
@@ -293,8 +294,8 @@ class Http1Client implements ClientConnection, ByteStreamUser {
   }
 
   /**
-   * Resumes reading. Held data is processed first, but only after the exchange's current call has
-   * returned.
+   * Resumes reading from the client. Buffered input is processed first. That processing is deferred
+   * until the current call from the `Exchange` has returned.
    */
   #resumeReading(): void {
     if (this.#held === undefined) return this.#stream.resume()

@@ -49,11 +49,14 @@ const strictLines = /(?:[!#$%&'*+.^_`|~\w-]+:[\t -~\x80-\xff]*\r\n)*\r\n$/y
 const looseLines = /(?:[!#$%&'*+.^_`|~\w-]+:[\t -~\x80-\xff]*\r?\n)*\r?\n$/y
 const absoluteTarget = /^https?:\/\/([^/?]+)(.*)$/i
 /**
- * The host is limited to the length of a DNS name with a trailing dot, because each connection
- * keeps the host name in memory.
+ * Matches a host with an optional port. The host can be no longer than a DNS name with a trailing
+ * dot. The limit saves memory, because each connection stores the host name.
  */
 export const hostAndPort = /^(?:[\w.-]{1,254}|\[[\da-fA-F:.]{2,45}\])(?::\d{0,5})?$/
-/** Node's parser treats "chunked" followed by a tab as a different transfer coding. */
+/**
+ * Node's HTTP parser does not recognize "chunked" if a tab follows it. A task could therefore
+ * disagree with the proxy about where the body ends, so such requests are rejected.
+ */
 const chunkedAndTab = /\ntransfer-encoding:[ \t]*chunked *\t/i
 const decimal = /^\d{1,15}$/
 const upgradeToken = /^[\w.-]{1,64}(?:\/[\w.-]{1,64})?$/
@@ -63,8 +66,9 @@ const upgradeToken = /^[\w.-]{1,64}(?:\/[\w.-]{1,64})?$/
  */
 const nameBytesMax = 255
 /**
- * A substring keeps its whole parent string in memory, and the head budget does not count that
- * memory. If a head is longer than this, its substrings are therefore copied.
+ * If a message head is longer than this, the strings that are extracted from it are copied. In V8,
+ * a substring keeps its whole parent string in memory, and the memory budget for heads does not
+ * count the parent string.
  */
 const sharedTextMax = 8_192
 
@@ -195,8 +199,9 @@ function requestLength({ lengths, codings }: SortedFields, isOld: boolean): numb
 }
 
 /**
- * Returns the protocol of a permitted upgrade. h2c and its drafts (h2c-14) are not permitted,
- * because the client could then bypass the proxy's routes and send requests directly to the task.
+ * Returns the protocol in the Upgrade header if that protocol is permitted. Cleartext HTTP/2 (h2c,
+ * and drafts such as h2c-14) is not permitted. After such an upgrade, the client could send any
+ * request to the task and bypass the proxy's routes.
  */
 function upgradeOf(sorted: SortedFields): string | undefined {
   const { upgrade } = sorted
@@ -253,8 +258,8 @@ export function readResponseHead(
 }
 
 /**
- * Parses the lines after the last chunk, including the empty line. Returns undefined if they are
- * malformed or contain framing fields.
+ * Parses the trailer lines after the last chunk, including the empty line. Returns undefined if
+ * they are malformed or contain a field that determines the body's length, such as Content-Length.
  */
 export function readTrailers(text: string): Fields | undefined {
   strictLines.lastIndex = 0

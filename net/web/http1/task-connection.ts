@@ -1,6 +1,6 @@
 // An HTTP/1.1 connection to a task. It carries one request at a time. The connection is reused only
-// if both the request and the response ended as their heads announced. The connection is closed if
-// the task sends data that was not requested.
+// if the bodies of both the request and the response ended where their headers said they would. The
+// connection is closed if the task sends data that was not requested.
 
 import type { ByteStream, ByteStreamUser, TaskConnection, TaskResponseSink } from '../connection.ts'
 import { type Fields, type RequestHead, type RequestSink, unknownLength } from '../message.ts'
@@ -16,14 +16,17 @@ export function openHttp1Task(stream: ByteStream): TaskConnection {
 }
 
 /**
- * One request and its response. The exchange may keep this object after the request has finished,
- * and its methods then do nothing.
+ * One request and its response. The `Exchange` can still hold this object after the request has
+ * finished. Calls to this object's methods then do nothing.
  */
 class TaskRequest implements RequestSink {
   isSent: boolean
   hasAnswer = false
   interims = 0
-  /** Only these fields of the request are kept, because the response may last for hours. */
+  /**
+   * Only these fields of the request are kept. This saves memory during a long response, which can
+   * last for hours.
+   */
   readonly request: Pick<RequestHead, 'method' | 'length' | 'upgrade'>
   readonly response: TaskResponseSink
   readonly #task: Http1Task

@@ -1,4 +1,5 @@
-// Serves an HTTP/2 client connection. Each stream with a valid request head starts an exchange.
+// Serves an HTTP/2 client connection. Each stream with valid request headers starts an `Exchange`,
+// which proxies the request to a task.
 
 import type { ByteStream, ClientConnection } from '../connection.ts'
 import { buildResponse, type LocalResponse } from '../local-responses.ts'

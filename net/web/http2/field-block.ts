@@ -22,8 +22,8 @@ import {
 const lineBytes = 4
 const entryBytes = 32
 /**
- * An oversized head is still decoded up to this size, so that it can get a 431 response. A larger
- * one is treated as a compression bomb.
+ * Headers that exceed the normal limit are still decoded up to this size, so that the client can
+ * get a 431 response. Anything larger is treated as a compression bomb.
  */
 const listBytesMax = 4 * headBytesMax
 const plainPath = /^[!"$-~]+$/
@@ -37,7 +37,10 @@ export class FieldBlock {
   host: string | undefined
   contentLength: string | undefined
   takesTrailers = false
-  /** All remaining fields. Host and framing fields never appear here, even in trailers. */
+  /**
+   * The header fields that are not stored in a separate property. Host and the fields that
+   * determine the body's length never appear here, even in trailers.
+   */
   readonly fields: string[] = []
   /** True if the HEADERS frame had the END_STREAM flag. */
   isEnd = false
@@ -95,8 +98,8 @@ export function parseRequestHead(block: FieldBlock): RequestHead | Refusal {
     return { status: 431, text }
   }
   if (!methods.has(method)) return { status: 501, text: 'this method is not supported' }
-  // Only http and https are allowed. For other schemes, nghttp2 accepts any path, including a path
-  // that an HTTP/1.1 server would read as the URL of another host.
+  // Only the schemes http and https are allowed. For other schemes, nghttp2 does not validate the
+  // path. An HTTP/1.1 server could read such a path as the URL of another host.
   if (block.scheme !== 'https' && block.scheme !== 'http') {
     return { status: 400, text: ':scheme must be http or https' }
   }
@@ -121,8 +124,8 @@ export function parseResponseHead(block: FieldBlock, method: string): ResponseHe
   if (block.isTooLarge || status < 100 || !Number.isSafeInteger(stated)) return undefined
   const hasNoBody =
     block.isEnd || method === 'HEAD' || status < 200 || status === 204 || status === 304
-  // Trailers may follow "content-length: 0", but a ResponseHead with length 0 cannot have trailers.
-  // The length is therefore reported as unknown.
+  // HTTP/2 allows trailers after "content-length: 0", but a ResponseHead with length 0 cannot have
+  // trailers. The length is therefore reported as unknown.
   if (!hasNoBody && stated === 0) return { status, reason: '', fields, length: unknownLength }
   if (stated !== unknownLength) fields.push('content-length', `${stated}`)
   return { status, reason: '', fields, length: hasNoBody ? 0 : stated }

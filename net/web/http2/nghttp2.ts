@@ -31,7 +31,7 @@ export const settingIds = { enablePush: 2, maxConcurrentStreams: 3, maxHeaderLis
  * `send` or `close` on any session.
  */
 export interface SessionUser {
-  /** If either of these two callbacks returns false, `receive` fails. */
+  /** If `onFieldsBegin` or `onField` returns false, `receive` fails. */
   readonly onFieldsBegin: (id: number) => boolean
   readonly onField: (name: string, value: string) => boolean
   /** Reports a complete and valid frame. */
@@ -57,8 +57,8 @@ export interface BodySource {
   /** Moves the next `size` bytes into `target`. */
   readonly read: (target: Uint8Array, at: number, size: number) => void
   /**
-   * Called when nghttp2 finds the source empty. The source is not read again until `resumeBody` is
-   * called.
+   * Called when nghttp2 wants to send body data but none is available. nghttp2 does not try again
+   * until `resumeBody` is called.
    */
   readonly onDeferred: () => void
 }
@@ -92,7 +92,8 @@ const outputBytes = 64 * 1024
 const outputSlackBytes = 17 * 1024
 
 /**
- * The functions that invoke callbacks, and one function that has too many arguments for a batch.
+ * The nghttp2 functions that cannot run in a syscall batch. One of them has too many arguments, and
+ * the others invoke callbacks.
  */
 const unbatched = {
   nghttp2_session_mem_recv2: { arguments: ['pointer', 'pointer', 'uint64'], return: 'int32' },
@@ -103,7 +104,10 @@ const unbatched = {
   },
 } as const
 
-/** These functions never invoke callbacks, and all of their arguments are integers or pointers. */
+/**
+ * The nghttp2 functions that can run in a syscall batch. They never invoke callbacks, and all of
+ * their arguments are integers or pointers.
+ */
 const batched = [
   'nghttp2_option_new',
   'nghttp2_option_set_no_auto_window_update',
@@ -371,8 +375,9 @@ function pairs(): number {
 }
 
 /**
- * Writes both lists as an array of nghttp2_nv. nghttp2 later copies the array and converts the
- * names to lower case. Returns the number of fields, or undefined if they do not fit.
+ * Writes the header fields in `first` and `fields` as one array of nghttp2_nv. nghttp2 later copies
+ * the array and converts the names to lower case. Returns the number of fields, or undefined if
+ * they do not fit.
  */
 function writePairs(first: Fields, fields: Fields): number | undefined {
   const total = first.length + fields.length
@@ -384,7 +389,7 @@ function writePairs(first: Fields, fields: Fields): number | undefined {
     const slot = pairsAt + (index >> 1) * pairBytes + (index & 1) * 8
     memory.setPointer(slot, at)
     memory.setSize(slot + 16, text.length)
-    // For short texts a loop is faster than a call.
+    // For a short string, copying the characters in a loop is faster than calling `Buffer.write`.
     if (text.length > 32) texts.write(text, at, 'latin1')
     else for (let i = 0; i < text.length; i++) texts[at + i] = text.charCodeAt(i)
     at += text.length
@@ -396,11 +401,11 @@ function makeOptions(): number {
   const at = made(batch.call(callees.nghttp2_option_new, memory.locate(argumentAt)))
   batch.call(callees.nghttp2_option_set_no_auto_window_update, at, 1)
   batch.call(callees.nghttp2_option_set_max_reserved_remote_streams, at, 0)
-  // Only one stream is opened until the peer announces its limit, because a refused request with a
-  // body cannot be retried.
+  // Only one stream is opened until the peer announces how many concurrent streams it allows. The
+  // peer would refuse any excess streams, and a refused request with a body cannot be retried.
   batch.call(callees.nghttp2_option_set_peer_max_concurrent_streams, at, 1)
-  // The limit is set above any head that `writePairs` accepts, because nghttp2 silently drops a
-  // head that exceeds the limit, and the stream then hangs.
+  // nghttp2 silently drops outgoing headers that exceed this limit, and the stream then hangs. The
+  // limit is therefore higher than the size of any headers that `writePairs` accepts.
   batch.call(callees.nghttp2_option_set_max_send_header_block_length, at, 2 * sentBytesMax)
   return at
 }
@@ -545,9 +550,9 @@ function onSend(_session: number, bytes: bigint, size: number): bigint {
 }
 
 /**
- * Writes a stream's next DATA frame directly into the output buffer. With NO_COPY, nghttp2 only
- * accounts for the frame, and its send-data callback has nothing left to do. Frames are never
- * padded.
+ * Writes a stream's next DATA frame into the output buffer. The flag NO_COPY tells nghttp2 not to
+ * copy the data, so nghttp2 only updates its counters. Its send-data callback then has nothing left
+ * to do. Frames are never padded.
  */
 function onRead(
   _session: number,

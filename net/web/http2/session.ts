@@ -27,17 +27,20 @@ import { type HeadReader, Http2Stream, type StreamOwner } from './stream.ts'
 export const streamsMax = 100
 const connectionWindowBytes = 2 ** 30
 /**
- * The maximum stream windows. Clients may be distant, and a 4 MB window allows 320 Mbit/s at a
- * round trip of 100 ms. Tasks need a smaller window, because they are close and often faster than
- * their clients.
+ * The maximum flow-control windows of a stream. A client can be far away, and a 4 MB window allows
+ * 320 Mbit/s at a round trip of 100 ms. A smaller window is enough for tasks, because they are
+ * nearby and often send faster than their clients can receive.
  */
 const clientWindowBytesMax = 4 * 2 ** 20
 const taskWindowBytesMax = 2 ** 20
-/** The maximum total growth of the stream windows of one connection. */
+/**
+ * The maximum number of bytes by which the flow-control windows of all streams on one connection
+ * can grow in total.
+ */
 const grownBytesMax = 8 * 2 ** 20
 /**
- * Limits the heads and acknowledgements that are buffered for a peer that sends but does not read.
- * Each write counts as at least 1 kB.
+ * The maximum amount of headers and acknowledgements that is buffered for a peer that keeps sending
+ * but does not read. Each write counts as at least 1 kB.
  */
 const overflowBytesMax = 2 * 2 ** 20
 const writeBytesMin = 1024
@@ -68,13 +71,13 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
   readonly #awake: Http2Stream[] = []
   #awaitingRoom: Set<Http2Stream> | undefined
   /**
-   * Streams that were answered before their request ended. The value is true once the whole
-   * response has been sent.
+   * The streams whose response began before the client had finished sending the request. The value
+   * is true once the whole response has been sent.
    */
   #answered: Map<Http2Stream, boolean> | undefined
   /** The ID of the last stream that was accepted from the peer. */
   #lastId = 0
-  /** The field block that is being read, and its stream. */
+  /** The HTTP/2 header block that is being read, and the stream to which it belongs. */
   #block: FieldBlock | undefined
   #blockId = 0
   /**
@@ -302,9 +305,9 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
     if (code !== undefined) this.#terminate(code)
     if (this.#failuresLeft < 0) this.retire()
     if (this.native?.hasQueuedFrames() === true) {
-      // Queued frames are sent now, even if the socket is full. nghttp2 closes a rejected stream
-      // only when its RST_STREAM or GOAWAY is sent, and a stream that is still open could be
-      // forwarded as a request.
+      // Queued frames are sent now, even if the socket is full. nghttp2 keeps a rejected stream
+      // open until its RST_STREAM or GOAWAY has been sent. While the stream is open, the proxy
+      // could mistake it for a valid request and forward it.
       this.#send()
       this.#closeIfDone()
     }
@@ -353,8 +356,8 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
   }
 
   /**
-   * Resets the streams that were answered before their request ended, if the whole response was
-   * sent at least a second ago.
+   * Resets each stream whose request is still unfinished although the whole response was sent at
+   * least a second ago.
    */
   #resetAnswered(): void {
     for (const [stream, hadLeft] of this.#answered ?? []) {
@@ -376,8 +379,8 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
   }
 
   /**
-   * Sends GOAWAY and closes the connection. After an error, a peer that is not reading gets a reset
-   * instead.
+   * Sends GOAWAY and closes the connection. If the connection has failed and the peer is not
+   * reading, the TCP connection is reset instead.
    */
   #terminate(code: number): void {
     if (this.native === undefined) return

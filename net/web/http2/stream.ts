@@ -22,8 +22,9 @@ const firstWindowBytes = 65_535
  */
 const batchBytesMax = 16 * 1024
 /**
- * The limit allows 16 interim (1xx) heads, the final head and trailers. It is needed because flow
- * control does not limit interim heads.
+ * The maximum number of header blocks on one stream. It allows for 16 interim (1xx) responses, the
+ * final response and trailers. The limit is needed because HTTP/2 flow control does not apply to
+ * interim responses.
  */
 const fieldBlocksMax = 16 + 2
 
@@ -34,8 +35,9 @@ const fieldBlocksMax = 16 + 2
 export type HeadReader = (stream: Http2Stream, block: FieldBlock) => number | undefined
 
 /**
- * If the remote side has not processed the request, the peer's `refuse` method is called instead of
- * `abort`, provided that the peer has this method.
+ * The object that receives this stream's incoming message. If the remote server has not processed
+ * the request, `refuse` is called instead of `abort`. If the object has no `refuse` method, `abort`
+ * is always used.
  */
 type Peer = MessageSink & { readonly refuse?: () => void }
 
@@ -52,9 +54,9 @@ export interface StreamOwner {
   /** Marks the stream as having events to deliver. */
   readonly wake: (stream: Http2Stream) => void
   /**
-   * Calls the stream's `onRoom` when its body has been sent and the connection is no longer
-   * congested. This makes streams take turns on a slow network, where nghttp2 would otherwise serve
-   * only the oldest stream.
+   * Calls the stream's `onRoom` when its buffered body has been sent and the connection is no
+   * longer congested. This lets all streams share a slow network. nghttp2 would otherwise send data
+   * only for the oldest stream.
    */
   readonly awaitRoom: (stream: Http2Stream) => void
   /**
@@ -69,12 +71,12 @@ export interface StreamOwner {
   readonly forget: (stream: Http2Stream) => void
   /**
    * Delivers events and sends frames at the end of this event loop iteration. If no iteration is in
-   * progress, it may do so immediately, and may then call peers before it returns.
+   * progress, this work can happen immediately, so callbacks can run before this function returns.
    */
   readonly schedule: () => void
   /**
-   * Sends the pending frames. It does not deliver events to peers, so `schedule` must be called
-   * afterwards.
+   * Sends the pending frames. It does not deliver the events that sending causes, so `schedule`
+   * must be called afterwards.
    */
   readonly flush: () => void
 }
@@ -86,7 +88,10 @@ export class Http2Stream implements ResponseSink {
   isAwake = false
   readonly #session: StreamOwner
   readonly #readHead: HeadReader
-  /** Undefined before the exchange starts, and after it has been aborted. */
+  /**
+   * The receiver of this stream's incoming message. It is undefined before proxying starts and
+   * after the request has been aborted.
+   */
   #peer: Peer | undefined
   /**
    * The events to deliver. Their bytes point into the socket's read buffer, and are valid only
@@ -103,8 +108,8 @@ export class Http2Stream implements ResponseSink {
   #isPeerFull = false
   #windowBytes = firstWindowBytes
   /**
-   * The number of bytes that the peer has accepted since the peer was last full, or since the
-   * window last grew.
+   * The number of body bytes that the receiver (`#peer`) has accepted. The count restarts when the
+   * receiver is full and when the flow-control window grows.
    */
   #flowedBytes = 0
   #fieldBlockCount = 0
@@ -190,8 +195,8 @@ export class Http2Stream implements ResponseSink {
     this.#isAborted = true
     if (!this.isClosed) {
       const { isServer, native } = this.#session
-      // A complete response is still delivered, and only the rest of the request is discarded (RFC
-      // 9113, 8.1).
+      // If the response is already complete, it is still delivered to the client. Only the rest of
+      // the request is discarded (RFC 9113, 8.1).
       if (isServer && this.body.isEnded) this.#session.resetAfterEnd(this)
       else native?.submitReset(this.id, isServer ? errorCodes.internal : errorCodes.cancel)
     }
@@ -232,7 +237,8 @@ export class Http2Stream implements ResponseSink {
   onClose(code: number): void {
     this.#closeCode = code
     this.body.clear()
-    // A request is never started if its head and its reset arrive in the same socket read.
+    // If a request's headers and its RST_STREAM arrive in the same socket read, the request is
+    // never forwarded.
     if (this.#session.isServer && !this.#hadHead) {
       this.#arrivals = this.#arrivals.filter((arrival) => !(arrival instanceof FieldBlock))
     }
@@ -254,8 +260,8 @@ export class Http2Stream implements ResponseSink {
     if (this.isClosed && !this.#isComplete()) this.#breakOff()
     if (this.#held !== undefined) this.#passHeld(this.#held)
     if (this.#held === undefined) {
-      // The stream is removed before `end` is called, because the peer may then check whether the
-      // connection is idle.
+      // The stream is removed from the session before `end` is called, because the code that
+      // handles `end` can check whether the connection is idle.
       if (this.isClosed) this.#session.forget(this)
       if (this.#isReceived && !this.#isDelivered) {
         this.#isDelivered = true
@@ -274,8 +280,8 @@ export class Http2Stream implements ResponseSink {
   }
 
   /**
-   * Reports whether a closed stream has completed. A task's full response counts even if the
-   * request had not ended.
+   * Reports whether a closed stream has completed successfully. A stream to a task counts as
+   * complete if the whole response has arrived, even if the request had not ended.
    */
   #isComplete(): boolean {
     if (!this.#session.isServer) return this.#isReceived
@@ -292,8 +298,9 @@ export class Http2Stream implements ResponseSink {
   }
 
   /**
-   * Aborts the request after the task has responded before the end of the request. The task may
-   * never read the rest of the request, and the client would then wait forever for a window update.
+   * Aborts the upload of a request that the task has already answered. The task might never read
+   * the rest of the request, and the client would then wait forever for a flow-control window
+   * update.
    */
   #giveUpRequest(): void {
     const peer = this.#peer
@@ -337,8 +344,8 @@ export class Http2Stream implements ResponseSink {
     this.#session.native?.consume(this.id, bytes.length)
     this.#flowedBytes = this.#isPeerFull ? 0 : this.#flowedBytes + bytes.length
     if (this.#flowedBytes < this.#windowBytes / 2) return
-    // The peer is keeping up with the data, so the window may be limiting the sender and should
-    // grow.
+    // The receiver accepts data as fast as it arrives. The flow-control window might therefore be
+    // what limits the sender, so the window should grow.
     this.#flowedBytes = 0
     if (this.#peer === undefined || this.#isReceived || this.isClosed) return
     this.#windowBytes = this.#session.growWindow(this.id, this.#windowBytes)

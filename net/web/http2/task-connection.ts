@@ -43,7 +43,8 @@ class Http2Task implements TaskConnection {
     const native = present(session.native, 'the connection to a task that has room')
     const id = native.submitRequest(firstFieldsOf(head), head.fields, head.length !== 0)
     if (id === undefined) return unsendable(response)
-    // Only the method is kept from the head, because the response may last for hours.
+    // Only the request's method is kept. This saves memory during a long response, which can last
+    // for hours.
     const { method } = head
     const stream = session.open(id, (answer, block) => {
       const parsed = parseResponseHead(block, method)
@@ -62,8 +63,9 @@ class Http2Task implements TaskConnection {
 }
 
 /**
- * Returns a sink for a request whose head is too large to send. The response is aborted
- * asynchronously, because its methods must not be called during `send`.
+ * Returns a placeholder `RequestSink` for a request whose headers are too large to send. The
+ * response is aborted asynchronously, because the response's methods must not be called during
+ * `send`.
  */
 function unsendable(response: TaskResponseSink): RequestSink {
   const data = (): boolean => {

@@ -66,7 +66,7 @@ export class RegistryClient {
 
   /**
    * Logs in to a registry. Returns an identity token that can be stored instead of the password, or
-   * ''. Throws `unauthenticated`, or the same errors as `manifest`.
+   * '' if the registry issues none. Throws `unauthenticated`, or the same errors as `manifest`.
    */
   async logIn(domain: string, access: Access): Promise<string> {
     return await this.#requests.logIn(domain, access)

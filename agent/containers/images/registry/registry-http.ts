@@ -1,6 +1,6 @@
-// Sends HTTP requests to registries, which are not trusted. This file follows redirects, decides
-// which hosts may be used without TLS, and makes sure that each host receives only its own
-// credentials.
+// Sends HTTP requests to registries, which are not trusted. This file follows redirects and decides
+// which hosts are allowed to use plain HTTP. It also makes sure that each host receives only its
+// own credentials.
 
 import type { IncomingMessage } from 'node:http'
 import { defined } from '../../../../core/base/defined.ts'
@@ -17,8 +17,7 @@ export interface RegistryRequest {
   /** Returns the `Authorization` header for a URL. It is called again for the target of each redirect. */
   readonly authorizationFor?: (url: URL) => string | undefined
   /**
-   * The form to send with a POST. It may be sent only to the first host, and not to another host
-   * after a redirect.
+   * The form data to send with a POST. The form must not be sent to another host after a redirect.
    */
   readonly form?: URLSearchParams | undefined
   readonly signal: AbortSignal
@@ -72,14 +71,16 @@ export class RegistryHttp {
       checkTarget(connection, { first, hasForm: form !== undefined && !isSameRegistry(url, first) })
       const answer = await this.#send(connection, url, { ...request, form })
       const status = answer.statusCode ?? 0
-      // Plain HTTP may have been chosen because of a temporary TLS failure, so after an error TLS
-      // is probed again. Almost any error status can mean that plain HTTP was the wrong choice. A
-      // TLS port responds with 400, a proxy with 5xx, and port 80 with any status.
+      // After an HTTP error, the choice of plain HTTP is forgotten, so that the next request tries
+      // TLS again. Plain HTTP may have been chosen only because of a temporary TLS failure. Almost
+      // any error status can result from that wrong choice: a TLS port responds with 400, a proxy
+      // with 5xx, and port 80 with any status.
       if (url.protocol === 'http:' && status >= 400 && status !== 401) this.#forgetRoots(url)
       if (!redirects.has(status)) return { answer, url }
       answer.destroy()
       url = targetOf(answer, url)
-      // RFC 9110, 15.4: the other redirects are followed with a GET, without the form.
+      // Redirects other than 307 and 308 are followed with a GET, without the form data (RFC 9110,
+      // 15.4).
       if (!repeated.has(status)) form = undefined
     }
     throw tooManyRedirects(first)
@@ -204,16 +205,17 @@ export function isSameRegistry(url: URL, first: URL): boolean {
 }
 
 /**
- * Throws `forbidden` if an unencrypted host is not listed as insecure, or if a host would receive
- * another host's credentials.
+ * Checks that a request is allowed to go to a host. Throws `forbidden` if the host uses plain HTTP
+ * but is not listed as an insecure registry, or if the host would receive another host's
+ * credentials.
  */
 function checkTarget(
   { url: { protocol, host }, isInsecure }: Connection,
   { first, hasForm }: { readonly first: URL; readonly hasForm: boolean },
 ): void {
   if (protocol !== 'https:' && !isInsecure) {
-    // The other host may be the target of a redirect, or a token service that the registry has
-    // named.
+    // A host other than the registry is either the target of a redirect or a token service that the
+    // registry has named.
     const what =
       host === first.host
         ? `${protocol}//${host} is not encrypted`

@@ -123,8 +123,8 @@ export class RegistryRequests {
       } finally {
         answer.destroy()
       }
-      // Each additional host that sends a challenge was reached through a redirect, so the redirect
-      // limit also applies to the number of such hosts.
+      // Limit the number of hosts that send an authentication challenge. Each host after the first
+      // was reached through a redirect, so the limit on redirects is used.
       if (answered.size > redirectsMax) throw tooManyRedirects(first)
       answered.add(url.origin)
       place = url

@@ -85,8 +85,8 @@ export function errorOfResponse(
   // OAuth reports an invalid refresh token with status 400 (RFC 6749, 5.2).
   const isBadGrant = status === 400 && Buffer.from(refused.bytes).includes('"invalid_grant"')
   if ((status === 401 || isBadGrant) && login === 'refused') {
-    // Keep the phrase "does not take the login", because core/spec/pull-faults.ts matches it, also
-    // in older releases.
+    // Do not change the phrase "does not take the login". core/spec/pull-faults.ts matches it, and
+    // so do older releases of Skep.
     const text = `${host} does not take the login${because || ': unauthorized'}: log in again`
     return new CodedError('unauthenticated', text)
   }
@@ -109,7 +109,9 @@ export function errorOfResponse(
   })
 }
 
-/** The most characters of a registry's error text that are shown. HTML pages are not shown. */
+/**
+ * The maximum number of characters to show from a registry's error text. HTML pages are not shown.
+ */
 const reasonCharactersMax = 300
 
 /**

@@ -25,7 +25,8 @@ interface Authorization {
 }
 
 /**
- * How long a Basic authorization is cached. It expires only so that unused credentials are dropped.
+ * How long a Basic authorization header is cached. The only purpose of the expiry is to remove
+ * unused credentials from memory.
  */
 const basicMs = 3_600_000
 /** The lifetime of a token that has no `expires_in`, as the registry API specifies. */
@@ -133,8 +134,8 @@ export class RegistryTokens {
   }
 
   /**
-   * Builds a Bearer authorization that is used for 90% of the token's lifetime. Throws `unavailable`
-   * if the token is not valid in a header.
+   * Builds a Bearer authorization that is used for 90% of the token's lifetime. Throws
+   * `unavailable` if the token contains characters that are not allowed in an HTTP header.
    */
   #bearer(token: string, seconds: number): Authorization {
     if (!/^[\x21-\x7e]+$/.test(token)) {
@@ -154,9 +155,9 @@ function repositoryIn({ pathname }: URL): string | undefined {
 }
 
 /**
- * Returns the scope to request. As in dockerd, the scope is derived from the URL, because the scope
- * in a challenge may be a placeholder such as "repository:user/image:pull". The API root has no
- * scope.
+ * Returns the scope for a token request. As in dockerd, the scope is derived from the URL. The
+ * scope in the registry's authentication challenge is unreliable, because it can be a placeholder
+ * such as "repository:user/image:pull". A request for the API root has no scope.
  */
 function scopeOf(url: URL, named = ''): string {
   const repository = repositoryIn(url)

@@ -104,7 +104,10 @@ export class TarReader {
    * segment.
    */
   #sparsePairs: string[] = []
-  /** A sparse member whose map continues in the next block. */
+  /**
+   * An archive member that is a sparse file, while the rest of its list of data segments is read
+   * from the next block.
+   */
   #mapped: { readonly entry: TarEntry; readonly map: SparseReader } | undefined
   #isEnded = false
 
@@ -127,8 +130,9 @@ export class TarReader {
         this.#paddingLeft -= part.length
         this.#handler.rest?.(part)
       } else if (this.#isEnded) {
-        // Bytes after the end marker are padding. `take` must run even if there is no handler, so
-        // it is not written as the argument of `rest?.()`, which would then not be evaluated.
+        // Bytes after the end marker are padding, and `take` must consume them even if there is no
+        // `rest` handler. `take` is therefore called separately. As an argument of `rest?.()`, it
+        // would not be evaluated without a handler.
         const padding = take(bytes.length)
         this.#handler.rest?.(padding)
       } else {

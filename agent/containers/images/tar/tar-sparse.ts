@@ -21,11 +21,13 @@ export interface SparsePart {
   readonly size: number
 }
 
-/** Reads a sparse map that continues in separate blocks. */
+/** Reads the map of a sparse file's data segments if that map continues in separate tar blocks. */
 export interface SparseReader {
-  /** Whether the map's blocks count toward the member's size. */
+  /**
+   * Whether the tar blocks that hold the sparse map are included in the size of the archive member.
+   */
   readonly isContent: boolean
-  /** Consumes the next block, and returns the map once it is complete. */
+  /** Consumes the next tar block, and returns the sparse file's map once it is complete. */
   readonly take: (block: Buffer) => SparseMap | undefined
 }
 
@@ -34,7 +36,10 @@ const partsMax = 1_000_000
 /** The number of decimal digits in the largest 64-bit number. */
 const digitsMax = 20
 
-/** Returns the map in a header of type S, or a reader if the map continues in further blocks. */
+/**
+ * Returns the sparse file map in an old GNU tar header (type S). If the map continues in further
+ * blocks, returns a reader for those blocks instead.
+ */
 export function readOldMap(
   header: Buffer,
   readNumber: (block: Buffer, at: number, length: number) => number,
@@ -44,7 +49,7 @@ export function readOldMap(
   const takeParts = (block: Buffer, at: number, count: number): boolean => {
     for (let index = 0; index < count; index++) {
       const place = at + index * 24
-      // The list ends with an empty field.
+      // An empty field marks the end of the list of data segments.
       if (block[place] === 0 && block[place + 12] === 0) break
       const part = { offset: readNumber(block, place, 12), size: readNumber(block, place + 12, 12) }
       parts.push(part)
@@ -60,9 +65,9 @@ export function readOldMap(
 }
 
 /**
- * Returns the map in pax records, or a reader if the map is stored in the content. Returns
- * undefined if the member is not sparse. `pairs` contains the offsets and sizes from version 0.0
- * records.
+ * Returns the sparse file map from an archive member's pax records. If the map is stored in the
+ * member's content, returns a reader for it instead. Returns undefined if the member is not sparse.
+ * `pairs` contains the offsets and sizes from the records of sparse format 0.0.
  */
 export function readPaxMap(
   text: (key: string) => string | undefined,

@@ -84,8 +84,8 @@ export function* packTree(
   } else if (stat.isFile()) yield* fileMember(directory.place(name), head)
   else if (stat.isDirectory()) {
     const here = partsOf(directory.path)
-    // If a link has replaced the directory in the meantime, the entry is skipped. Following the
-    // link could cause endless recursion.
+    // If a symbolic link has replaced the directory in the meantime, the entry is skipped.
+    // Following the link could cause endless recursion.
     if (name !== '' && !directory.step(name)) return
     yield tarHeader({ ...head, type: 'directory', path: `${path}/` })
     if (isVirtualFileSystem(directory)) return

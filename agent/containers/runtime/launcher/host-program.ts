@@ -28,7 +28,9 @@ import { AT_FDCWD } from './syscalls.ts'
 /** A host path that is mounted in the container. */
 export interface HostSource {
   readonly source: string
-  /** A subpath of `source` to mount. Links in the subpath must not lead outside `source`. */
+  /**
+   * A subpath of `source` to mount. Symbolic links in the subpath must not lead outside `source`.
+   */
   readonly beneath?: string
   readonly isFile: boolean
   readonly isReadOnly: boolean
@@ -42,7 +44,9 @@ export interface HostSource {
 }
 
 export interface ImageMountPlan {
-  /** The container's directory, which contains upper, work and root. */
+  /**
+   * The container's directory, which contains the overlayfs directories `upper`, `work` and `root`.
+   */
   readonly directory: string
   /**
    * The directory that contains all layers. `layers` lists subdirectories of this directory, top
@@ -65,20 +69,23 @@ const MS_SLAVE = 1 << 19
 const nullDevice = (1 << 8) | 3
 
 /**
- * Fixed descriptor numbers for the staging tmpfs, the container's /dev, and the source that is
- * being opened.
+ * Fixed file descriptor numbers. They refer to the tmpfs in which mount sources are collected, the
+ * container's /dev, and the mount source that is being opened.
  */
 const [gathered, dev, fetched] = [202, 203, 204]
 const gatheredName = '.mounts'
 const gatheredPath = `/proc/self/fd/${dev}/${gatheredName}`
 
 /**
- * The path of a private null device that is used to mask files. The container has no way to replace
- * this device.
+ * The path of a private null device, which is mounted over files to hide them from the container.
+ * The container has no way to replace this device.
  */
 export const emptyFile = `/proc/self/fd/${gathered}/null`
 
-/** Returns the path of a mount source in the staging tmpfs. */
+/**
+ * Returns the path of a mount source in the temporary tmpfs in which the launcher collects all
+ * mount sources.
+ */
 export function sourcePath(index: number): string {
   return `/proc/self/fd/${gathered}/${index}`
 }
@@ -134,7 +141,8 @@ export function mountImage(
     : `lowerdir=${lower},upperdir=${own},workdir=${escaped(directory)}/work`
   const places = isInUserNamespace() ? `${directories},userxattr` : directories
   const done = program.label()
-  // Without `volatile`, a container's exit would flush all pending writes of the whole disk.
+  // The overlayfs option `volatile` disables syncs. Without it, a container's exit would flush all
+  // pending writes of the whole disk.
   const options = program.text(`${places},volatile`)
   const first = { onError: 'ignore', onZero: done } as const
   if (isDisposable && !isView)
@@ -151,8 +159,8 @@ function escaped(path: string): string {
 }
 
 /**
- * Bind-mounts each source at its `sourcePath`. This must happen while only the launcher has access
- * to the container's /dev.
+ * Bind-mounts each mount source into a temporary tmpfs, at the path that `sourcePath` returns. This
+ * must happen before any process other than the launcher can access the container's /dev.
  */
 export function gatherSources(program: ProgramBuilder, sources: readonly HostSource[]): void {
   const what = 'preparing the mount sources'
@@ -162,7 +170,8 @@ export function gatherSources(program: ProgramBuilder, sources: readonly HostSou
   mountOwn(program, gatheredPath, { kind: 'tmpfs', flags: MS_NOSUID, options: 'mode=700' })
   openHost(program, gatheredPath, { flags: O_PATH, to: fd, what })
   hold(program, fd, gathered)
-  // A user namespace cannot create devices, so the host's /dev/null is used.
+  // A process in a user namespace cannot create device nodes, so the host's /dev/null is used in
+  // that case.
   const isMapped = isInUserNamespace()
   const node = isMapped ? ([S_IFREG | 0o600, 0] as const) : ([S_IFCHR | 0o666, nullDevice] as const)
   program.callPath('mknodat', [gathered, program.text('null'), ...node], { what })
@@ -184,8 +193,8 @@ function gather(program: ProgramBuilder, plan: HostSource, index: number): void 
   openHost(program, source, { flags: O_PATH, to: fd, what })
   hold(program, fd, fetched)
   if (beneath !== undefined) {
-    // The kernel must keep this lookup inside the volume, because another container that shares the
-    // volume may be changing links in it at the same time.
+    // The kernel must keep this path lookup inside the volume, because another container that
+    // shares the volume could change symbolic links in it at the same time.
     const options = { to: fd, from: fetched, resolve: resolutions.beneath }
     openInside(program, beneath, { ...options, what: `volume subpath ${beneath}` })
     hold(program, fd, fetched)
@@ -212,7 +221,10 @@ export function detachHost(program: ProgramBuilder): void {
   program.callPath('chdir', [program.text('/')])
 }
 
-/** Removes the staging tmpfs. The mounts that were bound from it remain. */
+/**
+ * Removes the temporary tmpfs in which the mount sources were collected. The bind mounts that were
+ * made from it remain.
+ */
 export function removeStaging(program: ProgramBuilder): void {
   const what = 'clearing /dev'
   program.callPath('umount2', [program.text(`/proc/self/fd/${gathered}`), MNT_DETACH], { what })

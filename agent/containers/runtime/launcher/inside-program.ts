@@ -59,22 +59,25 @@ const procType = 0x9fa0
 const statfsBytes = 120
 const pathBytesMax = 4096
 /**
- * A 32-bit word whose last byte is "/". A path from getcwd starts with that character only if the
- * directory is inside the root.
+ * A 32-bit word whose last byte is "/". It is used to test the first character of the path that
+ * getcwd returns. That character is "/" only if the working directory is inside the container's
+ * root.
  */
 const slashWord = 0x2f00_0000
 
-/** The RESOLVE_* flags of openat2(2). Magic links in /proc are always rejected. */
+/** The RESOLVE_* flags of openat2(2). Magic links, such as /proc/PID/fd/N, are always rejected. */
 export const resolutions = {
-  /** Links are resolved relative to the container's root. */
+  /** Symbolic links are resolved relative to the container's root. */
   inRoot: 0x10 | 2,
-  /** Links are followed unless they lead outside the starting directory. */
+  /**
+   * Symbolic links are followed unless they lead outside the directory in which the lookup starts.
+   */
   beneath: 8 | 2,
 } as const
 
 /**
- * Fixed descriptor numbers for the root and the next mount target. They are above any number that
- * the kernel assigns to the launcher.
+ * Fixed file descriptor numbers for the container's root directory and the next mount target. They
+ * are higher than any descriptor number that the kernel assigns to the launcher.
  */
 export const root = 200
 const target = 201
@@ -101,7 +104,7 @@ export function hold(program: ProgramBuilder, fd: ProgramValue, place: number): 
   program.call('close', [fd])
 }
 
-/** Opens an existing path, resolving links as the container would. */
+/** Opens an existing path, resolving symbolic links as a process in the container would. */
 export function openInside(program: ProgramBuilder, path: string, options: OpenOptions): void {
   if (!program.canOpenInside) return openByParts(program, path, options)
   const { to, from = root, flags = O_PATH, resolve = resolutions.inRoot, what, onError } = options
@@ -161,7 +164,8 @@ function reach(program: ProgramBuilder, path: string, options: ReachOptions): vo
     const isLast = index === parts.length - 1
     const [call, mode] =
       isLast && isFile ? (['mknodat', S_IFREG | 0o644] as const) : (['mkdirat', 0o755] as const)
-    // An existing entry is kept. If it is a dangling link, the open below fails.
+    // If the path already exists, it is left unchanged. If it is a dangling symbolic link, the
+    // later attempt to open it fails.
     program.callPath(call, [target, program.text(name), mode, 0], { onError: 'ignore' })
     openInside(program, parts.slice(0, index + 1).join('/'), { ...common, to: fd })
     if (!isLast) hold(program, fd, target)
@@ -235,14 +239,20 @@ function checkTarget(program: ProgramBuilder, path: string): void {
   program.place(fine)
 }
 
-/** Creates a device node. The path of its directory may contain links. */
+/**
+ * Creates a device node in the container. The path of its parent directory is allowed to contain
+ * symbolic links.
+ */
 export function makeDeviceInside(program: ProgramBuilder, node: DeviceNode): void {
   const { dir, base } = posix.parse(node.path)
   reach(program, dir, { what: `device ${node.path}` })
   makeDevice(program, { ...node, path: base, directory: target })
 }
 
-/** Masks a path inside the container in the same way as `mask`. */
+/**
+ * Hides a path inside the container by mounting a null device over a file, or an empty tmpfs over a
+ * directory.
+ */
 export function maskInside(program: ProgramBuilder, path: string, empty: string): void {
   const [fd, failed, there, done] = [
     program.variable(),
@@ -278,8 +288,8 @@ export function enterDirectory(
 ): void {
   const options = { what: `chdir to ${path}`, ...defined({ onError }) }
   const [fd, first, done] = [program.variable(), program.variable(), program.label()]
-  // The container's limit on open files may already be in effect, and the fixed descriptor numbers
-  // may exceed that limit. They are therefore not used here.
+  // The launcher's fixed file descriptor numbers are not used here. They could exceed the
+  // container's limit on open files, which may already be in effect.
   const from = openRoot(program, '/')
   const flags = O_PATH | openFlags(program.processor).directory
   openInside(program, path, { ...options, from, to: fd, flags })
@@ -295,7 +305,10 @@ export function enterDirectory(
   program.place(done)
 }
 
-/** Executes the first of `paths` that exists. If that fails, execution continues at `fault`. */
+/**
+ * Calls execve for the first of `paths` that exists. If execve fails, the generated program jumps
+ * to its error handler, `fault`.
+ */
 export function execInside(
   program: ProgramBuilder,
   paths: readonly string[],
@@ -312,8 +325,8 @@ export function execInside(
     const error = { onError: 'ignore', what, to: result } as const
     program.callPath('execve', [program.text(path), words, variables], error)
     program.subtract(result, -ENOENT, { onZero: next })
-    // The first execve ignored its error. It is repeated with the normal error handling, so that
-    // the error is recorded.
+    // The first execve call ignored errors. The call is repeated with normal error handling, so
+    // that its error is recorded.
     program.callPath('execve', [program.text(path), words, variables], { what })
     program.place(next)
   }

@@ -53,8 +53,8 @@ export interface LaunchPlan {
   readonly network: 'own' | 'host'
   readonly isTty: boolean
   /**
-   * With 'held', standard input stays open but receives no data. With 'given', standard input is
-   * the launcher's descriptor 4.
+   * The source of the container's standard input. The value 'held' means that it stays open but
+   * receives no data. The value 'given' means that it is the launcher's file descriptor 4.
    */
   readonly input: 'none' | 'held' | 'given'
   readonly hasInit: boolean
@@ -64,8 +64,8 @@ export interface LaunchPlan {
 }
 
 /**
- * The launcher receives descriptors for the network namespace, the input and the FIFO. It does not
- * use any further descriptors that it receives, but keeps them open.
+ * The launcher receives file descriptors for the network namespace, standard input and the FIFO
+ * that notifies the agent. It keeps any further descriptors open, but does not use them.
  */
 export const networkDescriptor = 3
 export const inputDescriptor = 4
@@ -87,7 +87,7 @@ const TIOCSCTTY = 0x540e
 const MSG_CMSG_CLOEXEC = 0x4000_0000
 /** The size of a failure report, which contains an instruction address and its result. */
 const faultBytes = 16
-/** The most descriptors that a launcher can receive. */
+/** The maximum number of file descriptors that can be passed to a launcher. */
 const givenMax = 64
 
 /** Builds the launcher of a container. `given` is the number of descriptors that it receives. */
@@ -120,8 +120,8 @@ export function launchProgram(plan: LaunchPlan, given: number): Program {
   if (held !== undefined) program.call('close', [held.one])
   if (plan.network === 'own') program.call('close', [networkDescriptor])
   const [runs, failed] = [program.label(), program.label()]
-  // A successful execve closes the socket, so the read returns 0. On failure, the child sends the
-  // failed instruction and its result.
+  // If the child's execve succeeds, the socket closes and the read returns 0. On failure, the child
+  // sends the address of the failed instruction and its result.
   const fault = status.failedInstruction.address
   if (isTty) receiveTerminal(program, { sync: sync.one, terminal: status.terminal, fault, failed })
   program.call('read', [sync.one, fault, faultBytes], { onZero: runs })
@@ -254,7 +254,7 @@ export function joinCgroup(program: ProgramBuilder, procsFile: string): void {
 
 /**
  * Sets the OOM score, so that the container does not inherit the agent's score. A failure is
- * ignored unless a score was requested.
+ * ignored unless the container's configuration specifies a score.
  */
 export function setOomScore(program: ProgramBuilder, { oomScoreAdj }: ProcessPlan): void {
   writeHost(program, '/proc/self/oom_score_adj', {
@@ -275,10 +275,11 @@ export function setProfile(program: ProgramBuilder, { profile }: ProcessPlan): v
 }
 
 /**
- * Switches the init process to its AppArmor profile immediately, because init never calls execve.
- * Init needs the profile, because processes can signal each other only within one profile. This
- * step must come after the mounts, because the profile forbids mounting. The path is safe, because
- * users cannot mount anything in /proc.
+ * Switches the container's init process to its AppArmor profile. The switch is immediate, because
+ * init never calls execve. Init needs the profile, because processes can signal each other only
+ * within one profile. This step must come after the mounts, because the profile forbids mounting.
+ * The path in /proc that sets the profile can be trusted, because users cannot mount anything in
+ * /proc.
  */
 function takeProfile(program: ProgramBuilder, { profile }: ProcessPlan): void {
   if (profile === undefined) return
@@ -295,9 +296,9 @@ function profileStep(name: string): string {
 
 /**
  * Switches the process to its SELinux context. This step must come after the mounts. The switch
- * happens immediately instead of at execve. A context change during execve would clear the
- * parent-death signal, which kills the container when its launcher dies. `write` selects the host's
- * or the container's /proc.
+ * happens immediately, because a switch during execve would clear the parent-death signal. That
+ * signal is needed to kill the container when its launcher dies. The `write` function determines
+ * whether the host's or the container's /proc is used.
  */
 export function takeContext(
   program: ProgramBuilder,
@@ -358,7 +359,8 @@ export function useTerminal(program: ProgramBuilder, slave: ProgramValue): void 
 }
 
 /**
- * Receives the terminal's descriptor with a one-byte message. A longer message is a failure report.
+ * Receives the terminal's file descriptor, which arrives attached to a one-byte message. A longer
+ * message reports a failure instead.
  */
 function receiveTerminal(
   program: ProgramBuilder,

@@ -38,9 +38,9 @@ export function openNotifyFifo(
 }
 
 /**
- * Opens the FIFO of a running launcher, or returns undefined if the launcher has exited. A write
- * end of the FIFO is kept open until the reader is ready, so that no notification is lost. Any
- * other system error is thrown, because it does not prove that the container has exited.
+ * Opens the FIFO through which a running launcher notifies the agent. Returns undefined if the
+ * launcher has exited. A write end of the FIFO is kept open until the reader is ready, so that no
+ * notification is lost. System errors that do not prove that the launcher has exited are thrown.
  */
 export function findNotifyFifo(
   directory: string,
@@ -85,7 +85,7 @@ function isIn(pid: number, directory: string): boolean {
   }
 }
 
-/** Set when the containers' directory does not allow executing files. */
+/** True once the file system that holds the container directories has refused to execute a file. */
 let runsFromMemory = false
 
 /**

@@ -32,7 +32,7 @@ const WNOHANG = 1
 const WEXITED = 4
 const WNOWAIT = 0x100_0000
 const siginfoBytes = 128
-/** The interval between checks of whether a reader has released a file. */
+/** The interval at which the launcher checks whether a reader has unlocked a log file. */
 const readerWaitNs = 5_000_000
 
 /** The current log file. */
@@ -78,8 +78,9 @@ export function writeLog(
     const [next, end, cut, whole] = labels(program)
     const found = program.variable()
     program.load4(waiting + index * 8 + 4, { to: found })
-    // The loaded word holds both the requested and the returned events of the pollfd. If only the
-    // requested events are set, no data has arrived. A value of 0 marks a closed source.
+    // The loaded word holds the `events` and `revents` fields of the pollfd. If the word equals
+    // POLLIN, `revents` is empty, so no data has arrived. A word of 0 marks a stream that has been
+    // closed.
     program.subtract(found, POLLIN, { onZero: next, onError: next })
     const { length } = record
     program.call('read', [source, buffer, readBytes], { to: length, onError: end, onZero: end })
@@ -112,7 +113,10 @@ function openLog(program: ProgramBuilder, { file, size }: LogFile): void {
   program.call('lseek', [file, 0, SEEK_END], { to: size, onError: 'ignore' })
 }
 
-/** Writes one record. A partial write is undone by truncating the file. */
+/**
+ * Writes one log record. If only part of the record is written, the file is truncated to remove
+ * that part.
+ */
 function writeRecord(
   program: ProgramBuilder,
   record: LogFile & LogRecord & { readonly stream: number; readonly bytesMax: number },
@@ -180,7 +184,8 @@ function awaitReader(
   program.call('nanosleep', [program.words([0, readerWaitNs]), 0], { onError: 'ignore' })
   const how = WEXITED | WNOHANG | WNOWAIT
   program.call('waitid', [P_PID, pid, end, how, 0], { onError: free })
-  // The first field of siginfo is the signal number, which stays 0 while the process is running.
+  // The first field of siginfo is the signal number. waitid leaves it at 0 while the container's
+  // main process is running.
   program.load4(end, { onZero: again })
   program.place(free)
   program.call('close', [file], { onError: 'ignore' })

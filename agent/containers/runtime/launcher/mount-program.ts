@@ -115,8 +115,8 @@ export function enterRoot(program: ProgramBuilder, plan: RootPlan, insideDev: ()
   isolateMounts(program)
   mountImage(program, plan)
   holdRoot(program, `${directory}/root`)
-  // In a user namespace, the kernel allows these two mounts only while the host's /proc and /sys
-  // are visible.
+  // In a user namespace, the kernel allows /proc and /sys to be mounted only while the host's /proc
+  // and /sys are still visible.
   mountTop(program, 'proc', { kind: 'proc', flags: unsafe })
   mountTop(program, 'sys', { kind: 'sysfs', flags: unsafe | (isPrivileged ? 0 : readOnly) })
   mountTop(program, 'dev', { kind: 'tmpfs', flags: noSuid, options: 'mode=755,size=65536k' })
@@ -136,7 +136,7 @@ export function enterRoot(program: ProgramBuilder, plan: RootPlan, insideDev: ()
     for (const name of frozenProc) freeze(program, `/proc/${name}`)
   }
 
-  // The paths below are untrusted, because other containers may have changed them.
+  // The paths in the following steps are untrusted, because other containers may have changed them.
   for (const device of devicesOf(plan, { isInDev: false })) makeDeviceInside(program, device)
   for (const mount of mounts) {
     if (mount.type === 'bind') {
@@ -145,8 +145,8 @@ export function enterRoot(program: ProgramBuilder, plan: RootPlan, insideDev: ()
       bindInside(program, mount.target, { ...mount, source, what })
     } else mountInside(program, mount.target, mount)
   }
-  // The masks are applied after the user's mounts, so that they also take effect if the user mounts
-  // the host's /sys.
+  // Sensitive paths in /sys are hidden after the user's mounts are in place, so that they are
+  // hidden even if the user mounts the host's /sys.
   if (!isPrivileged) for (const path of plan.maskedPaths) maskInside(program, path, emptyFile)
   removeStaging(program)
   makeDirectory(program, plan.workingDirectory)
@@ -180,8 +180,8 @@ function mountCgroups(program: ProgramBuilder, { cgroupVersion, isPrivileged }: 
   if (cgroupVersion === 2) return mountOwn(program, directory, { kind: 'cgroup2', flags })
   mountOwn(program, directory, { kind: 'tmpfs', flags: unsafe, options: 'mode=755' })
   for (const options of ['memory', 'cpu', 'cpuacct', 'pids']) {
-    // The mount is optional, because some machines combine two controllers in one tree with a
-    // different name.
+    // A failure of this mount is ignored, because some machines combine two cgroup controllers in
+    // one hierarchy that has a different name.
     const plan = { kind: 'cgroup', flags, options, isOptional: true }
     mountOwn(program, `${directory}/${options}`, plan)
   }

@@ -1,6 +1,7 @@
 // Emits launcher instructions for a container's newly mounted /proc, /dev and /sys. No other
-// process has had access to them yet, so they contain no untrusted links and plain paths are safe.
-// After the first user mount, inside-program.ts must be used instead.
+// process has had access to these file systems yet. They therefore contain no untrusted symbolic
+// links, and their paths need no special checks. Once a mount that the user requested is in place,
+// inside-program.ts must be used instead.
 
 import { posix } from 'node:path'
 import {
@@ -76,8 +77,8 @@ export function makeDevices(program: ProgramBuilder, nodes: readonly DeviceNode[
 }
 
 /**
- * Creates a device node relative to `directory`. In an untrusted directory, `path` must be a single
- * name.
+ * Creates a device node relative to `directory`. If the directory is untrusted, `path` must be a
+ * file name without slashes.
  */
 export function makeDevice(
   program: ProgramBuilder,

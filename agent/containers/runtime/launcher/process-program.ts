@@ -22,7 +22,7 @@ export interface ProcessPlan {
   /** The complete environment, in the form NAME=value. */
   readonly env: readonly string[]
   readonly directory: string
-  /** The default is 0, regardless of the agent's own value. */
+  /** The OOM score adjustment. The default is 0, regardless of the agent's own value. */
   readonly oomScoreAdj?: number
   readonly uid: number
   readonly gid: number
@@ -65,15 +65,15 @@ const capabilityVersion = 0x2008_0522
 const SECCOMP_SET_MODE_FILTER = 1
 const KEYCTL_JOIN_SESSION_KEYRING = 1
 /**
- * How many descriptors to close one by one on Linux before 5.9, which lacks close_range. The agent
- * leaks fewer descriptors than this.
+ * The number of file descriptors to close one by one on Linux before 5.9, which lacks close_range.
+ * This is enough to cover all descriptors that a child process can inherit from the agent.
  */
 const descriptorsMax = 1_024
 const defaultPath = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
 
 /**
- * The signals that Node or the launcher ignores. Their handlers are reset, because programs expect
- * the default handlers.
+ * The signals that Node or the launcher ignores. Their handlers are reset before a container's
+ * program starts, because programs expect the default handlers.
  */
 export const ignoredSignals = [1, 2, 3, 13, 15, 25, 32, 33] as const
 
@@ -116,8 +116,9 @@ export function closeFrom(program: ProgramBuilder, first: number): void {
 }
 
 /**
- * Applies the working directory, user, capabilities and seccomp filter. The user becomes the owner
- * of the pipes or terminal in `streams`, because the program could not open /dev/stdout otherwise.
+ * Applies the working directory, user, capabilities and seccomp filter. The container's user
+ * becomes the owner of the pipes or terminal in `streams`, because the program could not open
+ * /dev/stdout otherwise.
  */
 export function becomeUser(
   program: ProgramBuilder,
@@ -138,7 +139,7 @@ export function becomeUser(
     program.call('prlimit64', [0, resource, values, 0], { what })
   }
   if (uid !== 0) {
-    // The group is left unchanged, so that a terminal stays in the tty group.
+    // fchown changes only the owner and not the group, so that a terminal stays in the tty group.
     for (const fd of streams) program.call('fchown', [fd, uid, -1], { onError: 'ignore' })
   }
   if (!hasNoNewPrivileges) setFilter(program, filter)
@@ -159,13 +160,13 @@ export function becomeUser(
   header.writeUInt32LE(capabilityVersion)
   const sets = Buffer.alloc(24)
   capabilityWords(capabilities).forEach((word, index) => {
-    // Only the effective and permitted sets are filled. The inheritable set stays empty.
+    // Only the effective and permitted capability sets are filled. The inheritable set stays empty.
     sets.writeUInt32LE(uid === 0 ? word : 0, index * 12)
     sets.writeUInt32LE(uid === 0 ? word : 0, index * 12 + 4)
   })
   program.call('capset', [program.bytes(header), program.bytes(sets)])
-  // If chdir failed as root, try again as the user, because a network file system may deny access
-  // only to root.
+  // If chdir failed as root, try again as the container's user. A network file system can deny
+  // access to root but allow it to other users.
   program.subtract(isThere, 1, { onZero: done })
   enterDirectory(program, directory)
   program.place(done)
@@ -202,8 +203,8 @@ function setFilter(program: ProgramBuilder, filter: Buffer | undefined): void {
 }
 
 /**
- * Executes the program, searching PATH if its name has no slash. If execve fails, execution
- * continues at `fault`.
+ * Executes the container's program, searching PATH if its name has no slash. If execve fails, the
+ * generated code jumps to its error handler, `fault`.
  */
 export function runProgram(
   program: ProgramBuilder,

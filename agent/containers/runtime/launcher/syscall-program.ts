@@ -33,8 +33,9 @@ export interface Label {
 }
 
 /**
- * System calls that resolve a path with the privileges of the host's root. Only the files listed in
- * scripts/test/tidy.ts may use them. Container paths must go through inside-program.ts.
+ * The system calls that resolve a path with the privileges of the host's root user. Only the source
+ * files listed in scripts/test/tidy.ts are allowed to use them. Paths inside a container must be
+ * resolved by inside-program.ts.
  */
 export type PathCall =
   | 'chdir'
@@ -109,8 +110,8 @@ export interface InstructionOptions {
   /** The address or variable that receives the result. */
   readonly to?: ProgramValue | number
   /**
-   * The label to jump to if the result is negative. The default is `fault`, and 'ignore' continues
-   * with the next instruction.
+   * The label to jump to if the result is negative. The default is the error handler, `fault`. The
+   * value 'ignore' continues with the next instruction.
    */
   readonly onError?: Label | 'ignore'
   readonly onZero?: Label
@@ -302,8 +303,9 @@ export class ProgramBuilder {
   }
 
   #add(what: number, values: readonly Argument[], options: InstructionOptions): void {
-    // Extra instructions copy the variable arguments into this call. They are emitted first, so
-    // that a jump to a label before the call executes them too.
+    // If an argument is a variable, an extra instruction copies its value into the call instruction
+    // at run time. The copy instructions come first, so that a jump to the call's label executes
+    // them too.
     const variables = values.map((value) => typeof value === 'object')
     const own = this.#count + variables.filter((isVariable) => isVariable).length
     values.forEach((value, index) => {

@@ -1,10 +1,10 @@
 // Lists the Linux system call numbers for the two supported architectures. The launcher and the
 // seccomp filters use them.
 //
-// The numbers come from asm/unistd_64.h (x86-64) and asm-generic/unistd.h (arm64). Containers are
-// denied any call that is not listed. Add new calls in numeric order and without gaps. Only calls
-// above the highest listed number return ENOSYS, so a call in a gap would be denied instead of
-// being reported as not implemented.
+// The numbers come from asm/unistd_64.h (x86-64) and asm-generic/unistd.h (arm64). Containers
+// cannot use any call that is not listed. A call above the highest listed number returns ENOSYS
+// (not implemented), whereas other unlisted calls are denied. Add new calls in numeric order and
+// without gaps, so that a skipped call is not denied by mistake.
 
 import { CodedError } from '../../../../core/base/error.ts'
 import { table32 } from './syscalls-32.ts'

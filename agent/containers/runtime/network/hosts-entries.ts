@@ -44,8 +44,8 @@ export function updateHostsEntries(
 }
 
 /**
- * Returns the marker and the /etc/hosts lines for the other running containers on a container's
- * networks, or '' if there are none.
+ * Returns the /etc/hosts lines for the other running containers on a container's networks, preceded
+ * by a marker comment. Returns '' if there are no such containers.
  */
 export function hostsEntries(
   own: ResolvedConfig,
@@ -72,9 +72,10 @@ function linesOf({ id, name, endpoints }: ResolvedConfig, networks: readonly str
 }
 
 /**
- * Replaces the text after the marker. The file is modified in place, because it is bind-mounted in
- * the container. The container can write to the file and make it arbitrarily large, so a file that
- * exceeds the size limit is left unchanged.
+ * Replaces the text after the marker comment in a container's /etc/hosts. The file is modified in
+ * place, because it is bind-mounted in the container. A file that exceeds the size limit is left
+ * unchanged. The limit is needed because the container can write to the file and make it
+ * arbitrarily large.
  */
 function writeTail(path: string, tail: string): void {
   const before = readList(path)

@@ -1,5 +1,5 @@
-// Rebuilds a lost network list from the addresses of the stored containers. Overlay networks are
-// skipped, because the managers send them again.
+// Rebuilds the runtime's list of networks after its file was lost, using the addresses of the
+// stored containers. Overlay networks are skipped, because the managers send them again.
 
 import {
   containsIp,

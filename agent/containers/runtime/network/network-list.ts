@@ -43,9 +43,9 @@ export class NetworkList {
   }
 
   /**
-   * Rebuilds lost networks from the containers found at startup. The default network may be missing
-   * even from an intact file, because that network is saved in the background and the write may not
-   * have finished.
+   * Rebuilds networks that are missing from the saved list, using the containers found at startup.
+   * The default network can be missing even if the file is intact. That network is saved in the
+   * background, and the write may not have finished.
    */
   rebuildLost(containers: readonly NetworkUser[]): void {
     const lost = networksOf(containers).filter(({ id }) => {

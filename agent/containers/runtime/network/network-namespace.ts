@@ -74,7 +74,8 @@ function addVethPair({ id, endpoint, number, fd }: VethPlan): void {
       )
     }
     const name = `sv${id.slice(0, 11)}${number}`
-    // The link may remain from an earlier attempt whose namespace is still being destroyed.
+    // Remove any veth link with this name first. The link can remain from an earlier attempt whose
+    // network namespace is still being destroyed.
     outside.removeLink(name)
     const { index } = outside.addVeth({
       name,
@@ -84,11 +85,13 @@ function addVethPair({ id, endpoint, number, fd }: VethPlan): void {
       peerNamespaceFd: fd,
       peerMac: endpoint.mac,
     })
-    // IPv6 is disabled, because a bridge port needs no address. With IPv6 enabled, each port would
-    // add three routes and send announcements to all other ports.
+    // IPv6 is disabled on the host's end of the veth pair, because a bridge port needs no address.
+    // With IPv6 enabled, each port would add three routes and send announcements to all other
+    // ports.
     setSysctl(`net/ipv6/conf/${name}/disable_ipv6`, '1')
-    // The alias holds the bridge's name, so that the port can be reattached if the bridge is
-    // recreated. The alias is set separately, because the kernel ignores it when a link is created.
+    // The bridge's name is stored in the veth link's alias, so that the link can be reattached if
+    // the bridge is recreated. The alias needs a separate request, because the kernel ignores it
+    // when a link is created.
     outside.setLink({ index, alias: bridge, isUp: true })
   } finally {
     outside.close()

@@ -51,12 +51,15 @@ const addressPorts: NftSet = {
 const bridges: NftSet = { ...where, set: 'bridges', key: ['interface'] }
 const bridgesOfBoth: NftSet = { ...bridges, ...both }
 const internal: NftSet = { ...both, set: 'internal', key: ['interface'] }
-/** Pairs each bridge with itself, to match traffic that stays within one network. */
+/**
+ * An nftables set of (input interface, output interface) pairs. Each bridge is paired with itself,
+ * so the set matches traffic that stays within one network.
+ */
 const within: NftSet = { ...both, set: 'within', key: ['interface', 'interface'] }
 
 /**
- * Returns two sets for the masqueraded subnets of one prefix length. `subnets` holds their network
- * addresses, and `homes` pairs each address with its bridge.
+ * Returns two nftables sets for the masqueraded subnets of one prefix length. `subnets` holds their
+ * network addresses, and `homes` pairs each address with its bridge.
  */
 function subnetSets(prefix: number): { readonly subnets: NftSet; readonly homes: NftSet } {
   return {
@@ -117,9 +120,9 @@ export function writeRules(
 }
 
 /**
- * Updates the sets for a changed list of networks in one transaction. Returns false and changes
- * nothing if the rules must be rebuilt. Throws the kernel's error if another program has modified
- * the sets.
+ * Updates the nftables sets in one transaction after the list of networks has changed. Returns
+ * false and changes nothing if the rules must be rebuilt. Throws the kernel's error if another
+ * program has modified the sets.
  */
 export function changeNetworks(
   before: readonly RuntimeNetwork[],
@@ -134,7 +137,7 @@ export function changeNetworks(
   return true
 }
 
-/** Reports whether two networks have a set element in common. */
+/** Reports whether two networks add the same element to one of the nftables sets. */
 function share(one: RuntimeNetwork, other: RuntimeNetwork): boolean {
   const isOfOther = (subnet: object): boolean =>
     masqueradedOf(other).some((each) => equal(each, subnet))
@@ -257,7 +260,7 @@ function bridgeRules(rule: AddRule): readonly NftOperation[] {
 
 /**
  * Matches a packet that leaves through the bridge on which it arrived. An interface name occupies
- * four registers.
+ * four nftables registers.
  */
 const isWithin: readonly NftExpression[] = [
   { type: 'meta', key: 'inputName', to: 0 },
@@ -277,7 +280,7 @@ function subnetRules(prefix: number, rule: AddRule): readonly NftOperation[] {
     ...[subnets, homes].map(addSet),
     rule('postrouting', ...isOurs, ...leaves, masquerade),
     // Masquerade hairpin traffic, in which one container reaches another through a published port.
-    // The replies then pass through the host too.
+    // Masquerading makes the replies pass through the host too.
     rule('postrouting', ...isOurs, ...destinationWasChanged, masquerade),
   ]
 }

@@ -87,8 +87,8 @@ function isOverlay({ id, local }: RuntimeNetwork): boolean {
 
 /**
  * Returns a network's MTU. Unless the MTU was set explicitly, it is capped at the MTU of the host's
- * default route. With a larger MTU, a remote server could send packets that are too large for that
- * route, and might never learn that they were dropped.
+ * default route. If the MTU were larger, a remote server could send packets that are too large for
+ * that route. The server might never learn that those packets were dropped.
  */
 export function mtuOf(network: RuntimeNetwork, netlink: Netlink): number {
   const isAsked = isOverlay(network) || network.local?.options[mtuOption] !== undefined
@@ -223,7 +223,7 @@ export function nextAddress(
   )
 }
 
-/** Removes a link from this host, if it exists. */
+/** Removes a network interface from this host, if it exists. */
 export function removeLink(name: string): void {
   const netlink = new Netlink()
   try {

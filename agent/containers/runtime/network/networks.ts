@@ -147,8 +147,8 @@ export class Networks {
   }
 
   /**
-   * Restores the host's original forwarding settings if no container or overlay needs forwarding.
-   * Forwarding is enabled again for the next container.
+   * Restores the host's original IP forwarding settings if no container or overlay needs
+   * forwarding. Forwarding is enabled again when the next container starts.
    */
   releaseIfIdle(): void {
     if (this.#running.size > 0 || this.overlays().length > 0) return
@@ -276,7 +276,10 @@ export class Networks {
     this.#running.set(config.id, { config, ports })
   }
 
-  /** Rewrites the firewall rules once all running containers have been adopted. */
+  /**
+   * Rewrites the firewall rules at startup, after the agent has taken over all containers that were
+   * already running.
+   */
   settle(): void {
     if (this.all().length > 0) this.#writeRules()
   }
@@ -286,8 +289,8 @@ export class Networks {
    * Throws kernel errors.
    */
   repair(): readonly string[] {
-    // The networks of adopted containers were set up by an earlier agent, so they are not in
-    // `#configured` yet.
+    // The networks of all running containers are included. An earlier agent process may have set
+    // them up, in which case they are not in `#configured` yet.
     const used = [...this.#running.values()].flatMap(({ config }) => config.endpoints)
     for (const { networkId } of used) {
       const network = this.find(networkId)
@@ -330,7 +333,8 @@ export class Networks {
       const isWhole = before !== undefined && ruleCount() >= this.#ruleCount
       if (!isWhole || !changeNetworks(before, networks)) this.#written = undefined
     } catch (error) {
-      // Another program has modified the sets, so all rules are rewritten.
+      // Updating the nftables sets failed because another program has modified them, so all rules
+      // are rewritten.
       if (!(error instanceof CodedError)) throw error
       this.#written = undefined
     }
@@ -346,7 +350,9 @@ export class Networks {
     this.#guard(networks)
   }
 
-  /** Records the networks that the rules cover, and allows forwarding for their bridges. */
+  /**
+   * Records the networks that the firewall rules cover, and allows IP forwarding for their bridges.
+   */
   #guard(networks: readonly RuntimeNetwork[]): void {
     this.#written = networks
     this.#options.forwarding.guard(
@@ -355,8 +361,9 @@ export class Networks {
   }
 
   /**
-   * Builds a container's resolv.conf. On an overlay, the file points to the gateway. The agent
-   * serves DNS at that address until it can serve DNS inside the container.
+   * Builds a container's resolv.conf. On an overlay network, the file names the gateway address as
+   * the DNS server. The agent answers queries at that address until it has started to serve DNS
+   * inside the container.
    */
   #resolvConfOf({ dns, endpoints, network }: ResolvedConfig): string {
     const gateways = endpoints.flatMap(({ networkId }) => {

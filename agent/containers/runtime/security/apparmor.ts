@@ -23,11 +23,11 @@ const dockersProfile = 'docker-default'
 
 export interface AppArmor {
   /**
-   * Returns the profile for a container's process, or undefined if there is none. Throws
+   * Returns the AppArmor profile for a container's process, or undefined if there is none. Throws
    * `failed-precondition` if a named profile is requested on a host without AppArmor. For a running
    * container, `processFd` is the /proc directory of its main process. If an older agent started
-   * that process unconfined, exec processes are unconfined too, so that they can send signals to
-   * the main process.
+   * the main process without a profile, exec processes get no profile either, so that they can send
+   * signals to it.
    */
   readonly profileOf: (config: AppArmorSettings, processFd?: number) => ProcessProfile | undefined
   /**
@@ -51,15 +51,22 @@ export interface AppArmorHost {
 
 const securityDirectory = '/sys/kernel/security/apparmor'
 /**
- * attr/apparmor exists since Linux 5.8. It is preferred, because another security module may own
- * attr.
+ * The subdirectories of /proc/PID that can hold a process's AppArmor profile. attr/apparmor exists
+ * since Linux 5.8. It is preferred, because the files in attr can belong to another security
+ * module.
  */
 const attributeDirectories = ['attr/apparmor', 'attr']
-/** Without a declared ABI, the meaning of the rules depends on the kernel version. */
+/**
+ * The AppArmor ABI file that the profile declares. Without this declaration, the meaning of the
+ * profile's rules would depend on the kernel version.
+ */
 const abiFile = '/etc/apparmor.d/abi/3.0'
 const parsers = ['/usr/sbin/apparmor_parser', '/sbin/apparmor_parser']
 const parserFlags = ['--replace', '--skip-cache']
-/** The longest time that the parser may block the agent. The watchdog allows 30 s. */
+/**
+ * The timeout for apparmor_parser, which blocks the agent while it runs. It must be shorter than
+ * the 30 s timeout of the agent's watchdog.
+ */
 const parseMsMax = 20_000
 /**
  * The delay before retrying a failed load of the profile. Without the delay, every container start

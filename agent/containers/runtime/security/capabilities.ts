@@ -73,8 +73,8 @@ export function capabilityWords(set: ReadonlySet<Capability>): readonly [number,
 }
 
 /**
- * Returns the capabilities that this process can pass on. On a virtual server or in an LXC
- * container, even root may lack some.
+ * Returns the capabilities that this process can pass on to containers. On a virtual server or in
+ * an LXC container, even root can lack some capabilities.
  */
 export function ownCapabilities(
   status = readFileSync('/proc/self/status', 'utf8'),

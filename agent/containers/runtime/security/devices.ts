@@ -6,7 +6,7 @@ import { CodedError, reasonOf } from '../../../../core/base/error.ts'
 import type { DeviceRule } from '../../../../net/linux/device-filter.ts'
 import type { ContainerDevice } from '../../container-config.ts'
 
-/** A node in the container's /dev. */
+/** A device node in the container's /dev. */
 export interface DeviceNode {
   readonly path: string
   /** The path of the device on the host. */
@@ -32,8 +32,8 @@ function node(path: string, major: number, minor: number): DeviceNode {
 }
 
 /**
- * As in Docker, a container may create any device node, but may use only harmless devices and
- * terminals.
+ * As in Docker, a container is allowed to create any device node, but can open only harmless
+ * devices and terminals.
  */
 export const defaultDeviceRules: readonly DeviceRule[] = [
   { kind: 'char', canMake: true, canUse: false },

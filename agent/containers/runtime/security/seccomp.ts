@@ -87,18 +87,18 @@ const closed = `
 /** The flags of clone that create namespaces. */
 const namespaceFlags = 0x7e02_0000n
 /**
- * The denied socket families: obsolete protocols, the kernel's ciphers (AF_ALG) and the hypervisor
- * (AF_VSOCK). On 32-bit x86, socketcall can bypass this check, because it passes the family through
- * a pointer, which a filter cannot follow. As in Docker, socketcall stays allowed because the C
- * library needs it (moby/profiles, pull request 23). To close that gap, AppArmor and SELinux also
- * deny AF_ALG and AF_VSOCK.
+ * The denied socket families: obsolete protocols, the kernel's crypto API (AF_ALG) and connections
+ * to the hypervisor (AF_VSOCK). On 32-bit x86, socketcall can bypass this check. It passes the
+ * family through a pointer, which a seccomp filter cannot follow. As in Docker, socketcall stays
+ * allowed because the C library needs it (moby/profiles, pull request 23). To close that gap,
+ * AppArmor and SELinux also deny AF_ALG and AF_VSOCK.
  */
 const closedFamilies = [12n, 19n, 20n, 23n, 25n, 34n, 37n, 38n, 40n]
 /** AF_MCTP is the highest known socket family. */
 const lastFamily = 45n
 /**
- * The allowed arguments of personality: the default, PER_LINUX32, UNAME26, both combined, and a
- * query.
+ * The allowed arguments of personality(2). They select the default personality, PER_LINUX32,
+ * UNAME26, or PER_LINUX32 with UNAME26. The last value only queries the current personality.
  */
 const personalities = [0n, 8n, 0x2_0000n, 0x2_0008n, 0xffff_ffffn]
 
@@ -155,8 +155,8 @@ function defaultPolicy({
   })
   if (!capabilities.has('SYS_ADMIN')) {
     set('clone', when(0, 'MASKED_EQ', namespaceFlags))
-    // A filter cannot inspect the flags of clone3, which are behind a pointer. ENOSYS makes
-    // libraries fall back to clone.
+    // A seccomp filter cannot inspect the flags of clone3, because they are passed through a
+    // pointer. The filter therefore returns ENOSYS, which makes libraries fall back to clone.
     set('clone3', { action: refusedWith | ENOSYS, conditions: [] })
   }
   const numbers = [...syscallNumbers(processor).values()]
@@ -224,8 +224,8 @@ export function profileFilter(
     }
   }
   const defaultAction = actionOf(profile['defaultAction'], profile['defaultErrnoRet'])
-  // Custom profiles allow no 32-bit calls. The table of 32-bit calls is incomplete, so a 32-bit
-  // filter could not include everything that a profile denies.
+  // With a custom profile, no 32-bit system calls are allowed. Skep's table of 32-bit call numbers
+  // is incomplete, so a 32-bit filter could miss calls that the profile denies.
   return compile({ defaultAction, rules, last: Math.max(...rules.keys()) }, { processor })
 }
 
@@ -358,8 +358,8 @@ function compile(
 }
 
 /**
- * A range of call numbers that share the same instructions. It extends from `first` to the start of
- * the next range.
+ * A range of system call numbers that the same BPF instructions handle. It extends from `first` to
+ * the start of the next range.
  */
 interface Range {
   readonly first: number
@@ -396,7 +396,8 @@ function merged(ranges: readonly Range[]): readonly Range[] {
 
 function isSame(left: readonly Instruction[], right: readonly Instruction[]): boolean {
   const key = (body: readonly Instruction[]): string => {
-    // Instructions after an unconditional return are unreachable, so they are not compared.
+    // If a list of BPF instructions starts with a return, only the returned value is compared,
+    // because the remaining instructions are unreachable.
     const end = body.findIndex(({ code }) => code === give)
     return body[0]?.code === give ? String(body[0].value) : JSON.stringify([end, body])
   }

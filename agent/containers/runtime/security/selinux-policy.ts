@@ -19,16 +19,17 @@ export const containerType = 'skep_container_t'
 export interface PolicyModule {
   readonly text: string
   /**
-   * An alias of the domain. Each version of the module has its own alias, so the alias shows
-   * whether this version is loaded.
+   * An alias of the containers' SELinux domain. Each version of the policy module defines a
+   * different alias. If the kernel knows this alias, this version of the module is loaded.
    */
   readonly stamp: string
 }
 
 const fileClasses = ['file', 'dir', 'lnk_file', 'chr_file', 'blk_file', 'sock_file', 'fifo_file']
 /**
- * The alg and vsock families are omitted, and are therefore denied. Seccomp denies them too, but a
- * 32-bit x86 program can bypass seccomp with socketcall.
+ * The socket families that containers are allowed to use. AF_ALG and AF_VSOCK are omitted, so
+ * SELinux denies them. Seccomp denies them too, but a 32-bit x86 program can bypass seccomp with
+ * socketcall.
  */
 const socketFamilies = `tcp udp rawip icmp sctp dccp packet key tun unix_stream unix_dgram netlink appletalk
   atmpvc atmsvc ax25 bluetooth caif can decnet ieee802154 ipx irda isdn iucv kcm llc mctp netrom nfc phonet pppox
@@ -38,8 +39,8 @@ const netlinkFamilies = `route tcpdiag nflog xfrm selinux audit dnrt kobject_uev
 const otherClasses = `socket node netif peer packet association infiniband_pkey infiniband_endport fd sem msg msgq
   shm ipc key binder bpf perf_event anon_inode memfd_file dbus service nscd passwd`
 /**
- * The classes that the module does not restrict, because namespaces, capabilities and seccomp cover
- * them.
+ * The SELinux object classes that the policy module does not restrict. Namespaces, capabilities and
+ * seccomp already restrict access to them.
  */
 const openClasses = [
   ...socketFamilies.split(/\s+/).map((family) => `${family}_socket`),
@@ -52,14 +53,14 @@ const selinuxTypes = [
   ...['semanage_var_lib_t', 'file_context_t', 'default_context_t'],
 ]
 /**
- * These roles are always allowed, so that running containers stay valid if the agent restarts under
- * a different role.
+ * The container domain is always allowed for these SELinux roles. The SELinux contexts of running
+ * containers then stay valid if the agent restarts under a different role.
  */
 const usualRoles = ['system_r', 'unconfined_r', 'sysadm_r']
 
 /**
- * Returns the module for an agent with the given role and type. Only processes of that type may
- * enter the domain.
+ * Returns the policy module for an agent that runs with the given SELinux role and type. Only
+ * processes of that type are allowed to enter the container domain.
  */
 export function policyModule(agent: {
   readonly role: string

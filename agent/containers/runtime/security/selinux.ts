@@ -51,7 +51,7 @@ export interface SelinuxOptions {
   readonly clock: Pick<Clock, 'after' | 'sleep' | 'steadyMs'>
 }
 
-/** The SELinux support of a machine. */
+/** The SELinux facilities of the host operating system. */
 export interface PolicyHost {
   readonly isOn: boolean
   readonly procDirectory: string
@@ -61,7 +61,10 @@ export interface PolicyHost {
 
 /** semodule names a module after its file. */
 const moduleFile = `${moduleName}.cil`
-/** The longest time that containers wait for the module, measured from the agent's startup. */
+/**
+ * The maximum time that container starts wait for the SELinux module to be installed. It is
+ * measured from the agent's startup.
+ */
 const holdMsMax = 20_000
 const semoduleMsMax = 30 * 60_000
 /**
@@ -82,8 +85,8 @@ function thisHost(): PolicyHost {
 }
 
 /**
- * Opens this machine's SELinux support. If the module is not loaded, starts installing it in the
- * background.
+ * Sets up SELinux confinement for containers on this host. If Skep's policy module is not loaded,
+ * starts installing it in the background.
  */
 export function openSelinux(
   { directory, clock, log }: SelinuxOptions & { readonly log: Log },
@@ -166,16 +169,17 @@ export async function removeSelinuxModule(
   const { procDirectory } = host
   const isLoaded =
     host.isOn && host.isValid(withType(readContext(`${procDirectory}/self`), containerType))
-  // The module file may exist although the module is not loaded. The agent that just exited may
-  // then have left a semodule process that is still installing the module.
+  // If the module file exists but the module is not loaded, an installation was attempted. The
+  // semodule process of the agent that just exited may still be running.
   const wasTried = existsSync(join(directory, moduleFile)) && host.findSemodule() !== undefined
   if (!isLoaded && !wasTried) return
   const stays = (why: string): void =>
     say(
       `The SELinux module ${moduleName} was not removed: ${why}. Remove it later with "semodule --remove ${moduleName}".`,
     )
-  // Look for processes that still run in the domain, because removing it would break another
-  // agent's containers. Zombie processes, which have an empty command line, are ignored.
+  // Look for processes that still run in the containers' SELinux domain. They belong to another
+  // agent's containers, which would break if the module were removed. Zombie processes, which have
+  // an empty command line, are ignored.
   const pid = readdirSync(procDirectory).find((name) => {
     const path = join(procDirectory, name)
     return isOurs(readContext(path)) && readTextIfAny(`${path}/cmdline`) !== ''
@@ -184,7 +188,7 @@ export async function removeSelinuxModule(
   say(`Removing SELinux module ${moduleName}. This can take several minutes on a slow machine.`)
   const done = new AbortController()
   try {
-    // The sleep keeps this process alive while semodule runs.
+    // The pending timer keeps Node from exiting while semodule runs.
     const alive = clock.sleep(3 * semoduleMsMax, done.signal)
     await Promise.race([runSemodule(['--remove', moduleName], { host, clock }), alive])
   } catch (error) {
@@ -242,15 +246,15 @@ function runOnce(program: string, words: readonly string[]): Promise<string | un
   })
 }
 
-/** Sleeps without keeping the process alive. */
+/** Waits for `ms` milliseconds. The timer does not keep Node from exiting. */
 function passed(clock: Pick<Clock, 'after'>, ms: number): Promise<void> {
   return new Promise((resolve) => clock.after(ms, resolve))
 }
 
 /**
- * Reports whether a container runs unconfined. Containers with the capability to mount or to load
- * modules are exempt. The domain would forbid these operations, although Docker and older agents
- * allow them.
+ * Reports whether a container is exempt from SELinux confinement. This includes containers that
+ * have the capability to mount or to load kernel modules. Docker and older agents allow these
+ * operations, but Skep's SELinux domain would forbid them.
  */
 function isExempt({ capabilityAdd, isPrivileged, isLabelDisabled }: SelinuxSettings): boolean {
   const isTrusted = capabilityAdd.some((name) => /^(CAP_)?(ALL|SYS_ADMIN|SYS_MODULE)$/i.test(name))
@@ -263,8 +267,8 @@ function readContext(processDirectory: string): string {
 }
 
 /**
- * Replaces the type in a context. The user and role are kept, because policies allow few domains to
- * change them.
+ * Replaces the type in an SELinux context. The user and role are kept, because in most policies
+ * only a few domains are allowed to change them.
  */
 function withType(context: string, type: string): string {
   return context.split(':').toSpliced(2, 1, type).join(':')

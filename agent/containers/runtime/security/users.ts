@@ -44,7 +44,7 @@ export function findUser(
     if (isNumber(each)) return checkedId(each)
     throw unknown(`unable to find group ${each}: no matching entries in group file`)
   }
-  // An explicit group replaces the user's group memberships.
+  // If a group was specified, the user's memberships in /etc/group are ignored.
   const own =
     groupName === '' && userName !== ''
       ? groups.filter(([, , , members = '']) => members.split(',').includes(userName))
@@ -54,8 +54,9 @@ export function findUser(
   return {
     uid: checkedId(uid),
     gid: ownGid,
-    // The primary group is also listed as a supplementary group. Otherwise a process could drop
-    // that group by running a setgid program, and bypass permissions that deny access to the group.
+    // The primary group is also listed as a supplementary group. Otherwise a process could leave
+    // its primary group by running a setgid program. It could then open files whose permissions
+    // deny access to that group.
     groups: [...new Set([ownGid, ...others])],
     home: home === '' ? '/' : home,
   }
