@@ -291,5 +291,7 @@ t.test('stack deploy reports every service that was rolled back or paused', asyn
   t.match(failed.stderr, /^s_stop: service update paused: .*exit \(7\)\n.*service rollback s_stop/m)
   const fixed = await deploy(false)
   t.equal(fixed.code, 0, `the earlier failures do not fail the next deployment: ${fixed.stderr}`)
-  await node.must('stack', 'rm', '--detach=false', 's')
+  // The Docker client of Debian 12 does not know --detach.
+  const removed = await node.agent.cli('stack', 'rm', '--detach=false', 's')
+  t.equal(removed.code, 0, removed.stderr)
 })
