@@ -51,6 +51,13 @@ export function jobError(
   return exitError(`${summary}\n${advice}`, 1)
 }
 
+/** Returns the error for a repeated deployment whose tasks fail as they did before the pause. */
+export function retryError(service: ServiceJson, task: TaskJson): CodedError {
+  const name = nameOf(service)
+  const advice = `The tasks of ${name} still fail with this version. ${inspectAdvice(name)}.`
+  return exitError(`service update failed: ${task.Status?.Err ?? 'a task failed'}\n${advice}`, 1)
+}
+
 function inspectAdvice(name: string): string {
   return `Run "agent service ps --no-trunc ${name}" to see the task errors`
 }

@@ -19,7 +19,7 @@ import {
   progressWriter,
   writeContinuing,
 } from '../output/progress-lines.ts'
-import { jobError, pauseError, rollbackError } from './deployment-errors.ts'
+import { jobError, pauseError, retryError, rollbackError } from './deployment-errors.ts'
 import { type ProgressView, progressView, type ServiceProgress } from './progress-views.ts'
 
 const monitorMsDefault = 5000
@@ -105,6 +105,8 @@ interface WatchState {
   rollbackReason: string | undefined
   /** A message to print after the service has converged. */
   message: ProgressLine | undefined
+  /** The IDs of the tasks that had already failed when the wait began. */
+  earlierFailures: ReadonlySet<string> | undefined
 }
 
 async function watch(watched: Watch): Promise<void> {
@@ -118,6 +120,7 @@ async function watch(watched: Watch): Promise<void> {
     isRollback: false,
     rollbackReason: undefined,
     message: undefined,
+    earlierFailures: undefined,
   }
   for (;;) {
     const service = await api.get<ServiceJson>(`/services/${encodeURIComponent(change.name)}`)
@@ -156,6 +159,7 @@ async function poll(service: ServiceJson, state: WatchState, watched: Watch): Pr
     return true
   }
   const tasks = await currentTasks(api, service)
+  checkRetry(service, tasks, { change, state })
   const nodes = await activeNodes(api)
   state.isConverged = draw(state.view, { service, tasks, nodes, isRollback: state.isRollback })
   if (state.isConverged && service.JobStatus !== undefined) {
@@ -208,6 +212,26 @@ function isRolledBack({ UpdateStatus: status }: ServiceJson, change: ServiceChan
   if (change.isRollback === true || !isRollbackState(status?.State)) return false
   const earlier = change.before?.UpdateStatus
   return !isRollbackState(earlier?.State) || earlier?.StartedAt !== status?.StartedAt
+}
+
+/**
+ * Throws if a task fails again after the user has repeated a deployment that was paused. If every
+ * replica already has the broken version, the manager starts no new update. It then never reports
+ * another pause, so the command would wait forever.
+ */
+function checkRetry(
+  service: ServiceJson,
+  tasks: readonly TaskJson[],
+  { change, state }: { readonly change: ServiceChange; readonly state: WatchState },
+): void {
+  const wasPaused = change.before?.UpdateStatus?.State?.endsWith('paused') === true
+  if (!wasPaused || service.UpdateStatus?.State !== undefined) return
+  const failed = tasks.filter(
+    ({ Status }) => Status?.State === 'failed' || Status?.State === 'rejected',
+  )
+  state.earlierFailures ??= new Set(failed.map(({ ID }) => ID))
+  const again = failed.find(({ ID }) => !state.earlierFailures?.has(ID))
+  if (again !== undefined) throw retryError(service, again)
 }
 
 function isRollbackState(state = ''): boolean {

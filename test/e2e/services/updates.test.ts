@@ -255,6 +255,13 @@ t.test('service update exits with status 1 after a rollback or a pause', async (
     t.equal(undone.code, 0, `a requested rollback succeeds: ${undone.stderr}`)
     t.match(undone.stdout, 'Service d converged')
   }
+
+  // Both replicas get the broken version, so repeating the command starts no new update.
+  const all = ['service', 'update', '--update-parallelism', '0', ...pause, ...crash, 'd']
+  t.match(await node.agent.cli(...all), { code: 1, stderr: /^service update paused/m })
+  const repeated = await node.agent.cli(...all)
+  t.equal(repeated.code, 1, 'repeating a paused deployment fails instead of waiting forever')
+  t.match(repeated.stderr, /^service update failed: .*exit \(7\)\nThe tasks of d still fail/m)
   await node.remove('d')
 })
 
