@@ -7,7 +7,7 @@ export const caFlags: readonly Flag[] = [
   {
     name: 'cert-expiry',
     kind: 'duration',
-    help: `Interval at which a connected node rotates its key; certificates never expire ${durationUnits}`,
+    help: `Maximum age of a connected node's key, which is rotated automatically; certificates never expire ${durationUnits}`,
     default: '2160h0m0s',
   },
   {
